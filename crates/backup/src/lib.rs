@@ -24,7 +24,7 @@ mod error;
     clippy::indexing_slicing
 )]
 pub mod fuzz_targets;
-mod place;
+mod location;
 mod restore;
 mod s3;
 
@@ -33,6 +33,6 @@ pub use chancery_consensus::{FirstNode, Restored, Survivor, first_node_after};
 pub use archive::{Archive, ArchiveWriter};
 pub use encryption::{KeyPair, Keys, Recipients};
 pub use error::BackupError;
-pub use place::{BackupLocation, Sink};
+pub use location::{BackupLocation, Sink};
 pub use restore::{Progress, Summary, complete_recovery, recover, restore, verify};
 pub use s3::Object as S3Location;

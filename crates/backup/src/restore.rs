@@ -22,7 +22,7 @@ use crate::{
 /// The suffix of a data directory that is being built.
 const UNFINISHED: &str = "unfinished";
 /// The start of the suffix of a data directory that recovery has replaced.
-const FORMER: &str = "lineage-";
+const PREVIOUS: &str = "lineage-";
 
 /// How far a backup is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,7 +128,7 @@ pub fn restore<R: Read>(
         }
         Ok(())
     })?;
-    put_in_place(&made.path, data)?;
+    rename_directory(&made.path, data)?;
     Ok(made.restored)
 }
 
@@ -156,9 +156,9 @@ pub fn recover(
     )?;
     // The previous directory is closed before it is moved.
     drop(survivor);
-    let aside = beside(data, &format!("{FORMER}{}", former.lineage.generation));
-    put_in_place(data, &aside)?;
-    put_in_place(&made.path, data)?;
+    let aside = beside(data, &format!("{PREVIOUS}{}", former.lineage.generation));
+    rename_directory(data, &aside)?;
+    rename_directory(&made.path, data)?;
     Ok((made.restored, aside))
 }
 
@@ -168,18 +168,18 @@ pub fn recover(
 /// An I/O error.
 pub fn complete_recovery(data: &Path) -> Result<(), BackupError> {
     let made = beside(data, UNFINISHED);
-    if data.exists() || !made.exists() || !has_former(data)? {
+    if data.exists() || !made.exists() || !has_previous(data)? {
         return Ok(());
     }
-    put_in_place(&made, data)
+    rename_directory(&made, data)
 }
 
 /// Whether a [`recover`] has moved a previous directory away from `data`.
-fn has_former(data: &Path) -> Result<bool, BackupError> {
+fn has_previous(data: &Path) -> Result<bool, BackupError> {
     let (Some(parent), Some(name)) = (data.parent(), data.file_name()) else {
         return Ok(false);
     };
-    let beginning = format!("{}.{FORMER}", name.to_string_lossy());
+    let beginning = format!("{}.{PREVIOUS}", name.to_string_lossy());
     for entry in fs::read_dir(parent)? {
         if entry?.file_name().to_string_lossy().starts_with(&beginning) {
             return Ok(true);
@@ -249,7 +249,7 @@ fn remove(path: &Path) -> Result<(), BackupError> {
 }
 
 /// Renames a directory durably.
-fn put_in_place(from: &Path, to: &Path) -> Result<(), BackupError> {
+fn rename_directory(from: &Path, to: &Path) -> Result<(), BackupError> {
     if to.symlink_metadata().is_ok() {
         return Err(exists(to));
     }

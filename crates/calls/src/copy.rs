@@ -26,7 +26,9 @@ impl LogCopy {
             directory: directory.to_owned(),
             catalog: RwLock::new(Catalog {
                 is_loaded: true,
-                closed: numbers.map(|it| (it, summary_of(directory, it))).collect(),
+                closed: numbers
+                    .map(|number| (number, summary_of(directory, number)))
+                    .collect(),
                 open: None,
             }),
         })

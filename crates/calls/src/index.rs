@@ -233,8 +233,14 @@ impl Summary {
             created_ms: fields.try_get_u64().ok()?,
             times: Times::take(&mut fields)?,
             bytes: fields.try_get_u64().ok()?,
-            frames: fields.try_get_u64().ok().filter(|it| *it <= 1 << 16)?,
-            entries: fields.try_get_u64().ok().filter(|it| *it <= 1 << 22)?,
+            frames: fields
+                .try_get_u64()
+                .ok()
+                .filter(|count| *count <= 1 << 16)?,
+            entries: fields
+                .try_get_u64()
+                .ok()
+                .filter(|count| *count <= 1 << 22)?,
             is_damaged: fields.try_get_u64().ok()? != 0,
             head: *fields.first_chunk()?,
         };

@@ -92,7 +92,7 @@ pub(crate) fn find(
     Ok(Found {
         page,
         is_damaged: reader.is_damaged
-            || closed.any(|it| it.is_damaged && it.times.received_ms >= from_ms),
+            || closed.any(|summary| summary.is_damaged && summary.times.received_ms >= from_ms),
         deleted_before_ms: oldest
             .filter(|(number, summary)| **number > 1 && summary.created_ms > from_ms)
             .map(|(_, summary)| summary.created_ms),
@@ -110,7 +110,10 @@ impl Reader<'_> {
         };
         let (mut unread, mut end) = (self.start(term), None);
         while let Some(next) = unread.pop() {
-            if matches.lowest().is_some_and(|it| it.time_ms > next.last_ms) {
+            if matches
+                .lowest()
+                .is_some_and(|key| key.time_ms > next.last_ms)
+            {
                 break;
             }
             if self.work >= PAGE_WORK && next.last_ms < query.last_ms() {
@@ -255,7 +258,7 @@ impl Matches<'_> {
                 continue;
             }
             let entry = v1::TokenCalls::decode(&**encoded).unwrap_or_default();
-            let Some(token) = entry.token.filter(|it| self.query.matches_token(it)) else {
+            let Some(token) = entry.token.filter(|token| self.query.matches_token(token)) else {
                 continue;
             };
             let reporter = part.reporter.clone();

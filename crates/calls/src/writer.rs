@@ -251,7 +251,8 @@ impl Writer {
         // The newest segment carries the chain, so an empty one replaces it before it is deleted.
         let newest = self.catalog.read().closed.values().next_back().copied();
         if self.open.is_none()
-            && newest.is_some_and(|it| it.frames > 0 && it.times.received_ms < expired_ms)
+            && newest
+                .is_some_and(|summary| summary.frames > 0 && summary.times.received_ms < expired_ms)
         {
             self.begin_segment(now_ms)?;
         }
@@ -289,10 +290,12 @@ pub(crate) fn summary_of(directory: &Path, number: u64) -> Summary {
     load_index(directory, number).unwrap_or_else(|error| {
         warn!(%error, segment = number, "cannot index a segment of the call log");
         let file = fs::metadata(segment_path(directory, number)).ok();
-        let modified = file.as_ref().map_or(0, |it| it.mtime().unsigned_abs());
+        let modified = file
+            .as_ref()
+            .map_or(0, |metadata| metadata.mtime().unsigned_abs());
         let (time_ms, bytes) = (
             modified.saturating_mul(1_000),
-            file.map_or(0, |it| it.len()),
+            file.map_or(0, |metadata| metadata.len()),
         );
         let mut summary = Summary::new(time_ms, bytes, Hash::default());
         summary.is_damaged = true;

@@ -26,7 +26,7 @@ use crate::{
 /// The path of the link that lets a browser in.
 pub(crate) const OPEN: &str = "/open";
 /// The maximum number of browser sessions. At the limit, the oldest is signed out.
-const MOST_SESSIONS: usize = 16;
+const MAX_SESSIONS: usize = 16;
 /// The Content Security Policy: only same-origin resources, scripts and form targets, and no
 /// framing.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -85,7 +85,7 @@ impl Access {
         *link = None;
         let mut sessions = self.sessions.lock();
         sessions.push_back(hash(&secret));
-        if sessions.len() > MOST_SESSIONS {
+        if sessions.len() > MAX_SESSIONS {
             sessions.pop_front();
         }
         Ok(Some(format!(

@@ -92,7 +92,7 @@ mod tests {
             ..v1::Agent::default()
         };
         let badges = badges(&agent, findings, NOW).into_iter();
-        badges.map(|it| it.1).collect::<Vec<_>>().join(", ")
+        badges.map(|badge| badge.1).collect::<Vec<_>>().join(", ")
     }
 
     #[test]

@@ -59,11 +59,11 @@ impl Chart {
         let points = points(samples, begin, window);
         let most = points
             .iter()
-            .map(|it| it.minted.max(it.refused.unwrap_or(0.0)));
+            .map(|point| point.minted.max(point.refused.unwrap_or(0.0)));
         let top = round_up(whole(most.fold(0.0, f64::max).ceil()));
         let x = |at: u64| WIDTH * seconds(at.saturating_sub(begin)) / seconds(window);
         let line = |value: fn(&Point) -> Option<f64>| {
-            path(&points, window, x, |it| Some(value(it)? / top as f64))
+            path(&points, window, x, |point| Some(value(point)? / top as f64))
         };
         let marks = changes.iter().filter(|(at, _)| (begin..=now).contains(at));
         let last = points.last().copied().unwrap_or_default();
@@ -74,12 +74,14 @@ impl Chart {
                 "Over the last {}: a peak of {} mints a second; currently {} mints and {} \
                  refusals a second",
                 span(known),
-                grouped(whole(points.iter().map(|it| it.minted).fold(0.0, f64::max))),
+                grouped(whole(
+                    points.iter().map(|point| point.minted).fold(0.0, f64::max)
+                )),
                 grouped(whole(last.minted)),
                 grouped(whole(last.refused.unwrap_or(0.0))),
             ),
-            minted: line(|it| Some(it.minted)),
-            refused: line(|it| it.refused),
+            minted: line(|point| Some(point.minted)),
+            refused: line(|point| point.refused),
             marks: marks
                 .map(|(at, what)| Mark {
                     x: format!("{:.1}", x(*at)),

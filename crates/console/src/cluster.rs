@@ -8,7 +8,7 @@ use crate::{problem::Problem, text::grouped};
 
 /// The timeout for a page's API calls. It is short, so that a page shows an error instead of
 /// hanging.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for one attempt to read the call log, for which a node waits for its peers.
 const CALL_LOG_TIMEOUT: Duration = Duration::from_secs(4);
 /// The largest page of most lists.
@@ -34,7 +34,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) fn new(client: Client) -> Self {
         let policy = RetryPolicy {
-            deadline: PATIENCE,
+            deadline: TIMEOUT,
             ..RetryPolicy::default()
         };
         Self {

@@ -11,7 +11,7 @@ use crate::text::{AgentLink, When};
 /// The maximum length of a token's delegation chain.
 const DEEPEST: usize = 8;
 /// The maximum number of agents that are looked up for one tree.
-const MOST: usize = 64;
+const MAX_LOOKUPS: usize = 64;
 
 /// A node of the delegation tree: a party that an agent acts for, with the parties that it acts for
 /// in turn.
@@ -66,11 +66,11 @@ where
             delegator.is_repeated = !shown.insert(delegator.id.clone());
         }
         // People are leaves, because they act for nobody else.
-        level.retain(|it| !it.is_repeated && it.agent.is_some());
-        if level.is_empty() || shown.len() > MOST {
+        level.retain(|delegator| !delegator.is_repeated && delegator.agent.is_some());
+        if level.is_empty() || shown.len() > MAX_LOOKUPS {
             break;
         }
-        let answers = join_all(level.iter().map(|it| uses_of(it.id.clone()))).await;
+        let answers = join_all(level.iter().map(|delegator| uses_of(delegator.id.clone()))).await;
         for (delegator, uses) in level.into_iter().zip(answers) {
             delegator.acts_for = named(&uses, now);
         }

@@ -53,7 +53,7 @@ pub(crate) async fn scan(
 
 /// The connections that grants name. A grant without rules gives no access.
 fn connections(grants: &[v1::Grant]) -> BTreeSet<String> {
-    let with_rules = grants.iter().filter(|it| !it.tool_calls.is_empty());
+    let with_rules = grants.iter().filter(|grant| !grant.tool_calls.is_empty());
     let names = with_rules.filter_map(|it| grant::audience(it).strip_prefix(AUDIENCE_PREFIX));
     names.map(str::to_owned).collect()
 }

@@ -91,14 +91,14 @@ impl Console {
         // A browser keeps its connection open, so a graceful end would wait for it.
         tokio::select! {
             served = axum::serve(listener, pages) => served,
-            () = self.0.pulse.keep_asking() => Ok(()),
+            () = self.0.pulse.poll_forever() => Ok(()),
             () = stopped => Ok(()),
         }
     }
 }
 
-/// An address on loopback that no other program uses. Browsers send the cookies of an address to all its ports, and
-/// `127.0.0.1` may have pages of other users of the machine.
+/// An address on loopback that no other program uses. Browsers send the cookies of an address to
+/// all its ports, and `127.0.0.1` may have pages of other users of the machine.
 ///
 /// # Errors
 /// When the operating system gives no random bytes.

@@ -44,7 +44,9 @@ pub(crate) async fn scan(cluster: Cluster) -> Result<Vec<Sample>, Problem> {
             })
         }));
         request.page_token = page.next_page_token;
-        let has_hour = lengths.last().is_some_and(|it| it.at + REACH_S < now);
+        let has_hour = lengths
+            .last()
+            .is_some_and(|length| length.at + REACH_S < now);
         if has_hour || request.page_token.is_empty() {
             break;
         }
@@ -62,12 +64,15 @@ fn samples(lengths: &[Length], is_all: bool, now: u64) -> Vec<Sample> {
     let mut rates = Vec::new();
     for length in lengths {
         let previous = latest.insert(length.node, *length);
-        let Some(before) = previous.map(|it| it.records).or(is_all.then_some(0)) else {
+        let Some(before) = previous
+            .map(|length| length.records)
+            .or(is_all.then_some(0))
+        else {
             continue;
         };
         // A node without an entry for a minute minted nothing in that minute.
         let from = length.at.saturating_sub(INTERVAL_S);
-        let from = from.max(previous.map_or(0, |it| it.at));
+        let from = from.max(previous.map_or(0, |length| length.at));
         let from = from.min(length.at.saturating_sub(1));
         let minted = length.records.saturating_sub(before);
         rates.push((
@@ -77,7 +82,7 @@ fn samples(lengths: &[Length], is_all: bool, now: u64) -> Vec<Sample> {
     }
     let begin = first.at.saturating_sub(if is_all { INTERVAL_S } else { 0 });
     // A node has not recorded its last minute yet.
-    let recorded = latest.values().map(|it| it.at).min().unwrap_or(0);
+    let recorded = latest.values().map(|length| length.at).min().unwrap_or(0);
     let end = recorded.max(now.saturating_sub(INTERVAL_S));
     let sample = |at| {
         let current = rates.iter().filter(|(period, _)| period.contains(&at));

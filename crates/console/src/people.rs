@@ -76,7 +76,7 @@ pub(crate) async fn suspensions(cluster: Cluster) -> Result<Suspensions, Problem
     };
     let all = suspended.into_iter().chain(resumed);
     Ok(Suspensions {
-        by_id: active(all.filter(|it| it.decided_at >= known_from).collect()),
+        by_id: active(all.filter(|entry| entry.decided_at >= known_from).collect()),
         is_cut: has_older_suspensions || has_older_resumptions,
     })
 }

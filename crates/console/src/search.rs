@@ -12,7 +12,7 @@ pub(crate) const SHOWN: usize = 50;
 /// The number of agents that one API call fetches.
 const CALL: u32 = 1_000;
 /// The time limit for one page of a search.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Agents in the order of their ids.
 #[derive(Debug, Default)]
@@ -51,7 +51,8 @@ pub(crate) async fn agents(
             .await?;
         found.next = page.next_page_token;
         let matching = page.agents.into_iter();
-        let mut matching = matching.filter(|it| it.agent.to_lowercase().contains(&text));
+        let mut matching =
+            matching.filter(|activity| activity.agent.to_lowercase().contains(&text));
         found.agents.extend(matching.by_ref().take(left));
         if let (Some(last), Some(_)) = (found.agents.last(), matching.next()) {
             found.next.clone_from(&last.agent);
@@ -59,7 +60,7 @@ pub(crate) async fn agents(
         if found.next.is_empty() || found.agents.len() == SHOWN {
             return Ok(found);
         }
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > TIMEOUT {
             found.is_cut = true;
             return Ok(found);
         }

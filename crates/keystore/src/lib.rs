@@ -26,7 +26,7 @@ mod uri;
 
 pub use error::KeyError;
 pub use key_storage::{KeptKey, KeyStorage};
-pub use passphrase::{PASSPHRASE_FILE, Passphrase, ask_nobody};
+pub use passphrase::{PASSPHRASE_FILE, Passphrase, disable_prompts};
 pub use stored::{CertificateKey, StoredKey};
 pub use token::TokenKey;
 pub use uri::TokenUri;

@@ -96,7 +96,7 @@ pub(crate) fn pin(
 
 /// Disables terminal prompts. The user may have left, and a prompt would suspend a background
 /// process.
-pub fn ask_nobody() {
+pub fn disable_prompts() {
     ASKS_NOBODY.store(true, Ordering::Release);
 }
 

@@ -42,7 +42,8 @@ const POINT_HEADER: [u8; 2] = [0x04, 65];
 /// The modules that this process has loaded. Each is initialised once in a process.
 static MODULES: Mutex<BTreeMap<PathBuf, Pkcs11>> = Mutex::new(BTreeMap::new());
 
-/// The PINs that tokens have refused, by their serial numbers. Most tokens lock after a few of them.
+/// The PINs that tokens have refused, by their serial numbers. Most tokens lock after a few of
+/// them.
 static REFUSED: Mutex<Vec<(String, Passphrase)>> = Mutex::new(Vec::new());
 
 /// A P-256 key in a token. It signs by ECDSA with SHA-256.
@@ -200,7 +201,7 @@ impl TokenKey {
         let mut open = self.session.lock();
         let sign = |open: &LoggedIn| open.session.sign(&Mechanism::Ecdsa, open.key, &digest);
         let signature = match sign(&open) {
-            Err(error) if was_away(&error) => {
+            Err(error) if lost_session(&error) => {
                 let (session, pin) = log_in(&self.uri, open.pin.clone())?;
                 let key = private_key(&self.uri, &session)?;
                 *open = LoggedIn { session, pin, key };
@@ -229,8 +230,8 @@ impl fmt::Debug for TokenKey {
     }
 }
 
-/// Tokens give both numbers of an ECDSA signature one after the other; certificates and TLS have them
-/// in a SEQUENCE (RFC 3279 §2.2.3).
+/// Tokens give both numbers of an ECDSA signature one after the other; certificates and TLS have
+/// them in a SEQUENCE (RFC 3279 §2.2.3).
 fn in_der(signature: &[u8]) -> pkcs8::der::Result<Vec<u8>> {
     let (r, s) = signature.split_at(signature.len() / 2);
     let numbers = [UintRef::new(r)?.to_der()?, UintRef::new(s)?.to_der()?].concat();
@@ -242,7 +243,11 @@ fn is_signed_by(point: &[u8], message: &[u8], signature: &[u8]) -> bool {
     let mapped = algorithms.mapping.iter();
     (mapped.filter(|(scheme, _)| *scheme == SignatureScheme::ECDSA_NISTP256_SHA256))
         .flat_map(|(_, algorithms)| algorithms.iter())
-        .any(|it| it.verify_signature(point, message, signature).is_ok())
+        .any(|algorithm| {
+            algorithm
+                .verify_signature(point, message, signature)
+                .is_ok()
+        })
 }
 
 fn private_attributes() -> Vec<Attribute> {
@@ -469,7 +474,7 @@ fn slot(uri: &TokenUri, module: &Pkcs11) -> Result<Slot, KeyError> {
 }
 
 /// Whether the token forgot the session: it was unplugged, or its service started again.
-fn was_away(error: &Pkcs11Error) -> bool {
+fn lost_session(error: &Pkcs11Error) -> bool {
     let Pkcs11Error::Pkcs11(code, _) = error else {
         return false;
     };

@@ -11,10 +11,10 @@ use chancery_files::durable;
 
 use super::{
     files,
-    format::{Ending, sealed_path, segment_path},
+    format::{Ending, compressed_path, segment_path},
     inherited::{InheritedLog, LogFile, expired_through},
     read::{Opening, SegmentReader, Step},
-    sums,
+    rollups,
     walk::{NO_SEGMENTS, await_segment, segments},
 };
 
@@ -100,7 +100,7 @@ pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
 
 /// Copies the hourly rollups, and the marker of an inherited log's expired segments.
 fn copy_rollups(from: &Path, to: &Path) -> io::Result<u64> {
-    let bytes = sums::copy(from, to)?;
+    let bytes = rollups::copy(from, to)?;
     if let Some(expired) = expired_through(from)? {
         files::create_marker(&LogFile::Expired(expired).path(to))?;
     }
@@ -111,7 +111,7 @@ fn copy_rollups(from: &Path, to: &Path) -> io::Result<u64> {
 fn lacks_end(directory: &Path, segment: u64) -> bool {
     let next = Opening::read(directory, segment + 1);
     match (files::open(directory, segment), next) {
-        (Ok((_, bytes)), Ok(next)) => bytes < next.header.former.length,
+        (Ok((_, bytes)), Ok(next)) => bytes < next.header.previous.length,
         _ => false,
     }
 }
@@ -122,8 +122,10 @@ fn rotated_at(directory: &Path, segment: u64) -> io::Result<Option<u64>> {
         return Ok(None);
     };
     while !matches!(reader.step()?, Step::End | Step::Torn | Step::Damaged(_)) {}
-    let close = reader.closed().filter(|it| it.ending == Ending::Rotated);
-    Ok(close.map(|it| it.at_ms))
+    let close = reader
+        .closed()
+        .filter(|close| close.ending == Ending::Rotated);
+    Ok(close.map(|close| close.at_ms))
 }
 
 /// The time of the last archive run into `directory`; `None` if it is not an archive. Later records
@@ -140,7 +142,11 @@ const COPIED: &str = "copied-at";
 /// Checks that `to` is an archive of the log in `from`. A node starts a new log after
 /// `chancery recover` or if its files were moved, and that log must not overwrite the archive.
 fn check_same(from: &Path, to: &Path, had: u64, last: u64) -> io::Result<()> {
-    let began = |directory| Opening::read(directory, had).ok().map(|it| it.header);
+    let began = |directory| {
+        Opening::read(directory, had)
+            .ok()
+            .map(|opening| opening.header)
+    };
     let (before, now) = (began(to), began(from));
     let is_same = now.is_none() || before.is_none() || before == now;
     let differs = |why| Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
@@ -189,13 +195,13 @@ const CHUNK: usize = 1 << 16;
 /// Copies a segment's file, compressed or not. Returns its size, or `None` if it was just deleted.
 fn copy_segment(from: &Path, to: &Path, segment: u64) -> io::Result<Option<u64>> {
     // The node may compress the segment between two attempts.
-    for path in [segment_path, sealed_path, segment_path] {
+    for path in [segment_path, compressed_path, segment_path] {
         let target = path(to, segment);
         match copy(&path(from, segment), &target) {
             Ok(bytes) => {
-                let other = [segment_path(to, segment), sealed_path(to, segment)];
-                for former in other.iter().filter(|other| **other != target) {
-                    durable::remove_if_present(former)?;
+                let other = [segment_path(to, segment), compressed_path(to, segment)];
+                for previous in other.iter().filter(|other| **other != target) {
+                    durable::remove_if_present(previous)?;
                 }
                 return Ok(Some(bytes));
             }

@@ -18,7 +18,7 @@ use chancery_authority::SumsHead;
 use chancery_credential::NodeNumber;
 use tracing::{info, warn};
 
-use super::{files, format::Version, sums::Summing, walk::segments};
+use super::{files, format::Version, rollups::RollupWriter, walk::segments};
 
 /// The delay before a failed job is retried.
 const TRY_AGAIN: Duration = Duration::from_secs(30);
@@ -52,7 +52,7 @@ pub(super) struct Closer {
 impl Closer {
     /// # Errors
     /// When the system cannot create a thread.
-    pub(super) fn start(closing: Closing) -> io::Result<Self> {
+    pub(super) fn start(closing: SegmentProcessor) -> io::Result<Self> {
         let (jobs, to_do) = channel();
         let (done, closed) = channel();
         let is_stopping = Arc::new(AtomicBool::new(false));
@@ -97,7 +97,7 @@ impl Closer {
 }
 
 fn work(
-    mut closing: Closing,
+    mut closing: SegmentProcessor,
     to_do: &Receiver<Job>,
     done: &Sender<Closed>,
     is_stopping: &AtomicBool,
@@ -160,44 +160,44 @@ fn work(
 }
 
 /// The closed segments of a directory.
-pub(super) struct Closing {
+pub(super) struct SegmentProcessor {
     directory: PathBuf,
     node: NodeNumber,
     compress: bool,
-    check_room: Box<dyn Fn() -> io::Result<()> + Send>,
-    summing: Option<Summing>,
+    check_disk_space: Box<dyn Fn() -> io::Result<()> + Send>,
+    rollup_writer: Option<RollupWriter>,
 }
 
-impl Closing {
+impl SegmentProcessor {
     pub(super) fn of(
         directory: &Path,
         node: NodeNumber,
         compress: bool,
-        check_room: impl Fn() -> io::Result<()> + Send + 'static,
+        check_disk_space: impl Fn() -> io::Result<()> + Send + 'static,
     ) -> Self {
         Self {
             directory: directory.to_owned(),
             node,
             compress,
-            check_room: Box::new(check_room),
-            summing: None,
+            check_disk_space: Box::new(check_disk_space),
+            rollup_writer: None,
         }
     }
 
-    fn summing(&mut self) -> io::Result<&mut Summing> {
-        Ok(match &mut self.summing {
-            Some(summing) => summing,
-            none => none.insert(Summing::after_files(&self.directory, self.node)?),
+    fn rollup_writer(&mut self) -> io::Result<&mut RollupWriter> {
+        Ok(match &mut self.rollup_writer {
+            Some(rollup_writer) => rollup_writer,
+            none => none.insert(RollupWriter::after_files(&self.directory, self.node)?),
         })
     }
 
     /// Rolls up a segment, and compresses it if compression is enabled and it is still
     /// uncompressed.
     fn close(&mut self, segment: u64, format: Version) -> io::Result<Closed> {
-        (self.check_room)()?;
-        let summing = self.summing()?;
-        summing.add(segment)?;
-        let sums = summing.head();
+        (self.check_disk_space)()?;
+        let rollup_writer = self.rollup_writer()?;
+        rollup_writer.add(segment)?;
+        let sums = rollup_writer.head();
         // Builds that read only the first format do not find compressed segments.
         let compress = self.compress && format == Version::Second;
         let bytes = match compress && files::is_plain(&self.directory, segment) {
@@ -215,7 +215,10 @@ impl Closing {
     /// deletion, so auditors do not see it as damage. Their rollups are written first, if there is
     /// disk space.
     fn delete(&mut self, through: u64) {
-        if let Err(error) = self.summing().and_then(|summing| summing.secure(through)) {
+        if let Err(error) = self
+            .rollup_writer()
+            .and_then(|rollup_writer| rollup_writer.flush_through(through))
+        {
             warn!(%error, "cannot write the hourly rollups of old issuance log segments");
         }
         let there = segments(&self.directory).unwrap_or_default();

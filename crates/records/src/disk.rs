@@ -13,7 +13,7 @@ use chancery_files::durable;
 use chancery_machine::DiskSpace;
 
 use super::{
-    closing::Closing,
+    closing::SegmentProcessor,
     files,
     format::{segment_number, segment_path},
 };
@@ -55,7 +55,7 @@ pub(super) trait Disk: Send {
     }
 
     /// The processor for the node's closed segments; `None` if this disk leaves them unchanged.
-    fn closing(&self, _node: NodeNumber, _compress: bool) -> Option<Closing> {
+    fn closing(&self, _node: NodeNumber, _compress: bool) -> Option<SegmentProcessor> {
         None
     }
 }
@@ -66,8 +66,8 @@ pub(super) struct EndedSegment {
     pub(super) segment: u64,
     pub(super) bytes: u64,
     /// The node's cumulative uptime when the segment ended, in milliseconds.
-    pub(super) kept_ms: u64,
-    pub(super) is_sealed: bool,
+    pub(super) uptime_ms: u64,
+    pub(super) is_compressed: bool,
 }
 
 /// A directory of the file system, readable by its owner only, since the names of agents are
@@ -89,7 +89,7 @@ impl Directory {
         &self.0
     }
 
-    /// The segments in the directory, in order. `kept_ms` is 0: the directory does not show when
+    /// The segments in the directory, in order. `uptime_ms` is 0: the directory does not show when
     /// they ended.
     ///
     /// # Errors
@@ -109,8 +109,8 @@ impl Directory {
             ended.push(EndedSegment {
                 segment,
                 bytes: metadata.len(),
-                kept_ms: 0,
-                is_sealed: !segment_path(&self.0, segment).exists(),
+                uptime_ms: 0,
+                is_compressed: !segment_path(&self.0, segment).exists(),
             });
         }
         ended.sort_unstable_by_key(|ended| ended.segment);
@@ -120,7 +120,7 @@ impl Directory {
     }
 
     /// Refuses to use the disk space that is reserved for suspensions and revocations.
-    fn check_room(&self) -> io::Result<()> {
+    fn check_disk_space(&self) -> io::Result<()> {
         match DiskSpace::at(&self.0)? {
             DiskSpace::Kept => Err(io::Error::new(
                 io::ErrorKind::StorageFull,
@@ -141,7 +141,7 @@ struct Segment {
 
 impl Disk for Directory {
     fn create(&self, segment: u64, beginning: &[u8]) -> io::Result<Arc<dyn SegmentFile>> {
-        self.check_room()?;
+        self.check_disk_space()?;
         let staged = self.0.join("next.tmp");
         let path = segment_path(&self.0, segment);
         let file = durable::replace(&path, &staged, durable::PRIVATE, |file| {
@@ -161,16 +161,21 @@ impl Disk for Directory {
         files::exists(&self.0, segment)
     }
 
-    fn closing(&self, node: NodeNumber, compress: bool) -> Option<Closing> {
+    fn closing(&self, node: NodeNumber, compress: bool) -> Option<SegmentProcessor> {
         let directory = self.clone();
-        let check_room = move || directory.check_room();
-        Some(Closing::of(&self.0, node, compress, check_room))
+        let check_disk_space = move || directory.check_disk_space();
+        Some(SegmentProcessor::of(
+            &self.0,
+            node,
+            compress,
+            check_disk_space,
+        ))
     }
 }
 
 impl SegmentFile for Segment {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
-        self.directory.check_room()?;
+        self.directory.check_disk_space()?;
         self.file.write_at(bytes, offset)
     }
 

@@ -11,7 +11,7 @@ use std::{
 use chancery_files::durable::{self, remove_if_present};
 use zstd::{Decoder, Encoder, zstd_safe};
 
-use super::format::{sealed_path, segment_path};
+use super::format::{compressed_path, segment_path};
 
 const LEVEL: i32 = 3;
 /// The name of the temporary file during compression.
@@ -23,14 +23,14 @@ const FRAME_HEADER: usize = 18;
 /// A reader of a segment's bytes, from its uncompressed or its compressed file.
 pub(super) enum Contents {
     Plain(BufReader<File>),
-    Sealed(Box<Decoder<'static, BufReader<File>>>),
+    Compressed(Box<Decoder<'static, BufReader<File>>>),
 }
 
 impl fmt::Debug for Contents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Plain(_) => "Plain",
-            Self::Sealed(_) => "Sealed",
+            Self::Compressed(_) => "Sealed",
         })
     }
 }
@@ -41,7 +41,7 @@ impl Read for Contents {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Plain(file) => file.read(out),
-            Self::Sealed(decoder) => match decoder.read(out) {
+            Self::Compressed(decoder) => match decoder.read(out) {
                 Err(error) if error.raw_os_error().is_none() => Ok(0),
                 read => read,
             },
@@ -63,18 +63,18 @@ pub(super) fn open(directory: &Path, segment: u64) -> io::Result<(Contents, u64)
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
-    let path = sealed_path(directory, segment);
+    let path = compressed_path(directory, segment);
     let mut head = Vec::with_capacity(FRAME_HEADER);
     (File::open(&path)?.take(FRAME_HEADER as u64)).read_to_end(&mut head)?;
     let bytes = zstd_safe::get_frame_content_size(&head).ok().flatten();
     let file = BufReader::with_capacity(BUFFER, File::open(&path)?);
-    let contents = Contents::Sealed(Box::new(Decoder::with_buffer(file)?));
+    let contents = Contents::Compressed(Box::new(Decoder::with_buffer(file)?));
     Ok((contents, bytes.unwrap_or_default()))
 }
 
 /// Whether there is such a segment.
 pub(super) fn exists(directory: &Path, segment: u64) -> bool {
-    segment_path(directory, segment).exists() || sealed_path(directory, segment).exists()
+    segment_path(directory, segment).exists() || compressed_path(directory, segment).exists()
 }
 
 /// Whether the segment's uncompressed file exists.
@@ -82,14 +82,15 @@ pub(super) fn is_plain(directory: &Path, segment: u64) -> bool {
     segment_path(directory, segment).exists()
 }
 
-/// Compresses a closed segment. Returns the size of its file then; 0 when it has been deleted in the meantime.
+/// Compresses a closed segment. Returns the size of its file then; 0 when it has been deleted in
+/// the meantime.
 ///
 /// # Errors
 /// An I/O error. The segment is still there.
 pub(super) fn seal(directory: &Path, segment: u64) -> io::Result<u64> {
     let (plain, sealed) = (
         segment_path(directory, segment),
-        sealed_path(directory, segment),
+        compressed_path(directory, segment),
     );
     let staged = directory.join(STAGED);
     let mut input = match File::open(&plain) {
@@ -143,5 +144,5 @@ pub(super) fn create_marker(path: &Path) -> io::Result<()> {
 /// An I/O error.
 pub(super) fn remove(directory: &Path, segment: u64) -> io::Result<()> {
     remove_if_present(&segment_path(directory, segment))?;
-    remove_if_present(&sealed_path(directory, segment))
+    remove_if_present(&compressed_path(directory, segment))
 }

@@ -103,7 +103,7 @@ impl Visitor for Search<'_> {
     /// which the segment began says nothing about them, since a clock may have been set back.
     fn wants(&self, _header: &SegmentHeader, next: Option<&SegmentHeader>) -> bool {
         let (since, until) = (self.filter.since, self.filter.until);
-        next.is_none_or(|next| next.former.issued.overlaps(since, until))
+        next.is_none_or(|next| next.previous.issued.overlaps(since, until))
     }
 
     fn records(&mut self, reader: &SegmentReader) -> ControlFlow<()> {

@@ -6,11 +6,11 @@ use std::fmt::Debug;
 use super::{
     Gap,
     format::{
-        Chain, Close, Kind, Mark, NameKind, Names, RECORD_BYTES, Record, RefusalRow, SegmentHeader,
-        SumsHeader, Version, sealed_path, segment_number, segment_path,
+        Chain, Close, Kind, Mark, NameKind, Names, RECORD_BYTES, Record, RefusalRow, RollupHeader,
+        SegmentHeader, Version, compressed_path, segment_number, segment_path,
     },
     read::{SegmentReader, Step},
-    sums::is_understood,
+    rollups::round_trips_as_rollups,
 };
 
 /// The number of the segment in every test here.
@@ -54,11 +54,11 @@ pub fn segment_close(input: &[u8]) -> bool {
 
 /// One record. Unknown flags, which a later build may set, are ignored.
 pub fn segment_record(input: &[u8]) -> bool {
-    if let Some(former) = Record::decode(input, Version::First) {
-        assert!(!former.is_named(&Names::default()), "it has a subject");
+    if let Some(previous) = Record::decode(input, Version::First) {
+        assert!(!previous.is_named(&Names::default()), "it has a subject");
         let mut written = Vec::new();
-        former.encode(&mut written);
-        assert_eq!(Record::decode(&written, Version::First), Some(former));
+        previous.encode(&mut written);
+        assert_eq!(Record::decode(&written, Version::First), Some(previous));
     }
     let Some(record) = Record::decode(input, Version::Second) else {
         return false;
@@ -165,12 +165,16 @@ fn is_whole(bytes: &[u8]) -> bool {
 
 /// The first frame's payload in a file of hourly rollups.
 pub fn sums_header(input: &[u8]) -> bool {
-    round_trips(input, SumsHeader::decode(input).ok(), SumsHeader::encode)
+    round_trips(
+        input,
+        RollupHeader::decode(input).ok(),
+        RollupHeader::encode,
+    )
 }
 
 /// The frames of a file of hourly rollups.
 pub fn sums(input: &[u8]) -> bool {
-    is_understood(input)
+    round_trips_as_rollups(input)
 }
 
 /// The name of a segment's file.
@@ -181,7 +185,7 @@ pub fn segment_file_name(input: &[u8]) -> bool {
     let Some(number) = segment_number(name) else {
         return false;
     };
-    let paths = [segment_path, sealed_path].map(|path| path("records".as_ref(), number));
+    let paths = [segment_path, compressed_path].map(|path| path("records".as_ref(), number));
     let is_its = |path: &std::path::PathBuf| path.file_name() == Some(name.as_ref());
     assert!(paths.iter().any(is_its), "{name}");
     true
@@ -218,8 +222,8 @@ mod corpus {
         disk::SegmentFile,
         format::{Ending, MARK_BYTES, SegmentEnd, frame_bytes},
         refusals::Refusals,
+        rollups::encode_rollups,
         segment::{Beginning, Segment},
-        sums::encode_sums,
         tests::issued,
     };
 
@@ -248,13 +252,13 @@ mod corpus {
             process: 9,
             boot: [1; 16],
             begun_ms: 1_800_000_000_000,
-            former: SegmentEnd::default(),
+            previous: SegmentEnd::default(),
             as_of_ms: 1_800_000_000_000,
             records_before: 7,
             waiting_at_most: 5_120,
             uncounted_at_most: 0,
             unsynced_at_most: 171_868,
-            kept_ms: 60_000,
+            uptime_ms: 60_000,
         }
     }
 
@@ -404,13 +408,13 @@ mod corpus {
 
     #[test]
     fn rollups_are_in_the_fuzz_corpus() {
-        let header = SumsHeader {
+        let header = RollupHeader {
             file: 2,
             node: NodeNumber(3),
             from: 5,
             through: 9,
-            former: [7; 32],
-            kept_ms: 60_000,
+            previous: [7; 32],
+            uptime_ms: 60_000,
         };
         keep("sums_header", "ok-second", &header.encode());
         keep("sums_header", "bad-magic", &[0; 84]);
@@ -423,7 +427,7 @@ mod corpus {
             refusal: refusal.map(str::to_owned),
         };
         let all = [(sum(None), 41), (sum(Some("NOT_GRANTED")), 2)].into();
-        let (frames, _) = encode_sums(&header, &all);
+        let (frames, _) = encode_rollups(&header, &all);
         keep("sums", "ok-two-rows", &frames);
         keep("sums", "bad-torn", &frames[..frames.len() - 1]);
         let mut flipped = frames;

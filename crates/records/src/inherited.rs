@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     files,
-    format::{sealed_path, segment_path},
-    sums::{self, Summing},
+    format::{compressed_path, segment_path},
+    rollups::{self, RollupWriter},
     walk::segments,
 };
 
@@ -60,7 +60,7 @@ impl LogFile {
         // List segments first: a segment is deleted only after the rollups and the expiry marker
         // cover it.
         let mut all = Vec::from_iter(segments(directory)?.into_iter().map(segment));
-        all.extend(sums::numbers(directory)?.into_iter().map(Self::Rollup));
+        all.extend(rollups::numbers(directory)?.into_iter().map(Self::Rollup));
         all.extend(expired_through(directory)?.map(Self::Expired));
         Ok(all)
     }
@@ -70,8 +70,8 @@ impl LogFile {
     pub fn path(self, directory: &Path) -> PathBuf {
         match self {
             Self::Segment(number) => segment_path(directory, number),
-            Self::Compressed(number) => sealed_path(directory, number),
-            Self::Rollup(number) => sums::path(directory, number),
+            Self::Compressed(number) => compressed_path(directory, number),
+            Self::Rollup(number) => rollups::path(directory, number),
             Self::Expired(number) => directory.join(format!("{number:020}{EXPIRED}")),
         }
     }
@@ -161,11 +161,11 @@ impl InheritedLog {
         let directory = &self.directory;
         let present = segments(directory)?;
         // All segments are rolled up at once, so that every copy gets the same rollup files.
-        let mut summing = Summing::after_files(directory, self.node)?;
+        let mut rollup_writer = RollupWriter::after_files(directory, self.node)?;
         for segment in &present {
-            summing.add(*segment)?;
+            rollup_writer.add(*segment)?;
         }
-        summing.secure(present.last().copied().unwrap_or(0))?;
+        rollup_writer.flush_through(present.last().copied().unwrap_or(0))?;
         let previous = expired_through(directory)?.unwrap_or(0);
         let marker = |segment| LogFile::Expired(segment).path(directory);
         files::create_marker(&marker(previous))?;
@@ -207,7 +207,8 @@ fn receipt(directory: &Path) -> io::Result<Option<Receipt>> {
     }))
 }
 
-/// Whether `directory` is an inherited log whose handover was interrupted. That is a gap, not damage.
+/// Whether `directory` is an inherited log whose handover was interrupted. That is a gap, not
+/// damage.
 pub(crate) fn is_partial(directory: &Path) -> io::Result<bool> {
     let is_inherited = directory.parent().is_some_and(|it| it.ends_with(INHERITED));
     Ok(is_inherited && receipt(directory)?.is_some_and(|it| !it.complete))

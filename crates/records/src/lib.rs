@@ -2,10 +2,10 @@
 //! record in this node's own files, which are hash-chained, within 100 ms.
 //!
 //! ```text
-//! minter ─► Recorder (a bounded lane a thread, no lock, no syscall)
+//! minter ─► Recorder (a bounded queue per thread, no lock, no syscall)
 //!               └─► writer, a thread of its own ─► segment files, DIR/records
 //!                        ├─► syncer, another                 │
-//!                        └─► closing: sums up what closed segments have, and compresses them
+//!                        └─► closing: rolls up closed segments, and compresses them
 //!                                            verify, find ◄──┘  (here, or of a copy)
 //! ```
 //!
@@ -23,9 +23,9 @@
 #![forbid(unsafe_code)]
 
 mod archive;
-mod behind;
 mod boot;
 mod closing;
+mod committed_heads;
 mod disk;
 mod files;
 mod find;
@@ -42,21 +42,21 @@ mod format;
 pub mod fuzz_targets;
 mod inherited;
 mod issued;
-mod kept;
-mod lanes;
 mod limits;
 mod network;
-mod noted;
 mod outage;
+mod power_loss;
 mod proving;
+mod queues;
 mod read;
 mod recorder;
 mod recover;
 mod refusals;
+mod retention;
+mod rollups;
 mod segment;
 mod start;
 mod statement;
-mod sums;
 mod syncer;
 mod tail;
 #[cfg(test)]
@@ -69,19 +69,19 @@ mod writer;
 pub use archive::{Archived, archive, copied_at};
 pub use boot::BootId;
 pub use chancery_authority::{RecordsHead, SumsHead};
+pub use committed_heads::NotedHead;
 pub use find::{Filter, Found, find, is_agent};
 pub use format::{Cause, Gap};
 pub use inherited::{InheritedLog, LogFile, Receipt, inherited_directory, inherited_nodes};
 pub use issued::{GrantUsed, Issued};
 pub use limits::{Bound, RecordLimits};
 pub use network::Network;
-pub use noted::NotedHead;
 pub use proving::{next_head, prove};
-pub use recorder::{Recorder, Unrecorded};
+pub use recorder::{RecordError, Recorder};
 pub use refusals::Refused;
+pub use rollups::{HourSum, ROLLUPS_KEEP_MS, sums};
 pub use start::RecordsError;
-pub use start::{Author, Records, start};
-pub use sums::{HourSum, ROLLUPS_KEEP_MS, sums};
+pub use start::{Records, WriterIdentity, start};
 pub use verify::{Report, SegmentReport, node_of, verify, verify_noted};
 pub use walk::{Damage, Standing};
 

@@ -13,7 +13,7 @@ use chancery_transparency::{
 
 use super::{
     format::{Names, Record},
-    read::{Opening, SegmentReader, Step, Unopened},
+    read::{OpenError, Opening, SegmentReader, Step},
     statement::Leaves,
     walk::segments,
 };
@@ -78,17 +78,17 @@ fn end_of(
         return Ok(Some(*present));
     }
     match Opening::read(directory, segment + 1) {
-        Ok(next) if next.header.former.length > 0 => Ok(Some(RecordsHead {
+        Ok(next) if next.header.previous.length > 0 => Ok(Some(RecordsHead {
             segment,
-            length: next.header.former.length,
+            length: next.header.previous.length,
             records: next.header.records_before,
-            hash: next.header.former.hash,
+            hash: next.header.previous.hash,
             ..*present
         })),
         Ok(next) if next.follows_rollback() => end_by_reading(directory, segment, present),
-        Ok(_) | Err(Unopened::Damaged(_)) => Ok(None),
-        Err(Unopened::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(Unopened::Io(error)) => Err(error),
+        Ok(_) | Err(OpenError::Damaged(_)) => Ok(None),
+        Err(OpenError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(OpenError::Io(error)) => Err(error),
     }
 }
 
@@ -100,7 +100,7 @@ fn end_by_reading(
 ) -> io::Result<Option<RecordsHead>> {
     let mut reader = match SegmentReader::open(directory, segment, u64::MAX) {
         Ok(reader) => reader,
-        Err(Unopened::Io(error)) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        Err(OpenError::Io(error)) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         Err(_) => return Ok(None),
     };
     while !matches!(reader.step()?, Step::End | Step::Torn | Step::Damaged(_)) {}
@@ -163,11 +163,11 @@ fn read(
 ) -> io::Result<Read> {
     let mut reader = match SegmentReader::open(directory, end.segment, end.length) {
         Ok(reader) => reader,
-        Err(Unopened::Damaged(_)) => return Ok(Read::Changed),
-        Err(Unopened::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
+        Err(OpenError::Damaged(_)) => return Ok(Read::Changed),
+        Err(OpenError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
             return Ok(Read::Gone);
         }
-        Err(Unopened::Io(error)) => return Err(error),
+        Err(OpenError::Io(error)) => return Err(error),
     };
     loop {
         if !is_wanted() {

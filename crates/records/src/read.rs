@@ -42,7 +42,7 @@ pub(super) enum Step {
 
 /// Why a segment cannot be read at all.
 #[derive(Debug)]
-pub(super) enum Unopened {
+pub(super) enum OpenError {
     /// The file cannot be read.
     Io(io::Error),
     /// It does not begin with a valid header.
@@ -61,7 +61,7 @@ pub(super) struct SegmentReader<R = Contents> {
     records: u64,
     issued: IssuedWithin,
     as_of_ms: u64,
-    kept_ms: u64,
+    uptime_ms: u64,
     uncounted_at_most: u64,
     closed: Option<Close>,
     file_bytes: u64,
@@ -71,9 +71,9 @@ impl SegmentReader<Contents> {
     /// Opens a segment of a directory. Only its first `length` bytes are read.
     ///
     /// # Errors
-    /// [`Unopened`].
-    pub(super) fn open(directory: &Path, segment: u64, length: u64) -> Result<Self, Unopened> {
-        let (contents, bytes) = files::open(directory, segment).map_err(Unopened::Io)?;
+    /// [`OpenError`].
+    pub(super) fn open(directory: &Path, segment: u64, length: u64) -> Result<Self, OpenError> {
+        let (contents, bytes) = files::open(directory, segment).map_err(OpenError::Io)?;
         Self::begin(contents, bytes, segment, length)
     }
 }
@@ -83,22 +83,25 @@ impl<R: Read> SegmentReader<R> {
     /// read.
     ///
     /// # Errors
-    /// [`Unopened`].
+    /// [`OpenError`].
     pub(super) fn begin(
         input: R,
         file_bytes: u64,
         segment: u64,
         length: u64,
-    ) -> Result<Self, Unopened> {
+    ) -> Result<Self, OpenError> {
         let mut input = input.take(length);
         let (mut chain, mut payload) = (Chain::START, Vec::new());
-        let header = match chain.read(&mut input, &mut payload).map_err(Unopened::Io)? {
+        let header = match chain
+            .read(&mut input, &mut payload)
+            .map_err(OpenError::Io)?
+        {
             Piece::Frame(Kind::Header) => SegmentHeader::decode(&payload)
-                .map_err(|error| Unopened::Damaged(error.to_string()))?,
-            Piece::Broken(why) => return Err(Unopened::Damaged(why.to_owned())),
+                .map_err(|error| OpenError::Damaged(error.to_string()))?,
+            Piece::Broken(why) => return Err(OpenError::Damaged(why.to_owned())),
             Piece::Frame(_) | Piece::End | Piece::Torn => {
                 let why = "the segment's header is incomplete".to_owned();
-                return Err(Unopened::Damaged(why));
+                return Err(OpenError::Damaged(why));
             }
         };
         if header.segment != segment {
@@ -106,7 +109,7 @@ impl<R: Read> SegmentReader<R> {
                 "the file's name does not match its header, which says segment {}",
                 header.segment
             );
-            return Err(Unopened::Damaged(why));
+            return Err(OpenError::Damaged(why));
         }
         Ok(Self {
             input,
@@ -118,7 +121,7 @@ impl<R: Read> SegmentReader<R> {
             records: 0,
             issued: IssuedWithin::NONE,
             as_of_ms: header.as_of_ms,
-            kept_ms: header.kept_ms,
+            uptime_ms: header.uptime_ms,
             uncounted_at_most: header.uncounted_at_most,
             closed: None,
             file_bytes,
@@ -165,8 +168,8 @@ impl<R: Read> SegmentReader<R> {
     }
 
     /// The node's cumulative uptime at the current position, in milliseconds.
-    pub(super) const fn kept_ms(&self) -> u64 {
-        self.kept_ms
+    pub(super) const fn uptime_ms(&self) -> u64 {
+        self.uptime_ms
     }
 
     /// The maximum number of records that may have been dropped without being counted in what was
@@ -203,7 +206,7 @@ impl<R: Read> SegmentReader<R> {
     }
 
     fn apply_frame(&mut self, kind: Kind) -> Result<Step, String> {
-        let text = |error: super::format::Unreadable| error.to_string();
+        let text = |error: super::format::DecodeError| error.to_string();
         if self.closed.is_some() {
             return Err("a frame follows the closing frame".to_owned());
         }
@@ -217,7 +220,7 @@ impl<R: Read> SegmentReader<R> {
             Kind::Mark => {
                 let mark = Mark::decode(&self.payload).map_err(text)?;
                 self.as_of_ms = mark.as_of_ms;
-                self.kept_ms = self.kept_ms.max(mark.kept_ms);
+                self.uptime_ms = self.uptime_ms.max(mark.uptime_ms);
                 self.uncounted_at_most = mark.uncounted_at_most;
                 Ok(Step::Passed)
             }
@@ -235,7 +238,7 @@ impl<R: Read> SegmentReader<R> {
                     false => Err("the counts of refused requests are not valid".to_owned()),
                 }
             }
-            Kind::SumsHeader | Kind::Sums => Err(
+            Kind::RollupHeader | Kind::Rollups => Err(
                 "the segment has a frame of hourly rollups, which belong in separate files"
                     .to_owned(),
             ),
@@ -315,8 +318,8 @@ impl Opening {
     /// Reads the first frames of a segment.
     ///
     /// # Errors
-    /// [`Unopened`].
-    pub(super) fn read(directory: &Path, segment: u64) -> Result<Self, Unopened> {
+    /// [`OpenError`].
+    pub(super) fn read(directory: &Path, segment: u64) -> Result<Self, OpenError> {
         let mut reader = SegmentReader::open(directory, segment, u64::MAX)?;
         let mut opening = Self {
             header: *reader.header(),
@@ -324,7 +327,7 @@ impl Opening {
             deleted: None,
         };
         for _ in 0..2 {
-            match reader.step().map_err(Unopened::Io)? {
+            match reader.step().map_err(OpenError::Io)? {
                 Step::Gap(gap) if opening.gap.is_none() => opening.gap = Some(gap),
                 Step::Deleted(through) => opening.deleted = Some(through),
                 _ => break,
@@ -347,7 +350,8 @@ impl Opening {
 /// Whether the gap at the beginning of a segment only shows that its writer did not know the format
 /// of the previous one. Such a build records that whole segment as damaged, with its size.
 fn is_rollback(directory: &Path, header: &SegmentHeader, gap: &Gap) -> bool {
-    if gap.cause != Cause::Damage || header.version != Version::First || header.former.length > 0 {
+    if gap.cause != Cause::Damage || header.version != Version::First || header.previous.length > 0
+    {
         return false;
     }
     match SegmentReader::open(directory, header.segment.saturating_sub(1), u64::MAX) {
@@ -355,7 +359,7 @@ fn is_rollback(directory: &Path, header: &SegmentHeader, gap: &Gap) -> bool {
             previous.header().version == Version::Second && previous.file_bytes() == gap.torn_bytes
         }
         // A missing segment is reported as such, unless it was deleted for its age.
-        Err(Unopened::Io(error)) => error.kind() == io::ErrorKind::NotFound,
-        Err(Unopened::Damaged(_)) => false,
+        Err(OpenError::Io(error)) => error.kind() == io::ErrorKind::NotFound,
+        Err(OpenError::Damaged(_)) => false,
     }
 }

@@ -20,14 +20,15 @@ use tokio::sync::watch;
 use super::{
     Issued, Refused,
     format::Version,
-    lanes::{Lane, thread_number},
+    queues::{RecordQueue, thread_number},
 };
 
 /// Records are behind when the file lacks one that was enqueued this long ago. A record is normally
 /// in the file after a tenth of this, so that a machine that is busy for a moment does not count as
 /// behind.
 const BEHIND_AFTER: Duration = Duration::from_secs(1);
-/// How long a credential waits at most for its record to be synced. A client then asks another node.
+/// How long a credential waits at most for its record to be synced. A client then asks another
+/// node.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The capacity of the queue of refused requests.
@@ -38,7 +39,7 @@ const USES_AT_ONCE: usize = 200_000;
 
 /// Why a token must not be issued: it would have no record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum Unrecorded {
+pub enum RecordError {
     /// All queues are full, and the cluster's setting is `refuse`.
     #[error("this node cannot write its issuance log fast enough, or cannot write it at all")]
     Full,
@@ -54,7 +55,7 @@ pub enum Unrecorded {
 /// call.
 #[derive(Debug)]
 pub struct Recorder {
-    lanes: Box<[Lane]>,
+    queues: Box<[RecordQueue]>,
     /// This process has a segment, so the next start can record a gap for what it could not write.
     begun: AtomicBool,
     closed: AtomicBool,
@@ -78,7 +79,7 @@ pub struct Recorder {
     /// The head of the chain of hourly rollups.
     sums: Mutex<Option<SumsHead>>,
     /// The estimated retention period in milliseconds; 0 if not known yet.
-    reach_ms: AtomicU64,
+    retention_estimate_ms: AtomicU64,
     cluster_version: AtomicU32,
     writer: OnceLock<Thread>,
 }
@@ -89,7 +90,9 @@ impl Recorder {
         let threads = threads.clamp(1, 256);
         let each = waiting.div_ceil(threads);
         Self {
-            lanes: (0..threads).map(|_| Lane::with_room_for(each)).collect(),
+            queues: (0..threads)
+                .map(|_| RecordQueue::with_room_for(each))
+                .collect(),
             begun: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             drops: AtomicBool::new(false),
@@ -101,7 +104,7 @@ impl Recorder {
             syncs_done: watch::Sender::new(0),
             head: Mutex::new(None),
             sums: Mutex::new(None),
-            reach_ms: AtomicU64::new(0),
+            retention_estimate_ms: AtomicU64::new(0),
             cluster_version: AtomicU32::new(1),
             writer: OnceLock::new(),
         }
@@ -111,17 +114,17 @@ impl Recorder {
     /// after this has succeeded.
     ///
     /// # Errors
-    /// [`Unrecorded`]: nothing was recorded, and the token must not be issued.
-    pub fn record(&self, issued: Issued, when_behind: WhenBehind) -> Result<(), Unrecorded> {
-        let Some(own) = self.own_lane() else {
-            return Err(Unrecorded::Full);
+    /// [`RecordError`]: nothing was recorded, and the token must not be issued.
+    pub fn record(&self, issued: Issued, when_behind: WhenBehind) -> Result<(), RecordError> {
+        let Some(own) = self.own_queue() else {
+            return Err(RecordError::Full);
         };
         let _handing_over = own.enter();
         if self.closed.load(Ordering::SeqCst) {
-            return Err(Unrecorded::Closed);
+            return Err(RecordError::Closed);
         }
         if !self.has_begun() {
-            return Err(Unrecorded::Full);
+            return Err(RecordError::Full);
         }
         if when_behind == WhenBehind::Drop {
             self.expect_drops();
@@ -132,8 +135,8 @@ impl Recorder {
             Ok(()) => return Ok(()),
             Err(issued) => issued,
         };
-        for lane in &self.lanes {
-            unplaced = match lane.push(unplaced) {
+        for queue in &self.queues {
+            unplaced = match queue.push(unplaced) {
                 Ok(()) => return Ok(()),
                 Err(issued) => issued,
             };
@@ -143,7 +146,7 @@ impl Recorder {
                 own.drop_one(unplaced.id.issuer());
                 Ok(())
             }
-            WhenBehind::Drop | WhenBehind::Refuse => Err(Unrecorded::Full),
+            WhenBehind::Drop | WhenBehind::Refuse => Err(RecordError::Full),
         }
     }
 
@@ -151,8 +154,8 @@ impl Recorder {
     /// process of this node finds it whatever happens to this one. One sync serves all that wait.
     ///
     /// # Errors
-    /// [`Unrecorded::Unsynced`], after a few seconds.
-    pub async fn synced(&self) -> Result<(), Unrecorded> {
+    /// [`RecordError::Unsynced`], after a few seconds.
+    pub async fn synced(&self) -> Result<(), RecordError> {
         let own = self.syncs_wanted.fetch_add(1, Ordering::SeqCst) + 1;
         if let Some(writer) = self.writer.get() {
             writer.unpark();
@@ -161,7 +164,7 @@ impl Recorder {
         let synced = tokio::time::timeout(SYNC_TIMEOUT, done.wait_for(|done| *done >= own)).await;
         match synced {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(Unrecorded::Unsynced),
+            Ok(Err(_)) | Err(_) => Err(RecordError::Unsynced),
         }
     }
 
@@ -207,27 +210,28 @@ impl Recorder {
         head.map(|head| RecordsHead { sums, ..head })
     }
 
-    pub(super) fn set_sums(&self, sums: SumsHead) {
+    pub(super) fn set_rollups_head(&self, sums: SumsHead) {
         *self.sums.lock() = Some(sums);
     }
 
     /// For how long the records are kept at the present rate, in milliseconds; `None` while that is
     /// not known.
-    pub fn reach_ms(&self) -> Option<u64> {
-        let reach = self.reach_ms.load(Ordering::Relaxed);
+    pub fn retention_estimate_ms(&self) -> Option<u64> {
+        let reach = self.retention_estimate_ms.load(Ordering::Relaxed);
         (reach != 0).then_some(reach)
     }
 
     pub(super) fn set_reach_ms(&self, reach: Option<u64>) {
-        self.reach_ms.store(reach.unwrap_or(0), Ordering::Relaxed);
+        self.retention_estimate_ms
+            .store(reach.unwrap_or(0), Ordering::Relaxed);
     }
 
     pub(super) fn set_head(&self, head: RecordsHead) {
         *self.head.lock() = Some(head);
     }
 
-    /// Sets the cluster version, which selects the format of the files: they stay readable for every
-    /// build that the node can be rolled back to.
+    /// Sets the cluster version, which selects the format of the files: they stay readable for
+    /// every build that the node can be rolled back to.
     pub fn set_cluster_version(&self, version: u32) {
         self.cluster_version.fetch_max(version, Ordering::AcqRel);
     }
@@ -281,7 +285,8 @@ impl Recorder {
     /// Whether all queues are full. The others are checked only when this thread's own is.
     pub fn is_full(&self) -> bool {
         !self.has_begun()
-            || (self.own_lane().is_none_or(Lane::is_full) && self.lanes.iter().all(Lane::is_full))
+            || (self.own_queue().is_none_or(RecordQueue::is_full)
+                && self.queues.iter().all(RecordQueue::is_full))
     }
 
     /// Accepts records from now on. To be called once the first segment of this process is on the
@@ -295,8 +300,8 @@ impl Recorder {
     }
 
     /// The queue of this thread.
-    fn own_lane(&self) -> Option<&Lane> {
-        self.lanes.get(thread_number() % self.lanes.len().max(1))
+    fn own_queue(&self) -> Option<&RecordQueue> {
+        self.queues.get(thread_number() % self.queues.len().max(1))
     }
 
     /// Whether the file lacks a record that was enqueued more than a second ago.
@@ -307,12 +312,12 @@ impl Recorder {
 
     /// How many records wait to be written.
     pub fn waiting(&self) -> usize {
-        self.lanes.iter().map(Lane::len).sum()
+        self.queues.iter().map(RecordQueue::len).sum()
     }
 
     /// How many records can wait at most.
     pub fn room(&self) -> usize {
-        self.lanes.iter().map(Lane::capacity).sum()
+        self.queues.iter().map(RecordQueue::capacity).sum()
     }
 
     /// Takes no more records, and wakes the writer to write the rest.
@@ -330,19 +335,19 @@ impl Recorder {
     /// Whether the recorder is closed and no thread is enqueueing a record any more. Every record
     /// taken is then in a queue or already written.
     pub(super) fn is_quiet(&self) -> bool {
-        self.is_closed() && self.lanes.iter().all(Lane::is_quiet)
+        self.is_closed() && self.queues.iter().all(RecordQueue::is_quiet)
     }
 
     /// Drops all waiting records.
     #[cfg(feature = "measured")]
     pub fn forget(&self) {
-        for lane in &self.lanes {
-            while lane.pop().is_some() {}
+        for queue in &self.queues {
+            while queue.pop().is_some() {}
         }
     }
 
-    pub(super) fn lanes(&self) -> &[Lane] {
-        &self.lanes
+    pub(super) fn queues(&self) -> &[RecordQueue] {
+        &self.queues
     }
 
     /// Sets the writer's thread, which [`Recorder::close`] wakes.

@@ -6,11 +6,11 @@ use chancery_credential::IssuerNumber;
 
 use super::{
     Cause, Gap,
-    behind::{empty_sector_behind, synced_by_marks_behind},
     boot::BootId,
     disk::{Directory, EndedSegment},
     format::{Ending, SegmentEnd},
-    read::{SegmentReader, Step, Unopened},
+    power_loss::{has_empty_sector_after, synced_by_marks_after},
+    read::{OpenError, SegmentReader, Step},
     tail::MAX_UNSYNCED,
     writer::BATCH_BYTES,
 };
@@ -19,10 +19,10 @@ use super::{
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct NextSegment {
     pub(super) number: u64,
-    pub(super) former: SegmentEnd,
+    pub(super) previous: SegmentEnd,
     pub(super) records_before: u64,
     /// The node's cumulative uptime so far, in milliseconds.
-    pub(super) kept_ms: u64,
+    pub(super) uptime_ms: u64,
     /// What the previous process may have lost.
     pub(super) gap: Option<Gap>,
 }
@@ -51,8 +51,8 @@ pub(super) fn recover(
     };
     let mut reader = match SegmentReader::open(directory.path(), last.segment, u64::MAX) {
         Ok(reader) => reader,
-        Err(Unopened::Io(error)) => return Err(error),
-        Err(Unopened::Damaged(_)) => {
+        Err(OpenError::Io(error)) => return Err(error),
+        Err(OpenError::Damaged(_)) => {
             let gap = gap_of_unknown_size(Cause::Damage, issuers_of(None), now_ms);
             return Ok(after_unreadable(directory, kept, last, gap));
         }
@@ -84,9 +84,9 @@ pub(super) fn recover(
     });
     Ok(NextSegment {
         number: last.segment + 1,
-        former: reader.end(),
+        previous: reader.end(),
         records_before: header.records_before + reader.records_read(),
-        kept_ms: reader.kept_ms(),
+        uptime_ms: reader.uptime_ms(),
         gap,
     })
 }
@@ -115,7 +115,7 @@ fn cause_of(directory: &Directory, reader: &SegmentReader, boot: BootId) -> io::
     let header = reader.header();
     let broken_at = reader.offset();
     let (segment, process) = (header.segment, header.process);
-    let synced = match synced_by_marks_behind(directory.path(), segment, process, broken_at) {
+    let synced = match synced_by_marks_after(directory.path(), segment, process, broken_at) {
         Ok(synced) => synced,
         // It is compressed, so it was closed and whole.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Cause::Damage),
@@ -129,7 +129,7 @@ fn cause_of(directory: &Directory, reader: &SegmentReader, boot: BootId) -> io::
     }
     let path = directory.path();
     Ok(match cause_of_interruption(reader, boot) {
-        Cause::Crash if empty_sector_behind(path, segment, broken_at)? => Cause::VolumeLoss,
+        Cause::Crash if has_empty_sector_after(path, segment, broken_at)? => Cause::VolumeLoss,
         Cause::Crash => Cause::Damage,
         cause => cause,
     })
@@ -184,9 +184,9 @@ fn after_unreadable(
         .filter_map(|kept| begun_at(directory, kept));
     NextSegment {
         number: last.segment + 1,
-        former: SegmentEnd::default(),
+        previous: SegmentEnd::default(),
         records_before: 0,
-        kept_ms: headers.into_iter().next().unwrap_or_default(),
+        uptime_ms: headers.into_iter().next().unwrap_or_default(),
         gap: Some(Gap {
             torn_bytes: last.bytes,
             ..gap
@@ -197,9 +197,9 @@ fn after_unreadable(
 /// Sets when each segment ended, by the header of the next one. If that cannot be read, the segment
 /// ended before the next one that can.
 pub(super) fn set_end_times(directory: &Directory, kept: &mut [EndedSegment], next: &NextSegment) {
-    let mut ended_at = next.kept_ms;
+    let mut ended_at = next.uptime_ms;
     for segment in kept.iter_mut().rev() {
-        segment.kept_ms = ended_at;
+        segment.uptime_ms = ended_at;
         if let Some(begun_at) = begun_at(directory, segment) {
             ended_at = ended_at.min(begun_at);
         }
@@ -208,5 +208,5 @@ pub(super) fn set_end_times(directory: &Directory, kept: &mut [EndedSegment], ne
 
 fn begun_at(directory: &Directory, segment: &EndedSegment) -> Option<u64> {
     let reader = SegmentReader::open(directory.path(), segment.segment, u64::MAX).ok()?;
-    Some(reader.header().kept_ms)
+    Some(reader.header().uptime_ms)
 }

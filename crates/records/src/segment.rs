@@ -116,12 +116,12 @@ impl Segment {
     }
 
     /// Appends a progress mark, which includes the synced length of the segment.
-    pub(super) fn mark(&mut self, as_of_ms: u64, kept_ms: u64, uncounted_at_most: u64) {
+    pub(super) fn mark(&mut self, as_of_ms: u64, uptime_ms: u64, uncounted_at_most: u64) {
         let mark = Mark {
             segment: self.header.segment,
             process: self.header.process,
             as_of_ms,
-            kept_ms,
+            uptime_ms,
             uncounted_at_most,
             synced: self.tail.safe(),
         };
@@ -174,9 +174,9 @@ impl Segment {
         self.tail.length() >= bytes || self.names.is_full()
     }
 
-    /// The segment's age, given the node's current cumulative uptime `kept_ms`.
-    pub(super) const fn age_ms(&self, kept_ms: u64) -> u64 {
-        kept_ms.saturating_sub(self.header.kept_ms)
+    /// The segment's age, given the node's current cumulative uptime `uptime_ms`.
+    pub(super) const fn age_ms(&self, uptime_ms: u64) -> u64 {
+        uptime_ms.saturating_sub(self.header.uptime_ms)
     }
 
     pub(super) const fn ending(&self) -> Option<Ending> {

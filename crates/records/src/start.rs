@@ -43,7 +43,7 @@ pub enum RecordsError {
 
 /// The process that writes the records.
 #[derive(Debug, Clone, Copy)]
-pub struct Author {
+pub struct WriterIdentity {
     pub node: NodeNumber,
     pub lineage: Lineage,
     /// Distinguishes this process from all others of the node.
@@ -92,7 +92,7 @@ pub fn start(
     path: &Path,
     limits: &RecordLimits,
     threads: usize,
-    author: Author,
+    author: WriterIdentity,
     issuers_of: &dyn Fn(Option<u64>) -> Vec<IssuerNumber>,
     guard: impl Send + 'static,
 ) -> Result<Records, RecordsError> {
@@ -105,7 +105,7 @@ pub(super) fn start_with_clock(
     path: &Path,
     limits: &RecordLimits,
     threads: usize,
-    author: Author,
+    author: WriterIdentity,
     issuers_of: &dyn Fn(Option<u64>) -> Vec<IssuerNumber>,
     wall: WallClock,
     guard: impl Send + 'static,
@@ -137,7 +137,7 @@ pub(super) fn start_on_disk<D: Disk + 'static>(
     disk: D,
     limits: &RecordLimits,
     threads: usize,
-    author: Author,
+    author: WriterIdentity,
     found: (NextSegment, Vec<EndedSegment>),
     wall: WallClock,
     guard: impl Send + 'static,

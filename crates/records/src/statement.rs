@@ -56,7 +56,7 @@ pub(super) struct Leaves {
 type Common = ([u32; 9], Scope);
 
 /// The cache's capacity. It needs a limit because each derived token has different ancestors.
-const MOST_COMMON: usize = 1 << 14;
+const MAX_CACHED: usize = 1 << 14;
 
 impl Leaves {
     /// The JSON of the record's [`Mint`].
@@ -72,7 +72,7 @@ impl Leaves {
             record.key,
             record.network,
         ];
-        if self.common.len() >= MOST_COMMON {
+        if self.common.len() >= MAX_CACHED {
             self.common.clear();
         }
         let common = self.common.entry((numbers, record.scope));

@@ -15,10 +15,10 @@ use super::{GrantUsed, Issued, Network, Refused};
 /// than this in a few seconds.
 const MAX_ROWS: usize = 100_000;
 /// The maximum number of distinct usage keys for one agent. Further keys are counted together.
-const MAX_OF_AGENT: u32 = 64;
+const MAX_PER_AGENT: u32 = 64;
 
 /// How often an instance is reported while its address stays the same.
-const TOLD_EVERY_S: u64 = 5;
+const REPORT_EVERY_S: u64 = 5;
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct UsageKey {
@@ -33,7 +33,7 @@ struct UsageKey {
 
 /// Request counts since the last collection.
 #[derive(Debug, Default)]
-pub(super) struct Counting {
+pub(super) struct UsageCounter {
     ways: HashMap<UsageKey, (u32, u64), RandomState>,
     /// The number of distinct usage keys of each agent.
     of_agent: HashMap<SpiffeId, u32, RandomState>,
@@ -43,7 +43,7 @@ pub(super) struct Counting {
     seen: Vec<Uses>,
 }
 
-impl Counting {
+impl UsageCounter {
     pub(super) fn add(&mut self, issued: Issued) {
         // A gateway requested it, with its own key and from its own address.
         if issued.audience.is_for_assertions() {
@@ -82,7 +82,7 @@ impl Counting {
             return;
         }
         let known = self.instances.get(&instance);
-        if known.is_some_and(|(known, told)| *known == address && at < told + TOLD_EVERY_S)
+        if known.is_some_and(|(known, told)| *known == address && at < told + REPORT_EVERY_S)
             || self.seen.len() >= MAX_ROWS
         {
             return;
@@ -110,7 +110,7 @@ impl Counting {
             // Limit the keys per agent, because an agent can make up any number of audiences.
             let ways = self.of_agent.entry(way.agent.clone()).or_default();
             *ways = ways.saturating_add(1);
-            if *ways > MAX_OF_AGENT {
+            if *ways > MAX_PER_AGENT {
                 (way.audience, way.grant, way.network, way.delegator) = (None, None, None, None);
             }
             if self.ways.len() >= MAX_ROWS && !self.ways.contains_key(&way) {
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn a_gateways_assertion_is_not_the_agents_activity() {
-        let mut counting = Counting::default();
+        let mut counting = UsageCounter::default();
         counting.add(Issued {
             audience: "urn:chancery:gateway:aws".parse().unwrap(),
             ..issued(1, 0)

@@ -6,9 +6,9 @@ use chancery_credential::{Lineage, NodeNumber};
 
 use super::{
     Damage, Gap, NotedHead, Standing,
-    noted::Noted,
+    committed_heads::HeadChecker,
     read::{Opening, SegmentReader},
-    sums,
+    rollups,
     walk::{Visitor, segments, walk},
 };
 
@@ -74,12 +74,14 @@ pub fn verify(directory: &Path) -> io::Result<Report> {
 pub fn verify_noted(directory: &Path, heads: &[NotedHead]) -> io::Result<Report> {
     // After `chancery recover` a node starts a new log, so ignore heads with another cluster ID.
     let lineage = newest(directory)?.map(|opening| opening.header.lineage);
-    let own = heads.iter().filter(|it| Some(it.head.lineage) == lineage);
+    let own = heads
+        .iter()
+        .filter(|committed| Some(committed.head.lineage) == lineage);
     let own: Vec<NotedHead> = own.copied().collect();
     let is_strange = own.is_empty() && !heads.is_empty();
     let mut verification = Verification {
         report: Report::default(),
-        noted: Noted::new(&own),
+        noted: HeadChecker::new(&own),
     };
     let walked = walk(directory, &mut verification)?;
     let Verification { mut report, noted } = verification;
@@ -88,7 +90,7 @@ pub fn verify_noted(directory: &Path, heads: &[NotedHead]) -> io::Result<Report>
     report.damage = walked.damage;
     report.heads_found = noted.found;
     report.damage.extend(noted.into_damage());
-    report.damage.extend(sums::check(directory, &own)?);
+    report.damage.extend(rollups::check(directory, &own)?);
     if is_strange {
         let lineage = lineage.map(|it| it.to_string()).unwrap_or_default();
         report.damage.push(Damage {
@@ -120,7 +122,7 @@ pub(super) fn newest(directory: &Path) -> io::Result<Option<Opening>> {
 
 struct Verification<'a> {
     report: Report,
-    noted: Noted<'a>,
+    noted: HeadChecker<'a>,
 }
 
 impl Visitor for Verification<'_> {

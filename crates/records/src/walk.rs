@@ -10,7 +10,7 @@ use super::{
     files::exists,
     format::{Ending, SegmentEnd, SegmentHeader, segment_number, segment_path},
     inherited::{expired_through, is_partial},
-    read::{Opening, SegmentReader, Step, Unopened},
+    read::{OpenError, Opening, SegmentReader, Step},
 };
 
 /// A corrupt, modified or missing part of the log.
@@ -83,7 +83,7 @@ pub(super) fn walk(directory: &Path, visitor: &mut dyn Visitor) -> io::Result<Wa
     let mut walk = Walk {
         directory,
         walked: Walked::default(),
-        former: None,
+        previous: None,
         node: None,
         missing: Vec::new(),
         vanished: Vec::new(),
@@ -149,7 +149,7 @@ struct Walk<'a> {
     directory: &'a Path,
     walked: Walked,
     /// The end of the previous segment and the number of records up to there, if it was read.
-    former: Option<(SegmentEnd, u64)>,
+    previous: Option<(SegmentEnd, u64)>,
     /// The node whose records these are, by the first readable segment.
     node: Option<NodeNumber>,
     /// Ranges of segments that are missing: first and last.
@@ -173,7 +173,7 @@ impl Walk<'_> {
     fn note_missing(&mut self, expected: u64, found: u64) {
         if expected < found {
             self.missing.push((expected, found - 1));
-            self.former = None;
+            self.previous = None;
         }
     }
 
@@ -182,7 +182,8 @@ impl Walk<'_> {
         // The node did not delete a segment while an older one is still there.
         let is_pruned = !exists(self.directory, self.walked.first);
         let vanished = self.vanished.iter().copied();
-        let unexplained = vanished.filter(|it| !is_pruned || *it > self.walked.deleted_through);
+        let unexplained =
+            vanished.filter(|segment| !is_pruned || *segment > self.walked.deleted_through);
         self.missing
             .extend(unexplained.map(|segment| (segment, segment)));
         for (from, to) in std::mem::take(&mut self.missing) {
@@ -231,21 +232,21 @@ impl Walk<'_> {
         self.check_opening(&opening);
         let next_header = next.as_ref().map(|next| &next.header);
         if !visitor.wants(&opening.header, next_header) {
-            self.former = None;
+            self.previous = None;
             return Ok(ControlFlow::Continue(None));
         }
         self.read(&opening, next.as_ref(), visitor)
     }
 
     /// Notes a segment that cannot be opened.
-    fn skip(&mut self, segment: u64, why: Unopened) -> io::Result<()> {
-        self.former = None;
+    fn skip(&mut self, segment: u64, why: OpenError) -> io::Result<()> {
+        self.previous = None;
         match why {
-            Unopened::Io(error) if error.kind() == io::ErrorKind::NotFound => {
+            OpenError::Io(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.vanished.push(segment);
             }
-            Unopened::Io(error) => return Err(error),
-            Unopened::Damaged(why) => self.damage(segment, 0, why),
+            OpenError::Io(error) => return Err(error),
+            OpenError::Damaged(why) => self.damage(segment, 0, why),
         }
         Ok(())
     }
@@ -268,8 +269,8 @@ impl Walk<'_> {
         let through = opening.deleted.unwrap_or_default();
         self.walked.deleted_through = self.walked.deleted_through.max(through);
         let before = header.segment.saturating_sub(1);
-        if let Some((end, records)) = self.former.take().filter(|_| !opening.follows_rollback()) {
-            if end != header.former {
+        if let Some((end, records)) = self.previous.take().filter(|_| !opening.follows_rollback()) {
+            if end != header.previous {
                 let what =
                     "the end of the segment does not match what the next segment's header records";
                 self.damage(before, end.length, what);
@@ -291,7 +292,7 @@ impl Walk<'_> {
                 "the node reported at startup that the segment's last {} bytes were damaged",
                 gap.torn_bytes
             );
-            self.damage(before, header.former.length, what);
+            self.damage(before, header.previous.length, what);
         }
     }
 
@@ -303,7 +304,7 @@ impl Walk<'_> {
     ) -> io::Result<ControlFlow<(), Option<Standing>>> {
         let segment = opening.header.segment;
         let linked = next.filter(|next| !next.follows_rollback());
-        let length = linked.map_or(u64::MAX, |next| next.header.former.length);
+        let length = linked.map_or(u64::MAX, |next| next.header.previous.length);
         let mut reader = match SegmentReader::open(self.directory, segment, length) {
             Ok(reader) => reader,
             Err(why) => {
@@ -340,7 +341,7 @@ impl Walk<'_> {
         let standing = self.standing_at_end(&reader, next, wrong);
         if standing != Standing::Damaged {
             let records = reader.header().records_before + reader.records_read();
-            self.former = Some((reader.end(), records));
+            self.previous = Some((reader.end(), records));
         }
         visitor.ended(&reader, standing);
         Ok(ControlFlow::Continue(Some(standing)))
@@ -384,7 +385,7 @@ impl Walk<'_> {
         if let Some(why) = wrong {
             return Err(why);
         }
-        let length = next.header.former.length;
+        let length = next.header.previous.length;
         if reader.offset() < length {
             return Err(format!(
                 "the segment is truncated: the next segment records its length as {length} bytes"

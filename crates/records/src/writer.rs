@@ -13,16 +13,16 @@ use super::{
     closing::Closer,
     disk::{Disk, EndedSegment},
     format::{Ending, RECORD_BYTES, SegmentHeader, Version},
-    kept::EndedSegments,
-    lanes::Lane,
     outage::Outage,
+    queues::RecordQueue,
     recover::NextSegment,
     refusals::Refusals,
+    retention::EndedSegments,
     segment::{Beginning, Segment},
-    start::Author,
+    start::WriterIdentity,
     syncer::Syncer,
     tail::MAX_UNSYNCED,
-    uses::Counting,
+    uses::UsageCounter,
 };
 
 /// The machine's wall clock, in milliseconds since the Unix epoch. It may be set forwards and back:
@@ -32,7 +32,7 @@ pub(super) type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 /// How often the queues are drained: a fifth of the 100 ms within which a record must be written.
 const DRAIN_EVERY: Duration = Duration::from_millis(20);
 /// How often the queues are polled while they are empty.
-const LOOK_EVERY: Duration = Duration::from_millis(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(60);
 /// How often the file is synced: at most this much is lost in a power loss.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// How often the time is written while nothing is minted: this is how exactly the beginning of the
@@ -43,7 +43,7 @@ const REFUSALS_EVERY_MS: u64 = 60_000;
 /// How often the agents' activity counts are published.
 const USES_EVERY_MS: u64 = 3_000;
 /// How often the retention period is estimated.
-const JUDGE_EVERY_MS: u64 = 10_000;
+const ESTIMATE_EVERY_MS: u64 = 10_000;
 /// The maximum number of records of one batch, and thereby the most that are neither in a queue nor
 /// in the file.
 pub(super) const BATCH_RECORDS: u64 = 4_096;
@@ -71,7 +71,7 @@ pub(super) struct Writer<D> {
     recorder: Arc<Recorder>,
     disk: D,
     limits: RecordLimits,
-    author: Author,
+    author: WriterIdentity,
     syncer: Syncer,
     closer: Option<Closer>,
     wall: WallClock,
@@ -79,7 +79,7 @@ pub(super) struct Writer<D> {
     next: NextSegment,
     kept: EndedSegments,
     /// The node's cumulative uptime when this process started, and the time of that start.
-    kept_before: (u64, BootTime),
+    uptime_at_start: (u64, BootTime),
     /// How many records the segments of this process allow to be dropped without being counted.
     reserved: u64,
     /// What was written last has to be synced without delay.
@@ -94,10 +94,10 @@ pub(super) struct Writer<D> {
     refusals: Refusals,
     refusals_ms: u64,
     /// Activity counts that are not published yet, and when they were last published.
-    uses: Counting,
+    uses: UsageCounter,
     uses_ms: u64,
     /// When the retention period was last estimated.
-    judged_ms: u64,
+    estimated_ms: u64,
     /// Somebody removed the file of the present segment.
     is_gone: bool,
     /// The last segment that was given to the closer.
@@ -111,10 +111,10 @@ pub(super) struct Writer<D> {
     as_of_ms: u64,
     /// When the queues were last asked for dropped records, in milliseconds since the Unix epoch.
     drops_seen_ms: u64,
-    /// When the time was last written, on the scale of `kept_ms`, which no change of the clock
+    /// When the time was last written, on the scale of `uptime_ms`, which no change of the clock
     /// affects.
     marked_ms: u64,
-    first_lane: usize,
+    first_queue: usize,
     /// Whether the queues were empty the last time.
     was_empty: bool,
     synced: BootTime,
@@ -136,7 +136,7 @@ impl<D: Disk> Writer<D> {
         recorder: Arc<Recorder>,
         disk: D,
         limits: RecordLimits,
-        author: Author,
+        author: WriterIdentity,
         (next, kept): (NextSegment, Vec<EndedSegment>),
         wall: WallClock,
     ) -> io::Result<Self> {
@@ -154,7 +154,7 @@ impl<D: Disk> Writer<D> {
             wall,
             segment: None,
             counted: (next.records_before, 0),
-            kept_before: (next.kept_ms, SystemClock::boot()),
+            uptime_at_start: (next.uptime_ms, SystemClock::boot()),
             reserved: 0,
             sync_at_once: false,
             sync_unmarked: false,
@@ -164,16 +164,16 @@ impl<D: Disk> Writer<D> {
             closing: 0,
             refusals: Refusals::default(),
             refusals_ms: 0,
-            uses: Counting::default(),
+            uses: UsageCounter::default(),
             uses_ms: 0,
-            judged_ms: 0,
+            estimated_ms: 0,
             is_gone: false,
-            marked_ms: next.kept_ms,
+            marked_ms: next.uptime_ms,
             next,
             kept: EndedSegments::new(kept),
             as_of_ms: started_ms,
             drops_seen_ms: started_ms,
-            first_lane: 0,
+            first_queue: 0,
             was_empty: false,
             synced: SystemClock::boot(),
             last_sync_failed: false,
@@ -209,7 +209,7 @@ impl<D: Disk> Writer<D> {
                 }
             }
             thread::park_timeout(if self.was_empty {
-                LOOK_EVERY
+                POLL_INTERVAL
             } else {
                 DRAIN_EVERY
             });
@@ -242,7 +242,7 @@ impl<D: Disk> Writer<D> {
                 self.kept.resize(closed.segment, bytes);
             }
             if let Some(sums) = closed.sums {
-                self.recorder.set_sums(sums);
+                self.recorder.set_rollups_head(sums);
             }
         }
         if self.finish_segment()? == Some(Ending::Stopped) {
@@ -276,18 +276,18 @@ impl<D: Disk> Writer<D> {
                 self.refusals.add(refused);
             }
         }
-        let kept_ms = self.kept_ms();
-        let are_due = kept_ms.saturating_sub(self.refusals_ms) >= REFUSALS_EVERY_MS;
+        let uptime_ms = self.uptime_ms();
+        let are_due = uptime_ms.saturating_sub(self.refusals_ms) >= REFUSALS_EVERY_MS;
         if (are_due || last)
             && !self.refusals.is_empty()
             && let Some(segment) = self.segment.as_mut()
         {
             segment.refusals(&mut self.refusals);
-            self.refusals_ms = kept_ms;
+            self.refusals_ms = uptime_ms;
         }
-        if last || kept_ms.saturating_sub(self.uses_ms) >= USES_EVERY_MS {
+        if last || uptime_ms.saturating_sub(self.uses_ms) >= USES_EVERY_MS {
             self.recorder.add_uses(self.uses.take());
-            self.uses_ms = kept_ms;
+            self.uses_ms = uptime_ms;
         }
         if drained && last {
             if let Some(segment) = self.segment.as_mut() {
@@ -301,7 +301,7 @@ impl<D: Disk> Writer<D> {
 
     /// Begins another segment when this one is large or old enough, or the format has changed.
     fn rotate_when_due(&mut self, now_ms: u64) -> io::Result<()> {
-        let (kept_ms, limits) = (self.kept_ms(), &self.limits);
+        let (uptime_ms, limits) = (self.uptime_ms(), &self.limits);
         let age_ms = limits.segment_seconds.saturating_mul(1000);
         let is_gone = std::mem::take(&mut self.is_gone);
         if is_gone {
@@ -315,7 +315,7 @@ impl<D: Disk> Writer<D> {
             is_gone
                 || segment.version() != format
                 || segment.is_full(limits.segment_bytes)
-                || segment.age_ms(kept_ms) >= age_ms
+                || segment.age_ms(uptime_ms) >= age_ms
         };
         let Some(segment) = self.segment.as_mut().filter(is_due) else {
             return Ok(());
@@ -414,14 +414,14 @@ impl<D: Disk> Writer<D> {
         self.kept.push(EndedSegment {
             segment: segment.number(),
             bytes: segment.end().length,
-            kept_ms: self.kept_ms(),
-            is_sealed: false,
+            uptime_ms: self.uptime_ms(),
+            is_compressed: false,
         });
         self.next = NextSegment {
             number: segment.number() + 1,
-            former: segment.end(),
+            previous: segment.end(),
             records_before: segment.records(),
-            kept_ms: self.kept_ms(),
+            uptime_ms: self.uptime_ms(),
             gap: None,
         };
         Ok(Some(ending))
@@ -446,16 +446,16 @@ impl<D: Disk> Writer<D> {
                 process: self.author.process,
                 boot: self.author.boot.0,
                 begun_ms: now_ms,
-                former: self.next.former,
+                previous: self.next.previous,
                 as_of_ms: self.as_of_ms,
                 records_before: self.next.records_before,
                 waiting_at_most: self.recorder.room() as u64 + BATCH_RECORDS,
                 uncounted_at_most: reserved,
                 unsynced_at_most: UNSYNCED_RECORDS,
-                kept_ms: self.kept_ms(),
+                uptime_ms: self.uptime_ms(),
             },
             gap: self.next.gap.clone(),
-            deleted: self.kept.last_to_delete(&self.limits, self.kept_ms()),
+            deleted: self.kept.last_to_delete(&self.limits, self.uptime_ms()),
         };
         let (bytes, chain) = beginning.encode();
         let file = self.disk.create(self.next.number, &bytes)?;
@@ -468,7 +468,7 @@ impl<D: Disk> Writer<D> {
         self.recorder.begin();
         self.counted.1 = 0;
         self.sync_unmarked = false;
-        self.marked_ms = self.kept_ms();
+        self.marked_ms = self.uptime_ms();
         self.synced = SystemClock::boot();
         let Some(closer) = &self.closer else {
             if let Some(through) = beginning.deleted {
@@ -489,8 +489,8 @@ impl<D: Disk> Writer<D> {
     }
 
     /// The cumulative uptime of this node's processes, in milliseconds.
-    fn kept_ms(&self) -> u64 {
-        let (before_ms, began) = self.kept_before;
+    fn uptime_ms(&self) -> u64 {
+        let (before_ms, began) = self.uptime_at_start;
         let since = SystemClock::boot().since(began).unwrap_or_default();
         before_ms.saturating_add(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
@@ -510,20 +510,20 @@ impl<D: Disk> Writer<D> {
             return false;
         };
         let recorder = self.recorder.clone();
-        let lanes = recorder.lanes();
+        let queues = recorder.queues();
         let mut room = BATCH_RECORDS;
         let mut drained = true;
         // Each pass begins with another queue, so that none waits behind a busy one for ever.
-        'lanes: for step in 0..lanes.len() {
-            let number = (self.first_lane + step) % lanes.len();
-            while let Some(issued) = lanes.get(number).and_then(Lane::pop) {
+        'queues: for step in 0..queues.len() {
+            let number = (self.first_queue + step) % queues.len();
+            while let Some(issued) = queues.get(number).and_then(RecordQueue::pop) {
                 room -= 1;
                 let batch = segment.add(&issued);
                 self.uses.add(issued);
                 if batch >= BATCH_BYTES || room == 0 {
-                    self.first_lane = number + 1;
+                    self.first_queue = number + 1;
                     drained = false;
-                    break 'lanes;
+                    break 'queues;
                 }
             }
         }
@@ -532,27 +532,27 @@ impl<D: Disk> Writer<D> {
             self.as_of_ms = now_ms;
         }
         let written = segment.end_batch(self.as_of_ms) > 0;
-        if let Some(gap) = dropped(lanes, self.drops_seen_ms, now_ms) {
+        if let Some(gap) = dropped(queues, self.drops_seen_ms, now_ms) {
             counter!("chancery_records_dropped_total").increment(gap.records);
             segment.gap(&gap);
             segment.allow_drops_later(gap.records);
             self.outage.dropped(gap.records);
         }
         self.drops_seen_ms = now_ms;
-        let kept_ms = self.kept_ms();
+        let uptime_ms = self.uptime_ms();
         if written {
-            self.marked_ms = kept_ms;
+            self.marked_ms = uptime_ms;
         }
-        if kept_ms.saturating_sub(self.judged_ms) >= JUDGE_EVERY_MS {
-            self.judged_ms = kept_ms;
+        if uptime_ms.saturating_sub(self.estimated_ms) >= ESTIMATE_EVERY_MS {
+            self.estimated_ms = uptime_ms;
             let gone = self.segment.as_ref().map(Segment::number);
             self.is_gone = gone.is_some_and(|segment| !self.disk.has(segment));
             let written = (self.segment.as_ref()).map_or((0, 0), |segment| {
-                (segment.tail.length(), segment.age_ms(kept_ms))
+                (segment.tail.length(), segment.age_ms(uptime_ms))
             });
-            (self.recorder).set_reach_ms(self.kept.reach_ms(&self.limits, written));
+            (self.recorder).set_reach_ms(self.kept.retention_estimate_ms(&self.limits, written));
         }
-        let idle = drained && kept_ms.saturating_sub(self.marked_ms) >= MARK_EVERY_MS;
+        let idle = drained && uptime_ms.saturating_sub(self.marked_ms) >= MARK_EVERY_MS;
         if idle || self.sync_unmarked {
             self.mark();
         }
@@ -562,10 +562,10 @@ impl<D: Disk> Writer<D> {
 
     /// Appends a mark.
     fn mark(&mut self) {
-        let (kept_ms, reserved) = (self.kept_ms(), self.reserved);
+        let (uptime_ms, reserved) = (self.uptime_ms(), self.reserved);
         if let Some(segment) = self.segment.as_mut() {
-            segment.mark(self.as_of_ms, kept_ms, reserved);
-            self.marked_ms = kept_ms;
+            segment.mark(self.as_of_ms, uptime_ms, reserved);
+            self.marked_ms = uptime_ms;
             self.sync_unmarked = false;
         }
     }
@@ -588,9 +588,9 @@ impl<D: Disk> Writer<D> {
 
 /// The records that were dropped since the queues were last asked. The gap covers both times, even
 /// if the clock was set back in between.
-fn dropped(lanes: &[Lane], from_ms: u64, to_ms: u64) -> Option<Gap> {
+fn dropped(queues: &[RecordQueue], from_ms: u64, to_ms: u64) -> Option<Gap> {
     let mut gap: Option<Gap> = None;
-    for dropped in lanes.iter().filter_map(Lane::take_dropped) {
+    for dropped in queues.iter().filter_map(RecordQueue::take_dropped) {
         let gap = gap.get_or_insert_with(|| Gap {
             cause: Cause::Dropped,
             records: 0,

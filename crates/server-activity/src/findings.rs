@@ -50,7 +50,8 @@ impl Detector {
         noticed: Vec<Noticed>,
         now: u64,
     ) {
-        self.waiting.extend(noticed.into_iter().map(|it| (now, it)));
+        self.waiting
+            .extend(noticed.into_iter().map(|anomaly| (now, anomaly)));
         let status = consensus.status();
         let leads = status.leader == Some(status.node);
         if !leads || consensus.read_state(State::version) < FINDINGS_SINCE {
@@ -101,7 +102,11 @@ impl Detector {
             of_kind.retain(|_, at| now.saturating_sub(*at) < TOGETHER_S);
         }
         let many = known.read(|table| table.len() / 100).max(MANY);
-        let is_fleets = |name: &str| self.recent.get(name).is_some_and(|it| it.len() >= many);
+        let is_fleets = |name: &str| {
+            self.recent
+                .get(name)
+                .is_some_and(|agents| agents.len() >= many)
+        };
         let mut specs: Vec<FindingSpec> = Vec::new();
         for ((name, agent), noticed) in &strongest {
             if !is_fleets(name) {
@@ -146,7 +151,7 @@ async fn changed_lately(consensus: &Consensus, agent: &SpiffeId, now: u64) -> Op
     let entry = page
         .entries
         .first()
-        .filter(|it| it.revision == changed_at)?;
+        .filter(|entry| entry.revision == changed_at)?;
     let at_s = entry.time_ms() / 1_000;
     let since = instant(at_s);
     (now.saturating_sub(at_s) < DAY_S)
@@ -268,7 +273,7 @@ mod tests {
         let (mut judge, known) = (Detector::default(), AgentsActivity::default());
         let few = judge.specs(
             &known,
-            (0..3).map(|it| (1_000, noticed(it))).collect(),
+            (0..3).map(|number| (1_000, noticed(number))).collect(),
             1_000,
         );
         assert_eq!(few.len(), 3);
@@ -280,7 +285,7 @@ mod tests {
         assert_eq!(few[0].slow.unwrap().tokens, 10);
         let many = judge.specs(
             &known,
-            (3..40).map(|it| (1_100, noticed(it))).collect(),
+            (3..40).map(|number| (1_100, noticed(number))).collect(),
             1_100,
         );
         let [fleet] = &many[..] else {
@@ -310,7 +315,11 @@ mod tests {
         let one = detector.specs(&known, vec![(1_000, call_alert(0))], 1_000);
         assert_eq!((&*one[0].signal, one[0].slow), ("call-pace", None));
         let flood = (0..500).map(call_alert).chain([noticed(0)]);
-        let specs = detector.specs(&known, flood.map(|it| (1_000, it)).collect(), 1_000);
+        let specs = detector.specs(
+            &known,
+            flood.map(|anomaly| (1_000, anomaly)).collect(),
+            1_000,
+        );
         let [fleet, mints] = &specs[..] else {
             panic!("{specs:?}");
         };

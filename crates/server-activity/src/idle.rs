@@ -10,7 +10,7 @@ use chancery_credential::{SpiffeId, Subject};
 
 use crate::{AgentsActivity, findings::propose};
 
-const LOOK_EVERY_S: u64 = 3_600;
+const POLL_INTERVAL_S: u64 = 3_600;
 const DAY_S: u64 = 86_400;
 /// The agents that are read from the state at a time.
 const PAGE: usize = 1_000;
@@ -30,15 +30,16 @@ impl IdleAgents {
         let status = consensus.status();
         let days = consensus.read_state(|state| state.settings().map_or(0, |it| it.hold_idle_days));
         let (looked_at, former_days) = self.looked;
-        let is_due = days != former_days || now.saturating_sub(looked_at) >= LOOK_EVERY_S;
+        let is_due = days != former_days || now.saturating_sub(looked_at) >= POLL_INTERVAL_S;
         if days == 0 || status.leader != Some(status.node) || !is_due {
             return;
         }
         self.looked = (now, days);
         let idle_s = days.saturating_mul(DAY_S);
         let mut idle = idle(consensus, known, now, idle_s / 3 * 2);
-        consensus.read_state(|state| idle.retain(|it| !state.is_template(&it.agent)));
-        let (over, soon): (Vec<_>, Vec<_>) = idle.into_iter().partition(|it| it.idle_s >= idle_s);
+        consensus.read_state(|state| idle.retain(|idle| !state.is_template(&idle.agent)));
+        let (over, soon): (Vec<_>, Vec<_>) =
+            idle.into_iter().partition(|idle| idle.idle_s >= idle_s);
         let most = consensus.read_state(|state| state.idle_suspensions_left(state.calendar_ms()));
         let is_news = |spec: &FindingSpec| {
             consensus.read_state(|state| state.duplicate_of(spec, state.calendar_ms()).is_none())
@@ -47,7 +48,7 @@ impl IdleAgents {
             propose(consensus, spec).await;
         }
         let warnings = match soon.len() {
-            0..MANY => soon.iter().map(|it| it.warned(days)).collect(),
+            0..MANY => soon.iter().map(|idle| idle.warned(days)).collect(),
             many => vec![of_many(many, days)],
         };
         for spec in warnings.into_iter().filter(is_news) {

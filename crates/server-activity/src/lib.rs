@@ -66,7 +66,7 @@ const MAX_WAITING: usize = 256;
 
 /// The last report of another node.
 #[derive(Debug, Clone, Copy)]
-struct LastPoll {
+struct LastReport {
     process: u64,
     number: u64,
     at: BootTime,
@@ -78,7 +78,7 @@ struct LastPoll {
 #[derive(Default)]
 pub struct AgentsActivity {
     table: RwLock<Activity>,
-    heard: Mutex<BTreeMap<NodeNumber, LastPoll>>,
+    heard: Mutex<BTreeMap<NodeNumber, LastReport>>,
     /// This process, and the number of its last report.
     own: Mutex<(u64, u64)>,
     /// Other nodes' reports that are not merged yet.
@@ -161,7 +161,7 @@ impl AgentsActivity {
         // After a peer restarts, its previous process's last activity is only in that peer's own
         // table.
         let is_another = known.is_some() && former.is_none();
-        let now = LastPoll {
+        let now = LastReport {
             process: report.process,
             number: report.number,
             at: SystemClock::boot(),
@@ -233,7 +233,8 @@ impl AgentsActivity {
             let mut uses = recorder.take_uses();
             uses.extend(unknown_keys::former_keys(&self, now_s));
             self.add(&uses);
-            let calls = self.take_calls(|id| consensus.read_state(|it| it.agent(id).is_some()));
+            let calls =
+                self.take_calls(|id| consensus.read_state(|state| state.agent(id).is_some()));
             let peers = other_members(&consensus);
             *self.own.lock() = (process, outbox.add(&uses, &calls, &peers));
             self.take_waiting();
@@ -314,7 +315,8 @@ impl AgentsActivity {
         }
     }
 
-    /// Notes the reports that the table of another node includes: those that come later must not count twice.
+    /// Notes the reports that the table of another node includes: those that come later must not
+    /// count twice.
     fn note_included(&self, peer: NodeNumber, page: &pb::ShareActivityResponse) {
         let mut heard = self.heard.lock();
         for report in &page.heard {
@@ -323,7 +325,7 @@ impl AgentsActivity {
                 0 => peer,
                 number => NodeNumber(number),
             };
-            let included = LastPoll {
+            let included = LastReport {
                 process: report.process,
                 number: report.number,
                 at: SystemClock::boot(),

@@ -1,10 +1,10 @@
 //! The order in which principals get their requests signed or verified.
 //!
 //! Requests are cheap to read and expensive to sign. Served in the order in which they come, one
-//! principal's thousand pipelined requests would be signed before the unary request of another that
-//! came just after them. Here each principal that waits has a queue of its own, and the queues are
-//! served in rotation: a principal with few requests waits for one permit of each other principal,
-//! however many requests those have.
+//! principal's thousand pipelined requests would be signed before the single request of another
+//! that came just after them. Here each principal that waits has a queue of its own, and the queues
+//! are served in rotation: a principal with few requests waits for one permit of each other
+//! principal, however many requests those have.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -24,7 +24,7 @@ use crate::caller::{Identity, QuotaKey, Shedding};
 /// A number of permits, given out fairly. Cheap to clone; all clones share them.
 ///
 /// The number of waiting requests is bounded by what each principal may have in flight
-/// ([`Bounds`](crate::caller::Bounds)); each takes a few words of memory.
+/// ([`Quotas`](crate::caller::Quotas)); each takes a few words of memory.
 #[derive(Clone)]
 pub struct FairScheduler(Arc<Mutex<Queues>>);
 
@@ -118,9 +118,9 @@ impl FairScheduler {
     const SMALL_BATCH: usize = 4;
     /// The maximum number of small batches that are served together. More would move the queue into
     /// the runtime, where a suspension waits behind it.
-    const MOST_BATCHES: usize = 8;
+    const MAX_BATCHES: usize = 8;
     /// The maximum number of requests that are released together.
-    const MOST_TOGETHER: usize = 1_024;
+    const MAX_GROUP_SIZE: usize = 1_024;
 
     /// A scheduler with `permits` permits, at least one: as many as there are threads that can
     /// use them.
@@ -215,7 +215,7 @@ impl FairScheduler {
             .as_micros()
             / Self::ONE.as_micros();
         let many = usize::try_from(many).unwrap_or(usize::MAX);
-        self.0.lock().together = many.clamp(1, Self::MOST_TOGETHER);
+        self.0.lock().together = many.clamp(1, Self::MAX_GROUP_SIZE);
         grant.permit
     }
 
@@ -252,7 +252,7 @@ impl FairScheduler {
             }
         }
         let mut others = queues.together.saturating_sub(1);
-        let mut batches = Self::MOST_BATCHES;
+        let mut batches = Self::MAX_BATCHES;
         while others > 0 && batches > 0 && queues.is_small_next() {
             let Some(next) = queues.pop() else { return };
             let permit = Permit(None);
@@ -308,7 +308,10 @@ impl Queues {
     }
 
     fn is_small_next(&self) -> bool {
-        let next = self.rotation.front().and_then(|it| self.waiting.get(it));
+        let next = self
+            .rotation
+            .front()
+            .and_then(|holder| self.waiting.get(holder));
         next.and_then(VecDeque::front)
             .is_some_and(|waiter| waiter.work != Work::Other)
     }

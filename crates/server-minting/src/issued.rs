@@ -19,9 +19,9 @@ use parking_lot::Mutex;
 
 /// The maximum number of tracked credentials. At the limit, the node issues no more until some
 /// expire.
-const MOST: usize = 1 << 20;
+const CAPACITY: usize = 1 << 20;
 /// The limit for one agent, so that it cannot starve the others.
-const MOST_OF_AGENT: u32 = 1 << 16;
+const MAX_PER_AGENT: u32 = 1 << 16;
 /// The allowance for a verifier whose clock is behind this node's clock.
 const LATER: Duration = Duration::from_secs(60);
 /// The maximum lifetime of a credential.
@@ -123,7 +123,7 @@ struct IssuedIndex<L> {
     /// The total number of tracked credentials.
     count: usize,
     /// Whether the credentials of this node's previous processes have been loaded.
-    is_whole: bool,
+    is_loaded: bool,
     /// Each list's credentials, in order of issuance.
     lists: BTreeMap<L, VecDeque<Arc<IssuedCredential>>>,
     /// The time of the last full scan for expired credentials.
@@ -135,7 +135,7 @@ impl<L> Default for IssuedCredentials<L> {
         Self(Mutex::new(IssuedIndex {
             of_agents: HashMap::new(),
             count: 0,
-            is_whole: false,
+            is_loaded: false,
             lists: BTreeMap::new(),
             swept: BootTime(0),
         }))
@@ -163,7 +163,7 @@ impl<L: Ord + Copy> IssuedCredentials<L> {
         let mut recalled = Vec::new();
         let read = find(directory, &filter, &mut |found| {
             let credential = IssuedCredential::from_record(&found, now);
-            recalled.extend(credential.filter(|it| it.expires_at > now_s));
+            recalled.extend(credential.filter(|credential| credential.expires_at > now_s));
             ControlFlow::Continue(())
         });
         self.0.lock().put_before(recalled, list_of);
@@ -179,13 +179,13 @@ impl<L: Ord + Copy> IssuedCredentials<L> {
 
     /// Marks the credentials of this node's previous processes as loaded, as far as they were
     /// readable.
-    pub(crate) fn set_whole(&self) {
-        self.0.lock().is_whole = true;
+    pub(crate) fn set_loaded(&self) {
+        self.0.lock().is_loaded = true;
     }
 
     /// Whether the credentials of this node's previous processes have been loaded.
-    pub fn is_whole(&self) -> bool {
-        self.0.lock().is_whole
+    pub fn is_loaded(&self) -> bool {
+        self.0.lock().is_loaded
     }
 
     /// Adds a credential to a list; `None` if there is no room.
@@ -212,7 +212,11 @@ impl<L: Ord + Copy> IssuedCredentials<L> {
     /// expired.
     pub fn list(&self, list: &L, now: BootTime) -> Option<Vec<Arc<IssuedCredential>>> {
         let kept = self.0.lock();
-        let present = kept.lists.get(list)?.iter().filter(|it| it.ends > now);
+        let present = kept
+            .lists
+            .get(list)?
+            .iter()
+            .filter(|credential| credential.ends > now);
         Some(present.cloned().collect()).filter(|present: &Vec<_>| !present.is_empty())
     }
 }
@@ -220,13 +224,17 @@ impl<L: Ord + Copy> IssuedCredentials<L> {
 impl<L: Ord + Copy> IssuedIndex<L> {
     fn is_full_for(&self, agent: &SpiffeId) -> bool {
         let of_agent = self.of_agents.get(agent).copied().unwrap_or(0);
-        self.count >= MOST || of_agent >= MOST_OF_AGENT
+        self.count >= CAPACITY || of_agent >= MAX_PER_AGENT
     }
 
     /// Prepends credentials from the issuance log to those that this process has issued.
     fn put_before(&mut self, recalled: Vec<IssuedCredential>, list_of: impl Fn(&TokenId) -> L) {
         // Skip duplicates: the log may already contain credentials of this process.
-        let own = self.lists.values().flatten().map(|it| it.id);
+        let own = self
+            .lists
+            .values()
+            .flatten()
+            .map(|credential| credential.id);
         let own: HashSet<TokenId> = own.collect();
         let mut lists: BTreeMap<L, VecDeque<_>> = BTreeMap::new();
         for credential in recalled {
@@ -269,7 +277,7 @@ impl<L: Ord + Copy> IssuedIndex<L> {
         }
         self.swept = now;
         for list in self.lists.values_mut() {
-            list.retain(|it| it.ends > now);
+            list.retain(|credential| credential.ends > now);
         }
         self.lists.retain(|_, list| !list.is_empty());
         self.recount();
@@ -328,7 +336,10 @@ mod tests {
 
     fn listed(issued: &IssuedCredentials<u8>, list: u8, now: BootTime) -> Vec<u8> {
         let found = issued.list(&list, now).unwrap_or_default();
-        found.iter().map(|it| it.id.as_bytes()[0]).collect()
+        found
+            .iter()
+            .map(|credential| credential.id.as_bytes()[0])
+            .collect()
     }
 
     #[test]
@@ -361,7 +372,7 @@ mod tests {
         // The first credential outlives all that are queued behind it.
         assert!(issued.add(1, &claims(1, 1_000, 3_000), at(0)).is_some());
         let bad = claims(2, 1_000, 300);
-        for _ in 1..MOST_OF_AGENT {
+        for _ in 1..MAX_PER_AGENT {
             assert!(issued.add(1, &bad, at(0)).is_some());
         }
         assert!(issued.add(1, &bad, at(0)).is_none());

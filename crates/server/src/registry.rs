@@ -171,10 +171,10 @@ pub(crate) async fn revalidate_streams(consensus: Consensus, callers: Callers) {
             Err(Missed::Closed) => return,
             Ok(Step::Applied { events, .. }) => {
                 if events.contains(&chancery_authority::Event::StandingLost) {
-                    callers.standing_changed();
+                    callers.authorization_changed();
                 }
             }
-            Ok(Step::Replaced { .. }) | Err(Missed::Lagged(_)) => callers.standing_changed(),
+            Ok(Step::Replaced { .. }) | Err(Missed::Lagged(_)) => callers.authorization_changed(),
         }
     }
 }

@@ -148,7 +148,9 @@ async fn the_oldest_segments_are_deleted_by_size_and_by_age() {
     }
     log.maintain(NOW_MS).await;
     let files = fs::read_dir(home.path()).unwrap();
-    let bytes: u64 = files.map(|it| it.unwrap().metadata().unwrap().len()).sum();
+    let bytes: u64 = files
+        .map(|entry| entry.unwrap().metadata().unwrap().len())
+        .sum();
     assert!((700 << 10..=1 << 20).contains(&bytes), "{bytes}");
     assert!(find_all(&log).deleted_before_ms.is_some());
     assert_eq!(verify(home.path()).unwrap().damage, []);

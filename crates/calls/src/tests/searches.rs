@@ -65,7 +65,9 @@ fn filtered(
             }
         }
     }
-    found.sort_by_cached_key(|it| Reverse((it.calls.as_ref().unwrap().time_ms, it.id.clone())));
+    found.sort_by_cached_key(|record| {
+        Reverse((record.calls.as_ref().unwrap().time_ms, record.id.clone()))
+    });
     found
 }
 
@@ -135,7 +137,7 @@ fn the_default_period_is_fixed_by_the_first_page() {
         page_token: page_token.to_owned(),
         ..v1::ListCallsRequest::default()
     };
-    let since = |token| Query::new(request(token), NOW_MS).map(|it| it.request().since_ms);
+    let since = |token| Query::new(request(token), NOW_MS).map(|query| query.request().since_ms);
     assert_eq!(since(""), Ok(NOW_MS - 3_600_000));
     let token = format!("5.9.{:040}", 0);
     assert_eq!(since(&token), Ok(5));

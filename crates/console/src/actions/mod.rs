@@ -14,13 +14,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::info;
 
-pub(crate) use self::order::{OperatorAction, SLOWED_FOR};
+pub(crate) use self::order::{OperatorAction, THROTTLE_DURATIONS_S};
 use crate::problem::Problem;
 
 /// The number of submitted actions that are remembered.
 const KEPT: usize = 100;
 /// How long a page waits for an action before showing it as in progress.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The progress of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +29,8 @@ pub(crate) enum Progress {
     /// The action is being retried after this error.
     Waits(Problem),
     Done(String),
-    /// It was carried out, but its effect is not confirmed, or nothing is registered under the name.
+    /// It was carried out, but its effect is not confirmed, or nothing is registered under the
+    /// name.
     Warning(String),
     Failed(Problem),
 }
@@ -56,7 +57,7 @@ impl SubmittedAction {
         let mut progress = self.progress.clone();
         if *progress.borrow() == Progress::Sent {
             let ended = progress.wait_for(Progress::is_final);
-            let _ = tokio::time::timeout(PATIENCE, ended).await;
+            let _ = tokio::time::timeout(TIMEOUT, ended).await;
         }
         self.progress.borrow().clone()
     }

@@ -19,7 +19,8 @@ use crate::{
 
 const HOUR_S: u64 = 3_600;
 /// The throttle durations on offer, in seconds. The first is the default.
-pub(crate) const SLOWED_FOR: [u64; 4] = [HOUR_S, 8 * HOUR_S, 48 * HOUR_S, 7 * 24 * HOUR_S];
+pub(crate) const THROTTLE_DURATIONS_S: [u64; 4] =
+    [HOUR_S, 8 * HOUR_S, 48 * HOUR_S, 7 * 24 * HOUR_S];
 /// How long to wait for all nodes to enforce a suspension.
 const ENFORCED_WITHIN: Duration = Duration::from_secs(20);
 /// How long one request waits for the gateways. It is below the client's timeout for an attempt.

@@ -82,7 +82,7 @@ impl CallChart {
         }));
         let totals = series
             .iter()
-            .map(|it| format!("{} {}", it.total, it.outcome));
+            .map(|series| format!("{} {}", series.total, series.outcome));
         let per = match width {
             1 => "second".to_owned(),
             60 => "minute".to_owned(),
@@ -124,7 +124,11 @@ mod tests {
             "Calls in the last 60 min: 1,500 accepted, 0 throttled, 1 refused; at most 1,000 per \
              minute"
         );
-        let paths: Vec<_> = chart.series.iter().map(|it| it.path.as_str()).collect();
+        let paths: Vec<_> = chart
+            .series
+            .iter()
+            .map(|series| series.path.as_str())
+            .collect();
         let accepted = "M1 0h10v150h-10zM709 75h10v75h-10z";
         assert_eq!(paths, [accepted, "", "M709 73h10v2h-10z"]);
     }

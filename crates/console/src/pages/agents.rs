@@ -90,7 +90,11 @@ async fn by_name(cluster: &Cluster, fields: &Fields, owner: &str) -> Result<Sele
     let found = search::agents(cluster, owner, fields.get("find"), fields.get("after")).await?;
     let note = "The search is incomplete, because there are too many agents to search at once.";
     Ok(Selection {
-        ids: found.agents.into_iter().map(|it| it.agent).collect(),
+        ids: found
+            .agents
+            .into_iter()
+            .map(|activity| activity.agent)
+            .collect(),
         note: found.is_cut.then(|| note.to_owned()),
         next: (!found.next.is_empty()).then(|| fields.with(&[("after", &found.next)])),
         is_cut: found.is_cut,

@@ -49,7 +49,11 @@ impl HtmlSafe for Pending {}
 
 pub(super) async fn show(State(context): State<Arc<Context>>) -> Response {
     let (frame, pending) = tokio::join!(context.frame("Approvals"), context.cluster.pending());
-    let pending = pending.map(|all| all.iter().map(|it| Pending::of(it, &frame)).collect());
+    let pending = pending.map(|all| {
+        all.iter()
+            .map(|change| Pending::of(change, &frame))
+            .collect()
+    });
     page(StatusCode::OK, &Approvals { frame, pending })
 }
 

@@ -64,7 +64,11 @@ async fn search(context: &Context, frame: &Frame, fields: &Fields) -> Result<Tab
     };
     for entry in &mut found {
         // Only the first objects are shown.
-        let is_match = |object: &str| words.iter().any(|it| object.to_lowercase().contains(it));
+        let is_match = |object: &str| {
+            words
+                .iter()
+                .any(|word| object.to_lowercase().contains(word))
+        };
         entry.about.sort_by_cached_key(|object| !is_match(object));
     }
     let next = &request.page_token;

@@ -102,13 +102,15 @@ pub(super) fn caveats(scanned: &Scanned<Calls>, now: u64) -> Option<String> {
 
 pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) -> Response {
     let frame = context.frame("Calls").await;
-    let outcome = OUTCOMES.iter().find(|it| it.1 == fields.get("outcome"));
+    let outcome = OUTCOMES
+        .iter()
+        .find(|known| known.1 == fields.get("outcome"));
     let filter = v1::ListCallsRequest {
         principal: frame.spiffe_id(fields.get("principal")),
         audience: fields.get("audience").to_owned(),
         tool: fields.get("tool").to_owned(),
         token_id: fields.get("token").to_owned(),
-        outcomes: outcome.map(|it| it.0.into()).into_iter().collect(),
+        outcomes: outcome.map(|known| known.0.into()).into_iter().collect(),
         ..v1::ListCallsRequest::default()
     };
     let scanned = context.calls(filter).await;
@@ -140,8 +142,8 @@ fn row(record: &v1::CallRecord, now: u64) -> Option<Vec<Cell>> {
     let chain = chain.filter(|id| !id.is_empty());
     let caller = chain.map(|id| Cell::principal(id));
     let caller = caller.reduce(|chain, next| chain.and(Cell::faint("for")).and(next));
-    let outcome = OUTCOMES.iter().find(|it| it.0 == calls.outcome());
-    let (name, level) = outcome.map_or(("unknown", Level::Warning), |it| (it.1, it.2));
+    let outcome = OUTCOMES.iter().find(|known| known.0 == calls.outcome());
+    let (name, level) = outcome.map_or(("unknown", Level::Warning), |known| (known.1, known.2));
     let reason = calls.reason.to_lowercase().replace('_', " ");
     Some(vec![
         // A reporter's clock may be ahead.

@@ -28,7 +28,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
     };
     let mut specs = connections
         .iter()
-        .filter_map(|it| Some((it, it.spec.as_ref()?)));
+        .filter_map(|connection| Some((connection, connection.spec.as_ref()?)));
     let Some((connection, spec)) = specs.find(|(_, spec)| spec.name == name) else {
         let what = format!("There is no connection “{name}”.");
         let problem = Problem::new(what, "The Connections page lists all of them.");

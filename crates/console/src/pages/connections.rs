@@ -98,8 +98,8 @@ async fn connections(context: &Context, frame: &Frame, connections: &[v1::Connec
             Cell::connection(&spec.name).line(mcp.unwrap_or_default()),
             hosts(spec),
             granted(agents.value.get(&spec.name), agents.is_complete),
-            Cell::number_or(total.map(|it| it.calls), "none seen"),
-            Cell::number_or(total.map(|it| it.refused), ""),
+            Cell::number_or(total.map(|total| total.calls), "none seen"),
+            Cell::number_or(total.map(|total| total.refused), ""),
             sealing_key(connection),
             match change {
                 Some(entry) => Cell::time(entry.log_time_ms / 1_000, frame.now)
@@ -149,7 +149,7 @@ pub(super) fn hosts(spec: &v1::ConnectionSpec) -> Cell {
     };
     let groups = spec.upstreams.chunk_by(|a, b| a.credential == b.credential);
     groups.fold(Cell::default(), |cell, group| {
-        let credential = group.first().and_then(|it| it.credential.as_ref());
+        let credential = group.first().and_then(|host| host.credential.as_ref());
         let names = Cell::list(group.iter().map(host));
         cell.and(names.line(placement(spec, credential)))
     })
@@ -211,7 +211,7 @@ fn state(answer: Option<&Result<GatewayStatus, String>>, connections: &[v1::Conn
         |it: &&v1::Connection| status.unusable_revisions.contains(&it.changed_revision);
     let unusable = connections.iter().filter(is_unusable);
     let unusable: Vec<_> = unusable
-        .filter_map(|it| Some(it.spec.as_ref()?.name.as_str()))
+        .filter_map(|connection| Some(connection.spec.as_ref()?.name.as_str()))
         .collect();
     match (status.ready, unusable.is_empty()) {
         (false, _) => Cell::badge(Level::Fault, "not ready"),

@@ -29,7 +29,8 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
     let asked = beat.as_ref().map_or(&[][..], |beat| &beat.asked);
     // Only the leader knows how far behind the other nodes are.
     let answers = asked.iter().filter_map(|node| node.status.as_ref());
-    let best = answers.max_by_key(|it| (it.term, it.leader == it.node, it.revision));
+    let best =
+        answers.max_by_key(|status| (status.term, status.leader == status.node, status.revision));
     let Some(best) = best else {
         let table = Table::message("No node in your profile answers.".to_owned());
         return Tables::one(frame, "", Ok(table));
@@ -48,9 +49,9 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
 }
 
 fn row(node: &v1::Node, cluster: &v1::StatusResponse, asked: &[Asked]) -> Vec<Cell> {
-    let mut answers = asked.iter().filter_map(|it| it.status.as_ref());
+    let mut answers = asked.iter().filter_map(|poll| poll.status.as_ref());
     let own = answers.find(|status| status.node == node.number);
-    let is_polled = asked.iter().any(|it| it.endpoint == node.api_address);
+    let is_polled = asked.iter().any(|poll| poll.endpoint == node.api_address);
     let role = match node.standing() {
         _ if cluster.leader == node.number => "leader",
         _ if node.check_only => "check-only",
@@ -67,7 +68,7 @@ fn row(node: &v1::Node, cluster: &v1::StatusResponse, asked: &[Asked]) -> Vec<Ce
         Cell::text(role),
         Cell::text(&node.api_address),
         own.map_or_else(unknown, |status| Cell::text(&status.version)),
-        (node.lag.or(own.map(|it| it.behind))).map_or_else(unknown, Cell::number),
+        (node.lag.or(own.map(|status| status.behind))).map_or_else(unknown, Cell::number),
         node.clock_ahead_ms.map_or_else(unknown, offset),
         own.map_or_else(unknown, |status| memory(status.resident_bytes)),
     ]
@@ -88,8 +89,11 @@ fn state(node: &v1::Node, own: Option<&v1::StatusResponse>, is_polled: bool) -> 
         (node.barred, "quarantined"),
         (node.retiring, "being removed"),
         (node.sending.is_some(), "receiving a snapshot"),
-        (own.is_some_and(|it| it.draining), "draining"),
-        (own.is_some_and(|it| it.records_behind), "issuance log lags"),
+        (own.is_some_and(|status| status.draining), "draining"),
+        (
+            own.is_some_and(|status| status.records_behind),
+            "issuance log lags",
+        ),
     ] {
         badges.extend(applies.then(|| Badge::new(Level::Warning, text)));
     }

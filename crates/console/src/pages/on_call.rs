@@ -103,7 +103,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         })
     });
     let marks = changes.iter().flatten().flatten();
-    let marks = marks.map(|it| (it.log_time_ms / 1_000, changes::brief(it)));
+    let marks = marks.map(|entry| (entry.log_time_ms / 1_000, changes::brief(entry)));
     let chart = Chart::of(&samples, &marks.collect::<Vec<_>>(), now);
     let load = context.pulse.beat().await.and_then(|beat| beat.load);
     let count = findings.as_ref().ok().map(Vec::len);
@@ -117,7 +117,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
     } else {
         usize::MAX
     };
-    let mut findings = findings.map(|findings| by_harm(findings, shown, now));
+    let mut findings = findings.map(|findings| by_severity(findings, shown, now));
     if let Ok(findings) = &mut findings {
         check_team(&context, &frame, findings).await;
     }
@@ -176,7 +176,7 @@ async fn check_team(context: &Context, frame: &Frame, findings: &mut [Finding]) 
 }
 
 /// Sorts findings with alerts first, then newest first.
-fn by_harm(mut findings: Vec<v1::Finding>, shown: usize, now: u64) -> Vec<Finding> {
+fn by_severity(mut findings: Vec<v1::Finding>, shown: usize, now: u64) -> Vec<Finding> {
     findings.sort_by_key(|finding| (!finding.alert, Reverse(finding.raised_ms)));
     let findings = findings.into_iter().take(shown);
     findings.map(|finding| Finding::of(finding, now)).collect()
@@ -199,7 +199,7 @@ mod tests {
             finding(2, true, 1_000),
             finding(3, true, 2_000),
         ];
-        let shown = by_harm(findings, 2, 10);
+        let shown = by_severity(findings, 2, 10);
         let numbers: Vec<_> = shown.iter().map(|finding| finding.number).collect();
         assert_eq!(numbers, [3, 2]);
     }

@@ -18,14 +18,14 @@ use super::{
     page,
 };
 use crate::{
-    actions::{OperatorAction, Progress, SLOWED_FOR},
+    actions::{OperatorAction, Progress, THROTTLE_DURATIONS_S},
     fields::Fields,
     problem::Problem,
     text::{AgentLink, When, grouped, href},
 };
 
 /// The timeout for looking up the agent's activity. It is short, because a suspension is urgent.
-const LOOK_UP: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Template)]
 #[template(path = "order.html")]
@@ -128,7 +128,7 @@ async fn form(context: &Context, order: OperatorAction, problem: Option<Problem>
             finding = found.map(|finding| finding.what).unwrap_or_default();
             (denied, "/".to_owned())
         } else {
-            let agent = timeout(LOOK_UP, context.cluster.activity_of(order.agent())).await;
+            let agent = timeout(LOOKUP_TIMEOUT, context.cluster.activity_of(order.agent())).await;
             if let Ok(Ok(agent)) = agent {
                 last = agent.last_at.map(|at| When::at(at, frame.now));
                 pace = Some(grouped(agent.minted_hour));

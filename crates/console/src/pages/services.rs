@@ -50,9 +50,9 @@ async fn table(context: &Context, frame: &Frame, fields: &Fields) -> Result<Tabl
         Some(vec![
             Cell::text(&service.name),
             Cell::list(service.audiences.iter().map(|it| Cell::audience(it))),
-            Cell::number_or(total.map(|it| it.calls), "none seen"),
-            Cell::number_or(total.map(|it| it.refused), ""),
-            Cell::time_or(total.map(|it| it.last.min(frame.now)), frame.now, ""),
+            Cell::number_or(total.map(|total| total.calls), "none seen"),
+            Cell::number_or(total.map(|total| total.refused), ""),
+            Cell::time_or(total.map(|total| total.last.min(frame.now)), frame.now, ""),
             Cell::number(principal.key_thumbprints.len() as u64),
         ])
     };

@@ -21,7 +21,7 @@ const EVERY: Duration = Duration::from_secs(5);
 /// A rate needs two polls, so the second one comes early.
 const SECOND_POLL: Duration = Duration::from_secs(1);
 /// How long one node may take to answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// How far the chart reaches back, in seconds.
 pub(crate) const REACH_S: u64 = 6 * 3_600;
 
@@ -54,7 +54,7 @@ pub(crate) struct Who {
 
 /// The results of the latest poll.
 #[derive(Debug, Clone)]
-pub(crate) struct Beat {
+pub(crate) struct PollResult {
     pub(crate) nodes: Nodes,
     pub(crate) asked: Vec<Asked>,
     pub(crate) who: Result<Who, Problem>,
@@ -65,7 +65,7 @@ pub(crate) struct Beat {
 pub(crate) struct Pulse {
     cluster: Cluster,
     nodes: Vec<(String, Client)>,
-    beat: watch::Sender<Option<Arc<Beat>>>,
+    beat: watch::Sender<Option<Arc<PollResult>>>,
     samples: Mutex<VecDeque<Sample>>,
 }
 
@@ -132,7 +132,7 @@ impl Pulse {
     pub(crate) fn new(cluster: Cluster, nodes: Vec<(String, Client)>) -> Self {
         let patient = |(endpoint, client): (String, Client)| {
             let policy = RetryPolicy {
-                deadline: PATIENCE,
+                deadline: TIMEOUT,
                 ..RetryPolicy::default()
             };
             (endpoint, client.with_retry(policy))
@@ -146,7 +146,7 @@ impl Pulse {
     }
 
     /// The results of the latest poll. Waits only if the first poll has not finished.
-    pub(crate) async fn beat(&self) -> Option<Arc<Beat>> {
+    pub(crate) async fn beat(&self) -> Option<Arc<PollResult>> {
         let mut beats = self.beat.subscribe();
         let beat = beats.wait_for(Option::is_some).await.ok()?;
         beat.clone()
@@ -158,7 +158,7 @@ impl Pulse {
     }
 
     /// Polls the nodes periodically. Never returns.
-    pub(crate) async fn keep_asking(&self) {
+    pub(crate) async fn poll_forever(&self) {
         let mut counted = BTreeMap::new();
         let second = tokio::time::Instant::now() + SECOND_POLL;
         let mut ticks = tokio::time::interval_at(second, EVERY);
@@ -176,13 +176,13 @@ impl Pulse {
                 samples.push_back(sample);
                 while samples
                     .front()
-                    .is_some_and(|it| it.at + REACH_S < sample.at)
+                    .is_some_and(|oldest| oldest.at + REACH_S < sample.at)
                 {
                     samples.pop_front();
                 }
             }
             let asked: Vec<_> = asked.into_iter().map(|(asked, _)| asked).collect();
-            self.beat.send_replace(Some(Arc::new(Beat {
+            self.beat.send_replace(Some(Arc::new(PollResult {
                 nodes: Nodes::of(&asked),
                 asked,
                 who: who.map(Who::from),

@@ -58,7 +58,10 @@ impl Nodes {
     }
 
     pub(super) fn of(asked: &[Asked]) -> Self {
-        let answers: Vec<_> = asked.iter().filter_map(|it| it.status.as_ref()).collect();
+        let answers: Vec<_> = asked
+            .iter()
+            .filter_map(|poll| poll.status.as_ref())
+            .collect();
         let newest = answers.iter().max_by_key(|status| status.revision);
         let Some(newest) = newest else {
             return Self {

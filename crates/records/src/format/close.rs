@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut};
 
-use super::Unreadable;
+use super::DecodeError;
 
 /// Why a segment ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,16 +33,16 @@ impl Close {
     }
 
     /// # Errors
-    /// [`Unreadable`].
-    pub(crate) fn decode(mut payload: &[u8]) -> Result<Self, Unreadable> {
-        let length = || Unreadable::Length("a close");
+    /// [`DecodeError`].
+    pub(crate) fn decode(mut payload: &[u8]) -> Result<Self, DecodeError> {
+        let length = || DecodeError::Length("a close");
         if payload.len() != 17 {
             return Err(length());
         }
         let ending = match payload.try_get_u8().map_err(|_| length())? {
             1 => Ending::Rotated,
             2 => Ending::Stopped,
-            _ => return Err(Unreadable::Value("a close")),
+            _ => return Err(DecodeError::Value("a close")),
         };
         Ok(Self {
             ending,

@@ -27,9 +27,9 @@ pub(crate) enum Kind {
     /// Requests that were refused. From version 2 on.
     Refusals = 8,
     /// The first frame of a file of hourly rollups.
-    SumsHeader = 9,
+    RollupHeader = 9,
     /// Hourly rollups.
-    Sums = 10,
+    Rollups = 10,
 }
 
 impl Kind {
@@ -42,8 +42,8 @@ impl Kind {
         Self::Deleted,
         Self::Close,
         Self::Refusals,
-        Self::SumsHeader,
-        Self::Sums,
+        Self::RollupHeader,
+        Self::Rollups,
     ];
 
     pub(crate) fn from_byte(byte: u8) -> Option<Self> {

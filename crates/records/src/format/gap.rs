@@ -3,7 +3,7 @@
 use bytes::{Buf, BufMut, TryGetError};
 use chancery_credential::IssuerNumber;
 
-use super::Unreadable;
+use super::DecodeError;
 
 /// Why records are missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,14 +112,14 @@ impl Gap {
     }
 
     /// # Errors
-    /// [`Unreadable`].
-    pub(crate) fn decode(mut payload: &[u8]) -> Result<Self, Unreadable> {
-        let length = |_: TryGetError| Unreadable::Length("a gap");
+    /// [`DecodeError`].
+    pub(crate) fn decode(mut payload: &[u8]) -> Result<Self, DecodeError> {
+        let length = |_: TryGetError| DecodeError::Length("a gap");
         let input = &mut payload;
         let number = input.try_get_u8().map_err(length)?;
         let named = |cause: &Cause| cause.number() == number;
         let Some(cause) = Cause::ALL.into_iter().find(named) else {
-            return Err(Unreadable::Value("a gap"));
+            return Err(DecodeError::Value("a gap"));
         };
         let mut gap = Self {
             cause,

@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, TryGetError};
 use chancery_authority::RECORDS_HEADS_SINCE;
 use chancery_credential::{Lineage, NodeNumber};
 
-use super::{Unreadable, frame::Hash};
+use super::{DecodeError, frame::Hash};
 
 const MAGIC: [u8; 8] = *b"CHANCREC";
 
@@ -98,7 +98,7 @@ pub(crate) struct SegmentHeader {
     /// When the segment began, in milliseconds since the Unix epoch.
     pub(crate) begun_ms: u64,
     /// The end of the previous segment.
-    pub(crate) former: SegmentEnd,
+    pub(crate) previous: SegmentEnd,
     /// The previous segments have every record that was enqueued before this, in milliseconds since
     /// the Unix epoch by the wall clock. In the first segment of a process: when that started.
     pub(crate) as_of_ms: u64,
@@ -113,7 +113,7 @@ pub(crate) struct SegmentHeader {
     pub(crate) unsynced_at_most: u64,
     /// The cumulative uptime of this node's processes, in milliseconds of CLOCK_BOOTTIME. Segment
     /// age is measured with it, because the wall clock may be wrong.
-    pub(crate) kept_ms: u64,
+    pub(crate) uptime_ms: u64,
 }
 
 impl SegmentHeader {
@@ -128,38 +128,38 @@ impl SegmentHeader {
         out.put_u64(self.process);
         out.put_slice(&self.boot);
         out.put_u64(self.begun_ms);
-        out.put_slice(&self.former.hash);
-        out.put_u64(self.former.length);
-        out.put_u64(self.former.issued.earliest);
-        out.put_u64(self.former.issued.latest);
+        out.put_slice(&self.previous.hash);
+        out.put_u64(self.previous.length);
+        out.put_u64(self.previous.issued.earliest);
+        out.put_u64(self.previous.issued.latest);
         out.put_u64(self.as_of_ms);
         out.put_u64(self.records_before);
         out.put_u64(self.waiting_at_most);
         out.put_u64(self.uncounted_at_most);
         out.put_u64(self.unsynced_at_most);
-        out.put_u64(self.kept_ms);
+        out.put_u64(self.uptime_ms);
         out
     }
 
     /// # Errors
-    /// [`Unreadable`].
-    pub(crate) fn decode(mut payload: &[u8]) -> Result<Self, Unreadable> {
+    /// [`DecodeError`].
+    pub(crate) fn decode(mut payload: &[u8]) -> Result<Self, DecodeError> {
         let input = &mut payload;
         let mut magic = [0; 8];
         if input.try_copy_to_slice(&mut magic).is_err() || magic != MAGIC {
-            return Err(Unreadable::Magic);
+            return Err(DecodeError::Magic);
         }
-        let too_short = |_: TryGetError| Unreadable::Length("a header");
+        let too_short = |_: TryGetError| DecodeError::Length("a header");
         let number = input.try_get_u32().map_err(too_short)?;
         let known = Version::ALL.into_iter();
         let Some(version) = known.into_iter().find(|known| *known as u32 == number) else {
-            return Err(Unreadable::Version(number));
+            return Err(DecodeError::Version(number));
         };
         let header = Self::read(version, input).map_err(too_short)?;
         if input.is_empty() {
             Ok(header)
         } else {
-            Err(Unreadable::Length("a header"))
+            Err(DecodeError::Length("a header"))
         }
     }
 
@@ -179,7 +179,7 @@ impl SegmentHeader {
                 boot
             },
             begun_ms: input.try_get_u64()?,
-            former: SegmentEnd {
+            previous: SegmentEnd {
                 hash: {
                     input.try_copy_to_slice(&mut hash)?;
                     hash
@@ -195,7 +195,7 @@ impl SegmentHeader {
             waiting_at_most: input.try_get_u64()?,
             uncounted_at_most: input.try_get_u64()?,
             unsynced_at_most: input.try_get_u64()?,
-            kept_ms: input.try_get_u64()?,
+            uptime_ms: input.try_get_u64()?,
         })
     }
 }

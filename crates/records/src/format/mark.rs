@@ -3,7 +3,7 @@
 use bytes::{Buf, BufMut, TryGetError};
 use sha2::{Digest, Sha256};
 
-use super::Unreadable;
+use super::DecodeError;
 
 const MAGIC: [u8; 8] = *b"CHANCMRK";
 /// The size of every mark.
@@ -23,7 +23,7 @@ pub(crate) struct Mark {
     /// epoch by the wall clock. Less than in an earlier mark when the clock was set back.
     pub(crate) as_of_ms: u64,
     /// The node's cumulative uptime, in milliseconds.
-    pub(crate) kept_ms: u64,
+    pub(crate) uptime_ms: u64,
     /// The maximum number of dropped records that the file may not have counted, from this mark on.
     pub(crate) uncounted_at_most: u64,
     /// This many bytes of the segment are synced, and survive a power loss.
@@ -37,7 +37,7 @@ impl Mark {
         out.put_u64(self.segment);
         out.put_u64(self.process);
         out.put_u64(self.as_of_ms);
-        out.put_u64(self.kept_ms);
+        out.put_u64(self.uptime_ms);
         out.put_u64(self.uncounted_at_most);
         out.put_u64(self.synced);
         let check = check(&out);
@@ -46,12 +46,12 @@ impl Mark {
     }
 
     /// # Errors
-    /// [`Unreadable`].
-    pub(crate) fn decode(payload: &[u8]) -> Result<Self, Unreadable> {
+    /// [`DecodeError`].
+    pub(crate) fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         if payload.len() != MARK_BYTES {
-            return Err(Unreadable::Length("a mark"));
+            return Err(DecodeError::Length("a mark"));
         }
-        Self::at(payload).ok_or(Unreadable::Value("a mark"))
+        Self::at(payload).ok_or(DecodeError::Value("a mark"))
     }
 
     /// The mark at the beginning of `bytes`, if there is one.
@@ -71,7 +71,7 @@ impl Mark {
             segment: input.try_get_u64()?,
             process: input.try_get_u64()?,
             as_of_ms: input.try_get_u64()?,
-            kept_ms: input.try_get_u64()?,
+            uptime_ms: input.try_get_u64()?,
             uncounted_at_most: input.try_get_u64()?,
             synced: input.try_get_u64()?,
         })

@@ -1,4 +1,5 @@
-//! The contents of a segment file, versions 1 and 2, for the node that writes it and for every reader.
+//! The contents of a segment file, versions 1 and 2, for the node that writes it and for every
+//! reader.
 //!
 //! ```text
 //! segment  = frame*                       header first, close last
@@ -18,7 +19,7 @@ mod mark;
 mod names;
 mod record;
 mod refusals;
-mod sums;
+mod rollups;
 
 use std::path::{Path, PathBuf};
 
@@ -32,11 +33,11 @@ pub(super) use mark::{MARK_BYTES, Mark};
 pub(super) use names::{NameKind, NameTable, Names};
 pub(super) use record::{RECORD_BYTES, Record, Scope};
 pub(super) use refusals::RefusalRow;
-pub(super) use sums::{SumRow, SumsHeader};
+pub(super) use rollups::{RollupHeader, RollupRow};
 
 /// Why a payload is not valid for its kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Unreadable {
+pub(super) enum DecodeError {
     /// Its length is not one that its kind can have.
     #[error("{0} has the wrong length")]
     Length(&'static str),
@@ -69,7 +70,7 @@ pub(super) fn segment_path(directory: &Path, segment: u64) -> PathBuf {
 }
 
 /// The path of a closed segment's file, once it is compressed.
-pub(super) fn sealed_path(directory: &Path, segment: u64) -> PathBuf {
+pub(super) fn compressed_path(directory: &Path, segment: u64) -> PathBuf {
     directory.join(format!("{segment:0DIGITS$}{SUFFIX}{SEALED}"))
 }
 

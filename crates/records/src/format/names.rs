@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use chancery_credential::{KeyThumbprint, TokenId};
 use foldhash::quality::RandomState;
 
-use super::{Hash, Unreadable};
+use super::{DecodeError, Hash};
 use crate::Network;
 
 /// The kind of a name.
@@ -155,15 +155,15 @@ impl Names {
     /// Adds the names of a frame.
     ///
     /// # Errors
-    /// [`Unreadable`], also when there are more names than a segment may have: this bounds the
+    /// [`DecodeError`], also when there are more names than a segment may have: this bounds the
     /// reader's memory, whatever the file contains.
-    pub(crate) fn add(&mut self, mut payload: &[u8]) -> Result<(), Unreadable> {
+    pub(crate) fn add(&mut self, mut payload: &[u8]) -> Result<(), DecodeError> {
         while let Some((head, rest)) = payload.split_first_chunk::<ENTRY_HEAD>() {
             let [kind, high, low] = *head;
             let length = usize::from(u16::from_be_bytes([high, low]));
             let (name, rest) = rest.split_at_checked(length).ok_or(TOO_SHORT)?;
             let kind = NameKind::ALL.into_iter().find(|known| *known as u8 == kind);
-            let kind = kind.ok_or(Unreadable::Value("a name"))?;
+            let kind = kind.ok_or(DecodeError::Value("a name"))?;
             self.check(kind, name)?;
             self.bytes += ENTRY_HEAD + name.len();
             self.entries.push((kind, name.into()));
@@ -178,7 +178,7 @@ impl Names {
         }
     }
 
-    fn check(&self, kind: NameKind, name: &[u8]) -> Result<(), Unreadable> {
+    fn check(&self, kind: NameKind, name: &[u8]) -> Result<(), DecodeError> {
         let sound = match kind {
             NameKind::Key | NameKind::ScopesHash => name.len() == 32,
             NameKind::Network => matches!(name.len(), 3 | 6),
@@ -195,7 +195,7 @@ impl Names {
         if sound {
             Ok(())
         } else {
-            Err(Unreadable::Value("a name"))
+            Err(DecodeError::Value("a name"))
         }
     }
 
@@ -278,7 +278,7 @@ impl Names {
     }
 }
 
-const TOO_SHORT: Unreadable = Unreadable::Length("the names");
+const TOO_SHORT: DecodeError = DecodeError::Length("the names");
 
 fn numbers(list: &[u8]) -> impl Iterator<Item = u32> + '_ {
     list.chunks_exact(4)

@@ -9,7 +9,7 @@ use crate::{Issued, Network};
 /// The size of a record in version 2, which is the smaller one.
 pub(crate) const RECORD_BYTES: usize = 80;
 /// The size of a record in format 1.
-const FORMER_RECORD_BYTES: usize = 100;
+const V1_RECORD_BYTES: usize = 100;
 /// The longest `scope` claim that is stored in full, in bytes. Longer claims (up to 8 KiB) are
 /// stored as a hash.
 const MAX_SCOPES: usize = 1_024;
@@ -144,7 +144,7 @@ impl Record {
     /// The size of a record in a version of the format, in bytes.
     pub(crate) const fn bytes(version: Version) -> usize {
         match version {
-            Version::First => FORMER_RECORD_BYTES,
+            Version::First => V1_RECORD_BYTES,
             Version::Second => RECORD_BYTES,
         }
     }
@@ -152,7 +152,7 @@ impl Record {
     /// Reads a record; `None` when there are fewer bytes than it has.
     pub(crate) fn decode(mut bytes: &[u8], version: Version) -> Option<Self> {
         match version {
-            Version::First => Self::read_former(&mut bytes).ok(),
+            Version::First => Self::read_previous(&mut bytes).ok(),
             Version::Second => Self::read(&mut bytes).ok(),
         }
     }
@@ -182,7 +182,7 @@ impl Record {
         Ok(record)
     }
 
-    fn read_former(input: &mut &[u8]) -> Result<Self, TryGetError> {
+    fn read_previous(input: &mut &[u8]) -> Result<Self, TryGetError> {
         let (mut id, mut scope) = ([0; 16], [0; 32]);
         input.try_copy_to_slice(&mut id)?;
         let mut record = Self {

@@ -120,13 +120,13 @@ fn a_segment_of_another_chain_is_found() {
 #[test]
 fn the_files_of_two_nodes_are_told_apart() {
     let node = three_segments();
-    let another = Author {
+    let another = WriterIdentity {
         node: NodeNumber(4),
         ..author(1)
     };
     let other = TestNode::new();
     for process in 1..=2 {
-        let author = Author { process, ..another };
+        let author = WriterIdentity { process, ..another };
         close(other.start_as(author, 1, &|_| Vec::new()));
     }
     fs::copy(other.segment(2), node.segment(2)).unwrap();

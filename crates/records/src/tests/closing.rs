@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::{Refused, archive, disk::Directory, files::is_plain, sums, sums::Summing};
+use crate::{Refused, archive, disk::Directory, files::is_plain, rollups::RollupWriter, sums};
 
 fn compressing() -> TestNode {
     TestNode::with(RecordLimits {
@@ -36,9 +36,14 @@ fn compressed_segments_are_readable_and_the_chain_continues_after_them() {
         .segments()
         .unwrap()
         .iter()
-        .map(|it| it.bytes)
+        .map(|segment| segment.bytes)
         .sum();
-    let whole: u64 = node.verify().segments.iter().map(|it| it.bytes).sum();
+    let whole: u64 = node
+        .verify()
+        .segments
+        .iter()
+        .map(|segment| segment.bytes)
+        .sum();
     assert!(on_disk * 2 < whole, "{on_disk} of {whole}");
     let records = node.start(2, 1);
     mint(records.recorder(), 8, 10);
@@ -47,11 +52,12 @@ fn compressed_segments_are_readable_and_the_chain_continues_after_them() {
     assert_eq!(node.find(&Filter::default()).len(), 3_010);
 }
 
-/// A changed byte is found, or the segment has the same contents: some bits of the compression mean nothing.
+/// A changed byte is found, or the segment has the same contents: some bits of the compression mean
+/// nothing.
 #[test]
 fn a_changed_byte_of_a_compressed_segment_changes_no_record() {
     let (node, found) = sealed();
-    let path = crate::format::sealed_path(node.path(), 2);
+    let path = crate::format::compressed_path(node.path(), 2);
     let sound = fs::read(&path).unwrap();
     for offset in (0..sound.len()).step_by(37) {
         let mut flipped = sound.clone();
@@ -104,15 +110,15 @@ fn rollups_keep_counts_per_agent_after_the_records_are_deleted() {
 
     // As after a full hour: the rollups are written, so the segments can be deleted.
     let through = node.verify().segments.last().unwrap().segment;
-    let mut summing = Summing::after_files(node.path(), NodeNumber(3)).unwrap();
-    summing.add_all_now(through).unwrap();
+    let mut rollup_writer = RollupWriter::after_files(node.path(), NodeNumber(3)).unwrap();
+    rollup_writer.add_all_now(through).unwrap();
     for segment in 1..=through {
         crate::files::remove(node.path(), segment).unwrap();
     }
     assert_eq!(summed(&node), expected);
     // A restarted process resumes after the existing rollups.
-    let again = Summing::after_files(node.path(), NodeNumber(3)).unwrap();
-    assert_eq!(again.head(), summing.head());
+    let again = RollupWriter::after_files(node.path(), NodeNumber(3)).unwrap();
+    assert_eq!(again.head(), rollup_writer.head());
 }
 
 #[test]
@@ -157,14 +163,14 @@ fn archiving_is_incremental_and_reports_missed_segments() {
 fn rollups_are_exact_while_retention_deletes_segments() {
     for rolled_up_before in [false, true] {
         let (node, _) = sealed();
-        let mut summing = Summing::after_files(node.path(), NodeNumber(3)).unwrap();
+        let mut rollup_writer = RollupWriter::after_files(node.path(), NodeNumber(3)).unwrap();
         if rolled_up_before {
-            summing.add_all_now(1).unwrap();
+            rollup_writer.add_all_now(1).unwrap();
         }
         let mut total = 0;
         let mut add = |_: &crate::HourSum, requests: u64| {
             if total == 0 {
-                summing.add_all_now(3).unwrap();
+                rollup_writer.add_all_now(3).unwrap();
                 (1..=2).for_each(|segment| crate::files::remove(node.path(), segment).unwrap());
             }
             total += requests;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use super::{disk_faults::start_on, faulty_disk::Faults, *};
 use crate::{
     Cause, Standing,
-    behind::synced_by_marks_behind,
+    power_loss::synced_by_marks_after,
     read::SegmentReader,
     writer::{BATCH_RECORDS, UNSYNCED_RECORDS},
 };
@@ -206,7 +206,7 @@ fn a_hole_in_what_was_synced_is_damage() {
     let node = TestNode::new();
     let records = node.start(1, 1);
     mint(records.recorder(), 6, 100);
-    let synced = || synced_by_marks_behind(node.path(), 1, 1, 0).unwrap();
+    let synced = || synced_by_marks_after(node.path(), 1, 1, 0).unwrap();
     until("a mark said that they were safe", || {
         synced() > 100 * 100 && node.verify().records == 100
     });

@@ -255,9 +255,9 @@ fn segments_still_rotate_when_every_write_fails_once() {
     let records = start_on(&node, &faults);
     let recorder = records.recorder().clone();
     until("its first segment was begun", || !recorder.is_full());
-    faults.reluctant.store(true, Ordering::SeqCst);
+    faults.fails_once.store(true, Ordering::SeqCst);
     mint(&recorder, 1, MINTED);
-    faults.reluctant.store(false, Ordering::SeqCst);
+    faults.fails_once.store(false, Ordering::SeqCst);
     close(records);
     let report = node.verify();
     assert_eq!((report.damage, report.gaps), (Vec::new(), Vec::new()));
@@ -284,5 +284,5 @@ async fn synced_returns_only_once_the_record_is_on_disk() {
     recorder.synced().await.unwrap();
     faults.unsynced.store(true, Ordering::SeqCst);
     mint(&recorder, 1, 1);
-    assert_eq!(recorder.synced().await, Err(Unrecorded::Unsynced));
+    assert_eq!(recorder.synced().await, Err(RecordError::Unsynced));
 }

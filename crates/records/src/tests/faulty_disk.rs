@@ -27,7 +27,7 @@ pub(super) struct Faults {
     /// How often data was lost.
     pub(super) forgot: AtomicU64,
     /// Each write beyond the previous end fails once, and succeeds when it is repeated.
-    pub(super) reluctant: AtomicBool,
+    pub(super) fails_once: AtomicBool,
 }
 
 pub(super) struct FaultyDisk {
@@ -52,7 +52,7 @@ impl Faults {
             unsynced: AtomicBool::new(false),
             forgets: AtomicBool::new(false),
             forgot: AtomicU64::new(0),
-            reluctant: AtomicBool::new(false),
+            fails_once: AtomicBool::new(false),
         })
     }
 
@@ -98,8 +98,8 @@ impl Disk for FaultyDisk {
 
 impl SegmentFile for FaultyFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
-        let reluctant = self.faults.reluctant.load(Ordering::SeqCst);
-        if reluctant && self.refused_at.swap(offset, Ordering::SeqCst) != offset {
+        let fails_once = self.faults.fails_once.load(Ordering::SeqCst);
+        if fails_once && self.refused_at.swap(offset, Ordering::SeqCst) != offset {
             return Err(io::Error::other("the disk is not ready"));
         }
         let given = usize::try_from(self.faults.take(bytes.len() as u64)?).unwrap();

@@ -7,12 +7,12 @@ use crate::{
     format::{Chain, Kind, Piece, SegmentEnd, SegmentHeader, Version},
     next_head,
     read::Opening,
+    rollups::{self, RollupWriter},
     segment::Beginning,
-    sums::{self, Summing},
 };
 
 fn start_at_version_1(node: &TestNode, process: u64) -> Records {
-    let author = Author {
+    let author = WriterIdentity {
         cluster_version: 1,
         ..author(process)
     };
@@ -77,11 +77,11 @@ fn a_segment_that_is_closed_twice_is_rolled_up_once() {
     let records = node.start(1, 1);
     mint(records.recorder(), 8, 3);
     close(records);
-    let mut summing = Summing::after_files(node.path(), NodeNumber(3)).unwrap();
-    summing.add(1).unwrap();
-    summing.add_all_now(1).unwrap();
+    let mut rollup_writer = RollupWriter::after_files(node.path(), NodeNumber(3)).unwrap();
+    rollup_writer.add(1).unwrap();
+    rollup_writer.add_all_now(1).unwrap();
     let mut requests = 0;
-    sums::sums(node.path(), &mut |_, more| requests += more).unwrap();
+    rollups::sums(node.path(), &mut |_, more| requests += more).unwrap();
     assert_eq!(requests, 3);
 }
 
@@ -91,7 +91,7 @@ fn roll_back(node: &TestNode) {
         header: SegmentHeader {
             version: Version::First,
             segment: 2,
-            former: SegmentEnd::default(),
+            previous: SegmentEnd::default(),
             records_before: 0,
             ..header(node, 1)
         },

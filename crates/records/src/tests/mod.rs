@@ -4,15 +4,15 @@
 mod chain;
 mod clocks;
 mod closing;
+mod committed_heads;
 mod crash;
 mod disk_faults;
+mod enqueueing;
 mod faulty_disk;
 mod formats;
-mod hand_over;
-mod keeping;
 mod names;
-mod noted;
 mod proving;
+mod retention;
 mod running_node;
 
 use std::{
@@ -30,12 +30,12 @@ use chancery_machine::SystemClock;
 use tempfile::TempDir;
 
 use super::{
-    Author, BootId, Damage, Filter, Found, GrantUsed, Issued, Network, RecordLimits, Recorder,
-    Records, Report, Unrecorded, find, format::segment_path, start, verify,
+    BootId, Damage, Filter, Found, GrantUsed, Issued, Network, RecordError, RecordLimits, Recorder,
+    Records, Report, WriterIdentity, find, format::segment_path, start, verify,
 };
 
 /// How long a condition may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const ISSUER: IssuerNumber = IssuerNumber(7);
 
 /// Limits with compression disabled, so that a test can modify segment bytes.
@@ -85,7 +85,7 @@ impl TestNode {
     /// Starts a process after the machine went down.
     fn start_after_power_loss(&self, process: u64) -> Records {
         let boot = BootId([2; 16]);
-        let author = Author {
+        let author = WriterIdentity {
             boot,
             ..author(process)
         };
@@ -94,7 +94,7 @@ impl TestNode {
 
     fn start_as(
         &self,
-        author: Author,
+        author: WriterIdentity,
         threads: usize,
         issuers_of: &dyn Fn(Option<u64>) -> Vec<IssuerNumber>,
     ) -> Records {
@@ -143,8 +143,8 @@ fn search(directory: &Path, filter: &Filter) -> (Vec<Found>, Vec<Damage>) {
     (found, damage)
 }
 
-fn author(process: u64) -> Author {
-    Author {
+fn author(process: u64) -> WriterIdentity {
+    WriterIdentity {
         node: NodeNumber(3),
         lineage: Lineage {
             generation: 1,
@@ -199,7 +199,7 @@ fn mint(recorder: &Recorder, agent: u64, count: u64) -> Vec<TokenId> {
         let mut record = issued(agent, 1_000 + second);
         // A record that was refused gets a new id: its token never existed.
         while let Err(why) = recorder.record(record.clone(), WhenBehind::Refuse) {
-            assert_eq!(why, Unrecorded::Full);
+            assert_eq!(why, RecordError::Full);
             thread::yield_now();
             record.id = token_id();
         }
@@ -227,7 +227,7 @@ fn until(what: &str, condition: impl Fn() -> bool) {
     let begun = SystemClock::boot();
     while !condition() {
         assert!(
-            SystemClock::boot().since(begun).unwrap() < PATIENCE,
+            SystemClock::boot().since(begun).unwrap() < TIMEOUT,
             "it was never so that {what}"
         );
         thread::park_timeout(Duration::from_millis(2));

@@ -121,7 +121,10 @@ fn calls_reach_peers_and_the_file_only_in_fields_that_are_not_mints() {
         assert_eq!((message.last, message.minted), (0, 0));
         assert!(message.used.is_empty() && message.spans.iter().all(|it| it.minted == 0));
         let (id, agent) = messages::read_agent(message).unwrap();
-        assert_eq!(known.read(|it| it.agent(&id).cloned()), Some(agent.clone()));
+        assert_eq!(
+            known.read(|table| table.agent(&id).cloned()),
+            Some(agent.clone())
+        );
         loaded.merge(id, agent, NOW);
     }
     for table in [&loaded, &*peer.table.read()] {

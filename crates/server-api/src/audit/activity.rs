@@ -19,8 +19,8 @@ use crate::{
 
 /// The maximum number of agents that one page examines, whether or not they match.
 const MAX_LOOKED_AT: usize = 1_000;
-/// The `kind` of an entry whose `first_at` and `last_at` are the period in which the calls under the
-/// grant of the same `name` were reported.
+/// The `kind` of an entry whose `first_at` and `last_at` are the period in which the calls under
+/// the grant of the same `name` were reported.
 const REPORTING: &str = "reporting";
 
 /// The `ActivityService` of a node.
@@ -78,7 +78,7 @@ impl ActivityService for Activities {
             }
         };
         let (found, revision) = self.replica.read_state(find).await?;
-        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let name = |agent: &Registered| agent.record.id.to_string();
         let entry = |agent: &Registered| self.entry(agent, one.is_some(), now);
         let (mut agents, next_page_token) = found.page(PAGE_BYTES, name, entry);

@@ -6,7 +6,7 @@ use chancery_authority::Command;
 use chancery_consensus::{HistoryEntry, HistoryQuery};
 use chancery_credential::{NodeNumber, Revision};
 use chancery_server_listener::{
-    caller::{Identity, QuotaKey, QuotaSlot, Refusal, Tally, refuse},
+    caller::{Identity, QuotaCounter, QuotaKey, QuotaSlot, Refusal, refuse},
     scheduler::FairScheduler,
 };
 use chancery_server_replica::{Replica, parse};
@@ -36,13 +36,13 @@ impl Histories {
         Self {
             replica,
             scheduler,
-            readers: Readers(Tally::new()),
+            readers: Readers(QuotaCounter::new()),
         }
     }
 }
 
 /// The slots for reading the audit log, counted by principal.
-struct Readers(Arc<Tally>);
+struct Readers(Arc<QuotaCounter>);
 
 impl Readers {
     /// A slot for `reader`.
@@ -96,7 +96,7 @@ impl HistoryService for Histories {
         // The caller was authorized by this node's state, and the newest entries are those of this
         // state: it still has to be recent.
         let ((), current) = self.replica.read(|| ())?;
-        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         Ok(Response::new(v1::ListHistoryResponse {
             consistency_token: self.replica.token_for(current.revision),
             entries: page.entries.iter().map(entry).collect(),
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_principal_that_reads_much_leaves_slots_to_others() {
-        let readers = Readers(Tally::new());
+        let readers = Readers(QuotaCounter::new());
         let slot = |name: &str| readers.slot(&service(name));
         let mut held: Vec<_> = (0..PER_PRINCIPAL)
             .map(|_| slot("greedy").unwrap())

@@ -140,7 +140,7 @@ impl ProofService for Proofs {
                 "upgrade every node, then raise the version with `chancery cluster upgrade`",
             ));
         }
-        let _turn = self.one_at_a_time.try_acquire().map_err(|_| {
+        let _permit = self.one_at_a_time.try_acquire().map_err(|_| {
             Status::from(
                 Refusal::new(
                     Code::ResourceExhausted,
@@ -153,9 +153,9 @@ impl ProofService for Proofs {
         })?;
         // The token may have just been minted, so wait until its record is synced.
         let synced = self.records.synced().await;
-        synced.map_err(|error| not_noted(&error.to_string()))?;
+        synced.map_err(|error| head_not_committed(&error.to_string()))?;
         let noted = self.records_heads.note(Urgency::Awaited).await;
-        noted.map_err(|error| not_noted(&error))?;
+        noted.map_err(|error| head_not_committed(&error))?;
         let node = self.replica.consensus.node();
         let directory = self.records_heads.directory().to_owned();
         let read = self
@@ -221,7 +221,7 @@ fn unreadable(error: &io::Error) -> Status {
     )
 }
 
-fn not_noted(why: &str) -> Status {
+fn head_not_committed(why: &str) -> Status {
     refuse(
         Code::Unavailable,
         "RECORDS_NOT_NOTED",

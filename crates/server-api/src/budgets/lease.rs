@@ -46,7 +46,7 @@ impl Budgets {
             .map(|(budget, report)| {
                 let lease = budget
                     .as_ref()
-                    .map(|it| lease_message(it, report.slice, now_ms));
+                    .map(|budget| lease_message(budget, report.slice, now_ms));
                 lease.unwrap_or_default()
             });
         Ok(leases.collect())

@@ -37,7 +37,7 @@ impl Budgets {
                 // budget examined.
                 Some(agent) => {
                     let own = limiting(state, agent).into_iter();
-                    let own = own.filter(|it| Some(&it.key) > after.as_ref());
+                    let own = own.filter(|budget| Some(&budget.key) > after.as_ref());
                     page::find(own, size, is_matching, name)
                 }
                 None => {
@@ -48,7 +48,7 @@ impl Budgets {
             (found, state.calendar_ms())
         };
         let ((found, now_ms), revision) = replica.read_state(find).await?;
-        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let entry = |it: &Arc<BudgetRecord>| budget_message(it, Some(it.ledger.usage(now_ms)));
         let (budgets, next_page_token) = found.page(PAGE_BYTES, name, entry);
         Ok(v1::ListBudgetsResponse {
@@ -91,8 +91,8 @@ impl Filter {
     }
 }
 
-/// The budgets of an agent, its templates and its owners at the connections that its grants name, in
-/// the order of their keys.
+/// The budgets of an agent, its templates and its owners at the connections that its grants name,
+/// in the order of their keys.
 fn limiting(state: &State, id: &SpiffeId) -> Vec<Arc<BudgetRecord>> {
     let Some(agent) = state.agent(id) else {
         return Vec::new();

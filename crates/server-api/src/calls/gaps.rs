@@ -80,7 +80,8 @@ impl PendingGaps {
     }
 
     pub(super) fn stored(&mut self, gap: &Batch) {
-        self.storing.retain(|it| it.sequence != gap.sequence);
+        self.storing
+            .retain(|stored| stored.sequence != gap.sequence);
     }
 
     pub(super) fn listed(&self) -> Vec<v1::CallGap> {

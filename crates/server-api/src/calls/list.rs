@@ -24,7 +24,8 @@ impl Calls {
         request: v1::ListCallsRequest,
     ) -> Result<v1::ListCallsResponse, Status> {
         let now_ms = SystemClock::wall_ms();
-        let query = Query::new(request, now_ms).map_err(|it| parse::invalid(it.field, it))?;
+        let query =
+            Query::new(request, now_ms).map_err(|error| parse::invalid(error.field, error))?;
         // A node that is cut off sends the caller to one that reaches a majority.
         self.replica.read(|| ())?;
         // The caller gets the other members' calls even if one member hangs.
@@ -35,7 +36,7 @@ impl Calls {
             finding.push(self.page_of(member, &query, timeout));
         }
         let pages = join_all(finding).await;
-        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         Ok(v1::ListCallsResponse {
             now_ms,
             ..chancery_calls::merge(&query, pages)

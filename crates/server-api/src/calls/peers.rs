@@ -48,11 +48,17 @@ impl Peers {
         let own = self.consensus.node();
         let mut members = self.consensus.status().members;
         self.consensus.read_state(|state| {
-            let is_revoked = |number| state.nodes().any(|it| it.number == number && it.barred);
-            members.retain(|it| it.number == own || !is_revoked(it.number));
+            let is_revoked = |number| {
+                state
+                    .nodes()
+                    .any(|node| node.number == number && node.barred)
+            };
+            members.retain(|member| member.number == own || !is_revoked(member.number));
             // A node that is being removed stores no more calls.
             for member in &mut members {
-                member.voter &= !state.node(member.number).is_some_and(|it| it.retiring);
+                member.voter &= !state
+                    .node(member.number)
+                    .is_some_and(|record| record.retiring);
             }
         });
         let members = members.into_iter().map(|member| Member {
@@ -111,7 +117,7 @@ impl Peers {
             return;
         }
         let members = self.members();
-        let is_member = |peer: &NodeNumber| members.iter().any(|it| it.number == *peer);
+        let is_member = |peer: &NodeNumber| members.iter().any(|member| member.number == *peer);
         self.failing.lock().retain(|peer, _| is_member(peer));
         failing.retain(is_member);
         let probe = |peer| self.store(peer, Bytes::new());

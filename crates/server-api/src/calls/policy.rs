@@ -103,7 +103,9 @@ impl Policy {
 
 fn in_force(throttles: &Throttles, now_ms: u64) -> Vec<v1::CallThrottle> {
     let of_agents = throttles.iter().flat_map(|(agent, all)| {
-        let active = all.iter().filter(move |it| it.until_ms > now_ms);
+        let active = all
+            .iter()
+            .filter(move |throttle| throttle.until_ms > now_ms);
         active.map(move |it| v1::CallThrottle {
             agent: agent.to_string(),
             calls: it.tokens,
@@ -123,6 +125,9 @@ mod tests {
         let agent = "spiffe://test.example/billing".parse().unwrap();
         let throttles = Throttles::from([(agent, vec![slowed(1, 100), slowed(2, 101)])]);
         let listed = in_force(&throttles, 100);
-        assert_eq!(Vec::from_iter(listed.iter().map(|it| it.calls)), [2]);
+        assert_eq!(
+            Vec::from_iter(listed.iter().map(|throttle| throttle.calls)),
+            [2]
+        );
     }
 }

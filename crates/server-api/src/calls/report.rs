@@ -30,7 +30,10 @@ impl Calls {
                 let is_complete = report.dropped == 0;
                 let mut audiences = self.own_audiences(caller);
                 if audiences.is_empty() {
-                    let tokens = report.tokens.iter().filter_map(|it| it.token.as_ref());
+                    let tokens = report
+                        .tokens
+                        .iter()
+                        .filter_map(|entry| entry.token.as_ref());
                     audiences = tokens.map(|token| token.audience.clone()).collect();
                 }
                 let copies = self.accept(&caller.identity, report, calls).await?;
@@ -95,8 +98,12 @@ impl Calls {
         let principal = self.principal(caller);
         if principal.as_ref().is_some_and(Principal::is_gateway) {
             let connections = self.replica.consensus.directory().connections();
-            let present = connections.values().filter(|it| it.current.is_some());
-            return present.map(|it| it.name.audience()).collect();
+            let present = connections
+                .values()
+                .filter(|connection| connection.current.is_some());
+            return present
+                .map(|connection| connection.name.audience())
+                .collect();
         }
         let own = principal.iter().flat_map(|it| it.audiences());
         own.map(ToString::to_string).collect()
@@ -112,7 +119,10 @@ impl Calls {
             (Some(principal), Ok(audience)) => directory.serves(principal, &audience),
             _ => false,
         };
-        let tokens = report.tokens.iter().filter_map(|it| it.token.as_ref());
+        let tokens = report
+            .tokens
+            .iter()
+            .filter_map(|entry| entry.token.as_ref());
         // Unlike `collect`, `extend` does not sort all the repetitions first.
         let mut audiences = BTreeSet::new();
         audiences.extend(tokens.map(|token| token.audience.as_str()));

@@ -80,7 +80,7 @@ impl BackupService for Backups {
         })?;
         let (parts, receiver) = mpsc::channel(PARTS_AHEAD);
         tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = turn;
             if let Err(error) = send(export, &parts) {
                 let unreadable = refuse(
                     Code::Unavailable,

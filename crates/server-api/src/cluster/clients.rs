@@ -31,10 +31,10 @@ impl MembershipService for Members {
         let node = &self.0;
         let read = |state: &State| (state.revision(), Vec::from_iter(state.nodes().cloned()));
         let (revision, nodes) = node.replica.consensus.read_state(read);
-        let members = || nodes.iter().filter(|it| takes_clients(it));
+        let members = || nodes.iter().filter(|node| takes_clients(node));
         let numbers = |addresses: &[String]| {
-            let named = members().filter(|it| addresses.contains(&it.api_address));
-            named.map(|it| it.number).collect()
+            let named = members().filter(|node| addresses.contains(&node.api_address));
+            named.map(|node| node.number).collect()
         };
         let report = MembershipReport {
             at: SystemClock::boot(),
@@ -57,9 +57,10 @@ impl MembershipService for Members {
                     voter: it.votes,
                     check_only: it.check_only,
                 }));
-            let removed = nodes.iter().rev().filter(|it| it.removed_at.is_some());
-            let removed = removed.map(|it| &it.api_address);
-            let unused = removed.filter(|address| members().all(|it| it.api_address != **address));
+            let removed = nodes.iter().rev().filter(|node| node.removed_at.is_some());
+            let removed = removed.map(|node| &node.api_address);
+            let unused =
+                removed.filter(|address| members().all(|node| node.api_address != **address));
             response.removed.extend(unused.take(MAX_REMOVED).cloned());
         }
         Ok(Response::new(response))
@@ -81,12 +82,14 @@ const fn takes_clients(node: &NodeRecord) -> bool {
 impl ThisNode {
     pub(super) fn dependent_clients(&self) -> v1::ListDependentClientsResponse {
         let consensus = &self.replica.consensus;
-        let Some(others) = consensus.read_state(|it| OtherMembers::of(it, consensus.node())) else {
+        let Some(others) = consensus.read_state(|state| OtherMembers::of(state, consensus.node()))
+        else {
             return v1::ListDependentClientsResponse::default();
         };
         let connected = self.callers.connected().into_iter();
         let dependent = connected.filter_map(|(identity, address, client)| {
-            let (principal, registered) = consensus.read_state(|it| describe(it, &identity))?;
+            let (principal, registered) =
+                consensus.read_state(|state| describe(state, &identity))?;
             let report = client.report.lock().clone();
             // Any other address may be that of a load balancer, which finds the other members.
             let is_direct = (client.authority.get()?).eq_ignore_ascii_case(&others.own_address);
@@ -141,38 +144,45 @@ impl OtherMembers {
     fn of(state: &State, own: NodeNumber) -> Option<Self> {
         let can_take_over =
             |it: &NodeRecord| it.number != own && takes_clients(it) && !it.check_only;
-        let others: Vec<_> = state.nodes().filter(|it| can_take_over(it)).collect();
+        let others: Vec<_> = state.nodes().filter(|node| can_take_over(node)).collect();
         let known_since = |member: &NodeRecord| {
             let at_its_address = state
                 .nodes()
-                .filter(|it| it.api_address == member.api_address);
-            at_its_address.map(|it| it.admitted_at).min()
+                .filter(|node| node.api_address == member.api_address);
+            at_its_address.map(|node| node.admitted_at).min()
         };
         let own = state.node(own)?;
         Some(Self {
             own_address: own.api_address.clone(),
             not_yet_joined: known_since(own)?
-                ..others.iter().filter_map(|it| known_since(it)).min()?,
-            numbers: others.iter().map(|it| it.number).collect(),
+                ..others.iter().filter_map(|node| known_since(node)).min()?,
+            numbers: others.iter().map(|node| node.number).collect(),
         })
     }
 
     /// Why a client depends on this node, if it does.
     fn cause(&self, report: Option<MembershipReport>, registered: &[Revision]) -> Option<Cause> {
         let Some(report) = report else {
-            let is_outdated = registered.iter().any(|it| self.not_yet_joined.contains(it));
+            let is_outdated = registered
+                .iter()
+                .any(|revision| self.not_yet_joined.contains(revision));
             return Some(match is_outdated {
                 true => Cause::OutdatedEndpoints,
                 false => Cause::FixedEndpoints,
             });
         };
         let age = SystemClock::boot().since(report.at).unwrap_or_default();
-        if age > REPORT_LIFETIME || self.numbers.iter().any(|it| report.reachable.contains(it)) {
+        if age > REPORT_LIFETIME
+            || self
+                .numbers
+                .iter()
+                .any(|number| report.reachable.contains(number))
+        {
             None
         } else if self
             .numbers
             .iter()
-            .all(|it| report.unreachable.contains(it))
+            .all(|number| report.unreachable.contains(number))
         {
             Some(Cause::OthersUnreachable)
         } else {

@@ -46,11 +46,14 @@ impl PeerHandler<ForwardRequest> for ForwardedRequests {
         let call = request.call.ok_or_else(|| Status::unimplemented(""))?;
         let answering = runtime.spawn(async move {
             match call {
-                Call::Inspect(_) => node.inspect().await.map(|it| it.encode_to_vec()),
+                Call::Inspect(_) => node
+                    .inspect()
+                    .await
+                    .map(|response| response.encode_to_vec()),
                 Call::ListDependentClients(_) => Ok(node.dependent_clients().encode_to_vec()),
                 Call::RenewCertificate(chain) => {
                     let renewed = node.renew_certificate(chain).await;
-                    renewed.map(|it| it.encode_to_vec())
+                    renewed.map(|response| response.encode_to_vec())
                 }
             }
         });

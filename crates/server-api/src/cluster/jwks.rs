@@ -14,7 +14,7 @@ use chancery_machine::SystemClock;
 use chancery_revocation::{Issuer, IssuerState, Stale};
 
 /// The maximum number of keys that AWS and Microsoft Entra read from a JWKS.
-const MOST_KEYS: usize = 100;
+const MAX_JWKS_KEYS: usize = 100;
 
 /// The route, over a node's own state.
 pub(crate) fn routes(consensus: Consensus) -> Router {
@@ -50,8 +50,8 @@ async fn serve(State(consensus): State<Consensus>) -> Response {
 }
 
 /// The keys to publish. ES256 keys come first, because some libraries stop at an unknown key type.
-/// Some verifiers read only [`MOST_KEYS`]. Beyond that, non-persistent ES256 keys, which few tokens
-/// need, are omitted first, and then the keys that were retired earliest.
+/// Some verifiers read only [`MAX_JWKS_KEYS`]. Beyond that, non-persistent ES256 keys, which few
+/// tokens need, are omitted first, and then the keys that were retired earliest.
 fn published(issuers: Vec<Issuer>, is_lasting: impl Fn(IssuerNumber) -> bool) -> Vec<TokenKey> {
     let mut issuers: Vec<_> = issuers.into_iter().filter(Issuer::verifies).collect();
     issuers.sort_by_key(|issuer| {
@@ -69,7 +69,7 @@ fn published(issuers: Vec<Issuer>, is_lasting: impl Fn(IssuerNumber) -> bool) ->
     let keys = others.iter().flat_map(|issuer| issuer.keys.iter());
     let (es256, eddsa): (Vec<_>, Vec<_>) = keys.partition(is_es256);
     let keys = lasting.filter(is_es256).chain(eddsa).chain(es256);
-    let mut keys: Vec<_> = keys.take(MOST_KEYS).collect();
+    let mut keys: Vec<_> = keys.take(MAX_JWKS_KEYS).collect();
     keys.sort_by_key(|key| !is_es256(key));
     keys
 }
@@ -115,9 +115,9 @@ mod tests {
         let open = issuer(82, IssuerState::Open);
         let all = retired.chain([revoked.clone(), open.clone()]).collect();
         let keys = published(all, |_| false);
-        assert_eq!(keys.len(), MOST_KEYS);
+        assert_eq!(keys.len(), MAX_JWKS_KEYS);
         // 80 retired issuers and an open one.
-        let (es256, eddsa) = keys.split_at(MOST_KEYS - 81);
+        let (es256, eddsa) = keys.split_at(MAX_JWKS_KEYS - 81);
         assert!(es256.iter().all(|key| key.algorithm() == Algorithm::Es256));
         assert!(eddsa.iter().all(|key| key.algorithm() == Algorithm::EdDsa));
         assert!(open.keys.iter().all(|key| keys.contains(&key)));
@@ -138,7 +138,7 @@ mod tests {
         // Each node has two persistent keys, which are older than its other keys.
         let all = (1..=120).map(|number| issuer(number, IssuerState::Open));
         let keys = published(all.collect(), |number| number.0 <= 40);
-        assert_eq!(keys.len(), MOST_KEYS);
+        assert_eq!(keys.len(), MAX_JWKS_KEYS);
         for number in 1..=40 {
             let own = issuer(number, IssuerState::Open).keys;
             let [eddsa, es256] = own.iter().collect::<Vec<_>>()[..] else {

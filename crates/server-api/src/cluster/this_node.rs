@@ -77,12 +77,12 @@ impl ThisNode {
             behind: raft.behind,
             receiving: raft.receiving.map(progress),
             records_behind: health.records_behind,
-            records_reach: (self.status.records.reach_ms())
+            records_reach: (self.status.records.retention_estimate_ms())
                 .and_then(|reach| Duration::from_millis(reach).try_into().ok()),
             open_alerts: self.replica.consensus.read_state(|state| {
                 let open = state
                     .findings()
-                    .filter(|it| it.is_alert && it.closed.is_none());
+                    .filter(|finding| finding.is_alert && finding.closed.is_none());
                 u32::try_from(open.count()).unwrap_or(u32::MAX)
             }),
             records_keep: self.status.records_keep.try_into().ok(),
@@ -98,7 +98,11 @@ impl ThisNode {
         if status.fresh {
             let request = Request::new(v1::ListPlatformsRequest::default());
             let listed = self.platforms.list(request).await;
-            platforms.extend(listed.into_iter().flat_map(|it| it.into_inner().platforms));
+            platforms.extend(
+                listed
+                    .into_iter()
+                    .flat_map(|response| response.into_inner().platforms),
+            );
         }
         Ok(v1::InspectNodeResponse {
             status: Some(status),

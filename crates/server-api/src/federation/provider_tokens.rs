@@ -34,11 +34,11 @@ impl ProviderTokens {
         message: v1::EnrolByPlatformRequest,
     ) -> Result<InstanceNumber, Status> {
         let shown = self.shown(message.token.trim(), Purpose::Enrolment).await?;
-        self.enrol_shown(caller, key, shown, message).await
+        self.enrol_validated(caller, key, shown, message).await
     }
 
     /// Enrols a key with an identity provider's token that is already validated.
-    async fn enrol_shown(
+    async fn enrol_validated(
         &self,
         caller: &Caller,
         key: KeyThumbprint,
@@ -54,7 +54,7 @@ impl ProviderTokens {
         if let Some(number) = self.replica.consensus.read_state(is_enrolled) {
             return Ok(number);
         }
-        if let Some(rejection) = self.foreseen(&platform, &shown) {
+        if let Some(rejection) = self.predicted_rejection(&platform, &shown) {
             return Err(rejected(&rejection));
         }
         self.review(&platform, message.token.trim()).await?;
@@ -136,7 +136,7 @@ impl ProviderTokens {
             Some((true, false)) => return Err(no_rule(&platform, &shown.claims)),
             None => {
                 let found = (platform, shown.clone());
-                let enrolled = self.enrol_shown(caller, key, found, message).await;
+                let enrolled = self.enrol_validated(caller, key, found, message).await;
                 // Another request with the same token may have come first.
                 if let Err(refusal) = enrolled
                     && present() != Some((true, true))
@@ -238,7 +238,11 @@ impl ProviderTokens {
     }
 
     /// Why the log would reject the enrolment now.
-    fn foreseen(&self, platform: &PlatformRecord, shown: &ProviderToken) -> Option<Rejection> {
+    fn predicted_rejection(
+        &self,
+        platform: &PlatformRecord,
+        shown: &ProviderToken,
+    ) -> Option<Rejection> {
         let rule = platform.spec.rule_for(&shown.claims)?;
         let agent = match rule.agent_of(&shown.claims) {
             Ok(agent) => agent,

@@ -20,7 +20,7 @@ const LONGEST: Duration = Duration::from_millis(LONGEST_SIGN_IN_MS);
 
 impl ProviderTokens {
     /// Lists the identity providers at which operators can sign in.
-    pub(crate) async fn sign_in_places(&self) -> Result<v1::ListSignInsResponse, Status> {
+    pub(crate) async fn sign_in_providers(&self) -> Result<v1::ListSignInsResponse, Status> {
         let places = |state: &State| {
             let platforms = state.platforms().filter(|it| it.spec.has_operators());
             let place = |platform: &Arc<PlatformRecord>| v1::SignInPlace {

@@ -30,7 +30,7 @@ impl Gateways {
             (connections, gateways, trust_domain(state))
         };
         let ((connections, gateways, trust_domain), revision) = replica.read_state(find).await?;
-        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         Ok(v1::ListConnectionsResponse {
             consistency_token: replica.token_for(revision),
             connections: (connections.iter())

@@ -34,8 +34,11 @@ pub(crate) struct Gateways {
 /// The key that the caller proved, if it is a gateway's. The table of routes admits every service.
 pub(crate) fn gateway_key(replica: &Replica, caller: &Caller) -> Result<KeyThumbprint, Status> {
     let directory = replica.consensus.directory();
-    let is_gateway =
-        |key: &KeyThumbprint| directory.principal(key).is_some_and(|it| it.is_gateway());
+    let is_gateway = |key: &KeyThumbprint| {
+        directory
+            .principal(key)
+            .is_some_and(|record| record.is_gateway())
+    };
     let key = caller.evidence.key().copied().filter(is_gateway);
     key.ok_or_else(|| not_a_gateway(caller))
 }
@@ -100,7 +103,7 @@ impl GatewayService for Gateways {
         let (caller, message) = split(request)?;
         let command = Command::PutConnection {
             connection: Box::new(messages::read_connection(message.spec, message.secret)?),
-            replaces: Some(Revision(message.replaces_revision)).filter(|it| it.0 != 0),
+            replaces: Some(Revision(message.replaces_revision)).filter(|revision| revision.0 != 0),
         };
         let committed = self.commit(&caller, message.meta, command).await?;
         Ok(Response::new(v1::PutConnectionResponse { committed }))

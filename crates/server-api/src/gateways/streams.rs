@@ -20,7 +20,7 @@ impl Gateways {
         let replica = &self.replica;
         replica.wait_for_min_revision(&request.min_revision).await?;
         gateway_key(replica, caller)?;
-        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let decide = |stream| {
             self.decide(stream)
                 .unwrap_or_else(|why| v1::StreamAuthorization {
@@ -84,6 +84,6 @@ fn subjects(
 }
 
 fn added<T: PartialEq + ToString>(current: &[T], in_token: &[T]) -> Vec<String> {
-    let added = current.iter().filter(|it| !in_token.contains(it));
+    let added = current.iter().filter(|subject| !in_token.contains(subject));
     added.map(ToString::to_string).collect()
 }

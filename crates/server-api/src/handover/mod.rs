@@ -130,7 +130,10 @@ impl Handover {
         let (node, mut receipt) = (record.number, receipt_for(record, false));
         // An earlier release may have removed the node long ago.
         receipt.time_ms = self.removed_ms(record).await.unwrap_or(receipt.time_ms);
-        match self.on_disk(move |it| it.add_receipt(node, receipt)).await {
+        match self
+            .on_disk(move |store| store.add_receipt(node, receipt))
+            .await
+        {
             Ok(()) => warn!(%node, "a node was removed without handing over its logs"),
             Err(error) => warn!(%node, %error, "cannot record that a node's logs are missing"),
         }

@@ -48,7 +48,7 @@ impl Handover {
         let mut nodes = Nodes::default();
         self.replica.consensus.read_state(|state| {
             for record in state.nodes() {
-                let member = members.iter().find(|it| it.number == record.number);
+                let member = members.iter().find(|member| member.number == record.number);
                 if record.removed_at.is_some() {
                     nodes.removed.push(record.clone());
                 } else if let Some(member) = member.filter(|_| !record.barred) {
@@ -70,8 +70,8 @@ impl Handover {
             let is_voter = nodes.voters.contains(&self.store.own);
             let leaving = nodes
                 .leaving()
-                .filter(|it| is_voter && self.receipt_of(it).is_none());
-            let leaving = Vec::from_iter(leaving.map(|it| it.number));
+                .filter(|member| is_voter && self.receipt_of(member).is_none());
+            let leaving = Vec::from_iter(leaving.map(|record| record.number));
             self.copy_from_leaving(&leaving).await;
             let is_same = nodes.voters == previous.voters && nodes.removed == previous.removed;
             if is_same && Instant::now() < due {
@@ -94,7 +94,7 @@ impl Handover {
             let node = member.number;
             let is_outdated = receipts
                 .get(&node)
-                .is_some_and(|it| it.peer_key != key_of(member));
+                .is_some_and(|receipt| receipt.peer_key != key_of(member));
             if is_current && is_outdated && !member.retiring {
                 self.on_disk(move |store| store.discard(node)).await?;
             }
@@ -119,10 +119,10 @@ impl Handover {
         *failure = failed.map(|error| (since, error));
     }
 
-    /// Copies the logs of removed nodes from all other members. Returns whether all responseed.
+    /// Copies the logs of removed nodes from all other members. Returns whether all responded.
     async fn copy_from_members(&self, nodes: &Nodes) -> bool {
         let mut others = nodes.members.clone();
-        others.retain(|it| it.number != self.store.own && !nodes.removed.is_empty());
+        others.retain(|member| member.number != self.store.own && !nodes.removed.is_empty());
         let mut answered = Vec::new();
         for member in &others {
             match self.copy_from(member.number).await {
@@ -151,8 +151,11 @@ impl Handover {
         let Some(mut status) = self.status_of(source).await? else {
             return Ok(false);
         };
-        // Its own receipt comes last, since that allows it to leave with the logs that it inherited.
-        status.receipts.sort_by_key(|it| it.node == source.0);
+        // Its own receipt comes last, since that allows it to leave with the logs that it
+        // inherited.
+        status
+            .receipts
+            .sort_by_key(|receipt| receipt.node == source.0);
         for offered in status.receipts {
             let node = NodeNumber(offered.node);
             if !self.needs(source, &offered) {
@@ -168,7 +171,7 @@ impl Handover {
                 time_ms: offered.time_ms,
                 peer_key: offered.peer_key,
             };
-            self.on_disk(move |it| it.add_receipt(node, receipt))
+            self.on_disk(move |store| store.add_receipt(node, receipt))
                 .await?;
             if offered.complete {
                 info!(%node, %source, "copied the logs of a removed node");
@@ -191,7 +194,8 @@ impl Handover {
                 None => node.0 < state.next_node(),
             });
         let own = self.store.receipts().remove(&node);
-        let is_complete = own.is_some_and(|it| it.complete && it.peer_key == offered.peer_key);
+        let is_complete =
+            own.is_some_and(|receipt| receipt.complete && receipt.peer_key == offered.peer_key);
         has_left && !is_complete && node != self.store.own
     }
 
@@ -201,16 +205,18 @@ impl Handover {
         let keep_ms = self.store.call_limits.keep_seconds * 1_000;
         let lost_ms = (nodes.removed.iter())
             .filter(|removed| removed.removed_at > Some(member.admitted_at))
-            .filter_map(|removed| self.receipt_of(removed).filter(|it| !it.complete))
+            .filter_map(|removed| self.receipt_of(removed).filter(|receipt| !receipt.complete))
             .map(|gap| gap.time_ms)
             .max();
-        let Some(lost_ms) = lost_ms.filter(|it| self.now_ms().saturating_sub(*it) < keep_ms) else {
+        let Some(lost_ms) =
+            lost_ms.filter(|time_ms| self.now_ms().saturating_sub(*time_ms) < keep_ms)
+        else {
             return Ok(());
         };
         let node = member.number;
         let is_later = |file: &LogFile| file.kind() == Kind::Calls && file.modified_ms > lost_ms;
         if self
-            .on_disk(move |it| it.list(node))
+            .on_disk(move |store| store.list(node))
             .await?
             .iter()
             .any(is_later)
@@ -233,11 +239,11 @@ impl Handover {
     ) -> io::Result<()> {
         let now_ms = self.now_ms();
         for file in self
-            .on_disk(move |it| it.missing(node, files, now_ms))
+            .on_disk(move |store| store.missing(node, files, now_ms))
             .await?
         {
             if let Err(error) = self.download(source, node, file).await {
-                let _ = self.on_disk(move |it| it.abandon(node, &file)).await;
+                let _ = self.on_disk(move |store| store.abandon(node, &file)).await;
                 return Err(error);
             }
             *self.failure.lock() = None;
@@ -251,7 +257,7 @@ impl Handover {
         node: NodeNumber,
         file: LogFile,
     ) -> io::Result<()> {
-        let mut staged = self.on_disk(move |it| it.stage(node, &file)).await?;
+        let mut staged = self.on_disk(move |store| store.stage(node, &file)).await?;
         let mut offset = 0;
         while offset < file.bytes {
             let request = peer::ReadLogFileRequest {
@@ -274,7 +280,7 @@ impl Handover {
             });
             staged = writing.await?;
         }
-        self.on_disk(move |it| it.install(node, &file, &staged))
+        self.on_disk(move |store| store.install(node, &file, &staged))
             .await
     }
 

@@ -23,7 +23,10 @@ impl Handover {
     pub(crate) async fn may_leave(&self, record: &NodeRecord) -> Result<bool, String> {
         let nodes = self.nodes();
         // The files of a revoked node are not trusted.
-        let is_source = nodes.members.iter().any(|it| it.number == record.number);
+        let is_source = nodes
+            .members
+            .iter()
+            .any(|member| member.number == record.number);
         if !is_source || matches!(self.status_of(record.number).await, Ok(None)) {
             return Ok(true);
         }
@@ -49,8 +52,12 @@ impl Handover {
         let (key, voters) = (key_of(record), self.nodes().voters);
         let asking = Vec::from_iter(voters.iter().map(|voter| self.status_of(*voter)));
         let statuses = join_all(asking).await;
-        let has_receipt = (statuses.iter().flatten().flatten())
-            .any(|status| status.receipts.iter().any(|it| it.peer_key == key));
+        let has_receipt = (statuses.iter().flatten().flatten()).any(|status| {
+            status
+                .receipts
+                .iter()
+                .any(|receipt| receipt.peer_key == key)
+        });
         if !has_receipt {
             self.record_gap(record).await;
         }

@@ -55,10 +55,10 @@ impl LogStore {
             let list = |node| {
                 let files = self.list(node)?.into_iter();
                 io::Result::Ok(Vec::from_iter(
-                    files.filter(|it| kinds.contains(&it.kind())),
+                    files.filter(|file| kinds.contains(&file.kind())),
                 ))
             };
-            let mut total: u64 = list(self.own)?.iter().map(|it| it.bytes).sum();
+            let mut total: u64 = list(self.own)?.iter().map(|file| file.bytes).sum();
             let mut copies = Vec::new();
             for node in &nodes {
                 let (mut files, mut modified_ms) = (list(*node)?.into_iter().peekable(), 0);

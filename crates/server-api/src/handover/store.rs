@@ -88,7 +88,7 @@ impl LogStore {
     pub(super) fn add_receipt(&self, node: NodeNumber, receipt: Receipt) -> io::Result<()> {
         let _writing = self.writing.lock();
         let earlier = self.receipts().remove(&node);
-        if receipt.complete || earlier.is_none_or(|it| it.peer_key != receipt.peer_key) {
+        if receipt.complete || earlier.is_none_or(|earlier| earlier.peer_key != receipt.peer_key) {
             let log = InheritedLog::of(&self.records, node);
             create_directory(&log.directory)?;
             log.write_receipt(&receipt)?;
@@ -137,7 +137,10 @@ impl LogStore {
             LogFile::Expired(number) => (Kind::Expired, number),
         });
         let calls = if_present(chancery_calls::segments(&self.directory(&self.calls, node)))?;
-        let calls = calls.into_iter().flatten().map(|it| (Kind::Calls, it));
+        let calls = calls
+            .into_iter()
+            .flatten()
+            .map(|number| (Kind::Calls, number));
         let describe = |(kind, number): (Kind, u64)| {
             let mut file = peer::LogFile {
                 kind: kind.into(),
@@ -180,7 +183,7 @@ impl LogStore {
         let mut missing = Vec::new();
         for file in offered {
             let present = if_present(fs::metadata(self.path(node, &file)?))?;
-            if present.is_some_and(|it| it.len() >= file.bytes) {
+            if present.is_some_and(|metadata| metadata.len() >= file.bytes) {
                 continue;
             }
             let is_obsolete = match file.kind() {

@@ -118,7 +118,7 @@ fn copies_expire_by_their_original_age_and_exceed_the_size_limit_only_with_free_
                 },
             )
             .unwrap();
-        Vec::from_iter(store.list(REMOVED).unwrap().iter().map(|it| it.number))
+        Vec::from_iter(store.list(REMOVED).unwrap().iter().map(|file| file.number))
     };
     assert_eq!(kept(30, 1 << 39), [1, 2, 3, 4, 5]);
     assert_eq!(kept(32, 1 << 39), [2, 3, 4, 5]);

@@ -12,11 +12,11 @@ use chancery_revocation::BootTime;
 use parking_lot::Mutex;
 
 /// How often the registration times of new signing keys are looked up.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The leader considers a node unavailable after this long without contact.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
 /// How long a new leader waits for the first response from each node.
-const FIRST_WORD_WITHIN: Duration = Duration::from_secs(1);
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How far this node's log time may be behind when it has just started.
 const BEHIND_MS: u64 = 2_000;
@@ -35,22 +35,22 @@ struct Seen {
 
 impl Seen {
     /// Whether a node of which this leader has not heard may still answer.
-    fn awaits_first_word(&self) -> bool {
+    fn awaits_first_response(&self) -> bool {
         self.leads_since
             .and_then(|since| SystemClock::boot().since(since))
-            .is_none_or(|led_for| led_for < FIRST_WORD_WITHIN)
+            .is_none_or(|led_for| led_for < FIRST_RESPONSE_TIMEOUT)
     }
 }
 
 impl EstablishedIssuers {
     /// Whether another serving node has a signing key that is at least `lead_ms` old. A key of
     /// unknown age counts as old enough.
-    pub(crate) fn are_there(&self, consensus: &Consensus, lead_ms: u64) -> bool {
+    pub(crate) fn any_exist(&self, consensus: &Consensus, lead_ms: u64) -> bool {
         let status = consensus.status();
         let seen = self.0.lock();
         consensus.read_state(|state| {
             let since = (state.log_time_ms() + BEHIND_MS).saturating_sub(lead_ms);
-            others(state, &status, seen.awaits_first_word()).any(|issuer| {
+            others(state, &status, seen.awaits_first_response()).any(|issuer| {
                 let opened = seen.opened.get(&issuer.number);
                 opened.is_none_or(|opened| *opened <= since)
             })
@@ -59,7 +59,7 @@ impl EstablishedIssuers {
 
     /// Looks up when each issuer was opened.
     pub async fn run(self, consensus: Consensus) {
-        let mut interval = tokio::time::interval(LOOK_EVERY);
+        let mut interval = tokio::time::interval(POLL_INTERVAL);
         loop {
             interval.tick().await;
             for (issuer, opened_at) in self.unknown(&consensus) {

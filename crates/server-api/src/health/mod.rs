@@ -108,7 +108,7 @@ impl NodeStatus {
             settling: settling.is_some(),
             all_settle: settling.is_some_and(|issuer| {
                 self.is_of_an_emergency(issuer)
-                    || !(self.established_issuers).are_there(&self.consensus, self.lead_ms())
+                    || !(self.established_issuers).any_exist(&self.consensus, self.lead_ms())
             }),
             issuer: active.map(|issuer| issuer.number),
             records_behind: self.records.is_behind(SystemClock::boot()),

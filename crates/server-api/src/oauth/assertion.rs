@@ -347,7 +347,8 @@ mod tests {
 
     #[test]
     fn a_client_assertion_is_valid_for_a_minute() {
-        let at = |said: Value| check_times(&said, 1_000).map_err(|it| it.message().to_owned());
+        let at =
+            |said: Value| check_times(&said, 1_000).map_err(|error| error.message().to_owned());
         assert!(at(json!({ "iat": 990, "exp": 4_590 })).is_ok());
         assert!(at(json!({ "exp": 1_060 })).is_ok());
         for (said, why) in [

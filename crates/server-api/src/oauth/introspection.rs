@@ -23,7 +23,7 @@ use super::{
     narrowing::refuse_ignored,
     request::OauthRequest,
 };
-use crate::revocation::checker::Judgement;
+use crate::revocation::checker::CheckOutcome;
 
 const VERIFY: &str = "/chancery.v1.TokenService/Verify";
 /// What an agent must be allowed to call. It learns only about its own tokens.
@@ -134,7 +134,7 @@ async fn introspect(
     }
     // Introspecting tokens for other audiences would reveal to a service whom an agent calls.
     let audience = &unverified.claims().aud;
-    match context.checker.may_judge(caller, audience).await {
+    match context.checker.may_check(caller, audience).await {
         Err(refusal) if refusal.code() == Code::PermissionDenied => return Ok(inactive()),
         outcome => outcome?,
     }
@@ -146,19 +146,21 @@ async fn introspect(
     );
     match context
         .checker
-        .judge_token(token.trim(), None, None)
+        .validate_token(token.trim(), None, None)
         .await?
     {
-        Judgement::Refused(..) => Ok(inactive()),
-        Judgement::Valid(signed, _) if !requirements.are_met_by(signed.claims()) => Ok(inactive()),
+        CheckOutcome::Refused(..) => Ok(inactive()),
+        CheckOutcome::Valid(signed, _) if !requirements.are_met_by(signed.claims()) => {
+            Ok(inactive())
+        }
         // A JWT-SVID grants no access, and a transaction token must be redeemed with its request.
-        Judgement::Valid(signed, _)
+        CheckOutcome::Valid(signed, _)
             if signed.claims().restrictions().svid
                 || signed.claims().restrictions().transaction.is_some() =>
         {
             Ok(inactive())
         }
-        Judgement::Valid(signed, _) => {
+        CheckOutcome::Valid(signed, _) => {
             let Some(Value::Object(mut said)) = part_of(token.trim(), 1) else {
                 return Ok(inactive());
             };

@@ -11,7 +11,7 @@ use axum::{
 use chancery_server_listener::caller::{
     oauth_refusal::refusal,
     refuse,
-    route::{INTROSPECTION_PATH, JWKS_PATH, REVOCATION_PATH, STOPS_PATH, TOKEN_PATH},
+    route::{INTROSPECTION_PATH, JWKS_PATH, REVOCATION_PATH, SUSPENSIONS_PATH, TOKEN_PATH},
 };
 use http::{HeaderValue, header};
 use serde_json::{Value, json};
@@ -58,7 +58,7 @@ fn document(context: &OauthContext) -> Result<Value, Status> {
         "introspection_endpoint": at(INTROSPECTION_PATH),
         "revocation_endpoint": at(REVOCATION_PATH),
         // For federated clusters, which can accept this cluster's agents.
-        "chancery_stops_endpoint": at(STOPS_PATH),
+        "chancery_stops_endpoint": at(SUSPENSIONS_PATH),
         // Some clients require an authorization endpoint even if they never use it. Nobody logs in
         // here, so it supports no response types.
         "authorization_endpoint": at("/oauth/authorize"),

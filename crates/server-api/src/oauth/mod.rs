@@ -32,7 +32,7 @@ use chancery_server_listener::{
         Shedding,
         route::{
             INTROSPECTION_PATH, METADATA_PATH, OPENID_PATH, REVOCATION_PATH, STATUS_LIST_PATH,
-            STOPS_PATH, TOKEN_PATH,
+            SUSPENSIONS_PATH, TOKEN_PATH,
         },
     },
     scheduler::FairScheduler,
@@ -50,7 +50,7 @@ pub(crate) use assertion::{Assertions, unfit};
 
 /// The maximum size of a form. Our tokens have up to 8 KiB, and identity providers' tokens up to 16
 /// KiB.
-const MOST_BYTES: usize = 64 * 1024;
+const MAX_FORM_BYTES: usize = 64 * 1024;
 
 /// What the OAuth endpoints need. They call the gRPC services where those do the same.
 pub(crate) struct OauthContext {
@@ -76,8 +76,8 @@ pub(crate) fn routes(context: Arc<OauthContext>) -> Router {
         .route(INTROSPECTION_PATH, post(introspection::serve))
         .route(REVOCATION_PATH, post(revocation::serve))
         .route(STATUS_LIST_PATH, get(status_list::serve))
-        .route(STOPS_PATH, post(suspensions::serve))
-        .layer(DefaultBodyLimit::max(MOST_BYTES))
+        .route(SUSPENSIONS_PATH, post(suspensions::serve))
+        .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
         .with_state(context)
 }
 

@@ -15,7 +15,7 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use tonic::{Code, Status};
 
 use super::{
-    MOST_BYTES, OauthContext,
+    MAX_FORM_BYTES, OauthContext,
     form::{Form, invalid},
     narrowing::refuse_ignored,
 };
@@ -113,14 +113,14 @@ async fn read(request: Request, headers: &HeaderMap) -> Result<Form, Status> {
 }
 
 async fn read_body(body: Body) -> Result<Vec<u8>, Status> {
-    let mut is_too_long = body.size_hint().lower() > MOST_BYTES as u64;
+    let mut is_too_long = body.size_hint().lower() > MAX_FORM_BYTES as u64;
     let mut chunks = body.into_data_stream();
     let mut bytes = Vec::new();
     while !is_too_long {
         match chunks.next().await {
             None => return Ok(bytes),
             Some(Err(_)) => return Err(incomplete()),
-            Some(Ok(chunk)) if bytes.len() + chunk.len() > MOST_BYTES => is_too_long = true,
+            Some(Ok(chunk)) if bytes.len() + chunk.len() > MAX_FORM_BYTES => is_too_long = true,
             Some(Ok(chunk)) => bytes.extend_from_slice(&chunk),
         }
     }
@@ -142,7 +142,7 @@ async fn discard(mut chunks: BodyDataStream) {
 
 fn too_long() -> Status {
     invalid(
-        format!("the request body has more than {MOST_BYTES} bytes"),
+        format!("the request body has more than {MAX_FORM_BYTES} bytes"),
         "send only the parameters that the request needs",
     )
 }
@@ -156,8 +156,8 @@ fn incomplete() -> Status {
     )
 }
 
-/// Only clients that used `Authorization` get a challenge (RFC 6749 §5.2): others stop at one before they read
-/// the error.
+/// Only clients that used `Authorization` get a challenge (RFC 6749 §5.2): others stop at one
+/// before they read the error.
 fn answer_refusal(headers: &HeaderMap, status: &Status) -> Response {
     let mut response = refusal(status).map(Body::new);
     if response.status() == StatusCode::UNAUTHORIZED && headers.contains_key(header::AUTHORIZATION)
@@ -193,7 +193,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_oversized_form_is_read_to_its_end_within_a_limit() {
-        assert_eq!(send(64).await, (Some(MOST_BYTES), 64));
+        assert_eq!(send(64).await, (Some(MAX_FORM_BYTES), 64));
         assert_eq!(send(500).await, (None, 500));
         let (accepted, read) = send(usize::MAX).await;
         assert!(accepted.is_none() && read < 5_000, "{read}");

@@ -20,10 +20,10 @@ use super::OauthContext;
 /// How long a verifier caches the list, in seconds. This bounds its revocation latency.
 const TTL_S: u64 = 30;
 /// The list's validity in seconds, for a verifier that cannot refresh it. It covers a node restart.
-const LASTS_S: u64 = 120;
+const LIFETIME_S: u64 = 120;
 
 /// How long the node that minted the tokens may take.
-const ASKING: Duration = Duration::from_secs(2);
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before asking the minting node again, if its state was behind this node's.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -88,7 +88,7 @@ impl OauthContext {
         }
         let asking = async {
             loop {
-                match lists.fetch(&self.replica.consensus, id, ASKING).await {
+                match lists.fetch(&self.replica.consensus, id, PEER_TIMEOUT).await {
                     Ok(Some(list)) if list.revision < revoked_at => {
                         tokio::time::sleep(PAUSE).await;
                     }
@@ -96,7 +96,7 @@ impl OauthContext {
                 }
             }
         };
-        let found = tokio::time::timeout(ASKING, asking).await;
+        let found = tokio::time::timeout(PEER_TIMEOUT, asking).await;
         let found = found
             .map_err(|_| {
                 unavailable(
@@ -130,7 +130,7 @@ fn signed(context: &OauthContext, id: &StatusListId, list: &StatusList) -> Resul
         "iss": issuer,
         "sub": uri(&issuer, id),
         "iat": now,
-        "exp": now + LASTS_S,
+        "exp": now + LIFETIME_S,
         "ttl": TTL_S,
         "status_list": { "bits": 1, "lst": URL_SAFE_NO_PAD.encode(&list.compressed) },
     });

@@ -16,7 +16,7 @@ use chancery_consensus::Consensus;
 use chancery_server_listener::caller::route::{
     BUNDLE_PATH, INTROSPECTION_PATH, JWKS_PATH, LIVE_PATH, METADATA_PATH, METRICS_PATH,
     OPENAPI_PATH, OPENID_PATH, READY_PATH, REVOCATION_LIST_PATH, REVOCATION_PATH, REVOCATIONS_PATH,
-    ROUTES, Route, STATUS_LIST_PATH, STOPS_PATH, Shape, TOKEN_PATH,
+    ROUTES, Route, STATUS_LIST_PATH, SUSPENSIONS_PATH, Shape, TOKEN_PATH,
 };
 use serde_json::{Map, Value, json};
 
@@ -127,7 +127,7 @@ fn described(path: &str) -> Option<RouteDescription> {
             )],
             None,
         ),
-        STOPS_PATH => new(
+        SUSPENSIONS_PATH => new(
             "Ask, as a federated cluster, which of this cluster's agents are suspended; the \
              request and the response are signed JWTs",
             &[(

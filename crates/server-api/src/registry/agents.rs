@@ -235,7 +235,7 @@ impl AgentService for Agents {
                 .map(|record| AgentStatus::of(state, record))
         };
         let (found, revision) = self.replica.read_state(find).await?;
-        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let name = |status: &AgentStatus| status.record.id.to_string();
         let (agents, next_page_token) = found.page(PAGE_BYTES, name, AgentStatus::message);
         Ok(Response::new(v1::ListResponse {
@@ -397,7 +397,8 @@ fn check_not_shared(caller: &Actor, by: &[SuspendedBy]) -> Result<(), Status> {
     ))
 }
 
-/// Refuses to resume an agent while the removal of one of its keys, which may be stolen, is pending.
+/// Refuses to resume an agent while the removal of one of its keys, which may be stolen, is
+/// pending.
 fn check_keys_are_final(state: &State, subject: &Subject) -> Result<(), Status> {
     let removes_key = |command: &Command| match command {
         Command::UpdateAgent { spec, .. } => state.agent(&spec.id).is_some_and(|agent| {
@@ -408,9 +409,9 @@ fn check_keys_are_final(state: &State, subject: &Subject) -> Result<(), Status> 
     };
     let mut pending = state
         .all_pending()
-        .filter(|it| !it.has_ended(state.calendar_ms()));
+        .filter(|record| !record.has_ended(state.calendar_ms()));
     match pending
-        .find(|it| removes_key(&it.command))
+        .find(|record| removes_key(&record.command))
         .filter(|_| state.is_suspended(subject))
     {
         Some(pending) => Err(refuse(

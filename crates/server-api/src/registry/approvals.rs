@@ -26,7 +26,9 @@ impl ApprovalService for Approvals {
             .await?;
         let list = |state: &State| {
             let now_ms = state.calendar_ms();
-            let waiting = state.all_pending().filter(|it| !it.has_ended(now_ms));
+            let waiting = state
+                .all_pending()
+                .filter(|record| !record.has_ended(now_ms));
             let sensitivity = state.sensitivity(now_ms);
             (waiting.map(|pending| entry(state, &sensitivity, pending))).collect()
         };

@@ -57,7 +57,7 @@ impl RegistryService for Registry {
         let copy = |state: &State| DryRun::new(state, meta.clone(), commands.clone());
         let (dry_run, _) = self.replica.read_state(copy).await?;
         for (index, outcome) in (0..).zip(dry_run.outcomes()) {
-            if let Err(status) = outcome.map_err(|it| rejected(&it))
+            if let Err(status) = outcome.map_err(|rejection| rejected(&rejection))
                 && (!message.arguments_only || status.code() == Code::InvalidArgument)
             {
                 return refused(index, &status);

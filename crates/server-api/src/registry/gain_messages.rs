@@ -85,7 +85,7 @@ fn unprotected(state: &State, gain: &Gain) -> Vec<String> {
     let present = state.settings().into_iter().flat_map(|it| &it.sensitive);
     let present = present.map(ToString::to_string);
     present
-        .filter(|it| !value.split(' ').any(|kept| kept == it))
+        .filter(|audience| !value.split(' ').any(|kept| kept == audience))
         .collect()
 }
 

@@ -94,7 +94,7 @@ impl GrantSetService for GrantSets {
             page::find(sets, size, |_| true, name)
         };
         let (found, revision) = self.replica.read_state(find).await?;
-        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let (grant_sets, next_page_token) = found.page(PAGE_BYTES, name, GrantSetStatus::message);
         Ok(Response::new(v1::ListGrantSetsResponse {
             consistency_token: self.replica.token_for(revision),

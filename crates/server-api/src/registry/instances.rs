@@ -78,7 +78,8 @@ impl InstanceService for Instances {
             }
         };
         let (found, revision) = self.replica.find_in_state(find).await?;
-        // Only a recent state tells a secret that was used from one that this node did not know yet.
+        // Only a recent state tells a secret that was used from one that this node did not know
+        // yet.
         let enrolled = |state: &State| instance_of_key(state, &key).map(Enrolling::Done);
         let found = found.or_else(|| self.replica.consensus.read_state(enrolled));
         let agent = match found {
@@ -172,7 +173,7 @@ impl InstanceService for Instances {
             page::find(records, size, |_| true, name).map(|record| message_of(state, &record))
         };
         let (found, revision) = self.replica.read_state(find).await?;
-        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let name = |instance: &v1::Instance| instance.number.to_string();
         let (instances, next_page_token) = found.page(PAGE_BYTES, name, Clone::clone);
         Ok(Response::new(v1::ListInstancesResponse {

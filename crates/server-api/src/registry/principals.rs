@@ -123,7 +123,7 @@ impl PrincipalService for Principals {
         let find =
             |state: &State| page::find(after.records(state), size, |_| true, PrincipalRecord::name);
         let (found, revision) = self.replica.read_state(find).await?;
-        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let message = |record: &PrincipalRecord| {
             self.replica
                 .consensus
@@ -194,7 +194,7 @@ impl PrincipalService for Principals {
             page::find(owners, size, |_| true, name)
         };
         let (found, revision) = self.replica.read_state(find).await?;
-        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let (owners, next_page_token) = found.page(PAGE_BYTES, name, owner);
         Ok(Response::new(v1::ListOwnersResponse {
             consistency_token: self.replica.token_for(revision),
@@ -237,7 +237,7 @@ impl PrincipalService for Principals {
         _: Request<v1::ListSignInsRequest>,
     ) -> Result<Response<v1::ListSignInsResponse>, Status> {
         self.provider_tokens
-            .sign_in_places()
+            .sign_in_providers()
             .await
             .map(Response::new)
     }

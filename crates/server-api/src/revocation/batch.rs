@@ -62,7 +62,7 @@ pub(super) async fn check_batch(
     let mut credentials = message.credentials.into_iter().enumerate();
     while stated.len() < count {
         let next = per_turn.min(count - stated.len());
-        pace.take_turn(each * next).await;
+        pace.acquire_permit(each * next).await;
         for (at, credential) in credentials.by_ref().take(next) {
             let set_aside = |token, audience| {
                 foreign.push(ForeignToken {
@@ -80,12 +80,12 @@ pub(super) async fn check_batch(
         pace.pause().await;
         recheck_audiences(checker, caller, foreign, &mut stated).await;
     }
-    let mut verdicts = judge_each(checker, &expected, &stated, each, pace).await;
+    let mut verdicts = validate_each(checker, &expected, &stated, each, pace).await;
     if verdicts.iter().any(is_behind) {
         pace.pause().await;
         let is_proved = checker.replica.next_proof().await.is_ok();
         // All are validated again: what was valid before the wait may be revoked by now.
-        verdicts = judge_each(checker, &expected, &stated, each, pace).await;
+        verdicts = validate_each(checker, &expected, &stated, each, pace).await;
         for (verdict, stated) in verdicts.iter_mut().zip(&stated) {
             if let (Ok(verdict), Ok(stated)) = (verdict, stated) {
                 stated.resolve_behind(verdict, is_proved);
@@ -139,7 +139,7 @@ const fn is_behind(judged: &Judged<'_>) -> bool {
 }
 
 /// Checks all credentials. Each costs `each` work units of a permit.
-async fn judge_each<'a>(
+async fn validate_each<'a>(
     checker: &Checker,
     expected: &Expectations,
     stated: &'a [Result<ParsedCredential, Status>],
@@ -148,7 +148,7 @@ async fn judge_each<'a>(
 ) -> Vec<Judged<'a>> {
     let mut verdicts = Vec::with_capacity(stated.len());
     for chunk in stated.chunks(PermitBudget::PIECES / each) {
-        pace.take_turn(each * chunk.len()).await;
+        pace.acquire_permit(each * chunk.len()).await;
         let read = chunk.iter().filter_map(|stated| stated.as_ref().ok());
         let mut judged = judge(checker, expected, read).into_iter();
         let mut verdict = |_: &ParsedCredential| judged.next().unwrap_or(Verdict::Stale);
@@ -222,7 +222,7 @@ impl ParsedCredential {
     }
 
     /// Replaces `Behind` by a final verdict. A revision or an issuer that is still unknown after a
-    /// read lease renewal was never committed; without a proof the verdict is `Stale`.
+    /// read lease renewal was never committed; without a renewal the verdict is `Stale`.
     fn resolve_behind(&self, verdict: &mut Verdict<()>, is_proved: bool) {
         if let Verdict::Behind(behind) = verdict {
             *verdict = if is_proved {

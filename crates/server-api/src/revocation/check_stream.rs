@@ -4,7 +4,7 @@
 //! ```text
 //!  batches that arrived together ─► check  ─┬─ none is left, or one has to wait ─► sent
 //!                                     ▲     │
-//!                                     └─────┘ while the turn lasts
+//!                                     └─────┘ while the permit lasts
 //! ```
 //!
 //! Unread responses are limited to two groups. A group is one large batch, or as many small batches
@@ -95,7 +95,7 @@ async fn answer(
     message: v1::CheckStreamRequest,
     pace: &mut StreamPacer,
 ) -> Answer {
-    caller.still_stands()?;
+    caller.check_still_authorized()?;
     let sequence = message.sequence;
     let outcome = match batch::check_batch(checker, caller, message, pace).await {
         Ok(checked) => Outcome::Batch(checked),
@@ -119,7 +119,7 @@ pub(super) struct StreamPacer {
 
 impl StreamPacer {
     /// Acquires a permit for `pieces` work units ([`PermitBudget`]), waiting if necessary.
-    pub(super) async fn take_turn(&mut self, pieces: usize) {
+    pub(super) async fn acquire_permit(&mut self, pieces: usize) {
         if !self.budget.is_enough(pieces) {
             self.pause().await;
         }
@@ -152,11 +152,11 @@ mod tests {
             answered: Vec::new(),
             out,
         };
-        pace.take_turn(1).await;
+        pace.acquire_permit(1).await;
         pace.answered.push(Ok(v1::CheckStreamResponse::default()));
-        pace.take_turn(1).await;
+        pace.acquire_permit(1).await;
         assert!(sent.try_recv().is_err(), "its turn still lasts");
-        pace.take_turn(PermitBudget::PIECES).await;
+        pace.acquire_permit(PermitBudget::PIECES).await;
         assert_eq!(sent.try_recv().unwrap().len(), 1, "it waits for a turn");
         pace.answered.push(Ok(v1::CheckStreamResponse::default()));
         pace.pause().await;

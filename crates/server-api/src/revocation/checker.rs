@@ -21,7 +21,7 @@ use super::check_metrics::count_checks;
 use crate::tokens::restrictions::{tool_calls_message, transaction_message};
 
 /// The outcome for a verifier.
-pub(crate) enum Judgement<T> {
+pub(crate) enum CheckOutcome<T> {
     /// Valid, according to a state with this revision and age.
     Valid(T, Standing),
     /// Not valid: the reason's code and message.
@@ -30,7 +30,7 @@ pub(crate) enum Judgement<T> {
 
 /// The result after at most one read lease renewal.
 enum Settled<T> {
-    Judged(Judgement<T>),
+    Judged(CheckOutcome<T>),
     /// The credential names a revision or signing key that is unknown even after a lease renewal.
     Beyond(Behind),
 }
@@ -38,7 +38,7 @@ enum Settled<T> {
 impl<T> Settled<T> {
     /// Converts to the final result. A credential with an uncommitted revision or key is refused,
     /// and `beyond` is called.
-    fn into_judgement(self, beyond: impl FnOnce(Behind)) -> Judgement<T> {
+    fn into_outcome(self, beyond: impl FnOnce(Behind)) -> CheckOutcome<T> {
         match self {
             Self::Judged(judgement) => judgement,
             Self::Beyond(behind) => {
@@ -60,20 +60,20 @@ pub(crate) struct Checker {
 impl Checker {
     /// Validates a token with its proof of possession. Without a proof, this is a third-party check
     /// that ignores the binding.
-    pub(crate) async fn judge_token(
+    pub(crate) async fn validate_token(
         &self,
         token: &str,
         audience: Option<Audience>,
         proof: Option<Possession<'_>>,
-    ) -> Result<Judgement<Arc<SignedToken>>, Status> {
+    ) -> Result<CheckOutcome<Arc<SignedToken>>, Status> {
         let expected = self.expectations(audience)?;
         let view = self.replica.consensus.view();
-        let judgement = self.judge_with_catch_up(|| {
+        let judgement = self.validate_with_catch_up(|| {
             (self.signed_tokens).judge(token, &expected, proof, view, &SystemClock)
         });
         judgement
             .await
-            .map(|settled| counted(settled.into_judgement(alarm)))
+            .map(|settled| counted(settled.into_outcome(alarm)))
     }
 
     /// Validates an already parsed token for a third party, without proof of possession.
@@ -81,33 +81,34 @@ impl Checker {
         &self,
         token: &str,
         presented: Presented<'_>,
-    ) -> Result<Judgement<Arc<SignedToken>>, Status> {
+    ) -> Result<CheckOutcome<Arc<SignedToken>>, Status> {
         let expected = self.expectations(None)?;
         let (tokens, view) = (&self.signed_tokens, self.replica.consensus.view());
         let mut presented = Some(presented);
-        let judgement = self.judge_with_catch_up(|| match presented.take() {
+        let judgement = self.validate_with_catch_up(|| match presented.take() {
             Some(presented) => tokens.check(presented, &expected, view, &SystemClock),
             None => tokens.judge(token, &expected, None, view, &SystemClock),
         });
         judgement
             .await
-            .map(|settled| counted(settled.into_judgement(alarm)))
+            .map(|settled| counted(settled.into_outcome(alarm)))
     }
 
     /// Validates unsigned token facts. An uncommitted revision raises no alarm here, because no key
     /// has signed it.
-    pub(super) async fn judge_facts(&self, facts: &Facts<'_>) -> Result<Judgement<()>, Status> {
+    pub(super) async fn judge_facts(&self, facts: &Facts<'_>) -> Result<CheckOutcome<()>, Status> {
         let limits = self.expectations(None)?.limits;
         let view = self.replica.consensus.view();
-        let judgement = self.judge_with_catch_up(|| judge_facts(facts, limits, view, &SystemClock));
+        let judgement =
+            self.validate_with_catch_up(|| judge_facts(facts, limits, view, &SystemClock));
         judgement
             .await
-            .map(|settled| counted(settled.into_judgement(|_| ())))
+            .map(|settled| counted(settled.into_outcome(|_| ())))
     }
 
     /// Validates a credential. One that this state does not cover yet waits for one read lease
     /// renewal that began after the call arrived.
-    async fn judge_with_catch_up<T>(
+    async fn validate_with_catch_up<T>(
         &self,
         mut judge: impl FnMut() -> Verdict<T>,
     ) -> Result<Settled<T>, Status> {
@@ -120,7 +121,7 @@ impl Checker {
         };
         match verdict {
             Verdict::Valid(value, standing) => {
-                Ok(Settled::Judged(Judgement::Valid(value, standing)))
+                Ok(Settled::Judged(CheckOutcome::Valid(value, standing)))
             }
             Verdict::Refused(reason) => Ok(Settled::Judged(refused(&reason))),
             Verdict::Behind(behind) => Ok(Settled::Beyond(behind)),
@@ -161,7 +162,7 @@ impl Checker {
 
     /// A service may validate tokens for its own audiences only, a gateway for those of
     /// connections, and an operator for any audience.
-    pub(crate) async fn may_judge(
+    pub(crate) async fn may_check(
         &self,
         caller: &Caller,
         audience: &Audience,
@@ -201,14 +202,14 @@ impl Checker {
     }
 }
 
-fn counted<T>(judgement: Judgement<T>) -> Judgement<T> {
-    let is_valid = matches!(judgement, Judgement::Valid(..));
+fn counted<T>(judgement: CheckOutcome<T>) -> CheckOutcome<T> {
+    let is_valid = matches!(judgement, CheckOutcome::Valid(..));
     count_checks(usize::from(is_valid), usize::from(!is_valid));
     judgement
 }
 
-fn refused<T>(reason: &Reason) -> Judgement<T> {
-    Judgement::Refused(reason.code(), reason.to_string())
+fn refused<T>(reason: &Reason) -> CheckOutcome<T> {
+    CheckOutcome::Refused(reason.code(), reason.to_string())
 }
 
 /// Raises an alarm: the signature is valid, and no honest issuer signs a `rev` that was never

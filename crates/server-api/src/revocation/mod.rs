@@ -34,11 +34,11 @@ use chancery_wire::v1::{
 use futures::Stream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use self::{checker::Judgement, facts::StatedFacts};
+use self::{checker::CheckOutcome, facts::StatedFacts};
 use crate::{revocation::checker::Checker, split};
 
 /// A check returns only whether the token is valid.
-type Checked = Judgement<()>;
+type Checked = CheckOutcome<()>;
 
 /// About the most bytes of changes in a page: far below what clients read as one message.
 const PAGE_BYTES: usize = 1 << 20;
@@ -252,7 +252,7 @@ impl Revocations {
     async fn check_token(&self, caller: &Caller, token: &str) -> Result<Checked, Status> {
         let presented = self.checker.read_token(token)?;
         self.checker
-            .may_judge(caller, &presented.claims().aud)
+            .may_check(caller, &presented.claims().aud)
             .await?;
         // Release the permit at once: it only enforces fair ordering, and the check may wait for a
         // read lease. A cached token needs no permit, because no signature is verified.
@@ -265,8 +265,8 @@ impl Revocations {
             );
         }
         Ok(match self.checker.check_token(token, presented).await? {
-            Judgement::Valid(_, standing) => Judgement::Valid((), standing),
-            Judgement::Refused(code, message) => Judgement::Refused(code, message),
+            CheckOutcome::Valid(_, standing) => CheckOutcome::Valid((), standing),
+            CheckOutcome::Refused(code, message) => CheckOutcome::Refused(code, message),
         })
     }
 
@@ -277,13 +277,13 @@ impl Revocations {
 
     fn checked(&self, judgement: Checked) -> v1::CheckResponse {
         match judgement {
-            Judgement::Valid(_, standing) => v1::CheckResponse {
+            CheckOutcome::Valid(_, standing) => v1::CheckResponse {
                 in_force: true,
                 consistency_token: self.replica.token_for(standing.revision),
                 age_ms: u64::try_from(standing.age.as_millis()).unwrap_or(u64::MAX),
                 ..v1::CheckResponse::default()
             },
-            Judgement::Refused(reason, message) => v1::CheckResponse {
+            CheckOutcome::Refused(reason, message) => v1::CheckResponse {
                 in_force: false,
                 reason: reason.to_owned(),
                 message,

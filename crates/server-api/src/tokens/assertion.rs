@@ -9,7 +9,7 @@ use chancery_server_replica::parse;
 use tonic::{Code, Status};
 
 use super::Tokens;
-use crate::{gateways::gateway_key, revocation::checker::Judgement};
+use crate::{gateways::gateway_key, revocation::checker::CheckOutcome};
 
 impl Tokens {
     /// The token needs no proof of possession: the gateway has checked the agent's certificate.
@@ -22,9 +22,9 @@ impl Tokens {
         let gateway_key = gateway_key(&context.replica, caller)?;
         let unverified = UnverifiedToken::parse(token);
         let key_id = (unverified.map_err(|error| parse::invalid("token", error))?).key_id();
-        let signed = match context.checker.judge_token(token, None, None).await? {
-            Judgement::Valid(signed, _) => signed,
-            Judgement::Refused(reason, why) => return Err(invalid_token(reason, why)),
+        let signed = match context.checker.validate_token(token, None, None).await? {
+            CheckOutcome::Valid(signed, _) => signed,
+            CheckOutcome::Refused(reason, why) => return Err(invalid_token(reason, why)),
         };
         // The gateway may have learnt of a change of the connection from another node.
         let directory = context.replica.consensus.directory();
@@ -32,7 +32,7 @@ impl Tokens {
         let find = || connection().filter(|it| takes_assertions(it));
         context.replica.find(find).await?;
         let turn = (context.scheduler).take_one(&caller.identity, &context.shedding);
-        let _turn = turn.await;
+        let _permit = turn.await;
         let minted = context.minter.mint_assertion(AssertionRequest {
             key_id,
             token: signed.claims(),

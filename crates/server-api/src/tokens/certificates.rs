@@ -24,7 +24,7 @@ use super::{mint_refusal::mint_refusal, requester};
 use crate::split;
 
 /// The maximum number of DNS names in a certificate.
-const MOST_NAMES: usize = 16;
+const MAX_DNS_NAMES: usize = 16;
 
 /// The `CertificateService` of a node.
 pub(crate) struct Certificates {
@@ -43,9 +43,9 @@ impl CertificateService for Certificates {
         let (caller, message) = split(request)?;
         let requester = requester(&caller, "")?;
         let names: Vec<DnsName> = parse::list("dns_names", &message.dns_names)?;
-        if names.len() > MOST_NAMES {
+        if names.len() > MAX_DNS_NAMES {
             let why = format!(
-                "at most {MOST_NAMES} names are allowed, but the request has {}",
+                "at most {MAX_DNS_NAMES} names are allowed, but the request has {}",
                 names.len()
             );
             return Err(parse::invalid("dns_names", why));

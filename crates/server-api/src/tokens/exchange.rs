@@ -16,7 +16,7 @@ use super::{
     request::{audience_in, parse_request},
     requester,
 };
-use crate::{federation::provider_tokens::no_rule, revocation::checker::Judgement};
+use crate::{federation::provider_tokens::no_rule, revocation::checker::CheckOutcome};
 
 /// Defaults from the subject token, for parameters that an exchange request omits.
 #[derive(Debug, Default)]
@@ -91,7 +91,7 @@ impl Tokens {
                 is_barred: &is_barred,
             };
             let delegator = Some(Delegator::Person(&person));
-            return (self.mint_in_turn(caller, requester, &wanted, delegator)).await;
+            return (self.mint_with_permit(caller, requester, &wanted, delegator)).await;
         };
         let key_id = unverified.key_id();
         let wanted = wanted(SubjectDefaults::of(unverified.claims()))?;
@@ -106,9 +106,9 @@ impl Tokens {
                 .take_one(&caller.identity, &self.0.shedding)
                 .await,
         );
-        let signed = match self.0.checker.judge_token(token, None, None).await? {
-            Judgement::Valid(signed, _) => signed,
-            Judgement::Refused(reason, why) => {
+        let signed = match self.0.checker.validate_token(token, None, None).await? {
+            CheckOutcome::Valid(signed, _) => signed,
+            CheckOutcome::Refused(reason, why) => {
                 return Err(refuse(
                     Code::PermissionDenied,
                     "SUBJECT_TOKEN_NOT_IN_FORCE",
@@ -126,7 +126,7 @@ impl Tokens {
             claims,
             is_proved,
         };
-        self.mint_in_turn(caller, requester, &wanted, Some(delegator))
+        self.mint_with_permit(caller, requester, &wanted, Some(delegator))
             .await
     }
 }

@@ -71,7 +71,7 @@ pub(crate) fn mint_refusal(error: &MintError) -> Status {
             "try again in a minute: after an upgrade, each node creates a signing key for this \
              algorithm",
         ),
-        MintError::Unrecorded(_) => refuse(
+        MintError::RecordError(_) => refuse(
             Code::Unavailable,
             "AUDIT_BEHIND",
             message,

@@ -52,7 +52,7 @@ use crate::{
 
 /// The maximum number of a stream's requests that share one scheduler permit: under half a
 /// millisecond of work. Their responses are sent together.
-const REQUESTS_PER_TURN: usize = 16;
+const REQUESTS_PER_PERMIT: usize = 16;
 /// Request batches of one stream that are read ahead of their responses.
 const READ_AHEAD: usize = 2;
 
@@ -101,7 +101,7 @@ impl TokenService for Tokens {
         let caller = Arc::new(caller);
         let (service, context) = (self.clone(), self.0.clone());
         let answers = requests
-            .ready_chunks(REQUESTS_PER_TURN)
+            .ready_chunks(REQUESTS_PER_PERMIT)
             .flat_map(move |requests| {
                 let waits = |message: &v1::MintStreamRequest| {
                     (message.request.as_ref())
@@ -149,7 +149,7 @@ impl TokenService for Tokens {
     ) -> Result<Response<v1::VerifyResponse>, Status> {
         let (caller, message) = split(request)?;
         let audience: Audience = parse::field("audience", &message.audience)?;
-        self.0.checker.may_judge(&caller, &audience).await?;
+        self.0.checker.may_check(&caller, &audience).await?;
         let proof = Possession {
             certificate: certificate(&message.certificate_sha256)?,
             ..Possession::default()
@@ -168,7 +168,7 @@ impl TokenService for Tokens {
         let judgement = self
             .0
             .checker
-            .judge_token(&message.token, Some(audience), Some(proof))
+            .validate_token(&message.token, Some(audience), Some(proof))
             .await?;
         Ok(Response::new(self.verified(judgement)))
     }
@@ -248,7 +248,7 @@ impl Tokens {
         is_listed: &mut bool,
     ) -> Result<v1::MintStreamResponse, Status> {
         // Several messages can arrive in one frame, and the caller layer authorizes frames.
-        caller.still_stands()?;
+        caller.check_still_authorized()?;
         let mint = |request: v1::MintRequest| {
             let requester = requester(caller, &request.agent)?;
             let wanted = parse_request(&self.0.replica, &request)?;
@@ -283,7 +283,8 @@ impl Tokens {
             .replica
             .wait_for_min_revision(&message.min_revision)
             .await?;
-        self.mint_in_turn(caller, requester, &wanted, None).await
+        self.mint_with_permit(caller, requester, &wanted, None)
+            .await
     }
 
     /// Mints for an already parsed request, such as one from the OAuth endpoint.
@@ -293,12 +294,12 @@ impl Tokens {
         wanted: &TokenRequest,
     ) -> Result<v1::MintResponse, Status> {
         let requester = requester(caller, "")?;
-        counted(self.mint_in_turn(caller, requester, wanted, None).await)
+        counted(self.mint_with_permit(caller, requester, wanted, None).await)
     }
 
     /// Waits for a scheduler permit and mints, on behalf of `delegator` if given. A token in a
     /// status list is returned only once its record is synced.
-    pub(crate) async fn mint_in_turn(
+    pub(crate) async fn mint_with_permit(
         &self,
         caller: &Caller,
         requester: Requester<'_>,
@@ -370,18 +371,18 @@ impl Tokens {
 
     pub(crate) fn verified(
         &self,
-        judgement: checker::Judgement<Arc<SignedToken>>,
+        judgement: checker::CheckOutcome<Arc<SignedToken>>,
     ) -> v1::VerifyResponse {
         let current = self.0.replica.consensus.view().revision();
         match judgement {
-            checker::Judgement::Valid(token, standing) => v1::VerifyResponse {
+            checker::CheckOutcome::Valid(token, standing) => v1::VerifyResponse {
                 verdict: v1::verify_response::Verdict::Valid.into(),
                 claims: Some(checker::claims(token.claims(), token.key_id().to_string())),
                 consistency_token: self.0.replica.token_for(standing.revision),
                 age_ms: u64::try_from(standing.age.as_millis()).unwrap_or(u64::MAX),
                 ..v1::VerifyResponse::default()
             },
-            checker::Judgement::Refused(reason, message) => v1::VerifyResponse {
+            checker::CheckOutcome::Refused(reason, message) => v1::VerifyResponse {
                 verdict: v1::verify_response::Verdict::Refused.into(),
                 reason: reason.to_owned(),
                 message,
@@ -454,12 +455,16 @@ pub(crate) fn certificate(bytes: &[u8]) -> Result<Option<CertificateThumbprint>,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chancery_records::Unrecorded;
+    use chancery_records::RecordError;
     use tonic_types::StatusExt;
 
     #[test]
     fn a_node_that_cannot_record_a_mint_sends_the_client_to_another() {
-        for why in [Unrecorded::Full, Unrecorded::Closed, Unrecorded::Unsynced] {
+        for why in [
+            RecordError::Full,
+            RecordError::Closed,
+            RecordError::Unsynced,
+        ] {
             let refusal = refusal(&mint_refusal(&why.into()));
             assert_eq!(refusal.code, i32::from(Code::Unavailable));
             assert_eq!(refusal.reason, "AUDIT_BEHIND");

@@ -12,10 +12,10 @@ use chancery_wire::v1;
 use tonic::{Code, Status};
 
 use super::{Tokens, certificate, dpop, restrictions::transaction};
-use crate::revocation::checker::Judgement;
+use crate::revocation::checker::CheckOutcome;
 
 /// How long the node that minted a token may take to answer.
-const ASKING: Duration = Duration::from_millis(1_500);
+const PEER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 impl Tokens {
     pub(super) async fn redeem_one(
@@ -24,7 +24,7 @@ impl Tokens {
         message: v1::RedeemRequest,
     ) -> Result<v1::VerifyResponse, Status> {
         let audience: Audience = parse::field("audience", &message.audience)?;
-        self.0.checker.may_judge(caller, &audience).await?;
+        self.0.checker.may_check(caller, &audience).await?;
         let read = |message| transaction("transaction", message);
         let sent = message.transaction.map(read).transpose()?;
         let token = &message.token;
@@ -51,10 +51,10 @@ impl Tokens {
         let judge = || {
             self.0
                 .checker
-                .judge_token(token, Some(audience.clone()), Some(possession))
+                .validate_token(token, Some(audience.clone()), Some(possession))
         };
         let judgement = judge().await?;
-        let Judgement::Valid(signed, _) = &judgement else {
+        let CheckOutcome::Valid(signed, _) = &judgement else {
             return Ok(self.verified(judgement));
         };
         if !counts_once {
@@ -66,7 +66,7 @@ impl Tokens {
                 &self.0.replica.consensus,
                 signed.claims().jti,
                 attempt,
-                ASKING,
+                PEER_TIMEOUT,
             )
             .await;
         let used = used.map_err(|error| {
@@ -97,13 +97,13 @@ fn attempt(caller: &Caller, random: &[u8]) -> Result<[u8; 32], Status> {
     Ok(*SecretHash::of_secret(&text).as_bytes())
 }
 
-fn use_again() -> Judgement<Arc<SignedToken>> {
+fn use_again() -> CheckOutcome<Arc<SignedToken>> {
     let why = "the single-use token was already used: mint a new token for each request";
-    Judgement::Refused("USED_BEFORE", why.to_owned())
+    CheckOutcome::Refused("USED_BEFORE", why.to_owned())
 }
 
-fn void() -> Judgement<Arc<SignedToken>> {
+fn void() -> CheckOutcome<Arc<SignedToken>> {
     let why = "the single-use token is no longer valid, because the node that minted it has \
         stopped or restarted: mint a new token";
-    Judgement::Refused("VOID", why.to_owned())
+    CheckOutcome::Refused("VOID", why.to_owned())
 }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 /// How many keys of a set are read.
-const MOST_KEYS: usize = 100;
+const MAX_JWKS_KEYS: usize = 100;
 
 /// A key that can verify tokens.
 pub struct Key {
@@ -30,7 +30,7 @@ impl ProviderJwks {
         }
         let set: Jwks = serde_json::from_str(text)
             .map_err(|error| format!("the document is not a JWKS: {error}"))?;
-        let keys = set.keys.iter().take(MOST_KEYS).filter_map(key);
+        let keys = set.keys.iter().take(MAX_JWKS_KEYS).filter_map(key);
         let keys: Vec<_> = keys.collect();
         // Reject private keys, so that whoever included them by mistake knows to rotate them.
         let is_private = |key: &Value| key.get("d").is_some();

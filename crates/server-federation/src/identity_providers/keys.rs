@@ -19,7 +19,7 @@ use super::{jwks::ProviderJwks, kubernetes::KubernetesAccess};
 use crate::fetch::Fetcher;
 
 /// How often the replicated list of identity providers is polled.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How old the keys may become before they are fetched again.
 const FETCH_EVERY: Duration = Duration::from_secs(600);
 /// How soon they are fetched again after a failure, or for a token of an unknown key.
@@ -129,7 +129,7 @@ impl ProviderKeys {
                 }
             }
             is_wanted = tokio::select! {
-                () = tokio::time::sleep(LOOK_EVERY) => false,
+                () = tokio::time::sleep(POLL_INTERVAL) => false,
                 () = self.wanted.notified() => true,
                 Some(name) = fetches.next() => {
                     in_flight.remove(&name);
@@ -151,25 +151,35 @@ impl ProviderKeys {
     async fn renew(
         &self,
         platform: Arc<PlatformRecord>,
-        former: Option<Arc<CachedJwks>>,
+        previous: Option<Arc<CachedJwks>>,
     ) -> CachedJwks {
         let name = &platform.spec.name;
         let now = SystemClock::boot();
         let (keys, fetched, problem) = match self.fetch(&platform.spec).await {
             Ok(keys) => {
-                if former.as_ref().is_none_or(|it| !it.problem.is_empty()) {
+                if previous
+                    .as_ref()
+                    .is_none_or(|cached| !cached.problem.is_empty())
+                {
                     info!(platform = %name, keys = keys.len(), "loaded the public keys of an \
                         identity provider");
                 }
                 (Some(Arc::new(keys)), now, String::new())
             }
             Err(problem) => {
-                if former.as_ref().is_none_or(|it| it.problem != problem) {
+                if previous
+                    .as_ref()
+                    .is_none_or(|cached| cached.problem != problem)
+                {
                     warn!(platform = %name, problem, "could not fetch the public keys of an \
                         identity provider");
                 }
-                let keys = former.as_ref().and_then(|it| it.keys.clone());
-                (keys, former.map_or(now, |former| former.fetched), problem)
+                let keys = previous.as_ref().and_then(|cached| cached.keys.clone());
+                (
+                    keys,
+                    previous.map_or(now, |previous| previous.fetched),
+                    problem,
+                )
             }
         };
         CachedJwks {
@@ -189,8 +199,8 @@ impl ProviderKeys {
         if !url.is_empty() || !self.kubernetes.is_for(&spec.review_url) {
             return self.fetch_from_issuer(spec, url, roots).await;
         }
-        // The issuer's URL may be a public server with other roots, or another name of the API server,
-        // to which the node must not send its token.
+        // The issuer's URL may be a public server with other roots, or another name of the API
+        // server, to which the node must not send its token.
         let first = match self.fetch_from_api_server(roots).await {
             Ok(keys) => return Ok(keys),
             Err(first) => first,
@@ -201,7 +211,8 @@ impl ProviderKeys {
         })
     }
 
-    /// Every service account may read this path, by the role `system:service-account-issuer-discovery`.
+    /// Every service account may read this path, by the role
+    /// `system:service-account-issuer-discovery`.
     async fn fetch_from_api_server(&self, roots: &str) -> Result<ProviderJwks, String> {
         let url = format!(
             "{}/openid/v1/jwks",

@@ -61,7 +61,8 @@ mod tests {
     fn no_two_accepted_values_have_the_same_name() {
         let (mut texts, mut names) = (vec![String::new()], BTreeMap::new());
         for _ in 0..6 {
-            let longer = |text: &String| ["@", "'", "27", "_", "é"].map(|it| format!("{text}{it}"));
+            let longer =
+                |text: &String| ["@", "'", "27", "_", "é"].map(|suffix| format!("{text}{suffix}"));
             texts = texts.iter().flat_map(longer).collect();
             for text in texts.iter().filter(|text| !is_escaped_address(text)) {
                 assert_eq!(

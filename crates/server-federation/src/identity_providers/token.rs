@@ -279,7 +279,7 @@ fn check_times(claims: &Value, now_s: u64) -> Result<u64, TokenError> {
         claims
             .get(claim)
             .and_then(Value::as_f64)
-            .map(|it| it as u64)
+            .map(|number| number as u64)
     };
     let wrong = |claim: &str, expected: String| TokenError::Claim {
         claim: claim.to_owned(),

@@ -30,13 +30,13 @@ use crate::{
 };
 
 /// How often the list of identity providers is polled.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often another cluster is asked, and how soon again after a failure.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 const AFTER_FAILURE: Duration = Duration::from_secs(3);
 /// How often to recheck an issuer that is not a Chancery cluster, or whose release does not
 /// propagate suspensions.
-const LOOK_AGAIN: Duration = Duration::from_secs(600);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(600);
 const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
 /// How long a poll waits for recent local suspensions to be enforced.
 const ENFORCEMENT_WAIT: Duration = Duration::from_secs(2);
@@ -62,7 +62,7 @@ pub async fn propagate_suspensions(
     };
     let mut asking: BTreeMap<PrincipalName, (Revision, AbortOnDropHandle<()>)> = BTreeMap::new();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let platforms = node.platforms();
         asking.retain(|name, (changed_at, task)| {
             let is_same =
@@ -92,7 +92,7 @@ impl Node {
             }
             let platforms = state
                 .platforms()
-                .filter(|it| !visitors(&it.spec).is_empty());
+                .filter(|it| !federated_agents(&it.spec).is_empty());
             platforms.cloned().collect()
         })
     }
@@ -100,24 +100,24 @@ impl Node {
 
 /// Maps each remote SPIFFE ID in an identity provider's rules to the local agents that its tokens
 /// enrol.
-fn visitors(platform: &PlatformSpec) -> BTreeMap<String, BTreeSet<SpiffeId>> {
-    let mut visitors: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+fn federated_agents(platform: &PlatformSpec) -> BTreeMap<String, BTreeSet<SpiffeId>> {
+    let mut federated_agents: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     if matches!(platform.keys, Source::Given(_)) {
         // Nodes never contact a provider whose JWKS was supplied directly.
-        return visitors;
+        return federated_agents;
     }
     for rule in platform.rules.iter().filter(|rule| rule.people.is_none()) {
         let subject = rule.claims.iter().find(|claim| claim.name == "sub");
         let subject = subject.filter(|claim| claim.value.parse::<SpiffeId>().is_ok());
         // A rule that takes part of the name from another claim can lead to many agents.
         if let (Some(subject), Ok(agent)) = (subject, rule.agent_of(&rule.claims)) {
-            visitors
+            federated_agents
                 .entry(subject.value.clone())
                 .or_default()
                 .insert(agent);
         }
     }
-    visitors
+    federated_agents
 }
 
 /// A federated cluster that this node polls for suspensions.
@@ -135,7 +135,7 @@ struct PolledCluster {
 impl PolledCluster {
     fn of(node: Node, platform: Arc<PlatformRecord>) -> Self {
         Self {
-            agents: visitors(&platform.spec),
+            agents: federated_agents(&platform.spec),
             node,
             platform,
             endpoint: None,
@@ -177,7 +177,7 @@ impl PolledCluster {
     /// next poll.
     async fn ask(&mut self) -> Result<Duration, String> {
         let Source::Fetched { roots, .. } = &self.platform.spec.keys else {
-            return Ok(LOOK_AGAIN);
+            return Ok(RECHECK_INTERVAL);
         };
         let Some(keys) = self.node.keys.of(&self.platform) else {
             // The provider's keys are unavailable; `platform list` shows why.
@@ -188,7 +188,7 @@ impl PolledCluster {
             None => {
                 let fetcher = Arc::new(Fetcher::new(roots)?);
                 let Some(found) = endpoint_of(&fetcher, &self.platform.spec.issuer).await? else {
-                    return Ok(LOOK_AGAIN);
+                    return Ok(RECHECK_INTERVAL);
                 };
                 self.endpoint.insert((fetcher, found)).clone()
             }
@@ -201,7 +201,7 @@ impl PolledCluster {
             self.platform.spec.issuer.clone(),
             now_s(),
             self.agents.keys().cloned().collect(),
-            self.stopped_here().await,
+            self.suspended_locally().await,
         );
         let question = question.signed(SuspensionMessageKind::Question, &self.node.signer);
         let question = question.ok_or("this node has no signing key to sign the request with")?;
@@ -227,7 +227,7 @@ impl PolledCluster {
     }
 
     /// The remote agents whose local suspensions are enforced on all nodes.
-    async fn stopped_here(&mut self) -> Vec<String> {
+    async fn suspended_locally(&mut self) -> Vec<String> {
         let since = |state: &State, agents: &BTreeSet<SpiffeId>| {
             let since = agents
                 .iter()

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::identity_providers::{ProviderJwks, signed_claims};
 
 /// The lifetime of a statement, in seconds.
-const LASTS_S: u64 = 60;
+const LIFETIME_S: u64 = 60;
 /// How far the clocks of the two clusters may be apart, in seconds.
 const LEEWAY_S: u64 = 60;
 
@@ -43,7 +43,7 @@ impl Statement {
             aud,
             trust_domain,
             iat: now_s,
-            exp: now_s.saturating_add(LASTS_S),
+            exp: now_s.saturating_add(LIFETIME_S),
             agents,
             stopped,
         }

@@ -1,5 +1,5 @@
-//! The certificate by which this node serves its trust domain's bundle (profile `https_spiffe`): an X.509-SVID
-//! that its issuing CA signs.
+//! The certificate by which this node serves its trust domain's bundle (profile `https_spiffe`): an
+//! X.509-SVID that its issuing CA signs.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -19,7 +19,7 @@ use tracing::{info, warn};
 use zeroize::Zeroizing;
 
 /// How often the issuing CA is polled.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The life of a certificate, in seconds. It is renewed at half of that.
 const LIFE_S: u64 = 24 * 3_600;
 /// How long the endpoint's chain also verifies under the previous workload root, in seconds. Other
@@ -41,9 +41,9 @@ impl EndpointIdentity {
     /// Keeps the certificate fresh. Never returns.
     pub async fn run(self: Arc<Self>, consensus: Consensus, certificates: Arc<Certificates>) {
         let mut present: Option<Arc<CertifiedCa>> = None;
-        let (mut former, mut renew_at) = (Vec::<PreviousCaCertificate>::new(), 0);
+        let (mut previous, mut renew_at) = (Vec::<PreviousCaCertificate>::new(), 0);
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let now_s = SystemClock::wall_ms() / 1_000;
             let Some(ca) = certificates.ca() else {
                 continue;
@@ -51,21 +51,21 @@ impl EndpointIdentity {
             let is_same = present
                 .as_ref()
                 .is_some_and(|before| Arc::ptr_eq(before, &ca));
-            let is_over = former.iter().any(|former| former.until_s <= now_s);
+            let is_over = previous.iter().any(|previous| previous.until_s <= now_s);
             if is_same && !is_over && now_s < renew_at {
                 continue;
             }
             if let Some(before) = present.replace(ca.clone())
                 && before.root.certificate != ca.root.certificate
             {
-                former.push(PreviousCaCertificate {
+                previous.push(PreviousCaCertificate {
                     certificate: before.certificate().to_vec(),
                     until_s: now_s.saturating_add(OVERLAP_S),
                 });
             }
-            former.retain(|former| former.until_s > now_s);
+            previous.retain(|previous| previous.until_s > now_s);
             let id = consensus.read_state(endpoint_id);
-            match certify(&id, &ca, &former, now_s) {
+            match certify(&id, &ca, &previous, now_s) {
                 Ok((certified, expires_at)) => {
                     info!(
                         id,
@@ -94,7 +94,7 @@ fn endpoint_id(state: &State) -> String {
 fn certify(
     id: &str,
     ca: &CertifiedCa,
-    former: &[PreviousCaCertificate],
+    previous: &[PreviousCaCertificate],
     now_s: u64,
 ) -> Result<(CertifiedKey, u64), String> {
     let key = KeyPair::generate().map(Zeroizing::new);
@@ -104,10 +104,10 @@ fn certify(
     let private = Zeroizing::new(key.serialize_der());
     let private = PrivatePkcs8KeyDer::from(private.as_slice());
     let signing = any_ecdsa_type(&private.into()).map_err(|error| error.to_string())?;
-    let former = former.iter().map(|former| former.certificate.clone());
+    let previous = previous.iter().map(|previous| previous.certificate.clone());
     let chain = [certificate, ca.certificate().to_vec()]
         .into_iter()
-        .chain(former);
+        .chain(previous);
     let chain = chain.map(CertificateDer::from).collect();
     Ok((CertifiedKey::new(chain, signing), expires_at))
 }

@@ -20,7 +20,7 @@ use super::{bundle::PublishedBundle, spiffe_server::SpiffeServer};
 use crate::fetch::Fetcher;
 
 /// How often the replicated list of trust domains is polled.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The refresh interval of a bundle without a refresh hint (SPIFFE Federation §4.1).
 const EVERY: Duration = Duration::from_secs(300);
 /// The bounds on a publisher's refresh hint.
@@ -56,7 +56,7 @@ pub async fn refresh_bundles(consensus: Consensus, has_new_key: Arc<Notify>) {
     let mut attempts = JoinSet::new();
     loop {
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {
+            () = tokio::time::sleep(POLL_INTERVAL) => {
                 let status = consensus.status();
                 if status.leader == Some(status.node) {
                     begin_due(&consensus, &mut schedules, &mut attempts);
@@ -94,7 +94,7 @@ fn begin_due(
         let name = &record.spec.name;
         let schedule = schedules
             .get(name)
-            .filter(|it| it.record == record.changed_at);
+            .filter(|schedule| schedule.record == record.changed_at);
         if schedule.is_some_and(|schedule| !schedule.is_due()) {
             continue;
         }
@@ -120,8 +120,8 @@ impl Schedule {
     }
 }
 
-/// The bundle by which the server of `record` is verified; `None` for one that is verified by its host's name,
-/// and where there is no bundle.
+/// The bundle by which the server of `record` is verified; `None` for one that is verified by its
+/// host's name, and where there is no bundle.
 fn verifying_bundle(state: &State, record: &TrustDomainRecord) -> Option<TrustBundle> {
     let BundleProfile::Spiffe { endpoint } = &record.spec.profile else {
         return None;
@@ -170,7 +170,7 @@ async fn finish(
 ) {
     let name = &record.spec.name;
     let schedule = schedules.get_mut(name);
-    let Some(schedule) = schedule.filter(|it| it.record == record.changed_at) else {
+    let Some(schedule) = schedule.filter(|schedule| schedule.record == record.changed_at) else {
         return;
     };
     if let Ok(published) = &outcome {

@@ -19,67 +19,67 @@ use super::identity::Identity;
 /// key. Each instance of an agent has its own quota. A caller is unauthenticated if it presents no
 /// key, or an unregistered key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Bounds {
+pub struct Quotas {
     /// Connections.
-    pub connections: Share,
+    pub connections: Quota,
     /// Unary requests in progress.
-    pub requests: Share,
+    pub requests: Quota,
     /// Streams.
-    pub streams: Share,
+    pub streams: Quota,
     /// Streams of large messages, each of which can buffer a message that has not arrived
     /// completely.
-    pub batches: Share,
+    pub batches: Quota,
     /// Unary requests for a page of a list, each of which can buffer a page that its client does
     /// not read. They count here and not among the requests.
-    pub pages: Share,
+    pub pages: Quota,
     /// Rejections per second that are the caller's own fault, those of a stream's messages
     /// included. A caller that has used them up is rejected until the next one is due.
-    pub rejections: Share,
+    pub rejections: Quota,
 }
 
 /// The quota of one resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Share {
+pub struct Quota {
     /// For one principal.
     pub principal: u32,
     /// For all unauthenticated callers at one address together (of IPv6, in one /64).
     pub address: u32,
     /// For all unauthenticated callers together.
-    pub strangers: u32,
+    pub unauthenticated: u32,
 }
 
-impl Default for Bounds {
+impl Default for Quotas {
     fn default() -> Self {
         Self {
-            connections: Share {
+            connections: Quota {
                 principal: 256,
                 address: 256,
-                strangers: 2048,
+                unauthenticated: 2048,
             },
-            requests: Share {
+            requests: Quota {
                 principal: 512,
                 address: 128,
-                strangers: 1024,
+                unauthenticated: 1024,
             },
-            streams: Share {
+            streams: Quota {
                 principal: 256,
                 address: 32,
-                strangers: 512,
+                unauthenticated: 512,
             },
-            batches: Share {
+            batches: Quota {
                 principal: 16,
                 address: 4,
-                strangers: 64,
+                unauthenticated: 64,
             },
-            pages: Share {
+            pages: Quota {
                 principal: 16,
                 address: 4,
-                strangers: 64,
+                unauthenticated: 64,
             },
-            rejections: Share {
+            rejections: Quota {
                 principal: 200,
                 address: 200,
-                strangers: 2048,
+                unauthenticated: 2048,
             },
         }
     }
@@ -149,7 +149,7 @@ impl fmt::Display for QuotaKey {
 
 /// Counts the slots that each caller holds. Only callers that hold a slot have an entry, so the
 /// quotas bound its size.
-pub struct Tally {
+pub struct QuotaCounter {
     shards: Box<[Mutex<HashMap<QuotaKey, u32, RandomState>>]>,
     /// Seeded differently from the tables, or the keys of one shard would collide in its table.
     sharding: RandomState,
@@ -163,7 +163,7 @@ const SHARDS: u64 = 16;
 /// during another caller's flood.
 const FAR_LESS: u64 = 64;
 
-impl Tally {
+impl QuotaCounter {
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
             shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
@@ -201,11 +201,11 @@ impl Tally {
         })
     }
 
-    /// Takes a slot for `principal`. Without a principal the caller is an unauthenticated caller at
+    /// Takes a slot for `principal`. Without a principal the caller is unauthenticated at
     /// `address`, and takes one slot of its address and one of all unauthenticated callers.
     pub(super) fn take_within(
         self: &Arc<Self>,
-        share: Share,
+        share: Quota,
         principal: Option<QuotaKey>,
         address: IpAddr,
     ) -> Result<QuotaSlots, QuotaExceeded> {
@@ -213,7 +213,7 @@ impl Tally {
             return Ok((self.take(principal, share.principal)?, None));
         }
         let of_address = self.take(QuotaKey::at(address), share.address)?;
-        let of_all = self.take(QuotaKey::UnknownKeys, share.strangers)?;
+        let of_all = self.take(QuotaKey::UnknownKeys, share.unauthenticated)?;
         Ok((of_address, Some(of_all)))
     }
 
@@ -255,7 +255,7 @@ pub(super) type QuotaSlots = (QuotaSlot, Option<QuotaSlot>);
 /// A slot that a request, stream or connection holds; dropping it frees the slot.
 #[must_use]
 pub struct QuotaSlot {
-    tally: Arc<Tally>,
+    tally: Arc<QuotaCounter>,
     holder: QuotaKey,
 }
 
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn each_caller_has_its_own_quota_and_dropped_slots_are_freed() {
-        let tally = Tally::new();
+        let tally = QuotaCounter::new();
         let first = tally.take(agent("a"), 2).unwrap();
         let second = tally.take(agent("a"), 2).unwrap();
         assert!(tally.take(agent("a"), 2).is_err());
@@ -297,12 +297,12 @@ mod tests {
 
     #[test]
     fn an_address_over_its_quota_takes_no_slot_of_the_shared_unauthenticated_quota() {
-        let share = Share {
+        let share = Quota {
             principal: 1,
             address: 1,
-            strangers: 2,
+            unauthenticated: 2,
         };
-        let tally = Tally::new();
+        let tally = QuotaCounter::new();
         let take = |last: u8| tally.take_within(share, None, [192, 0, 2, last].into());
         let first = take(1).unwrap();
         assert_eq!(
@@ -320,7 +320,7 @@ mod tests {
 
     #[test]
     fn a_caller_with_one_request_counts_as_light_during_a_flood() {
-        let tally = Tally::new();
+        let tally = QuotaCounter::new();
         let flood: Vec<_> = (0..100).map(|_| tally.take(agent("a"), 100)).collect();
         assert!(tally.has_few(&agent("b")) && !tally.has_few(&agent("a")));
         drop(flood);
@@ -335,7 +335,7 @@ mod tests {
 
     #[test]
     fn a_zero_quota_leaves_no_table_entry() {
-        let tally = Tally::new();
+        let tally = QuotaCounter::new();
         assert!(tally.take(QuotaKey::UnknownKeys, 0).is_err());
         assert!(tally.shards.iter().all(|shard| shard.lock().is_empty()));
     }

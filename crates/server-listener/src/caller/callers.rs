@@ -15,7 +15,7 @@ use tonic::Code;
 
 use super::{
     Connection,
-    bounds::{Bounds, QuotaExceeded, QuotaKey, QuotaSlots, Tally},
+    bounds::{QuotaCounter, QuotaExceeded, QuotaKey, QuotaSlots, Quotas},
     connected::ConnectedClients,
     identity::Identity,
     layer::CallerLayer,
@@ -42,18 +42,18 @@ pub(super) struct Shared {
     pub registry: Arc<dyn Registry>,
     pub(super) request_ids: RequestIds,
     clock: Arc<dyn Clock + Send + Sync>,
-    bounds: Bounds,
-    connections: Arc<Tally>,
+    bounds: Quotas,
+    connections: Arc<QuotaCounter>,
     pub(super) connected: ConnectedClients,
     urgent_connections: Arc<EvictingSlots<QuotaKey>>,
-    requests: Arc<Tally>,
-    urgent: Arc<Tally>,
-    streams: Arc<Tally>,
-    policies: Arc<Tally>,
-    connection_streams: Arc<Tally>,
-    batches: Arc<Tally>,
-    pages: Arc<Tally>,
-    forms: Arc<Tally>,
+    requests: Arc<QuotaCounter>,
+    urgent: Arc<QuotaCounter>,
+    streams: Arc<QuotaCounter>,
+    policies: Arc<QuotaCounter>,
+    connection_streams: Arc<QuotaCounter>,
+    batches: Arc<QuotaCounter>,
+    pages: Arc<QuotaCounter>,
+    forms: Arc<QuotaCounter>,
     pub shedding: Arc<Shedding>,
     pub(super) rejections: Rejections,
     revalidate: watch::Sender<()>,
@@ -65,7 +65,7 @@ pub(super) struct Shared {
 #[must_use]
 pub struct Admitted {
     /// Whether it proved no key, or a key that was not registered then.
-    pub stranger: bool,
+    pub unauthenticated: bool,
     slots: ConnectionSlots,
 }
 
@@ -98,7 +98,7 @@ impl Callers {
     pub fn new(
         registry: Arc<dyn Registry>,
         clock: Arc<dyn Clock + Send + Sync>,
-        bounds: Bounds,
+        bounds: Quotas,
         process: u64,
     ) -> Self {
         Self(Arc::new(Shared {
@@ -107,17 +107,17 @@ impl Callers {
             rejections: Rejections::new(bounds.rejections, clock.clone()),
             clock,
             bounds,
-            connections: Tally::new(),
+            connections: QuotaCounter::new(),
             connected: ConnectedClients::default(),
             urgent_connections: EvictingSlots::within(URGENT_ONLY, URGENT_ONLY_OF_ONE),
-            requests: Tally::new(),
-            urgent: Tally::new(),
-            streams: Tally::new(),
-            policies: Tally::new(),
-            connection_streams: Tally::new(),
-            batches: Tally::new(),
-            pages: Tally::new(),
-            forms: Tally::new(),
+            requests: QuotaCounter::new(),
+            urgent: QuotaCounter::new(),
+            streams: QuotaCounter::new(),
+            policies: QuotaCounter::new(),
+            connection_streams: QuotaCounter::new(),
+            batches: QuotaCounter::new(),
+            pages: QuotaCounter::new(),
+            forms: QuotaCounter::new(),
             shedding: Arc::default(),
             revalidate: watch::Sender::new(()),
             draining: AtomicBool::new(false),
@@ -133,7 +133,7 @@ impl Callers {
     /// Makes every open stream check its authorization again. To be called after the registry
     /// has published a change by which a principal lost its authorization; calling it too often
     /// does no harm.
-    pub fn standing_changed(&self) {
+    pub fn authorization_changed(&self) {
         self.0.revalidate.send_replace(());
     }
 
@@ -164,7 +164,7 @@ impl Callers {
         address: IpAddr,
     ) -> Result<Admitted, QuotaExceeded> {
         let principal = self.0.principal(proved);
-        let stranger = principal.is_none();
+        let unauthenticated = principal.is_none();
         let share = self.0.bounds.connections;
         let shared = (self.0.connections).take_within(share, principal.clone(), address);
         let slots = match (shared, principal) {
@@ -174,20 +174,24 @@ impl Callers {
             }
             (Err(exceeded), _) => return Err(exceeded),
         };
-        Ok(Admitted { stranger, slots })
+        Ok(Admitted {
+            unauthenticated,
+            slots,
+        })
     }
 
     /// Moves an unauthenticated connection to the quota of the principal that now owns its key,
     /// because a process keeps using the connection on which it enrolled. The connection is not
     /// moved while that quota is exhausted.
     pub fn recount(&self, admitted: &Admitted, key: Option<KeyThumbprint>) {
-        let (true, ConnectionSlots::WithinQuota(slots)) = (admitted.stranger, &admitted.slots)
+        let (true, ConnectionSlots::WithinQuota(slots)) =
+            (admitted.unauthenticated, &admitted.slots)
         else {
             return;
         };
         let mut slots = slots.lock();
-        let (_, of_strangers) = &*slots;
-        if of_strangers.is_none() {
+        let (_, of_unauthenticated) = &*slots;
+        if of_unauthenticated.is_none() {
             return;
         }
         if let Some(principal) = self.0.principal(key) {

@@ -26,11 +26,12 @@ pub struct CertifiedCaller {
     /// What the certificate says.
     pub claims: Claims,
     /// Why the certificate is invalid, if it is.
-    pub not_in_force: Option<Reason>,
+    pub invalid_reason: Option<Reason>,
 }
 
 impl CertifiedCaller {
-    /// Whether it is a certificate of this agent and instance. Its key may belong to another by now.
+    /// Whether it is a certificate of this agent and instance. Its key may belong to another by
+    /// now.
     #[must_use]
     pub fn names(&self, identity: &Identity) -> bool {
         let Identity::Agent { id, instance } = identity else {
@@ -62,7 +63,7 @@ impl Callers {
         if matches!(verdict, Verdict::Behind(_) | Verdict::Stale) && registry.catch_up().await {
             verdict = registry.judge_certificate(&statement, &proved.key);
         }
-        let not_in_force = match verdict {
+        let invalid_reason = match verdict {
             Verdict::Valid(..) => None,
             Verdict::Refused(Reason::BadSignature) => return None,
             Verdict::Refused(reason) => Some(reason),
@@ -72,7 +73,7 @@ impl Callers {
         Some(Arc::new(CertifiedCaller {
             key: statement.obtained_by,
             claims: statement.claims,
-            not_in_force,
+            invalid_reason,
         }))
     }
 }

@@ -173,7 +173,7 @@ impl Caller {
     /// # Errors
     ///
     /// The refusal, when the caller is no longer authorized.
-    pub fn still_stands(&self) -> Result<(), Status> {
+    pub fn check_still_authorized(&self) -> Result<(), Status> {
         self.authorization.check().map_err(Status::from)
     }
 

@@ -88,7 +88,7 @@ where
         let known = route.as_ref().ok().copied();
         let connection = request.extensions().get::<Connection>();
         let traced =
-            known.and_then(|it| RequestSpan::begin(it, request.method(), request.headers()));
+            known.and_then(|route| RequestSpan::begin(route, request.method(), request.headers()));
         let trace = trace_id(request.headers());
         let span = info_span!(
             "request",

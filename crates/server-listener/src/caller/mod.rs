@@ -1,8 +1,8 @@
 //! Authentication and authorization of callers: the layer in front of every service.
 //!
 //! A caller is identified by the key that its TLS handshake proved, looked up in the replicated
-//! registry. Whatever else the certificate or the request says about the caller is ignored, unless a
-//! node issued the certificate: then it stands for the registered key by which it was obtained.
+//! registry. Whatever else the certificate or the request says about the caller is ignored, unless
+//! a node issued the certificate: then it stands for the registered key by which it was obtained.
 //!
 //! ```text
 //!  handshake ──CallerKey──► Registry ──Registration──► table of `chancery_authority` ──► service
@@ -57,8 +57,8 @@ use std::sync::Arc;
 use chancery_authority::Evidence;
 use chancery_credential::KeyThumbprint;
 
-pub use bounds::{Bounds, QuotaExceeded, QuotaSlot, Share};
-pub use bounds::{QuotaKey, Tally};
+pub use bounds::{Quota, QuotaExceeded, QuotaSlot, Quotas};
+pub use bounds::{QuotaCounter, QuotaKey};
 pub use callers::{Admitted, Callers};
 pub use certified::CertifiedCaller;
 pub use connected::{ConnectedClient, MembershipReport};
@@ -96,7 +96,7 @@ impl Connection {
     #[must_use]
     pub fn certified_for(&self, route: &route::Route) -> Option<&Arc<CertifiedCaller>> {
         let certified = self.certified.as_ref().filter(|_| self.asserted.is_none());
-        certified.filter(|it| it.not_in_force.is_none() && route.takes_certificates())
+        certified.filter(|it| it.invalid_reason.is_none() && route.takes_certificates())
     }
 
     /// How a caller on this connection proves its identity for `route`.
@@ -110,7 +110,7 @@ impl Connection {
     /// The key whose principal its quotas are counted for.
     pub fn account(&self) -> Option<KeyThumbprint> {
         let certified = self.certified.as_ref();
-        let certified = certified.filter(|it| it.not_in_force.is_none());
+        let certified = certified.filter(|it| it.invalid_reason.is_none());
         let certified = certified.map(|certified| certified.key);
         self.asserted
             .or(certified)

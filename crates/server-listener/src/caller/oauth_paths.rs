@@ -4,7 +4,7 @@ use http::{Request, Uri};
 
 use super::route::{
     INTROSPECTION_PATH, JWKS_PATH, METADATA_PATH, OPENID_PATH, REVOCATION_PATH, Route,
-    STATUS_LIST_PATH, STOPS_PATH, TOKEN_PATH, route_of,
+    STATUS_LIST_PATH, SUSPENSIONS_PATH, TOKEN_PATH, route_of,
 };
 
 /// Finds an OAuth route whose path has the issuer URL's path as a prefix or suffix. Clients look
@@ -25,7 +25,7 @@ pub(crate) fn route_below(path: &str) -> Option<&'static Route> {
         TOKEN_PATH,
         INTROSPECTION_PATH,
         REVOCATION_PATH,
-        STOPS_PATH,
+        SUSPENSIONS_PATH,
     ];
     let found = inserted.iter().find(is_inserted);
     route_of(found.or_else(|| appended.iter().find(|known| path.ends_with(**known)))?)

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use tonic::Code;
 
 use super::{
-    bounds::{QuotaKey, Share, Tally},
+    bounds::{Quota, QuotaCounter, QuotaKey},
     refusal::Refusal,
 };
 use crate::rate_limit::Rates;
@@ -19,27 +19,27 @@ use crate::rate_limit::Rates;
 /// The longest delay of a response.
 const LONGEST_DELAY: Duration = Duration::from_millis(500);
 /// The responses that can be delayed at a time, at about 4 KiB each; one more is sent at once.
-const DELAYED: Share = Share {
+const DELAYED: Quota = Quota {
     principal: 2048,
     address: 512,
-    strangers: 4096,
+    unauthenticated: 4096,
 };
 /// The maximum number of delayed responses for all callers together.
 const DELAYED_OF_ALL: usize = 8192;
 
 /// Counts the rejections of each caller.
 pub(super) struct Rejections {
-    share: Share,
-    delayed: Arc<Tally>,
+    share: Quota,
+    delayed: Arc<QuotaCounter>,
     delayed_of_all: Arc<Semaphore>,
     rates: Rates<QuotaKey, Arc<dyn Clock + Send + Sync>>,
 }
 
 impl Rejections {
-    pub(super) fn new(share: Share, clock: Arc<dyn Clock + Send + Sync>) -> Self {
+    pub(super) fn new(share: Quota, clock: Arc<dyn Clock + Send + Sync>) -> Self {
         Self {
             share,
-            delayed: Tally::new(),
+            delayed: QuotaCounter::new(),
             delayed_of_all: Arc::new(Semaphore::new(DELAYED_OF_ALL)),
             rates: Rates::new(clock),
         }
@@ -100,9 +100,9 @@ impl Rejections {
     }
 }
 
-const fn share_of(share: Share, holder: &QuotaKey) -> u32 {
+const fn share_of(share: Quota, holder: &QuotaKey) -> u32 {
     match holder {
-        QuotaKey::UnknownKeys => share.strangers,
+        QuotaKey::UnknownKeys => share.unauthenticated,
         QuotaKey::Address(_) => share.address,
         QuotaKey::Agent(_)
         | QuotaKey::Instance(_)
@@ -163,10 +163,10 @@ mod tests {
         }
     }
 
-    const SHARE: Share = Share {
+    const SHARE: Quota = Quota {
         principal: 4,
         address: 2,
-        strangers: 3,
+        unauthenticated: 3,
     };
 
     fn rejections() -> (Arc<ManualClock>, Rejections) {

@@ -89,7 +89,7 @@ impl Route {
     /// precede them, and health checks are never shed.
     pub(super) fn can_be_shed(&self) -> bool {
         let is_ordinary = matches!(self.shape, Shape::Unary | Shape::Pages | Shape::Form);
-        let stops = [REVOCATION_PATH, STOPS_PATH].contains(&self.path);
+        let stops = [REVOCATION_PATH, SUSPENSIONS_PATH].contains(&self.path);
         is_ordinary && !stops && self.operations != [Operation::Probe]
     }
 
@@ -132,7 +132,7 @@ pub const REVOCATION_PATH: &str = "/oauth/revoke";
 /// A status list of tokens (draft-ietf-oauth-status-list), by its name.
 pub const STATUS_LIST_PATH: &str = "/oauth/status/{list}";
 /// The path at which federated clusters ask which of this cluster's agents are suspended.
-pub const STOPS_PATH: &str = "/oauth/stops";
+pub const SUSPENSIONS_PATH: &str = "/oauth/stops";
 /// The path of the revocation lists for certificates.
 pub const REVOCATION_LIST_PATH: &str = "/v1/crl.pem";
 /// The path of the SPIFFE bundle, with which other trust domains verify this cluster's certificates
@@ -389,7 +389,8 @@ pub const ROUTES: &[Route] = &[
         &[ReadRegistry],
         Urgent,
     ),
-    // Suspended agents follow the membership too. The service lists members only for registered keys.
+    // Suspended agents follow the membership too. The service lists members only for registered
+    // keys.
     route(
         "/chancery.v1.MembershipService/ListMembers",
         &[Probe],
@@ -551,7 +552,7 @@ pub const ROUTES: &[Route] = &[
     route(INTROSPECTION_PATH, &[UseOauth], Form),
     route(REVOCATION_PATH, &[UseOauth], Form),
     route(STATUS_LIST_PATH, &[Probe], Http),
-    route(STOPS_PATH, &[UseOauth], Form),
+    route(SUSPENSIONS_PATH, &[UseOauth], Form),
     route(TOKEN_PATH, &[UseOauth], Form),
     route(READY_PATH, &[Probe], Http),
     route(BUNDLE_PATH, &[Probe], Http),

@@ -146,7 +146,7 @@ fn certificate_expired() -> Refusal {
 
 /// The refusal for a caller whose only credential is an X.509-SVID that cannot be used here.
 pub(super) fn certificate_proves_nothing(route: &Route, certified: &CertifiedCaller) -> Refusal {
-    let why = match &certified.not_in_force {
+    let why = match &certified.invalid_reason {
         Some(reason) => format!("the agent's certificate is not valid: {reason}"),
         None => format!(
             "{} does not accept an agent certificate for authentication",

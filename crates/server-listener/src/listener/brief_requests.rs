@@ -6,8 +6,8 @@
 //! polled once, and the connection writes all responses together.
 //!
 //! Streams, pages of lists, certificates and urgent requests get a task of their own, and so does
-//! every request beyond [`PLACES`]: a busy connection still uses all cores, and leaves its thread to
-//! others soon.
+//! every request beyond [`MAX_SLOTS`]: a busy connection still uses all cores, and leaves its
+//! thread to others soon.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -21,9 +21,9 @@ use hyper::rt::Executor;
 use parking_lot::Mutex;
 
 /// The maximum number of requests on the task of one connection: about a millisecond of work.
-const PLACES: usize = 16;
+const MAX_SLOTS: usize = 16;
 /// The connection's bit in [`Woken`]. The lower bits belong to the request slots.
-const CONNECTION: u32 = 1 << PLACES;
+const CONNECTION: u32 = 1 << MAX_SLOTS;
 
 /// The executor of one connection.
 #[derive(Clone, Default)]
@@ -50,7 +50,7 @@ impl BriefRequests {
         let woken = Arc::new(Woken::default());
         woken.set(CONNECTION);
         Driven {
-            places: Vec::new(),
+            slots: Vec::new(),
             requests: self,
             connection: Box::pin(connection),
             waker: woken.waker(CONNECTION),
@@ -62,7 +62,7 @@ impl BriefRequests {
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for BriefRequests {
     fn execute(&self, request: F) {
         let mut arrivals = self.0.lock();
-        if std::mem::take(&mut arrivals.is_next_brief) && arrivals.open < PLACES {
+        if std::mem::take(&mut arrivals.is_next_brief) && arrivals.open < MAX_SLOTS {
             arrivals.open += 1;
             // A client that floods its connection uses up the task's budget. Its requests must go
             // on nonetheless: they may hold a permit that other callers wait for.
@@ -79,7 +79,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for BriefRequests {
 /// This is no `FuturesUnordered`, which may poll a request that yields again at once. The
 /// [scheduler](crate::scheduler::FairScheduler) relies on other connections running in between.
 pub(super) struct Driven<C> {
-    places: Vec<Slot>,
+    slots: Vec<Slot>,
     requests: BriefRequests,
     connection: Pin<Box<C>>,
     waker: Waker,
@@ -107,13 +107,13 @@ impl<C: Future> Driven<C> {
         let polled = (self.connection.as_mut()).poll(&mut Context::from_waker(&self.waker));
         for request in self.requests.0.lock().new.drain(..) {
             let request = Some(request);
-            if let Some(free) = self.places.iter_mut().find(|it| it.request.is_none()) {
+            if let Some(free) = self.slots.iter_mut().find(|slot| slot.request.is_none()) {
                 free.request = request;
                 self.woken.set(free.bit);
             } else {
-                let bit = 1 << self.places.len();
+                let bit = 1 << self.slots.len();
                 let waker = self.woken.waker(bit);
-                self.places.push(Slot {
+                self.slots.push(Slot {
                     request,
                     bit,
                     waker,
@@ -125,18 +125,14 @@ impl<C: Future> Driven<C> {
     }
 
     fn poll_requests(&mut self) {
-        for place in &mut self.places {
-            let (true, Some(request)) = (self.woken.take(place.bit), &mut place.request) else {
+        for slot in &mut self.slots {
+            let (true, Some(request)) = (self.woken.take(slot.bit), &mut slot.request) else {
                 continue;
             };
-            let poll = || {
-                request
-                    .as_mut()
-                    .poll(&mut Context::from_waker(&place.waker))
-            };
+            let poll = || request.as_mut().poll(&mut Context::from_waker(&slot.waker));
             // As on a task of its own, a panic ends only this request.
             if !matches!(catch_unwind(AssertUnwindSafe(poll)), Ok(Poll::Pending)) {
-                place.request = None;
+                slot.request = None;
                 self.requests.0.lock().open -= 1;
             }
         }

@@ -105,17 +105,17 @@ pub(super) async fn serve<S>(
     metrics::gauge!("chancery_connections").increment(1.0);
     let presented = tls.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let certified = match (presented, &proved) {
-        (Some(certificate), Some(proved)) if admitted.stranger => {
+        (Some(certificate), Some(proved)) if admitted.unauthenticated => {
             Box::pin(context.callers.certified(certificate, proved)).await
         }
         _ => None,
     };
-    let is_proved = |certified: &Arc<CertifiedCaller>| certified.not_in_force.is_none();
-    let is_stranger = admitted.stranger && !certified.as_ref().is_some_and(is_proved);
+    let is_proved = |certified: &Arc<CertifiedCaller>| certified.invalid_reason.is_none();
+    let is_unauthenticated = admitted.unauthenticated && !certified.as_ref().is_some_and(is_proved);
     // An operator's over-quota connection also gets the short idle timeout, because it has others
     // to use.
-    let idle = if is_stranger || admitted.is_urgent_only() {
-        context.limits.stranger_idle
+    let idle = if is_unauthenticated || admitted.is_urgent_only() {
+        context.limits.unauthenticated_idle
     } else {
         context.limits.idle
     };

@@ -20,7 +20,7 @@ pub struct Limits {
     /// two times as long.
     pub idle: Duration,
     /// The idle timeout of an unauthenticated connection.
-    pub stranger_idle: Duration,
+    pub unauthenticated_idle: Duration,
     /// How long a part of a response may wait for its client to read; the connection is closed
     /// after one to two times as long.
     pub send_time: Duration,
@@ -63,7 +63,7 @@ impl Limits {
 
     /// Limits for a port with few clients and little traffic.
     #[must_use]
-    pub fn for_few() -> Self {
+    pub fn low_traffic() -> Self {
         Self {
             connections: 256,
             handshakes: 64,
@@ -81,7 +81,7 @@ impl Default for Limits {
             handshakes_per_address: 256,
             handshake_time: Duration::from_secs(5),
             idle: Duration::from_secs(15 * 60),
-            stranger_idle: Duration::from_secs(30),
+            unauthenticated_idle: Duration::from_secs(30),
             send_time: Duration::from_secs(30),
             linger: Duration::from_secs(5),
             drain: Duration::from_secs(10),

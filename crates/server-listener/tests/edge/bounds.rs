@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chancery_authority::Role;
-use chancery_server_listener::caller::{Bounds, Share};
+use chancery_server_listener::caller::{Quota, Quotas};
 use chancery_server_listener::listener::Limits;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -18,7 +18,7 @@ const CHECK_STREAM: &str = "/chancery.v1.RevocationService/CheckStream";
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
 const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
 
-async fn bounded(bounds: Bounds) -> Node {
+async fn bounded(bounds: Quotas) -> Node {
     Node::with(Settings {
         bounds,
         ..Settings::default()
@@ -36,12 +36,12 @@ async fn limited(limits: Limits) -> Node {
 
 #[tokio::test]
 async fn too_many_streams_of_one_principal_are_refused_on_whatever_connection() {
-    let mut node = bounded(Bounds {
-        streams: Share {
+    let mut node = bounded(Quotas {
+        streams: Quota {
             principal: 2,
-            ..Bounds::default().streams
+            ..Quotas::default().streams
         },
-        ..Bounds::default()
+        ..Quotas::default()
     })
     .await;
     let shop = node.registry.register_service("shop");
@@ -75,12 +75,12 @@ async fn too_many_streams_of_one_principal_are_refused_on_whatever_connection() 
 /// Each of these streams can hold a large message that has not arrived completely.
 #[tokio::test]
 async fn batch_streams_have_their_own_quota() {
-    let mut node = bounded(Bounds {
-        batches: Share {
+    let mut node = bounded(Quotas {
+        batches: Quota {
             principal: 1,
-            ..Bounds::default().batches
+            ..Quotas::default().batches
         },
-        ..Bounds::default()
+        ..Quotas::default()
     })
     .await;
     let shop = node.registry.register_service("shop");
@@ -97,12 +97,12 @@ async fn batch_streams_have_their_own_quota() {
 /// Each of these requests can hold a large response that nobody reads, over gRPC and over HTTPS.
 #[tokio::test]
 async fn list_pages_hold_a_separate_quota_until_they_are_read() {
-    let mut node = bounded(Bounds {
-        pages: Share {
+    let mut node = bounded(Quotas {
+        pages: Quota {
             principal: 1,
-            ..Bounds::default().pages
+            ..Quotas::default().pages
         },
-        ..Bounds::default()
+        ..Quotas::default()
     })
     .await;
     let shop = node.registry.register_service("shop");
@@ -135,10 +135,10 @@ async fn list_pages_hold_a_separate_quota_until_they_are_read() {
 }
 
 /// The narrowest quotas for unauthenticated callers that still let some in.
-const NARROW: Share = Share {
+const NARROW: Quota = Quota {
     principal: 1,
     address: 1,
-    strangers: 2,
+    unauthenticated: 2,
 };
 
 async fn jwks(client: &Client) -> http::StatusCode {
@@ -148,9 +148,9 @@ async fn jwks(client: &Client) -> http::StatusCode {
 
 #[tokio::test]
 async fn an_address_at_its_limit_of_streams_does_not_block_others() {
-    let node = bounded(Bounds {
+    let node = bounded(Quotas {
         streams: NARROW,
-        ..Bounds::default()
+        ..Quotas::default()
     })
     .await;
     let shop = node.registry.register_service("shop");
@@ -181,9 +181,9 @@ async fn an_address_at_its_limit_of_streams_does_not_block_others() {
 
 #[tokio::test]
 async fn an_address_at_its_limit_of_requests_does_not_block_others() {
-    let mut node = bounded(Bounds {
+    let mut node = bounded(Quotas {
         requests: NARROW,
-        ..Bounds::default()
+        ..Quotas::default()
     })
     .await;
     let shop = node.registry.register_service("shop");
@@ -210,9 +210,9 @@ async fn an_address_at_its_limit_of_requests_does_not_block_others() {
 
 #[tokio::test]
 async fn authenticated_and_unauthenticated_connections_have_separate_quotas() {
-    let bounds = Bounds {
+    let bounds = Quotas {
         connections: NARROW,
-        ..Bounds::default()
+        ..Quotas::default()
     };
     let node = bounded(bounds).await;
     let shop = node.registry.register_service("shop");
@@ -233,9 +233,9 @@ async fn authenticated_and_unauthenticated_connections_have_separate_quotas() {
 /// A process enrols on a connection that was opened with an unknown key, and goes on using it.
 #[tokio::test]
 async fn enrolling_frees_the_connections_unauthenticated_slot() {
-    let bounds = Bounds {
+    let bounds = Quotas {
         connections: NARROW,
-        ..Bounds::default()
+        ..Quotas::default()
     };
     let node = bounded(bounds).await;
     let pods = [Credentials::new(), Credentials::new()];
@@ -262,9 +262,9 @@ async fn enrolling_frees_the_connections_unauthenticated_slot() {
 async fn an_operators_over_quota_connection_carries_only_urgent_requests() {
     const SUSPEND: &str = "/chancery.v1.AgentService/Suspend";
     const GET: &str = "/chancery.v1.AgentService/Get";
-    let bounds = Bounds {
+    let bounds = Quotas {
         connections: NARROW,
-        ..Bounds::default()
+        ..Quotas::default()
     };
     let node = bounded(bounds).await;
     let guard = node.registry.register_operator("guard", &[Role::Responder]);
@@ -292,14 +292,14 @@ async fn an_operators_over_quota_connection_carries_only_urgent_requests() {
 async fn a_caller_that_is_refused_too_often_is_rejected_and_others_are_not() {
     const STATUS: &str = "/chancery.v1.ClusterService/Status";
     const WHO_AM_I: &str = "/chancery.v1.PrincipalService/WhoAmI";
-    let few = Share {
+    let few = Quota {
         principal: 3,
         address: 3,
-        strangers: 100,
+        unauthenticated: 100,
     };
-    let node = bounded(Bounds {
+    let node = bounded(Quotas {
         rejections: few,
-        ..Bounds::default()
+        ..Quotas::default()
     })
     .await;
     let (shop, other) = (
@@ -344,14 +344,14 @@ async fn a_caller_that_is_refused_too_often_is_rejected_and_others_are_not() {
 #[tokio::test]
 async fn refusals_of_newly_registered_callers_do_not_use_the_unauthenticated_quota() {
     const STATUS: &str = "/chancery.v1.ClusterService/Status";
-    let few = Share {
+    let few = Quota {
         principal: 3,
         address: 3,
-        strangers: 100,
+        unauthenticated: 100,
     };
-    let node = bounded(Bounds {
+    let node = bounded(Quotas {
         rejections: few,
-        ..Bounds::default()
+        ..Quotas::default()
     })
     .await;
     for number in 0..few.address {
@@ -402,7 +402,7 @@ async fn nine_kibibytes_of_headers_are_refused() {
 #[tokio::test]
 async fn an_idle_unauthenticated_client_is_disconnected_unless_it_has_a_stream() {
     let limits = Limits {
-        stranger_idle: Duration::from_millis(200),
+        unauthenticated_idle: Duration::from_millis(200),
         ..Limits::default()
     };
     let node = limited(limits).await;
@@ -421,7 +421,7 @@ async fn an_idle_unauthenticated_client_is_disconnected_unless_it_has_a_stream()
 #[tokio::test]
 async fn a_client_that_never_speaks_http_is_disconnected() {
     let limits = Limits {
-        stranger_idle: Duration::from_millis(200),
+        unauthenticated_idle: Duration::from_millis(200),
         linger: Duration::from_millis(200),
         ..Limits::default()
     };

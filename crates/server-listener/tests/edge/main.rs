@@ -3,11 +3,11 @@
 
 #![cfg(test)]
 
+mod authorization;
 mod bounds;
 mod certificate;
 mod drain;
 mod handshake;
 mod http2;
-mod standing;
 mod support;
 mod table;

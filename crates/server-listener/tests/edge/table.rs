@@ -261,7 +261,7 @@ fn each_operation_has_one_permission_row_and_a_route() {
         assert_eq!(rule.operation.rule(), rule);
         let asked = ROUTES
             .iter()
-            .any(|it| it.operations.contains(&rule.operation));
+            .any(|route| route.operations.contains(&rule.operation));
         let apart = rule.who.callers() == Who::NOBODY && rule.who.has(between_nodes);
         assert!(asked != apart, "{:?}", rule.operation);
     }

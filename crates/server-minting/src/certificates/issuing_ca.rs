@@ -24,7 +24,7 @@ use super::{
 };
 
 /// How often the replicated state is polled.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for registering the CA's key, and the delay before a retry.
 const OFFER_WAIT: Duration = Duration::from_secs(5);
 
@@ -124,7 +124,7 @@ impl IssuingCa {
         let node = consensus.node();
         let mut warned_at = 0;
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let read = |state: &State| {
                 let ca = state.issuing_ca(node).cloned();
                 let root = state.workload_root().cloned();
@@ -148,7 +148,7 @@ impl IssuingCa {
                     }
                 }
             }
-            self.warn_of_end(&mut warned_at);
+            self.warn_of_expiry(&mut warned_at);
         }
     }
 
@@ -162,7 +162,7 @@ impl IssuingCa {
     }
 
     /// Warns once a day in the last month of the certificate.
-    fn warn_of_end(&self, warned_at: &mut u64) {
+    fn warn_of_expiry(&self, warned_at: &mut u64) {
         let now_s = SystemClock::wall_ms() / 1_000;
         let Some(ca) = self.certified.load_full() else {
             return;

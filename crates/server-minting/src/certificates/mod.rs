@@ -87,7 +87,7 @@ impl Certificates {
                      from the revocation list until they expire"
                 );
             }
-            issued.set_whole();
+            issued.set_loaded();
         });
         let (_, ()) = tokio::join!(recalled, self.ca.clone().run(consensus));
     }

@@ -21,15 +21,15 @@ use super::{
     svid::{BACKDATED, serial},
 };
 
-/// How long a list can be used. It outlasts every certificate: when the node is down, verifiers that
-/// have its last list go on accepting those that it certified.
+/// How long a list can be used. It outlasts every certificate: when the node is down, verifiers
+/// that have its last list go on accepting those that it certified.
 const VALID: Duration = Duration::from_secs(2 * 3_600);
 /// After how long the list is rebuilt although nothing was revoked.
 const RENEWED_AFTER: Duration = Duration::from_secs(600);
 
 /// The minimum interval between rebuilds. Anyone can request the list, and a rebuild may check a
 /// million certificates.
-const AT_MOST_EVERY: Duration = Duration::from_secs(1);
+const MIN_REBUILD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why there is no list now.
 #[derive(Debug, Error)]
@@ -86,7 +86,7 @@ impl RevocationList {
     }
 
     fn present_or_new(&self) -> Result<Arc<[u8]>, CrlError> {
-        let ca = self.ca.certified().filter(|_| self.issued.is_whole());
+        let ca = self.ca.certified().filter(|_| self.issued.is_loaded());
         let ca = ca.ok_or(CrlError::NotCertifying)?;
         let revision = self.consensus.view().view_revision();
         let now = SystemTime::now();
@@ -96,7 +96,7 @@ impl RevocationList {
             let lasts = if made.revision == revision {
                 RENEWED_AFTER
             } else {
-                AT_MOST_EVERY
+                MIN_REBUILD_INTERVAL
             };
             Arc::ptr_eq(&made.ca, &ca) && age < lasts
         };
@@ -122,7 +122,9 @@ impl RevocationList {
         let view = self.consensus.view();
         let issued = self.issued.list(&(), SystemClock::boot());
         let issued = issued.unwrap_or_default();
-        let revoked = issued.iter().filter(|it| it.is_revoked(view, &SystemClock));
+        let revoked = issued
+            .iter()
+            .filter(|credential| credential.is_revoked(view, &SystemClock));
         let revoked = revoked.map(|certificate| RevokedCertParams {
             serial_number: SerialNumber::from_slice(&serial(certificate.id)),
             revocation_time: (now - BACKDATED).into(),

@@ -42,12 +42,12 @@ impl FromStr for DnsName {
                 && !label.starts_with('-')
                 && !label.ends_with('-')
                 && (label.bytes())
-                    .all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || it == b'-')
+                    .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
         };
         let is_name = text.len() <= 253 && text.split('.').all(is_label);
         // An IP address is no name.
         let last = text.rsplit('.').next().unwrap_or_default();
-        let is_address = last.bytes().all(|it| it.is_ascii_digit());
+        let is_address = last.bytes().all(|byte| byte.is_ascii_digit());
         if is_name && !is_address {
             Ok(Self(text.to_owned()))
         } else {

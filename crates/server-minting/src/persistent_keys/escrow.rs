@@ -15,14 +15,14 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{
-    TELL_EVERY,
+    DEPOSIT_INTERVAL,
     protocol::{EscrowRequest, EscrowResponse, SealingKey},
 };
 
 /// A node has two persistent signing keys at most, and one more while it replaces them.
-pub(super) const MOST_KEYS: usize = 3;
+pub(super) const MAX_KEYS: usize = 3;
 /// How long the depositing process must be silent before another process can retrieve its keys.
-const SILENCE: Duration = TELL_EVERY.saturating_mul(4);
+const SILENCE: Duration = DEPOSIT_INTERVAL.saturating_mul(4);
 
 /// The sealing keys that peers have deposited. A key is not returned while the depositing process
 /// is alive, so a copy of a running node's disk cannot retrieve it.
@@ -49,9 +49,9 @@ struct Peer {
 impl Peer {
     /// Whether this looks like a restarted peer's first request for keys. A peer repeats the
     /// request while it lacks a key, and reacting every time would put two such peers in a loop.
-    fn begins_to_want(&mut self, now: BootTime) -> bool {
+    fn is_first_request(&mut self, now: BootTime) -> bool {
         let before = self.wanted.replace(now);
-        before.is_none_or(|before| now.since(before) >= Some(TELL_EVERY))
+        before.is_none_or(|before| now.since(before) >= Some(DEPOSIT_INTERVAL))
     }
 }
 
@@ -75,8 +75,8 @@ impl<C: Clock> Escrow<C> {
         let mut peers = self.peers.lock();
         let is_new = !peers.contains_key(&from);
         let peer = peers.entry(from).or_default();
-        let begins_to_want = !request.wanted.is_empty() && peer.begins_to_want(now);
-        if is_new || begins_to_want {
+        let is_first_request = !request.wanted.is_empty() && peer.is_first_request(now);
+        if is_new || is_first_request {
             self.restarted.notify_one();
         }
         for (key, _) in &request.kept {
@@ -84,7 +84,7 @@ impl<C: Clock> Escrow<C> {
             peer.keys.push(key.clone());
             peer.heard = (!request.leaving).then_some(now);
         }
-        let too_many = peer.keys.len().saturating_sub(MOST_KEYS);
+        let too_many = peer.keys.len().saturating_sub(MAX_KEYS);
         peer.keys.drain(..too_many);
         let silent_for = peer.heard.map(|heard| now.since(heard).unwrap_or_default());
         let too_early = silent_for.is_some_and(|silent| silent < SILENCE);
@@ -160,7 +160,7 @@ mod tests {
         let escrow = Escrow::new(peers.time.clone());
         for _ in 0..100 {
             leaves(&escrow, 7, false);
-            peers.pass(TELL_EVERY);
+            peers.pass(DEPOSIT_INTERVAL);
             let thief = wants(&escrow, 7);
             assert!(thief.too_early && thief.returned.is_empty());
         }
@@ -184,18 +184,21 @@ mod tests {
     fn repeated_key_requests_signal_only_one_peer_restart() {
         let peers = Peers::default();
         let escrow = Escrow::new(peers.time.clone());
-        let is_told = || escrow.restarted.notified().now_or_never().is_some();
+        let is_deposited = || escrow.restarted.notified().now_or_never().is_some();
         wants(&escrow, 7);
-        assert!(is_told());
+        assert!(is_deposited());
         for _ in 0..100 {
-            peers.pass(TELL_EVERY / 10);
+            peers.pass(DEPOSIT_INTERVAL / 10);
             wants(&escrow, 7);
-            assert!(!is_told(), "two that lack a key would never stop asking");
+            assert!(
+                !is_deposited(),
+                "two that lack a key would never stop asking"
+            );
         }
         leaves(&escrow, 8, false);
-        peers.pass(TELL_EVERY);
+        peers.pass(DEPOSIT_INTERVAL);
         wants(&escrow, 8);
-        assert!(is_told(), "its next process");
+        assert!(is_deposited(), "its next process");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use tracing::{info, warn};
 
 use super::{
     Facts, KeyMetadata, LoadedKey, PersistentIssuers,
-    sealed::{KeyBinding, OtherKey, Sealed},
+    sealed::{KeyBinding, Sealed, WrongKey},
 };
 use crate::signing_keys::{PersistentIssuer, key_page};
 
@@ -53,19 +53,19 @@ impl PersistentIssuers {
         sealed: &[Sealed],
         key: &[u8],
         kept: Option<[u8; 32]>,
-    ) -> Result<(PersistentIssuer, KeyMetadata), OtherKey> {
+    ) -> Result<(PersistentIssuer, KeyMetadata), WrongKey> {
         let lead = sealed.first().map_or(Duration::ZERO, |sealed| sealed.lead);
-        let place = self.place();
+        let binding = self.binding();
         let draw = |scalar: &mut [u8; 32]| {
-            let opens = |sealed: &Sealed| sealed.open(key, place, scalar).is_ok();
+            let opens = |sealed: &Sealed| sealed.open(key, binding, scalar).is_ok();
             let is_open = sealed.iter().any(opens);
             is_open
                 .then_some(())
-                .ok_or_else(|| io::Error::other(OtherKey))
+                .ok_or_else(|| io::Error::other(WrongKey))
         };
-        let (private, made) = self.make(lead, kept, draw).map_err(|_| OtherKey)?;
+        let (private, made) = self.make(lead, kept, draw).map_err(|_| WrongKey)?;
         if record.keys.p256.as_ref() != Some(private.public()) {
-            return Err(OtherKey);
+            return Err(WrongKey);
         }
         let issuer = PersistentIssuer {
             number: record.number,
@@ -87,14 +87,14 @@ impl PersistentIssuers {
             None => random()?,
         };
         let salts = [random()?, random()?];
-        let place = self.place();
+        let binding = self.binding();
         let outside_key = self.outside_key.as_ref().map(|key| key.as_slice());
         let sealed = RefCell::new(Vec::new());
         let key = P256SigningKey::draw(Box::new(key_page()?), |scalar| {
             draw(scalar)?;
             let keys = [Some(&sealing_key[..]), outside_key].into_iter().flatten();
             let made = keys.zip(salts).map(|(key, salt)| {
-                let made = Sealed::seal(key, salt, scalar, place, lead);
+                let made = Sealed::seal(key, salt, scalar, binding, lead);
                 made.map_err(|_| io::Error::other("could not encrypt the persistent signing key"))
             });
             *sealed.borrow_mut() = made.collect::<io::Result<Vec<_>>>()?;
@@ -109,7 +109,7 @@ impl PersistentIssuers {
         Ok((key, made))
     }
 
-    pub fn place(&self) -> KeyBinding {
+    pub fn binding(&self) -> KeyBinding {
         KeyBinding {
             lineage: self.commands.consensus.view().lineage(),
             node: self.commands.consensus.node(),
@@ -125,7 +125,7 @@ impl PersistentIssuers {
             is_saved,
         });
         self.held.sort_by_key(|held| held.issuer.number);
-        self.told_at = None;
+        self.deposited_at = None;
     }
 
     pub(super) async fn save(&self, key: KeyId, made: &KeyMetadata) -> bool {

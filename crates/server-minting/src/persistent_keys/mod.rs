@@ -46,16 +46,16 @@ use crate::signing_keys::{DrawSeed, IssuerCommands, PersistentIssuer, Signer};
 pub use escrow::Escrow;
 
 /// How often the state is polled.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The polling interval while this process lacks a key.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// How often sealing keys are deposited with peers again, which also serves as a heartbeat.
-const TELL_EVERY: Duration = Duration::from_secs(2);
+const DEPOSIT_INTERVAL: Duration = Duration::from_secs(2);
 const PEER_WAIT: Duration = Duration::from_secs(1);
 /// How long a new process refuses ES256 tokens while a peer that does not answer may have its key.
 const LONGEST_RECOVERY: Duration = Duration::from_secs(30);
 /// How long a process that shuts down waits for peers to accept its sealing keys.
-const LONGEST_FAREWELL: Duration = Duration::from_secs(3);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Until a process is this old, verifiers are no more likely to have its in-memory signing key than
 /// a new persistent key.
 const JUST_STARTED: Duration = Duration::from_secs(10 * 60);
@@ -77,7 +77,7 @@ pub struct PersistentIssuers {
     files: Files,
     held: Vec<LoadedKey>,
     /// When the sealing keys were last deposited with peers.
-    told_at: Option<BootTime>,
+    deposited_at: Option<BootTime>,
     /// Whether a peer signs with a persistent signing key that verifiers know. `None` until one has
     /// answered.
     others_sign: Option<bool>,
@@ -86,7 +86,7 @@ pub struct PersistentIssuers {
     present_since: Option<BootTime>,
 }
 
-/// A persistent signing key whose key this process has.
+/// A persistent signing key that this process has loaded.
 struct LoadedKey {
     issuer: Arc<PersistentIssuer>,
     made: KeyMetadata,
@@ -97,7 +97,7 @@ struct LoadedKey {
 struct EscrowOutcome {
     /// How many answered.
     answered: usize,
-    /// The signing keys whose sealing keys none of them has.
+    /// The signing keys whose sealing keys no peer has.
     lost: Vec<IssuerNumber>,
 }
 
@@ -123,7 +123,9 @@ struct Facts {
 impl Facts {
     fn read(state: &State, node: NodeNumber) -> Self {
         let mints = |node: &NodeRecord| node.stands() && !node.check_only;
-        let peers = state.nodes().filter(|it| it.number != node && mints(it));
+        let peers = state
+            .nodes()
+            .filter(|peer| peer.number != node && mints(peer));
         Self {
             is_allowed: state.version() >= LASTING_ISSUERS_SINCE
                 && state.node(node).is_some_and(|node| mints(node)),
@@ -131,7 +133,7 @@ impl Facts {
             filling: (state.lasting_issuers_of(node).map(|record| record.number))
                 .filter(|number| state.revoked_tokens(*number) > MAX_REVOKED_TOKENS / 2)
                 .collect(),
-            peers: peers.map(|it| it.number).collect(),
+            peers: peers.map(|peer| peer.number).collect(),
             epoch: state.epoch(),
             log_time_ms: state.log_time_ms(),
         }
@@ -162,7 +164,7 @@ impl PersistentIssuers {
     ) -> Self {
         // Wait for a persistent key by default: JWKS-only verifiers would not know this process's
         // in-memory key.
-        signer.await_lasting(true);
+        signer.await_persistent(true);
         Self {
             commands,
             signer,
@@ -171,7 +173,7 @@ impl PersistentIssuers {
             outside_key: sealing.outside_key,
             files: Files::of(&sealing.data_dir),
             held: Vec::new(),
-            told_at: None,
+            deposited_at: None,
             others_sign: None,
             started: SystemClock::boot(),
             present_since: None,
@@ -184,7 +186,7 @@ impl PersistentIssuers {
             () = self.keep() => {}
             () = drain.cancelled() => {}
         }
-        self.signer.set_lasting(None);
+        self.signer.set_persistent(None);
         // Deposit with every peer, even one that is still starting, because any of them may restart
         // next.
         let facts = self.facts();
@@ -192,11 +194,11 @@ impl PersistentIssuers {
             return;
         }
         let leaving = async {
-            while self.talk(&facts, &[], true).await.answered < facts.peers.len() {
+            while self.exchange_with_peers(&facts, &[], true).await.answered < facts.peers.len() {
                 tokio::time::sleep(ASK_EVERY).await;
             }
         };
-        let _ = tokio::time::timeout(LONGEST_FAREWELL, leaving).await;
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, leaving).await;
     }
 
     async fn keep(&mut self) {
@@ -208,7 +210,7 @@ impl PersistentIssuers {
             let pause = self.look().await;
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
-                () = restarted.notified() => self.told_at = None,
+                () = restarted.notified() => self.deposited_at = None,
             }
         }
     }
@@ -227,9 +229,9 @@ impl PersistentIssuers {
         };
         self.held.retain(is_open);
         if !facts.is_allowed {
-            self.signer.set_lasting(None);
-            self.signer.await_lasting(false);
-            return LOOK_EVERY;
+            self.signer.set_persistent(None);
+            self.signer.await_persistent(false);
+            return POLL_INTERVAL;
         }
         let now = SystemClock::boot();
         if self.signer.active().is_some() {
@@ -237,11 +239,11 @@ impl PersistentIssuers {
         }
         let (mut lost, mut wanted) = self.open_files(&facts).await;
         if self
-            .told_at
-            .is_none_or(|at| now.since(at) >= Some(TELL_EVERY))
+            .deposited_at
+            .is_none_or(|at| now.since(at) >= Some(DEPOSIT_INTERVAL))
             || !wanted.is_empty()
         {
-            lost.extend(self.talk(&facts, &wanted, false).await.lost);
+            lost.extend(self.exchange_with_peers(&facts, &wanted, false).await.lost);
             wanted.retain(|record| !lost.contains(&record.number) && !self.holds(record.number));
         }
         for number in lost {
@@ -251,12 +253,12 @@ impl PersistentIssuers {
                  refuse this node's ES256 tokens until they have fetched its new key"
             );
             if !self.commands.retire(number, "its key is lost").await {
-                return LOOK_EVERY;
+                return POLL_INTERVAL;
             }
         }
         let waited = self.present_since.and_then(|since| now.since(since));
         if !wanted.is_empty() && waited.is_none_or(|waited| waited < LONGEST_RECOVERY) {
-            self.signer.await_lasting(true);
+            self.signer.await_persistent(true);
             return ASK_EVERY;
         }
         self.choose(&facts).await;
@@ -268,7 +270,7 @@ impl PersistentIssuers {
     }
 
     /// Deposits the sealing keys with the peers, and requests those of the `wanted` issuers.
-    async fn talk(
+    async fn exchange_with_peers(
         &mut self,
         facts: &Facts,
         wanted: &[Arc<IssuerRecord>],
@@ -297,7 +299,7 @@ impl PersistentIssuers {
         if heard().next().is_some() {
             self.others_sign = Some(heard().any(|answer| answer.signs));
         }
-        self.told_at = Some(SystemClock::boot());
+        self.deposited_at = Some(SystemClock::boot());
         let keys: Vec<_> = heard()
             .flat_map(|answer| &answer.returned)
             .cloned()
@@ -328,7 +330,7 @@ impl PersistentIssuers {
     }
 
     fn request(&self, to: NodeNumber, wanted: &[IssuerNumber], leaving: bool) -> EscrowRequest {
-        let KeyBinding { lineage, node } = self.place();
+        let KeyBinding { lineage, node } = self.binding();
         let parties = Parties {
             lineage,
             from: node,
@@ -363,16 +365,20 @@ impl PersistentIssuers {
         let present = self.signer.lasting().map(|issuer| issuer.number);
         if present != issuer.map(|held| held.issuer.number) {
             self.signer
-                .set_lasting(issuer.map(|held| held.issuer.clone()));
+                .set_persistent(issuer.map(|held| held.issuer.clone()));
         }
         let is_well_known = signing.is_some_and(|known| plan::is_well_known(&known));
         self.escrow.set_signs(is_well_known);
         let may_others = self.others_sign.unwrap_or(!facts.peers.is_empty());
-        self.signer.await_lasting(may_others);
+        self.signer.await_persistent(may_others);
         let Some(signing) = signing else {
             return;
         };
-        for record in facts.open.iter().filter(|it| it.number < signing.number) {
+        for record in facts
+            .open
+            .iter()
+            .filter(|issuer| issuer.number < signing.number)
+        {
             let reason = "replaced by a newer persistent signing key";
             if self.commands.retire(record.number, reason).await {
                 self.held.retain(|held| held.issuer.number != record.number);
@@ -388,11 +394,15 @@ impl PersistentIssuers {
         let is_due = plan::next_is_due(&facts.known(&self.held));
         if !lasts || !is_asked || !is_due || self.signer.active().is_none() {
             let is_starting = self.signer.active().is_none();
-            return if is_starting { ASK_EVERY } else { LOOK_EVERY };
+            return if is_starting {
+                ASK_EVERY
+            } else {
+                POLL_INTERVAL
+            };
         }
         match self.open(facts).await {
             true => Duration::ZERO,
-            false => LOOK_EVERY,
+            false => POLL_INTERVAL,
         }
     }
 

@@ -19,7 +19,7 @@ const FIRST_LEAD: Duration = Duration::from_secs(30 * 60);
 /// The key age at which its successor is registered.
 const NEXT_AFTER: Duration = Duration::from_secs(21 * 3_600);
 
-/// A persistent signing key whose key this process has.
+/// A persistent signing key that this process has loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct KeyTiming {
     pub number: IssuerNumber,
@@ -58,7 +58,7 @@ impl ClusterState {
     }
 }
 
-/// The signing key that signs: the newest whose lead has passed.
+/// The active key: the newest whose publication delay has passed.
 pub(super) fn signing(known: &[KeyTiming]) -> Option<KeyTiming> {
     let ready = known.iter().filter(|issuer| issuer.age >= issuer.lead);
     ready.max_by_key(|issuer| issuer.number).copied()

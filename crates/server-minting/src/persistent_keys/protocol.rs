@@ -1,10 +1,11 @@
 //! How nodes deposit sealing keys with their peers, and get them back. A sealing key is the
-//! key-encryption key of a persistent signing key on a node's disk. It exists only in memory: in the
-//! node's own, and in that of its peers, which return it to the node's next process.
+//! key-encryption key of a persistent signing key on a node's disk. It exists only in memory: in
+//! the node's own, and in that of its peers, which return it to the node's next process.
 //!
 //! A copy of a node's disk includes the node's peer key, so that key is not enough. A deposit is
-//! signed by the signing key that it protects, and a request to get keys back is signed by the node's
-//! current issuer. Both keys are in memory only, and opening an issuer is an entry in the log.
+//! signed by the signing key that it protects, and a request to get keys back is signed by the
+//! node's current issuer. Both keys are in memory only, and opening an issuer is an entry in the
+//! log.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -15,7 +16,7 @@ use chancery_revocation::Clock;
 use chancery_wire::peer as pb;
 use tonic::Status;
 
-use super::escrow::{Escrow, MOST_KEYS};
+use super::escrow::{Escrow, MAX_JWKS_KEYS};
 
 /// The key-encryption key of one persistent signing key. It decrypts only a file on that node's
 /// disk.
@@ -91,7 +92,8 @@ pub(super) struct EscrowResponse {
     pub(super) returned: Vec<SealingKey>,
     /// The depositing process may still be alive, so retry later.
     pub(super) too_early: bool,
-    /// Whether the peer signs with a persistent signing key that has been published for long enough.
+    /// Whether the peer signs with a persistent signing key that has been published for long
+    /// enough.
     pub(super) signs: bool,
 }
 
@@ -116,7 +118,7 @@ impl Issuers {
         request: &pb::ExchangeSealingKeysRequest,
     ) -> EscrowRequest {
         let leaving = request.leaving;
-        let kept = request.kept.iter().take(MOST_KEYS).filter_map(|message| {
+        let kept = request.kept.iter().take(MAX_KEYS).filter_map(|message| {
             let key = read(message)?;
             let mut issuers = self.persistent.iter();
             let issuer = issuers.find(|issuer| issuer.number == key.issuer)?;
@@ -138,7 +140,7 @@ impl Issuers {
             kept: kept.collect(),
             leaving,
             wanted: match is_proved {
-                true => wanted.into_iter().filter(is_own).take(MOST_KEYS).collect(),
+                true => wanted.into_iter().filter(is_own).take(MAX_KEYS).collect(),
                 false => Vec::new(),
             },
             proof: request.proof.to_vec(),

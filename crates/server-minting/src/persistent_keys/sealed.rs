@@ -26,7 +26,7 @@ const TAG: usize = 16;
 /// Decryption failed: the file was encrypted with a different key, or for another node.
 #[derive(Debug, Error)]
 #[error("the signing key was encrypted with a different key-encryption key")]
-pub struct OtherKey;
+pub struct WrongKey;
 
 /// A sealed private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,20 +54,20 @@ impl KeyBinding {
 }
 
 impl Sealed {
-    /// Seals `key`. The salt is random, so each file has an encryption key of its own, and the nonce can
-    /// be constant.
+    /// Seals `key`. The salt is random, so each file has an encryption key of its own, and the
+    /// nonce can be constant.
     pub(super) fn seal(
         sealing_key: &[u8],
         salt: [u8; SALT],
         key: &[u8; KEY],
-        place: KeyBinding,
+        binding: KeyBinding,
         lead: Duration,
     ) -> Result<Self, Unspecified> {
         let mut encrypted = [0; KEY + TAG];
         let (room, end) = encrypted.split_at_mut(KEY);
         room.copy_from_slice(key);
         let cipher = cipher(sealing_key, &salt)?;
-        let about = Aad::from(place.bytes(lead));
+        let about = Aad::from(binding.bytes(lead));
         let tag = cipher.seal_in_place_separate_tag(nonce(), about, room)?;
         end.copy_from_slice(tag.as_ref());
         Ok(Self {
@@ -81,15 +81,15 @@ impl Sealed {
     pub fn open(
         &self,
         sealing_key: &[u8],
-        place: KeyBinding,
+        binding: KeyBinding,
         key: &mut [u8; KEY],
-    ) -> Result<(), OtherKey> {
-        let cipher = cipher(sealing_key, &self.salt).map_err(|_| OtherKey)?;
-        let about = Aad::from(place.bytes(self.lead));
+    ) -> Result<(), WrongKey> {
+        let cipher = cipher(sealing_key, &self.salt).map_err(|_| WrongKey)?;
+        let about = Aad::from(binding.bytes(self.lead));
         let (encrypted, tag) = self.encrypted.split_at(KEY);
         cipher
             .open_separate_gather(nonce(), about, encrypted, tag, key)
-            .map_err(|_| OtherKey)
+            .map_err(|_| WrongKey)
     }
 
     fn block(&self) -> pem::Pem {
@@ -178,7 +178,7 @@ impl Files {
 mod tests {
     use super::*;
 
-    const PLACE: KeyBinding = KeyBinding {
+    const BINDING: KeyBinding = KeyBinding {
         lineage: Lineage {
             generation: 1,
             random: 2,
@@ -188,25 +188,25 @@ mod tests {
     const LEAD: Duration = Duration::from_secs(60);
 
     fn sealed() -> Sealed {
-        Sealed::seal(&[1; 32], [2; 32], &[7; 32], PLACE, LEAD).unwrap()
+        Sealed::seal(&[1; 32], [2; 32], &[7; 32], BINDING, LEAD).unwrap()
     }
 
     #[test]
     fn a_sealed_key_decrypts_only_with_its_sealing_key_on_its_node() {
         let (sealed, mut key) = (sealed(), [0; 32]);
-        sealed.open(&[1; 32], PLACE, &mut key).unwrap();
+        sealed.open(&[1; 32], BINDING, &mut key).unwrap();
         assert_eq!(key, [7; 32]);
         let elsewhere = KeyBinding {
             node: NodeNumber(4),
-            ..PLACE
+            ..BINDING
         };
         let sooner = Sealed {
             lead: Duration::ZERO,
             ..sealed.clone()
         };
-        assert!(sealed.open(&[3; 32], PLACE, &mut key).is_err());
+        assert!(sealed.open(&[3; 32], BINDING, &mut key).is_err());
         assert!(sealed.open(&[1; 32], elsewhere, &mut key).is_err());
-        assert!(sooner.open(&[1; 32], PLACE, &mut key).is_err());
+        assert!(sooner.open(&[1; 32], BINDING, &mut key).is_err());
     }
 
     #[test]

@@ -32,7 +32,7 @@ pub type DrawSeed = Box<dyn Fn(&mut [u8; 32]) -> io::Result<()> + Send + Sync>;
 const USUAL_ISSUERS: usize = 22;
 const LONGEST_WAIT: Duration = Duration::from_secs(64);
 
-/// The task that keeps this process supplied with a signing key that signs.
+/// The task that keeps this process supplied with an active signing key.
 pub struct IssuerManager {
     pub commands: IssuerCommands,
     pub signer: Arc<Signer>,
@@ -71,7 +71,7 @@ impl WaitingIssuer {
 }
 
 impl IssuerManager {
-    /// Runs until the node drains; then wipes the key and retires the signing key.
+    /// Runs until the node drains; then wipes and retires the signing key.
     pub async fn run(self, drain: CancellationToken) {
         let mut events = self.commands.consensus.events();
         tokio::select! {
@@ -136,7 +136,7 @@ impl IssuerManager {
         }
     }
 
-    /// Whether the applied step may require another signing key. The key of a signing key of this
+    /// Whether the applied step may require another signing key. A signing key of this
     /// process that is no longer active is wiped before anything else happens.
     fn may_need_issuer(
         &self,
@@ -162,7 +162,7 @@ impl IssuerManager {
         })
     }
 
-    /// Wipes the keys of signing keys that are no longer active.
+    /// Wipes signing keys that are no longer active.
     fn wipe_closed(&self, waiting: &mut Option<WaitingIssuer>) {
         let open = |number: IssuerNumber| {
             self.commands.consensus.read_state(|state| {
@@ -296,8 +296,7 @@ impl IssuerManager {
         Ok((ed25519, Some(p256)))
     }
 
-    /// Signs with `issuer` from now on. The key of the previous signing key is wiped, then that
-    /// signing key is retired.
+    /// Signs with `issuer` from now on. The previous signing key is wiped, and then retired.
     async fn switch(&self, issuer: ActiveIssuer) {
         info!(issuer = %issuer.number, epoch = %issuer.epoch, "signing");
         if let Some(former) = self.signer.switch_to(issuer) {

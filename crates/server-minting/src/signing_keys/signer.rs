@@ -91,7 +91,7 @@ fn es256_token(
 pub struct Signer {
     active: ArcSwapOption<ActiveIssuer>,
     lasting: ArcSwapOption<PersistentIssuer>,
-    awaits_lasting: AtomicBool,
+    awaits_persistent: AtomicBool,
     has_signed: AtomicBool,
 }
 
@@ -109,7 +109,7 @@ impl Signer {
             .map(|former| former.number)
     }
 
-    /// Whether there was ever a signing key that signed.
+    /// Whether this process ever had an active signing key.
     pub(crate) fn has_signed(&self) -> bool {
         self.has_signed.load(Ordering::Acquire)
     }
@@ -129,21 +129,21 @@ impl Signer {
     }
 
     /// Signs with this persistent signing key from now on, or with none.
-    pub(crate) fn set_lasting(&self, issuer: Option<Arc<PersistentIssuer>>) {
+    pub(crate) fn set_persistent(&self, issuer: Option<Arc<PersistentIssuer>>) {
         self.lasting.store(issuer);
     }
 
     /// Whether falling back to the in-memory key is forbidden, because this node will soon have a
     /// persistent key, or other nodes have one that verifiers know.
-    pub(crate) fn awaits_lasting(&self) -> bool {
-        self.awaits_lasting.load(Ordering::Acquire)
+    pub(crate) fn awaits_persistent(&self) -> bool {
+        self.awaits_persistent.load(Ordering::Acquire)
     }
 
-    pub(crate) fn await_lasting(&self, awaits: bool) {
-        self.awaits_lasting.store(awaits, Ordering::Release);
+    pub(crate) fn await_persistent(&self, awaits: bool) {
+        self.awaits_persistent.store(awaits, Ordering::Release);
     }
 
-    /// Stops signing, and returns the signing key that signed.
+    /// Stops signing, and returns the key that was active.
     pub fn clear(&self) -> Option<IssuerNumber> {
         self.active.swap(None).map(|former| former.number)
     }

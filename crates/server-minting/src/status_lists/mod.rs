@@ -37,7 +37,7 @@ pub use protocol::FetchError;
 use crate::issued::{IssuedCredentials, LONGEST};
 
 /// The maximum number of cached lists, from any node. Each has up to 20 KiB.
-const MOST_HELD: usize = 1_024;
+const MAX_CACHED: usize = 1_024;
 /// How often the records are read again while something is wrong with them.
 const RECALL_EVERY: Duration = Duration::from_secs(60);
 
@@ -99,11 +99,11 @@ impl StatusLists {
     pub fn hold(&self, id: StatusListId, list: StatusList) {
         let revoked_at = self.recent.revoked_at();
         let mut held = self.held.lock();
-        if held.len() >= MOST_HELD {
+        if held.len() >= MAX_CACHED {
             held.retain(|_, held| held.revision >= revoked_at);
         }
         let is_newer = |former: &StatusList| former.revision < list.revision;
-        if held.get(&id).map_or(held.len() < MOST_HELD, is_newer) {
+        if held.get(&id).map_or(held.len() < MAX_CACHED, is_newer) {
             held.insert(id, list);
         }
     }
@@ -135,7 +135,7 @@ impl StatusLists {
                 break;
             }
         }
-        self.issued.set_whole();
+        self.issued.set_loaded();
         std::future::pending().await
     }
 
@@ -148,14 +148,14 @@ impl StatusLists {
         (self.issued).recall(records, filter, list_of, now_s, now)
     }
 
-    /// Makes a list of this node's tokens. `None`: no token of the list can be valid. The error says
-    /// why the list cannot be made at present.
+    /// Makes a list of this node's tokens. `None`: no token of the list can be valid. The error
+    /// says why the list cannot be made at present.
     async fn make(
         &self,
         list: StatusListId,
         view: &Arc<View>,
     ) -> Result<Option<StatusList>, &'static str> {
-        if list.issuer.0 < self.first.load(Ordering::Relaxed) && !self.issued.is_whole() {
+        if list.issuer.0 < self.first.load(Ordering::Relaxed) && !self.issued.is_loaded() {
             return Err("the node has just started, and is still reading its issuance log");
         }
         let mut next_at = self.next_at.lock().await;

@@ -62,7 +62,8 @@ impl From<Stale> for AssertionError {
 /// Whether a connection exists, and its provider authenticates gateways by assertions.
 #[must_use]
 pub fn takes_assertions(record: &ConnectionRecord) -> bool {
-    (record.current.as_ref()).is_some_and(|it| it.spec.provider.is_some() && it.secret.is_none())
+    (record.current.as_ref())
+        .is_some_and(|current| current.spec.provider.is_some() && current.secret.is_none())
 }
 
 impl<C: Clock + Clone> Minter<C> {
@@ -76,7 +77,9 @@ impl<C: Clock + Clone> Minter<C> {
             let issuer = self.issuer(rev)?;
             // Providers read a published copy of the JWKS, which has the persistent keys in time.
             let lasting = self.lasting(rev)?;
-            let number = lasting.as_ref().map_or(issuer.number, |it| it.number);
+            let number = lasting
+                .as_ref()
+                .map_or(issuer.number, |issuer| issuer.number);
             let now = self.clock.now().wall.max(serving.time());
             let claims = claims(request.token, audience, &settings, (number, rev), now)?;
             let signed = match lasting {

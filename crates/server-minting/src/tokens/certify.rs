@@ -82,9 +82,9 @@ pub(super) enum TrackError {
 }
 
 impl<C: Clock + Clone> Minter<C> {
-    /// Certifies the key of a request for `requester`, in the order of [`mint_for`](Self::mint_for). The
-    /// certificate may leave the node once its record [is synced](Self::synced): after a crash, the
-    /// revocation list is made from the records.
+    /// Certifies the key of a request for `requester`, in the order of
+    /// [`mint_for`](Self::mint_for). The certificate may leave the node once its record [is
+    /// synced](Self::synced): after a crash, the revocation list is made from the records.
     pub fn certify(
         &self,
         requester: Requester<'_>,
@@ -97,22 +97,22 @@ impl<C: Clock + Clone> Minter<C> {
             if requester.agent.path() == BUNDLE_ENDPOINT {
                 return Err(MintRefusal::IdReserved.into());
             }
-            let ground = self.ground(serving, requester)?;
+            let issuing = self.issuing_state(serving, requester)?;
             let allowed = authorise_certificate(
                 names,
-                &ground.agent,
+                &issuing.agent,
                 &self.directory,
-                &ground.settings,
-                ground.now,
+                &issuing.settings,
+                issuing.now,
             )?;
-            self.take_from_rate(&ground.agent)?;
+            self.take_from_rate(&issuing.agent)?;
             let audience: Audience =
                 AUDIENCE
                     .parse()
                     .map_err(|error: chancery_credential::AudienceError| {
                         MintError::Encoding(error.to_string())
                     })?;
-            let claims = ground.claims(
+            let claims = issuing.claims(
                 requester,
                 audience,
                 Scopes::default(),
@@ -120,7 +120,7 @@ impl<C: Clock + Clone> Minter<C> {
                 allowed.sets,
                 None,
             )?;
-            let signer = &ground.issuer.ed25519;
+            let signer = &issuing.issuer.ed25519;
             let statement =
                 CertificateStatement::sign(&claims, &request.thumbprint, requester.key, signer);
             let signed = ca.sign(&statement, names, request);

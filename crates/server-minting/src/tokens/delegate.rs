@@ -45,7 +45,7 @@ impl<C: Clock + Clone> Minter<C> {
         delegator: Delegator<'_>,
         (requester, wanted): (Requester<'_>, &TokenRequest),
         connection: Option<&ConnectionRecord>,
-        ground: &IssuingState,
+        issuing: &IssuingState,
     ) -> Result<(), MintError> {
         // A delegated JWT-SVID would allow impersonation: its subject is the delegator, and SPIFFE
         // libraries check only the subject.
@@ -60,7 +60,7 @@ impl<C: Clock + Clone> Minter<C> {
                     person,
                     (certificate, wanted),
                     connection.is_some(),
-                    ground,
+                    issuing,
                 )?;
             }
             Delegator::Agent {
@@ -77,7 +77,7 @@ impl<C: Clock + Clone> Minter<C> {
                     let named = parent.restrictions().may_act.clone();
                     return Err(NotDelegated::MayNotAct(named).into());
                 }
-                self.check_parent(key_id, parent, ground)?;
+                self.check_parent(key_id, parent, issuing)?;
                 act_by(claims, parent, wanted)?;
                 // An older token was minted under any grant that matched, even a wildcard.
                 if let Some(connection) = connection.filter(|it| parent.rev < it.created_at) {
@@ -98,11 +98,11 @@ impl<C: Clock + Clone> Minter<C> {
         &self,
         key_id: KeyId,
         parent: &Claims,
-        ground: &IssuingState,
+        issuing: &IssuingState,
     ) -> Result<(), MintError> {
         let limits = Limits {
-            leeway: ground.settings.leeway_s,
-            ttl_cap: ground.settings.ttl_cap_s,
+            leeway: issuing.settings.leeway_s,
+            ttl_cap: issuing.settings.ttl_cap_s,
         };
         let facts = Facts::of(key_id, parent);
         match judge_facts(&facts, limits, &self.view, &self.clock) {
@@ -118,7 +118,7 @@ impl<C: Clock + Clone> Minter<C> {
         person: &SignedIn<'_>,
         (certificate, wanted): (Option<CertificateThumbprint>, &TokenRequest),
         is_connection: bool,
-        ground: &IssuingState,
+        issuing: &IssuingState,
     ) -> Result<(), MintError> {
         if (person.is_barred)() {
             return Err(NotDelegated::PersonBarred(person.id.clone()).into());
@@ -129,14 +129,14 @@ impl<C: Clock + Clone> Minter<C> {
             is_connection,
             &person.grant_set,
             directory,
-            ground.now,
+            issuing.now,
         )
         .map_err(|refusal| NotDelegated::Person(Box::new(refusal)))?;
         if wanted.bearer == Bearer::AsGranted && !granted.bearer && claims.is_bearer() {
             claims.cnf = Some(certificate.ok_or(MintRefusal::BearerNotGranted)?);
         }
         let conditions = granted.conditions();
-        let ends = [person.expires_at, granted.ends_at(ground.now)];
+        let ends = [person.expires_at, granted.ends_at(issuing.now)];
         claims.exp = ends.into_iter().fold(claims.exp, u64::min);
         if claims.exp <= claims.iat {
             return Err(NotDelegated::NotInForce(Reason::Expired {

@@ -258,7 +258,7 @@ impl World {
         let certified = shown.filter(own).map(|held| CertifiedCaller {
             key: key(&name(mint.agent)),
             claims: held.claims.clone(),
-            not_in_force: None,
+            invalid_reason: None,
         });
         let requester = Requester {
             agent: &agent,

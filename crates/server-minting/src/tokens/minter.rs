@@ -7,7 +7,7 @@ use chancery_credential::{
     Algorithm, Audience, CertificateThumbprint, Claims, GrantSetName, KeyThumbprint, Restrictions,
     Revision, Scopes, SpiffeId, StatusPlace, StatusReference, TokenId,
 };
-use chancery_records::{GrantUsed, Issued, Network, Recorder, Refused, Unrecorded};
+use chancery_records::{GrantUsed, Issued, Network, RecordError, Recorder, Refused};
 use chancery_revocation::{
     Clock, Facts, IssuerState, Limits, Reason, Serving, Stale, Verdict, View,
     judge_certificate_facts,
@@ -81,7 +81,7 @@ pub enum MintError {
     Entropy(String),
     /// The mint could not be recorded.
     #[error(transparent)]
-    Unrecorded(#[from] Unrecorded),
+    RecordError(#[from] RecordError),
     /// This node has reached its limit of certificates tracked for revocation.
     #[error("this node has reached its limit of unexpired certificates")]
     TooManyCertificates,
@@ -187,8 +187,8 @@ pub(super) struct IssuingState {
 }
 
 impl IssuingState {
-    /// The claims of a credential that the requester gets. `sets`: the grant sets whose grants allow
-    /// it.
+    /// The claims of a credential that the requester gets. `sets`: the grant sets whose grants
+    /// allow it.
     pub(super) fn claims(
         &self,
         requester: Requester<'_>,
@@ -274,7 +274,7 @@ impl<C: Clock + Clone> Minter<C> {
             revision: current.revision,
             is_listed: place.is_some(),
         };
-        if is_for_one_use(claims.restrictions()) {
+        if is_single_use(claims.restrictions()) {
             let lasts = Duration::from_secs(minted.expires_in);
             if !self.single_use.add(minted.id, lasts) {
                 return Err(MintError::TooManyUnused);
@@ -304,13 +304,13 @@ impl<C: Clock + Clone> Minter<C> {
         wanted: &TokenRequest,
         delegator: Option<Delegator<'_>>,
     ) -> Result<Signed, MintError> {
-        let ground = self.ground(serving, requester)?;
+        let issuing = self.issuing_state(serving, requester)?;
         let IssuingState {
             agent,
             settings,
             now,
             ..
-        } = &ground;
+        } = &issuing;
         let allowed = authorize(wanted, agent, &self.directory, settings, *now)?;
         let is_bound_to_certificate = !allowed.bearer && allowed.narrowed.key.is_none();
         if is_bound_to_certificate && requester.certificate.is_none() {
@@ -326,14 +326,14 @@ impl<C: Clock + Clone> Minter<C> {
         let lasting = match algorithm {
             // A single-use token needs the in-memory key, because only the minting process knows
             // whether it was used.
-            Algorithm::Es256 if !is_for_one_use(&allowed.narrowed) => self.lasting(ground.rev)?,
+            Algorithm::Es256 if !is_single_use(&allowed.narrowed) => self.lasting(issuing.rev)?,
             _ => None,
         };
         let grant = GrantUsed {
             set: allowed.set.clone(),
             audience: allowed.grant,
         };
-        let mut claims = ground.claims(
+        let mut claims = issuing.claims(
             requester,
             wanted.audience.clone(),
             wanted.scopes.clone(),
@@ -348,7 +348,7 @@ impl<C: Clock + Clone> Minter<C> {
         // A transaction token expires before a verifier would fetch the list again.
         let is_listed = chosen.is_some_and(|chosen| chosen.status_list)
             && allowed.narrowed.transaction.is_none();
-        let place = is_listed.then(|| self.status_lists.next_place(ground.issuer.number));
+        let place = is_listed.then(|| self.status_lists.next_place(issuing.issuer.number));
         if let Some(place) = place {
             claims.jti = place.put_into(claims.jti);
         }
@@ -363,11 +363,11 @@ impl<C: Clock + Clone> Minter<C> {
                 delegator,
                 (requester, wanted),
                 connection,
-                &ground,
+                &issuing,
             )?;
         }
         if let Some(certified) = requester.certified {
-            self.derive(&mut claims, certified, &ground)?;
+            self.derive(&mut claims, certified, &issuing)?;
         }
         if delegator.is_some() {
             check_length(&claims)?;
@@ -378,7 +378,7 @@ impl<C: Clock + Clone> Minter<C> {
         });
         let token = match lasting {
             Some(lasting) => Some(lasting.token(&claims, status.as_ref())),
-            None => ground.issuer.token(algorithm, &claims, status.as_ref()),
+            None => issuing.issuer.token(algorithm, &claims, status.as_ref()),
         };
         let token = token
             .ok_or(MintError::NoKey(algorithm))?
@@ -402,18 +402,18 @@ impl<C: Clock + Clone> Minter<C> {
         &self,
         claims: &mut Claims,
         certified: &CertifiedCaller,
-        ground: &IssuingState,
+        issuing: &IssuingState,
     ) -> Result<(), MintError> {
-        let instance = ground.agent.instance.as_ref();
+        let instance = issuing.agent.instance.as_ref();
         let identity = Identity::Agent {
-            id: ground.agent.id.clone(),
+            id: issuing.agent.id.clone(),
             instance: instance.map(|instance| instance.record.number),
         };
         if !certified.names(&identity) {
-            return Err(MintError::KeyLost(ground.agent.id.clone()));
+            return Err(MintError::KeyLost(issuing.agent.id.clone()));
         }
         let limits = Limits {
-            leeway: ground.settings.leeway_s,
+            leeway: issuing.settings.leeway_s,
             ttl_cap: u64::MAX,
         };
         let facts = Facts::of_certificate(&certified.claims);
@@ -430,7 +430,7 @@ impl<C: Clock + Clone> Minter<C> {
 
     /// Reads the state needed to issue a credential, in the order that [`mint`](Self::mint)
     /// requires.
-    pub(super) fn ground(
+    pub(super) fn issuing_state(
         &self,
         serving: &Serving,
         requester: Requester<'_>,
@@ -440,7 +440,7 @@ impl<C: Clock + Clone> Minter<C> {
         let agent = self.agent(requester)?;
         let settings = self.directory.settings().ok_or(MintError::Stale)?;
         if self.records.refuses(settings.records_when_behind) {
-            return Err(Unrecorded::Full.into());
+            return Err(RecordError::Full.into());
         }
         Ok(IssuingState {
             rev,
@@ -459,7 +459,8 @@ impl<C: Clock + Clone> Minter<C> {
         self.rates.take(&agent.id, rate).map_err(limited)?;
         let now = self.clock.now().wall;
         let now_ms = now.saturating_mul(1_000);
-        // The agent's own throttle comes first, so that its refused mints cost its siblings nothing.
+        // The agent's own throttle comes first, so that its refused mints cost its siblings
+        // nothing.
         for id in std::iter::once(&agent.id).chain(&agent.templates) {
             if let Some(slowed) = self.directory.slowed(id, now_ms) {
                 let tokens = slowed.tokens;
@@ -492,7 +493,7 @@ impl<C: Clock + Clone> Minter<C> {
             issuer.opened_at <= rev && known.is_some_and(|known| known.state == IssuerState::Open)
         };
         match self.signer.lasting().filter(is_open) {
-            None if self.signer.awaits_lasting() => Err(MintError::NoIssuer),
+            None if self.signer.awaits_persistent() => Err(MintError::NoIssuer),
             lasting => Ok(lasting),
         }
     }
@@ -508,7 +509,7 @@ impl<C: Clock + Clone> Minter<C> {
     }
 }
 
-fn is_for_one_use(restrictions: &Restrictions) -> bool {
+fn is_single_use(restrictions: &Restrictions) -> bool {
     let transaction = restrictions.transaction.as_ref();
     transaction.is_some_and(|transaction| transaction.single_use)
 }

@@ -14,11 +14,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// The maximum number of tracked tokens: about 100 MB, or 30 seconds at 28,000 mints a second.
-const MOST: usize = 1 << 20;
+const CAPACITY: usize = 1 << 20;
 /// Tokens are spread over this many tables, each with a lock of its own.
 const SHARDS: usize = 64;
 /// During shutdown, how often to check whether the remaining tokens have expired.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The minting process's verdict on an attempt to redeem a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl<C: Clock> SingleUse<C> {
         };
         let mut shard = shard.lock();
         self.expire(&mut shard, now);
-        if shard.tokens.len() >= MOST / SHARDS {
+        if shard.tokens.len() >= CAPACITY / SHARDS {
             return false;
         }
         let ends = now.plus(lasts);
@@ -97,7 +97,7 @@ impl<C: Clock> SingleUse<C> {
             if self.open.load(Ordering::Acquire) == 0 {
                 return;
             }
-            drop(tokio::time::timeout(LOOK_AGAIN, used_up).await);
+            drop(tokio::time::timeout(RECHECK_INTERVAL, used_up).await);
         }
     }
 
@@ -209,7 +209,7 @@ mod tests {
             let [a, b, c, d] = number.to_be_bytes();
             TokenId::new(IssuerNumber(1), [a, b, c, d, 0, 0, 0, 0, 0, 0, 0, 0])
         };
-        let most = u32::try_from(MOST / SHARDS).unwrap();
+        let most = u32::try_from(CAPACITY / SHARDS).unwrap();
         assert!((0..most).all(|number| tokens.add(same_shard(number), LASTS)));
         assert!(!tokens.add(same_shard(most), LASTS));
     }
@@ -236,7 +236,7 @@ mod tests {
         tokens.clock.0.store(11, Ordering::Relaxed);
         let settled = tokens.settled();
         tokio::pin!(settled);
-        let waiting = tokio::time::timeout(2 * LOOK_AGAIN, &mut settled).await;
+        let waiting = tokio::time::timeout(2 * RECHECK_INTERVAL, &mut settled).await;
         assert!(waiting.is_err(), "the first token can still be used");
         tokens.clock.0.store(30, Ordering::Relaxed);
         settled.await;

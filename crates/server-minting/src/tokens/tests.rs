@@ -192,7 +192,7 @@ fn a_mint_fails_without_a_record_unless_dropping_is_allowed() {
         node.mint(&wanted).unwrap();
     }
     let refused = node.mint(&wanted).unwrap_err();
-    assert!(matches!(refused, MintError::Unrecorded(_)), "{refused}");
+    assert!(matches!(refused, MintError::RecordError(_)), "{refused}");
     assert_eq!(node.minter.records.waiting(), ROOM);
 
     node.fixture.order(Command::SetSettings(SettingsChange {
@@ -203,7 +203,7 @@ fn a_mint_fails_without_a_record_unless_dropping_is_allowed() {
     assert_eq!(node.minter.records.waiting(), ROOM, "it was dropped");
     let refused = node.mint(&wanted).unwrap_err();
     assert!(
-        matches!(refused, MintError::Unrecorded(_)),
+        matches!(refused, MintError::RecordError(_)),
         "no more are dropped than the file says may be: {refused}"
     );
 }

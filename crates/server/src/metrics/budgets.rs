@@ -37,7 +37,7 @@ pub(crate) fn render(consensus: &Consensus) -> String {
 fn closest_to_limit(budgets: &[Arc<BudgetRecord>], now_ms: u64) -> Vec<(&BudgetRecord, u64)> {
     let all = budgets
         .iter()
-        .map(|it| (&**it, it.ledger.usage(now_ms).spent));
+        .map(|budget| (&**budget, budget.ledger.usage(now_ms).spent));
     let mut all: Vec<_> = all.collect();
     if all.len() > MAX_SHOWN {
         let share = |(budget, spent): &(&BudgetRecord, u64)| {

@@ -8,7 +8,9 @@ use chancery_authority::{State, WhenBehind};
 use chancery_calls::CALLS_DIRECTORY;
 use chancery_consensus::Consensus;
 use chancery_machine::SystemClock;
-use chancery_records::{Author, BootId, RECORDS_DIRECTORY, Recorder, Records, RecordsError};
+use chancery_records::{
+    BootId, RECORDS_DIRECTORY, Recorder, Records, RecordsError, WriterIdentity,
+};
 use chancery_server_activity::AgentsActivity;
 use chancery_server_api::{
     Calls, Components, Handover, LogStore, bundle_routes,
@@ -56,8 +58,8 @@ use crate::{
 
 /// How long the last records may take to be written. The writer gives up earlier.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(6);
-/// How long the signing key may take to stop after the listener has drained, and the other tasks
-/// after that.
+/// How long the signing key manager may take to stop after the listener has drained, and the other
+/// tasks after that.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The tasks besides consensus, and the means to stop them in order.
@@ -298,7 +300,7 @@ impl Running {
         running.listener.spawn_on(listening, api.handle());
         // Disable terminal prompts: keys that are reloaded from now on need their passphrase in a
         // file.
-        chancery_keystore::ask_nobody();
+        chancery_keystore::disable_prompts();
         info!(api = %config.api_listen, peers = %config.peer_listen, "serving");
         Ok(running)
     }
@@ -353,7 +355,8 @@ impl Running {
         Ok(())
     }
 
-    /// Serves this trust domain's bundle by the profile `https_spiffe`, if the configuration says where.
+    /// Serves this trust domain's bundle by the profile `https_spiffe`, if the configuration says
+    /// where.
     async fn serve_bundle(
         &self,
         config: &Config,
@@ -367,7 +370,7 @@ impl Running {
         let identity = Arc::new(EndpointIdentity::default());
         let limits = Limits {
             drain: Duration::from_secs(config.drain_seconds),
-            ..Limits::for_few()
+            ..Limits::low_traffic()
         };
         let tls = tls::server_config(identity.clone())?;
         let listener = Listener::bind(address, tls, limits).await;
@@ -432,7 +435,7 @@ fn start_records(
     task_ended: &CancellationToken,
 ) -> Result<Records, RecordsError> {
     let node = consensus.node();
-    let author = Author {
+    let author = WriterIdentity {
         node,
         lineage: consensus.view().lineage(),
         process,

@@ -2,7 +2,7 @@
 //! reserved for the databases, and some connections for callers that are registered.
 
 use chancery_server_listener::{
-    caller::{Bounds, Share},
+    caller::{Quota, Quotas},
     listener::Limits,
 };
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -14,7 +14,7 @@ const RESERVED: u64 = 1024;
 
 /// The bounds of the public listener and of its callers. Raises the limit of open
 /// files as far as this process may.
-pub(crate) fn bounds() -> (Limits, Bounds) {
+pub(crate) fn bounds() -> (Limits, Quotas) {
     let most = Limits::default().connections;
     let room = room_within(raise_open_files(), most);
     if room < most {
@@ -52,20 +52,20 @@ fn room_within(limit: Option<u64>, most: usize) -> usize {
 
 /// The limits for `room` connections: at most a quarter may be in the handshake, and at most half
 /// may be unauthenticated.
-fn bounds_within(room: usize) -> (Limits, Bounds) {
+fn bounds_within(room: usize) -> (Limits, Quotas) {
     let limits = Limits::default();
-    let bounds = Bounds::default();
+    let bounds = Quotas::default();
     let half = u32::try_from(room / 2).unwrap_or(u32::MAX);
     let limits = Limits {
         connections: room,
         handshakes: limits.handshakes.min(room / 4),
         ..limits
     };
-    let connections = Share {
-        strangers: bounds.connections.strangers.min(half),
+    let connections = Quota {
+        unauthenticated: bounds.connections.unauthenticated.min(half),
         ..bounds.connections
     };
-    let bounds = Bounds {
+    let bounds = Quotas {
         connections,
         ..bounds
     };
@@ -89,16 +89,17 @@ mod tests {
     fn unauthenticated_callers_cannot_use_all_connections() {
         for room in [0, 1, 16, 350, 3_072, 20_000] {
             let (limits, bounds) = bounds_within(room);
-            let strangers = usize::try_from(bounds.connections.strangers).unwrap_or(usize::MAX);
+            let unauthenticated =
+                usize::try_from(bounds.connections.unauthenticated).unwrap_or(usize::MAX);
             assert_eq!(limits.connections, room);
             assert!(
-                limits.handshakes + strangers <= room - room / 4,
+                limits.handshakes + unauthenticated <= room - room / 4,
                 "{limits:?}"
             );
         }
         assert_eq!(
             bounds_within(20_000),
-            (Limits::default(), Bounds::default())
+            (Limits::default(), Quotas::default())
         );
     }
 

@@ -53,7 +53,10 @@ fn parse(entry: &str) -> Option<(HeaderName, HeaderValue)> {
 pub(super) fn redact(mut message: String, headers: &HeaderMap) -> String {
     for value in headers.values() {
         let value = String::from_utf8_lossy(value.as_bytes());
-        for word in value.split(' ').filter(|it| it.len() >= SHORTEST_SECRET) {
+        for word in value
+            .split(' ')
+            .filter(|word| word.len() >= SHORTEST_SECRET)
+        {
             message = message.replace(word, "[redacted]");
         }
     }

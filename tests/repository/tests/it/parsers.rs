@@ -375,11 +375,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ("credential/src/token_id.rs", "TokenId", By("encoded_id")),
     ("files/src/text.rs", "decode", By("file_text")),
     ("keystore/src/uri.rs", "TokenUri", By("token_uri")),
-    (
-        "backup/src/location.rs",
-        "BackupLocation",
-        By("backup_place"),
-    ),
+    ("backup/src/location.rs", "BackupLocation", By("backup_place")),
     ("backup/src/s3/mod.rs", "Object", By("backup_place")),
     (
         "backup/src/encryption.rs",
@@ -425,7 +421,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
         By("segment_refusal"),
     ),
     ("records/src/format/sums.rs", "decode", By("sums_header")),
-    ("records/src/sums/file.rs", "parse", By("sums")),
+    ("records/src/rollups/file.rs", "parse", By("sums")),
     (
         "server-replica/src/feed/polling.rs",
         "Since",

@@ -56,7 +56,7 @@ async fn only_brief_requests_are_answered_by_the_task_of_their_connection() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiting_requests_block_no_others_and_free_their_slots() {
-    const AT_ONCE: usize = 3 * PLACES;
+    const AT_ONCE: usize = 3 * MAX_SLOTS;
     let all_came = Arc::new(Barrier::new(AT_ONCE));
     let (client, server) = connected(move |_| {
         let all_came = all_came.clone();
@@ -69,7 +69,7 @@ async fn waiting_requests_block_no_others_and_free_their_slots() {
     for _ in 0..100 {
         let tasks = join_all((0..AT_ONCE).map(|_| ask(&client, "/brief"))).await;
         let tasks = tasks.into_iter().map(Result::unwrap);
-        assert_eq!(tasks.filter(|task| *task == connection).count(), PLACES);
+        assert_eq!(tasks.filter(|task| *task == connection).count(), MAX_SLOTS);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use chancery_server_listener::caller::{Bounds, Callers};
+use chancery_server_listener::caller::{Callers, Quotas};
 use chancery_server_listener::listener::{Drained, Limits, Listener};
 use chancery_server_listener::tls::{ServerIdentity, server_config};
 use tokio::sync::{Notify, mpsc};
@@ -20,7 +20,7 @@ pub const NOW: u64 = 1_800_000_000;
 #[derive(Default)]
 pub struct Settings {
     pub limits: Limits,
-    pub bounds: Bounds,
+    pub bounds: Quotas,
 }
 
 pub struct Node {

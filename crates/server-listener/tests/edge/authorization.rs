@@ -27,7 +27,7 @@ async fn an_idle_stream_ends_immediately_when_its_key_is_removed() {
     let mut stream = idle_stream(&mut node, &service, "service:shop").await;
 
     node.registry.remove(&service);
-    node.callers.standing_changed();
+    node.callers.authorization_changed();
 
     assert_eq!(stream.refusal().await, "UNKNOWN_KEY");
     assert_eq!(node.next().await, ServiceEvent::Dropped);
@@ -89,12 +89,12 @@ async fn a_stream_is_not_affected_when_another_caller_loses_authorization() {
     let mut stream = idle_stream(&mut node, &service, "service:shop").await;
 
     node.registry.remove(&other);
-    node.callers.standing_changed();
+    node.callers.authorization_changed();
     // The stream continues until its own caller loses authorization.
     node.registry.lose(|keys| {
         keys.get_mut(&service.thumbprint()).unwrap().barred = Some(AccessDenial::Suspended);
     });
-    node.callers.standing_changed();
+    node.callers.authorization_changed();
     assert_eq!(stream.refusal().await, "AGENT_SUSPENDED");
 }
 
@@ -109,7 +109,7 @@ async fn a_stream_ends_when_its_caller_s_role_is_taken() {
             roles: Roles::NONE,
         };
     });
-    node.callers.standing_changed();
+    node.callers.authorization_changed();
     assert_eq!(stream.refusal().await, "METHOD_NOT_PERMITTED");
 }
 
@@ -121,7 +121,7 @@ async fn a_stream_ends_when_its_key_moves_to_another_principal() {
     node.registry.lose(|keys| {
         keys.get_mut(&credentials.thumbprint()).unwrap().identity = registry::service("another");
     });
-    node.callers.standing_changed();
+    node.callers.authorization_changed();
     assert_eq!(stream.refusal().await, "KEY_MOVED");
 }
 
@@ -182,7 +182,7 @@ async fn a_unary_request_in_progress_completes_after_its_caller_is_removed() {
     node.reached("operator:ann", LIST).await;
     // An operator that removes itself still has to get the response.
     node.registry.remove(&operator);
-    node.callers.standing_changed();
+    node.callers.authorization_changed();
     node.answer.notify_one();
     assert_eq!(soon("the answer", request).await.unwrap(), 200);
 }

@@ -24,8 +24,8 @@ pub enum BackupLocation {
     Standard,
     /// A file, or a directory in which each backup gets a name of its own.
     File(PathBuf),
-    /// `s3://BUCKET/KEY`. With a slash at its end it is a prefix, below which each backup gets a name of
-    /// its own.
+    /// `s3://BUCKET/KEY`. With a slash at its end it is a prefix, below which each backup gets a
+    /// name of its own.
     Bucket(Object),
 }
 
@@ -191,7 +191,7 @@ impl NewFile {
     }
 
     /// Never replaces another file, unlike a plain rename.
-    fn give_name(&self) -> io::Result<()> {
+    fn persist(&self) -> io::Result<()> {
         match fs::hard_link(&self.unfinished, &self.path) {
             // exFAT, SMB shares and mounted buckets have no hard links. Reserve the name first.
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
@@ -207,7 +207,7 @@ impl NewFile {
     fn finish(mut self) -> Result<String, BackupError> {
         let written = (self.output.flush())
             .and_then(|()| self.output.get_ref().sync_all())
-            .and_then(|()| self.give_name())
+            .and_then(|()| self.persist())
             .and_then(|()| durable::sync_parent(&self.path));
         written.map_err(|error| at(&self.path, &error))?;
         Ok(self.path.display().to_string())

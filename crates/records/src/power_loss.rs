@@ -14,7 +14,7 @@ const CHUNK: usize = 1 << 16;
 /// A disk writes blocks of this many bytes, or of a multiple, completely or not at all.
 const SECTOR: u64 = 512;
 /// The number of zero bytes at the end of a sector or file that indicates an unfinished write.
-const TELLING_ZEROS: usize = 4;
+const MIN_TRAILING_ZEROS: usize = 4;
 
 /// Whether a sector after `from` has only zeros, or the rest of the sector that `from` is in. A
 /// volume leaves such sectors where it did not finish writing. The node never writes that many
@@ -22,7 +22,11 @@ const TELLING_ZEROS: usize = 4;
 ///
 /// # Errors
 /// When the file cannot be read.
-pub(super) fn empty_sector_behind(directory: &Path, segment: u64, from: u64) -> io::Result<bool> {
+pub(super) fn has_empty_sector_after(
+    directory: &Path,
+    segment: u64,
+    from: u64,
+) -> io::Result<bool> {
     let mut file = BufReader::new(File::open(segment_path(directory, segment))?);
     file.seek(io::SeekFrom::Start(from))?;
     let mut left = SECTOR - from % SECTOR;
@@ -32,7 +36,7 @@ pub(super) fn empty_sector_behind(directory: &Path, segment: u64, from: u64) -> 
         if file.by_ref().take(left).read_to_end(&mut sector)? == 0 {
             return Ok(false);
         }
-        if sector.len() >= TELLING_ZEROS && sector.iter().all(|byte| *byte == 0) {
+        if sector.len() >= MIN_TRAILING_ZEROS && sector.iter().all(|byte| *byte == 0) {
             return Ok(true);
         }
         left = SECTOR;
@@ -44,7 +48,7 @@ pub(super) fn empty_sector_behind(directory: &Path, segment: u64, from: u64) -> 
 ///
 /// # Errors
 /// When the file cannot be read.
-pub(super) fn synced_by_marks_behind(
+pub(super) fn synced_by_marks_after(
     directory: &Path,
     segment: u64,
     process: u64,

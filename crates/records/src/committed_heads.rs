@@ -21,7 +21,7 @@ pub struct NotedHead {
 
 /// Compares the segments with the committed heads during verification.
 #[derive(Debug, Default)]
-pub(super) struct Noted<'a> {
+pub(super) struct HeadChecker<'a> {
     /// The heads that have not been reached yet, keyed by segment and length.
     left: BTreeMap<(u64, u64), &'a NotedHead>,
     /// The number of heads that matched the files.
@@ -32,7 +32,7 @@ pub(super) struct Noted<'a> {
     last_segment: u64,
 }
 
-impl<'a> Noted<'a> {
+impl<'a> HeadChecker<'a> {
     pub(super) fn new(heads: &'a [NotedHead]) -> Self {
         let key = |noted: &NotedHead| (noted.head.segment, noted.head.length);
         Self {

@@ -1,9 +1,9 @@
-//! Hourly rollups ("sums" in the code) of mints and refusals. They are small, so they are kept long
-//! after the records themselves.
+//! Hourly rollups ("sums" on disk and in the CLI) of mints and refusals. They are small, so they
+//! are kept long after the records themselves.
 
 mod count;
 mod file;
-mod summing;
+mod rollup_writer;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,12 +14,12 @@ use std::{
 use chancery_files::durable::if_present;
 
 #[cfg(test)]
-pub(crate) use self::file::encode as encode_sums;
-pub use self::summing::ROLLUPS_KEEP_MS;
-use self::{count::count, file::SumsFile};
+pub(crate) use self::file::encode as encode_rollups;
+pub use self::rollup_writer::ROLLUPS_KEEP_MS;
+use self::{count::count, file::RollupFile};
 pub(super) use self::{
     file::{check, copy, numbers, path},
-    summing::Summing,
+    rollup_writer::RollupWriter,
 };
 use super::{
     Damage,
@@ -53,14 +53,14 @@ impl HourSum {
 }
 
 /// Request counts by hour, agent, audience and grant.
-type Sums = BTreeMap<HourSum, u64>;
+type Rollups = BTreeMap<HourSum, u64>;
 
 /// Whether `frames` parse as a rollup file. If so, asserts that they round-trip.
 #[cfg(any(test, fuzzing))]
-pub(crate) fn is_understood(frames: &[u8]) -> bool {
+pub(crate) fn round_trips_as_rollups(frames: &[u8]) -> bool {
     let read = |frames: &[u8]| {
-        let file = SumsFile::parse(frames).ok()?.ok()?;
-        let mut sums = Sums::new();
+        let file = RollupFile::parse(frames).ok()?.ok()?;
+        let mut sums = Rollups::new();
         for (sum, requests) in file.rows() {
             let all = sums.entry(sum).or_default();
             *all = requests.saturating_add(*all);
@@ -93,7 +93,7 @@ pub fn sums(directory: &Path, each: &mut dyn FnMut(&HourSum, u64)) -> io::Result
                 continue;
             }
             last_file = Some(number);
-            match if_present(SumsFile::read(directory, number))? {
+            match if_present(RollupFile::read(directory, number))? {
                 Some(Ok(file)) => {
                     through = through.max(file.header.through);
                     file.rows().for_each(|(sum, requests)| each(&sum, requests));
@@ -107,7 +107,9 @@ pub fn sums(directory: &Path, each: &mut dyn FnMut(&HourSum, u64)) -> io::Result
         }
         let (sums, unreadable) = count_after(directory, listed, through)?;
         // The file that replaces a deleted segment may also cover segments that were just counted.
-        let is_deleted = unreadable.iter().any(|it| !exists(directory, it.segment));
+        let is_deleted = unreadable
+            .iter()
+            .any(|damage| !exists(directory, damage.segment));
         if is_deleted && numbers(directory)?.last().copied() > last_file {
             continue;
         }
@@ -122,12 +124,12 @@ fn count_after(
     directory: &Path,
     listed: BTreeSet<u64>,
     through: u64,
-) -> io::Result<(Sums, Vec<Damage>)> {
+) -> io::Result<(Rollups, Vec<Damage>)> {
     // A listing can miss a segment that is being compressed.
     let previous = listed.iter().map(|segment| segment.saturating_sub(1));
     let mut all = BTreeSet::from_iter(previous.filter(|segment| exists(directory, *segment)));
     all.extend(listed);
-    let (mut sums, mut damage) = (Sums::new(), Vec::new());
+    let (mut sums, mut damage) = (Rollups::new(), Vec::new());
     for segment in all.into_iter().filter(|segment| *segment > through) {
         let span = count(directory, segment, &mut sums)?;
         if let Some(offset) = span.map_or(Some(0), |span| span.damaged_at) {

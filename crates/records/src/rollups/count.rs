@@ -4,10 +4,10 @@ use std::{collections::HashMap, io, path::Path};
 
 use foldhash::quality::RandomState;
 
-use super::{HourSum, Sums};
+use super::{HourSum, Rollups};
 use crate::{
-    format::{NameKind, Names, SumRow},
-    read::{SegmentReader, Step, Unopened},
+    format::{NameKind, Names, RollupRow},
+    read::{OpenError, SegmentReader, Step},
 };
 
 pub(super) const HOUR_S: u64 = 3_600;
@@ -21,31 +21,32 @@ pub(super) struct SegmentTimes {
     pub(super) ended_ms: u64,
 }
 
-/// Adds a segment to `sums`, as far as it is valid. `None`: it is not there, or cannot be read at all.
+/// Adds a segment to `sums`, as far as it is valid. `None`: it is not there, or cannot be read at
+/// all.
 ///
 /// # Errors
 /// When the file cannot be read.
 pub(super) fn count(
     directory: &Path,
     segment: u64,
-    sums: &mut Sums,
+    sums: &mut Rollups,
 ) -> io::Result<Option<SegmentTimes>> {
     let mut reader = match SegmentReader::open(directory, segment, u64::MAX) {
         Ok(reader) => reader,
-        Err(Unopened::Damaged(_)) => return Ok(None),
-        Err(Unopened::Io(error)) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(Unopened::Io(error)) => return Err(error),
+        Err(OpenError::Damaged(_)) => return Ok(None),
+        Err(OpenError::Io(error)) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(OpenError::Io(error)) => return Err(error),
     };
     // Count by name index and resolve the names later, because there are far fewer names than
     // records.
-    let mut rows: HashMap<SumRow, u64, RandomState> = HashMap::default();
+    let mut rows: HashMap<RollupRow, u64, RandomState> = HashMap::default();
     let hour = |seconds: u64| u32::try_from(seconds / HOUR_S).unwrap_or(u32::MAX);
     let mut damaged_at = None;
     loop {
         match reader.step()? {
             Step::Records => {
                 for record in reader.records() {
-                    let row = SumRow {
+                    let row = RollupRow {
                         hour: hour(record.issued_at),
                         agent: record.subject,
                         owners: record.owners,
@@ -59,7 +60,7 @@ pub(super) fn count(
             }
             Step::Refusals => {
                 for refused in reader.refusals() {
-                    let row = SumRow {
+                    let row = RollupRow {
                         hour: hour(refused.from),
                         agent: refused.agent,
                         owners: 0,
@@ -86,13 +87,13 @@ pub(super) fn count(
     }
     Ok(Some(SegmentTimes {
         damaged_at,
-        begun_ms: reader.header().kept_ms,
-        ended_ms: reader.kept_ms(),
+        begun_ms: reader.header().uptime_ms,
+        ended_ms: reader.uptime_ms(),
     }))
 }
 
 /// A row with names in place of their numbers.
-pub(super) fn named(row: &SumRow, names: &Names) -> Option<HourSum> {
+pub(super) fn named(row: &RollupRow, names: &Names) -> Option<HourSum> {
     let text = |kind, number| names.text(kind, number).map(str::to_owned);
     let owners = names.texts(NameKind::Owner, row.owners)?;
     Some(HourSum {

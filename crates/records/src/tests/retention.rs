@@ -86,7 +86,7 @@ fn segments_expire_by_cumulative_uptime() {
         let boot = author(process).boot;
         let mut next = recover(&directory, &kept, 0, boot, &|_| Vec::new()).unwrap();
         set_end_times(&directory, &mut kept, &next);
-        next.kept_ms += ran_ms;
+        next.uptime_ms += ran_ms;
         let found = (next, kept);
         start_on_disk(
             directory,

@@ -14,10 +14,10 @@ use super::Issued;
 /// processor prefetches with them, so that minting threads do not disturb each other.
 #[derive(Debug)]
 #[repr(align(128))]
-pub(super) struct Lane {
+pub(super) struct RecordQueue {
     waiting: ArrayQueue<Issued>,
     /// The number of mints that are enqueueing a record now.
-    handing_over: AtomicUsize,
+    enqueueing: AtomicUsize,
     dropped: AtomicU64,
     /// The lowest and the highest signing key of the dropped records.
     lowest: AtomicU32,
@@ -32,11 +32,11 @@ pub(super) struct Dropped {
     pub(super) highest: IssuerNumber,
 }
 
-impl Lane {
+impl RecordQueue {
     pub(super) fn with_room_for(records: usize) -> Self {
         Self {
             waiting: ArrayQueue::new(records.max(1)),
-            handing_over: AtomicUsize::new(0),
+            enqueueing: AtomicUsize::new(0),
             dropped: AtomicU64::new(0),
             lowest: AtomicU32::new(u32::MAX),
             highest: AtomicU32::new(0),
@@ -46,13 +46,13 @@ impl Lane {
     /// Registers an enqueue in progress. This is sequentially consistent with the check whether the
     /// recorder is closed, so either the mint sees the closed recorder or the writer sees the
     /// enqueue.
-    pub(super) fn enter(&self) -> HandOver<'_> {
-        self.handing_over.fetch_add(1, Ordering::SeqCst);
-        HandOver(self)
+    pub(super) fn enter(&self) -> EnqueueGuard<'_> {
+        self.enqueueing.fetch_add(1, Ordering::SeqCst);
+        EnqueueGuard(self)
     }
 
     pub(super) fn is_quiet(&self) -> bool {
-        self.handing_over.load(Ordering::SeqCst) == 0
+        self.enqueueing.load(Ordering::SeqCst) == 0
     }
 
     /// # Errors
@@ -101,11 +101,11 @@ impl Lane {
 }
 
 /// A guard that marks an enqueue as in progress.
-pub(super) struct HandOver<'a>(&'a Lane);
+pub(super) struct EnqueueGuard<'a>(&'a RecordQueue);
 
-impl Drop for HandOver<'_> {
+impl Drop for EnqueueGuard<'_> {
     fn drop(&mut self) {
-        self.0.handing_over.fetch_sub(1, Ordering::SeqCst);
+        self.0.enqueueing.fetch_sub(1, Ordering::SeqCst);
     }
 }
 

@@ -1,4 +1,4 @@
-//! A file of hourly rollups (rollups): frames as in a segment, compressed as a whole.
+//! A file of hourly rollups: frames as in a segment, compressed as a whole.
 //!
 //! ```text
 //! sums = header names* rows*
@@ -7,14 +7,14 @@
 use bytes::{Buf, BufMut, TryGetError};
 use chancery_credential::NodeNumber;
 
-use super::{Hash, NameKind, Names, Unreadable};
+use super::{DecodeError, Hash, NameKind, Names};
 
 const MAGIC: [u8; 8] = *b"CHANCSUM";
 const VERSION: u32 = 1;
 
 /// The payload of the first frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct SumsHeader {
+pub(crate) struct RollupHeader {
     /// The file's number. Numbers are consecutive from 1.
     pub(crate) file: u64,
     pub(crate) node: NodeNumber,
@@ -22,12 +22,12 @@ pub(crate) struct SumsHeader {
     pub(crate) from: u64,
     pub(crate) through: u64,
     /// The hash of the last frame of the file before; zeros if there is none.
-    pub(crate) former: Hash,
+    pub(crate) previous: Hash,
     /// The node's cumulative uptime at the end of these segments, in milliseconds.
-    pub(crate) kept_ms: u64,
+    pub(crate) uptime_ms: u64,
 }
 
-impl SumsHeader {
+impl RollupHeader {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(84);
         out.put_slice(&MAGIC);
@@ -36,43 +36,43 @@ impl SumsHeader {
         out.put_u64(self.node.0);
         out.put_u64(self.from);
         out.put_u64(self.through);
-        out.put_slice(&self.former);
-        out.put_u64(self.kept_ms);
+        out.put_slice(&self.previous);
+        out.put_u64(self.uptime_ms);
         out
     }
 
     /// # Errors
-    /// [`Unreadable`].
-    pub(crate) fn decode(mut payload: &[u8]) -> Result<Self, Unreadable> {
+    /// [`DecodeError`].
+    pub(crate) fn decode(mut payload: &[u8]) -> Result<Self, DecodeError> {
         let input = &mut payload;
         let mut magic = [0; 8];
         if input.try_copy_to_slice(&mut magic).is_err() || magic != MAGIC {
-            return Err(Unreadable::Magic);
+            return Err(DecodeError::Magic);
         }
-        let length = |_: TryGetError| Unreadable::Length("a rollup file's header");
+        let length = |_: TryGetError| DecodeError::Length("a rollup file's header");
         match input.try_get_u32().map_err(length)? {
             VERSION => {}
-            other => return Err(Unreadable::Version(other)),
+            other => return Err(DecodeError::Version(other)),
         }
         let header = Self::read(input).map_err(length)?;
         match input.is_empty() {
             true => Ok(header),
-            false => Err(Unreadable::Length("a rollup file's header")),
+            false => Err(DecodeError::Length("a rollup file's header")),
         }
     }
 
     fn read(input: &mut &[u8]) -> Result<Self, TryGetError> {
-        let mut former = [0; 32];
+        let mut previous = [0; 32];
         Ok(Self {
             file: input.try_get_u64()?,
             node: NodeNumber(input.try_get_u64()?),
             from: input.try_get_u64()?,
             through: input.try_get_u64()?,
-            former: {
-                input.try_copy_to_slice(&mut former)?;
-                former
+            previous: {
+                input.try_copy_to_slice(&mut previous)?;
+                previous
             },
-            kept_ms: input.try_get_u64()?,
+            uptime_ms: input.try_get_u64()?,
         })
     }
 }
@@ -80,7 +80,7 @@ impl SumsHeader {
 /// The count of one agent's requests in one hour, for one audience and grant. Strings are indexes
 /// into the file's name table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct SumRow {
+pub(crate) struct RollupRow {
     /// Hours since the Unix epoch.
     pub(crate) hour: u32,
     pub(crate) agent: u32,
@@ -95,7 +95,7 @@ pub(crate) struct SumRow {
     pub(crate) requests: u64,
 }
 
-impl SumRow {
+impl RollupRow {
     pub(crate) const BYTES: usize = 32;
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {

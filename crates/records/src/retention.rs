@@ -10,9 +10,9 @@ use super::{
 };
 
 /// The window whose write rate is used to estimate the retention period.
-const JUDGED_MS: u64 = 3_600_000;
+const ESTIMATE_WINDOW_MS: u64 = 3_600_000;
 /// The shortest window that gives a meaningful estimate.
-const LEAST_JUDGED_MS: u64 = 60_000;
+const MIN_ESTIMATE_WINDOW_MS: u64 = 60_000;
 /// The assumed compression ratio of a segment.
 const COMPRESSED: u64 = 4;
 
@@ -32,7 +32,7 @@ impl EndedSegments {
     pub(super) fn resize(&mut self, segment: u64, bytes: u64) {
         let is_it = |ended: &&mut EndedSegment| ended.segment == segment;
         if let Some(ended) = self.0.iter_mut().find(is_it) {
-            (ended.bytes, ended.is_sealed) = (bytes, true);
+            (ended.bytes, ended.is_compressed) = (bytes, true);
         }
     }
 
@@ -44,21 +44,25 @@ impl EndedSegments {
 
     /// Estimates the retention period at the last hour's write rate, in milliseconds. `present` is
     /// the open segment's size and age. `None` with less than a minute of data.
-    pub(super) fn reach_ms(&self, limits: &RecordLimits, present: (u64, u64)) -> Option<u64> {
+    pub(super) fn retention_estimate_ms(
+        &self,
+        limits: &RecordLimits,
+        present: (u64, u64),
+    ) -> Option<u64> {
         let (mut bytes, mut spent_ms) = (0_u64, 0_u64);
         let newest = self.0.iter().rev();
-        for (ended, former) in newest.clone().zip(newest.skip(1)) {
+        for (ended, previous) in newest.clone().zip(newest.skip(1)) {
             bytes = bytes.saturating_add(ended.bytes);
-            spent_ms = spent_ms.saturating_add(ended.kept_ms.saturating_sub(former.kept_ms));
-            if spent_ms >= JUDGED_MS {
+            spent_ms = spent_ms.saturating_add(ended.uptime_ms.saturating_sub(previous.uptime_ms));
+            if spent_ms >= ESTIMATE_WINDOW_MS {
                 break;
             }
         }
-        if spent_ms < LEAST_JUDGED_MS {
+        if spent_ms < MIN_ESTIMATE_WINDOW_MS {
             (bytes, spent_ms) = present;
             bytes /= if limits.compress { COMPRESSED } else { 1 };
         }
-        if spent_ms < LEAST_JUDGED_MS {
+        if spent_ms < MIN_ESTIMATE_WINDOW_MS {
             return None;
         }
         let reach = u128::from(limits.keep_bytes) * u128::from(spent_ms) / u128::from(bytes.max(1));
@@ -68,15 +72,15 @@ impl EndedSegments {
 
     /// The last segment to delete when another one begins, because it is too old or the segments
     /// have too many bytes. A segment's age is the time for which this node has run since the
-    /// segment ended (`kept_ms`: how long it has run in all): a wall clock that is ahead must not
+    /// segment ended (`uptime_ms`: how long it has run in all): a wall clock that is ahead must not
     /// delete the audit trail.
-    pub(super) fn last_to_delete(&self, limits: &RecordLimits, kept_ms: u64) -> Option<u64> {
+    pub(super) fn last_to_delete(&self, limits: &RecordLimits, uptime_ms: u64) -> Option<u64> {
         let keep_ms = limits.keep_seconds.saturating_mul(1000);
         let mut bytes: u64 = self.0.iter().map(|ended| ended.bytes).sum();
         bytes = bytes.saturating_add(limits.segment_bytes);
         let mut through = None;
         for ended in &self.0 {
-            let young = kept_ms.saturating_sub(ended.kept_ms) < keep_ms;
+            let young = uptime_ms.saturating_sub(ended.uptime_ms) < keep_ms;
             if bytes <= limits.keep_bytes && young {
                 break;
             }

@@ -12,17 +12,17 @@ use chancery_files::durable::{self, if_present};
 use zstd::Decoder;
 
 use super::{
-    HourSum, Sums,
+    HourSum, Rollups,
     count::{HOUR_S, named},
 };
 use crate::{
     Damage, NotedHead, archive,
     files::compress,
-    format::{Chain, Hash, Kind, NameKind, NameTable, Names, Piece, SumRow, SumsHeader},
+    format::{Chain, Hash, Kind, NameKind, NameTable, Names, Piece, RollupHeader, RollupRow},
 };
 
 /// The subdirectory of the issuance log that holds the rollups.
-const SUMS_DIRECTORY: &str = "sums";
+const ROLLUPS_DIRECTORY: &str = "sums";
 const SUFFIX: &str = ".sum.zst";
 const DIGITS: usize = 20;
 /// The maximum uncompressed size of a rollup file. Nodes never write larger files.
@@ -32,7 +32,7 @@ const FRAME_BYTES: usize = 4 << 20;
 
 pub(crate) fn path(directory: &Path, number: u64) -> PathBuf {
     let name = format!("{number:0DIGITS$}{SUFFIX}");
-    directory.join(SUMS_DIRECTORY).join(name)
+    directory.join(ROLLUPS_DIRECTORY).join(name)
 }
 
 /// The numbers of the files, in order.
@@ -40,7 +40,7 @@ pub(crate) fn path(directory: &Path, number: u64) -> PathBuf {
 /// # Errors
 /// The directory cannot be read. A missing directory is not an error.
 pub(crate) fn numbers(directory: &Path) -> io::Result<BTreeSet<u64>> {
-    let entries = match fs::read_dir(directory.join(SUMS_DIRECTORY)) {
+    let entries = match fs::read_dir(directory.join(ROLLUPS_DIRECTORY)) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
         Err(error) => return Err(error),
@@ -55,14 +55,14 @@ pub(crate) fn numbers(directory: &Path) -> io::Result<BTreeSet<u64>> {
 }
 
 /// A file that was read whole.
-pub(super) struct SumsFile {
-    pub(super) header: SumsHeader,
+pub(super) struct RollupFile {
+    pub(super) header: RollupHeader,
     names: Names,
-    rows: Vec<SumRow>,
+    rows: Vec<RollupRow>,
     end: Hash,
 }
 
-impl SumsFile {
+impl RollupFile {
     /// Reads a rollup file. The inner error describes invalid content.
     ///
     /// # Errors
@@ -88,7 +88,7 @@ impl SumsFile {
     pub(super) fn parse(mut contents: impl Read) -> io::Result<Result<Self, String>> {
         let (mut chain, mut payload) = (Chain::START, Vec::new());
         let header = match chain.read(&mut contents, &mut payload)? {
-            Piece::Frame(Kind::SumsHeader) => SumsHeader::decode(&payload),
+            Piece::Frame(Kind::RollupHeader) => RollupHeader::decode(&payload),
             _ => return Ok(Err("the file's header is incomplete".to_owned())),
         };
         let header = match header {
@@ -103,11 +103,11 @@ impl SumsFile {
                         return Ok(Err(error.to_string()));
                     }
                 }
-                Piece::Frame(Kind::Sums) => {
-                    let chunks = payload.chunks_exact(SumRow::BYTES);
+                Piece::Frame(Kind::Rollups) => {
+                    let chunks = payload.chunks_exact(RollupRow::BYTES);
                     let is_whole = chunks.remainder().is_empty();
                     let before = rows.len();
-                    rows.extend(chunks.filter_map(SumRow::decode));
+                    rows.extend(chunks.filter_map(RollupRow::decode));
                     let mut new = rows.iter().skip(before);
                     if !is_whole || !new.all(|row| row.is_named(&names)) {
                         return Ok(Err("the file's rollups are not valid".to_owned()));
@@ -132,7 +132,7 @@ impl SumsFile {
     }
 
     pub(super) fn rows(&self) -> impl Iterator<Item = (HourSum, u64)> + '_ {
-        let named = |row: &SumRow| Some((named(row, &self.names)?, row.requests));
+        let named = |row: &RollupRow| Some((named(row, &self.names)?, row.requests));
         self.rows.iter().filter_map(named)
     }
 
@@ -148,10 +148,14 @@ impl SumsFile {
 ///
 /// # Errors
 /// An I/O error.
-pub(super) fn write(directory: &Path, header: &SumsHeader, sums: &Sums) -> io::Result<SumsHead> {
+pub(super) fn write(
+    directory: &Path,
+    header: &RollupHeader,
+    sums: &Rollups,
+) -> io::Result<SumsHead> {
     let (bytes, hash) = encode(header, sums);
     let to = path(directory, header.file);
-    let within = directory.join(SUMS_DIRECTORY);
+    let within = directory.join(ROLLUPS_DIRECTORY);
     durable::create_private_directory(&within)?;
     let staged = within.join("next.tmp");
     compress(&mut bytes.as_slice(), bytes.len() as u64, &to, &staged)?;
@@ -161,9 +165,9 @@ pub(super) fn write(directory: &Path, header: &SumsHeader, sums: &Sums) -> io::R
     })
 }
 
-pub(crate) fn encode(header: &SumsHeader, sums: &Sums) -> (Vec<u8>, Hash) {
+pub(crate) fn encode(header: &RollupHeader, sums: &Rollups) -> (Vec<u8>, Hash) {
     let (mut chain, mut out) = (Chain::START, Vec::new());
-    chain.append(Kind::SumsHeader, &header.encode(), &mut out);
+    chain.append(Kind::RollupHeader, &header.encode(), &mut out);
     let (mut names, mut rows) = (NameTable::default(), Vec::new());
     let mut flush = |names: &mut NameTable, rows: &mut Vec<u8>| {
         let fresh = names.take_fresh();
@@ -171,7 +175,7 @@ pub(crate) fn encode(header: &SumsHeader, sums: &Sums) -> (Vec<u8>, Hash) {
             chain.append(Kind::Names, &fresh, &mut out);
         }
         if !rows.is_empty() {
-            chain.append(Kind::Sums, rows, &mut out);
+            chain.append(Kind::Rollups, rows, &mut out);
             rows.clear();
         }
     };
@@ -185,7 +189,7 @@ pub(crate) fn encode(header: &SumsHeader, sums: &Sums) -> (Vec<u8>, Hash) {
     (out, chain.hash())
 }
 
-fn row(sum: &HourSum, requests: u64, names: &mut NameTable) -> SumRow {
+fn row(sum: &HourSum, requests: u64, names: &mut NameTable) -> RollupRow {
     let mut number = |kind, name: &Option<String>| {
         name.as_ref()
             .map_or(0, |name| names.number(kind, name.as_bytes()))
@@ -195,7 +199,7 @@ fn row(sum: &HourSum, requests: u64, names: &mut NameTable) -> SumRow {
         number(NameKind::Grant, &sum.grant),
         number(NameKind::Refusal, &sum.refusal),
     );
-    SumRow {
+    RollupRow {
         hour: u32::try_from(sum.hour / HOUR_S).unwrap_or(u32::MAX),
         agent: names.number(NameKind::Agent, sum.agent.as_bytes()),
         owners: names.list(NameKind::Owner, &sum.owners),
@@ -214,7 +218,7 @@ pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<u64> {
     let numbers = numbers(from)?;
     if !numbers.is_empty() {
         let within = to.join(ROLLUPS_DIRECTORY);
-        durable::create_private_directory(&within)?;
+        durable::create_private_directory(within)?;
     }
     let mut bytes = 0;
     for number in numbers {
@@ -253,28 +257,29 @@ pub(super) fn damaged(number: u64, what: &str) -> Damage {
 /// When a file cannot be read.
 pub(crate) fn check(directory: &Path, heads: &[NotedHead]) -> io::Result<Vec<Damage>> {
     let mut damage = Vec::new();
-    let mut former: Option<SumsHead> = None;
+    let mut previous: Option<SumsHead> = None;
     let noted: BTreeSet<(u64, Hash)> = (heads.iter())
         .filter_map(|noted| noted.head.sums)
         .map(|sums| (sums.file, sums.hash))
         .collect();
     for number in numbers(directory)? {
-        let Some(read) = if_present(SumsFile::read(directory, number))? else {
+        let Some(read) = if_present(RollupFile::read(directory, number))? else {
             // Retention has deleted it, and all earlier files.
-            former = None;
+            previous = None;
             continue;
         };
         let file = match read {
             Ok(file) => file,
             Err(what) => {
                 damage.push(damaged(number, &what));
-                former = None;
+                previous = None;
                 continue;
             }
         };
         let head = file.head();
-        let follows = former
-            .is_none_or(|former| former.file + 1 == head.file && former.hash == file.header.former);
+        let follows = previous.is_none_or(|previous| {
+            previous.file + 1 == head.file && previous.hash == file.header.previous
+        });
         if !follows {
             damage.push(damaged(
                 number,
@@ -288,9 +293,9 @@ pub(crate) fn check(directory: &Path, heads: &[NotedHead]) -> io::Result<Vec<Dam
                 "the file does not match the hash that the cluster recorded",
             ));
         }
-        former = Some(head);
+        previous = Some(head);
     }
-    let last = former.map_or(0, |former| former.file);
+    let last = previous.map_or(0, |previous| previous.file);
     if let Some((number, _)) = noted.range((last + 1, [0; 32])..).next() {
         damage.push(damaged(
             *number,

@@ -74,9 +74,9 @@ fn after_shutdown_the_log_has_exactly_the_accepted_records() {
                             let id = record.id;
                             match recorder.record(record, WhenBehind::Refuse) {
                                 Ok(()) => taken.push(id),
-                                Err(Unrecorded::Full) => thread::yield_now(),
+                                Err(RecordError::Full) => thread::yield_now(),
                                 Err(why) => {
-                                    assert_eq!(why, Unrecorded::Closed);
+                                    assert_eq!(why, RecordError::Closed);
                                     return taken;
                                 }
                             }
@@ -128,19 +128,19 @@ fn shutdown_waits_for_an_enqueue_in_progress() {
     let node = TestNode::new();
     let records = node.start(1, 1);
     let recorder = records.recorder().clone();
-    let lane = &recorder.lanes()[0];
+    let queue = &recorder.queues()[0];
     until("a segment was begun", || {
         fs::exists(node.segment(1)).unwrap()
     });
-    let handing_over = lane.enter();
+    let enqueueing = queue.enter();
     recorder.close();
     let closed_ms = chancery_machine::SystemClock::wall_ms();
     until("the writer had looked since", || {
         let segment = node.verify().segments[0].clone();
         segment.standing == Standing::Closed || segment.as_of_ms > closed_ms
     });
-    lane.push(issued(1, 1_000)).unwrap();
-    drop(handing_over);
+    queue.push(issued(1, 1_000)).unwrap();
+    drop(enqueueing);
     close(records);
     let report = node.verify();
     assert_eq!((report.records, report.gaps.len()), (1, 0));

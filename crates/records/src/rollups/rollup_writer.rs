@@ -10,11 +10,11 @@ use chancery_credential::NodeNumber;
 use tracing::error;
 
 use super::{
-    HourSum, Sums,
+    HourSum, Rollups,
     count::count,
-    file::{self, SumsFile},
+    file::{self, RollupFile},
 };
-use crate::format::SumsHeader;
+use crate::format::RollupHeader;
 
 /// How long rollups are kept, measured in the node's uptime.
 pub const ROLLUPS_KEEP_MS: u64 = 400 * 86_400_000;
@@ -23,16 +23,16 @@ const KEEP_BYTES: u64 = 4 << 30;
 /// A rollup file is written once its segments span this duration.
 const EVERY_MS: u64 = 3_600_000;
 /// The maximum number of rows in one file.
-const MAX_SUMS: usize = 100_000;
+const MAX_ROWS: usize = 100_000;
 /// The maximum bytes of names in pending rows. It leaves space for one more segment's names within
 /// the reader's limit.
 const MAX_TEXT: usize = 8 << 20;
 
 /// The rollup rows that are not written yet, and the head of the rollup files.
-pub(crate) struct Summing {
+pub(crate) struct RollupWriter {
     directory: PathBuf,
     node: NodeNumber,
-    sums: Sums,
+    sums: Rollups,
     /// The first segment of the pending rows, and the node's cumulative uptime when it began.
     from: Option<(u64, u64)>,
     /// The last segment that was added, and when it ended.
@@ -45,16 +45,16 @@ pub(crate) struct Summing {
     kept: Vec<(u64, u64, u64)>,
 }
 
-impl Summing {
+impl RollupWriter {
     /// Resumes after the existing rollup files.
     ///
     /// # Errors
     /// When they cannot be read.
     pub(crate) fn after_files(directory: &Path, node: NodeNumber) -> io::Result<Self> {
-        let mut summing = Self {
+        let mut rollup_writer = Self {
             directory: directory.to_owned(),
             node,
-            sums: Sums::new(),
+            sums: Rollups::new(),
             from: None,
             added: 0,
             added_ms: 0,
@@ -63,12 +63,14 @@ impl Summing {
             kept: Vec::new(),
         };
         for number in file::numbers(directory)? {
-            match SumsFile::read(directory, number)? {
+            match RollupFile::read(directory, number)? {
                 Ok(found) => {
                     let bytes = file::size(directory, number);
-                    summing.kept.push((number, found.header.kept_ms, bytes));
-                    summing.through = summing.through.max(found.header.through);
-                    summing.head = Some(found.head());
+                    rollup_writer
+                        .kept
+                        .push((number, found.header.uptime_ms, bytes));
+                    rollup_writer.through = rollup_writer.through.max(found.header.through);
+                    rollup_writer.head = Some(found.head());
                 }
                 Err(what) => {
                     error!(
@@ -76,12 +78,12 @@ impl Summing {
                         what, "the hourly rollups of the issuance log are damaged"
                     );
                     // Do not reuse the number of a damaged file.
-                    let hash = summing.head.map_or([0; 32], |head| head.hash);
-                    summing.head = Some(SumsHead { file: number, hash });
+                    let hash = rollup_writer.head.map_or([0; 32], |head| head.hash);
+                    rollup_writer.head = Some(SumsHead { file: number, hash });
                 }
             }
         }
-        Ok(summing)
+        Ok(rollup_writer)
     }
 
     pub(crate) const fn head(&self) -> Option<SumsHead> {
@@ -103,7 +105,7 @@ impl Summing {
         let (_, since_ms) = *self.from.get_or_insert((segment, span.begun_ms));
         let is_due = span.ended_ms.saturating_sub(since_ms) >= EVERY_MS;
         let text: usize = self.sums.keys().map(HourSum::text_bytes).sum();
-        match is_due || self.sums.len() >= MAX_SUMS || text >= MAX_TEXT {
+        match is_due || self.sums.len() >= MAX_ROWS || text >= MAX_TEXT {
             true => self.write(segment, span.ended_ms),
             false => Ok(()),
         }
@@ -113,7 +115,7 @@ impl Summing {
     ///
     /// # Errors
     /// An I/O error.
-    pub(crate) fn secure(&mut self, through: u64) -> io::Result<()> {
+    pub(crate) fn flush_through(&mut self, through: u64) -> io::Result<()> {
         match self.from {
             Some((from, _)) if from <= through => {
                 self.write(self.added.max(through), self.added_ms)
@@ -123,22 +125,22 @@ impl Summing {
     }
 
     /// Writes the pending rows to a new file.
-    fn write(&mut self, segment: u64, kept_ms: u64) -> io::Result<()> {
+    fn write(&mut self, segment: u64, uptime_ms: u64) -> io::Result<()> {
         let (from, _) = self.from.unwrap_or((segment, 0));
-        let header = SumsHeader {
+        let header = RollupHeader {
             file: self.head.map_or(1, |head| head.file + 1),
             node: self.node,
             from,
             through: segment,
-            former: self.head.map_or([0; 32], |head| head.hash),
-            kept_ms,
+            previous: self.head.map_or([0; 32], |head| head.hash),
+            uptime_ms,
         };
         self.head = Some(file::write(&self.directory, &header, &self.sums)?);
         self.sums.clear();
         (self.from, self.through) = (None, segment);
         let bytes = file::size(&self.directory, header.file);
-        self.kept.push((header.file, header.kept_ms, bytes));
-        self.delete_old(header.kept_ms)
+        self.kept.push((header.file, header.uptime_ms, bytes));
+        self.delete_old(header.uptime_ms)
     }
 
     /// Rolls up the segments up to `through` now, without waiting for a full hour.
@@ -152,8 +154,8 @@ impl Summing {
 
     fn delete_old(&mut self, now_ms: u64) -> io::Result<()> {
         let mut bytes: u64 = self.kept.iter().map(|(_, _, bytes)| bytes).sum();
-        while let Some((number, kept_ms, size)) = self.kept.first().copied() {
-            if bytes <= KEEP_BYTES && now_ms.saturating_sub(kept_ms) < ROLLUPS_KEEP_MS {
+        while let Some((number, uptime_ms, size)) = self.kept.first().copied() {
+            if bytes <= KEEP_BYTES && now_ms.saturating_sub(uptime_ms) < ROLLUPS_KEEP_MS {
                 break;
             }
             file::remove(&self.directory, number)?;
