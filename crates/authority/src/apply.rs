@@ -5,14 +5,14 @@ use std::sync::Arc;
 use chancery_credential::Revision;
 use chancery_revocation::Change;
 
-use crate::calendar::has_stepped_back;
+use crate::cluster::wall_clock::has_stepped_back;
+use crate::cluster::{CalendarRecord, ClockRecord};
 use crate::command::Command;
-use crate::event::{Answer, Event};
-use crate::record::{CalendarRecord, ClockRecord};
-use crate::rejection::{Reason, Rejection};
-use crate::row::{Row, RowKey};
-use crate::stamped::Stamped;
+use crate::command::event::{Answer, Event};
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Stamped;
 use crate::state::State;
+use crate::state::row::{Row, RowKey};
 use crate::transition::Transition;
 
 impl State {

@@ -11,16 +11,16 @@ use chancery_credential::{
 };
 
 use crate::agent::AgentRecord;
+use crate::command::event::Event;
 use crate::connection::ConnectionRecord;
-use crate::event::Event;
 use crate::finding::Slowed;
 use crate::instance::InstanceRecord;
 use crate::principal::{
     AccessDenial, AgentEntry, GrantSetEntry, InstanceEntry, OwnerEntry, Principal, has_ended,
 };
-use crate::record::Holder;
 use crate::settings::Settings;
 use crate::state::State;
+use crate::state::key_holders::Holder;
 
 /// The read model of a [`State`]. One writer publishes what commands changed; any number of readers
 /// look records up without waiting.

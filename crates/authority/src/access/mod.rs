@@ -1,20 +1,30 @@
 //! Permissions. [`TABLE`] lists, for each operation, which callers may request it and how they
 //! authenticate. Nodes check a request against the table when it arrives, and again when its
 //! command is applied. `docs/reference/permissions.md` is generated from the table.
+//!
+//! `evidence` describes how callers authenticate, and `authorization` checks a sender against the
+//! state. `gains` computes the access that a command adds. `team` and `limits` restrict operators
+//! who manage only some owners' agents.
 
+mod authorization;
+pub(crate) mod evidence;
+pub(crate) mod gains;
+mod limits;
 mod operation;
+pub(crate) mod role;
+mod team;
 mod who;
-
-pub use operation::{Operation, Rule, TABLE};
-pub use who::Who;
 
 use chancery_credential::Subject;
 
+use crate::access::role::Roles;
 use crate::command::Command;
-use crate::records_head::RecordsHead;
-use crate::rejection::{Reason, Rejection};
-use crate::role::Roles;
-use crate::stamped::Actor;
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
+use crate::node::issuance_log_head::RecordsHead;
+
+pub use operation::{Operation, Rule, TABLE};
+pub use who::Who;
 
 impl Command {
     /// The operation in the table that the command belongs to.

@@ -1,7 +1,7 @@
 //! The table of permissions.
 
 use super::who::Who;
-use crate::evidence::EvidenceKind;
+use crate::access::evidence::EvidenceKind;
 
 /// A row of the table: which callers may request an operation, and how they prove who they are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::role::{Role, Roles};
+use crate::access::role::{Role, Roles};
 
 /// A set of callers, by kind and role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,6 +4,7 @@
 
 mod ledger;
 mod period;
+mod transitions;
 
 use std::fmt;
 use std::ops::Bound;
@@ -11,12 +12,12 @@ use std::sync::Arc;
 
 use chancery_credential::{ConnectionName, OwnerName, Revision, SpiffeId, Subject};
 
+use crate::state::State;
+use crate::state::encoding::Canonical;
+use crate::state::validate::{Broken, ensure};
+
 pub use ledger::{BudgetLedger, BudgetUsage, MAX_SLICES, Slice, SliceLease, SliceReport};
 pub use period::BudgetPeriod;
-
-use crate::encoding::Canonical;
-use crate::state::State;
-use crate::validate::{Broken, ensure};
 
 /// Maximum number of budgets in a cluster.
 pub const MAX_BUDGETS: usize = 50_000;

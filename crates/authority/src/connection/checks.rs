@@ -8,7 +8,7 @@ use super::{
     Connection, ConnectionSpec, MAX_CIPHERTEXT_BYTES, MAX_UPSTREAMS, Provider, SealedSecret,
     Upstream, UpstreamCredential,
 };
-use crate::rejection::{Reason, Rejection};
+use crate::command::rejection::{Reason, Rejection};
 
 const MAX_KEY_VARIABLES: usize = 8;
 const MAX_PROVIDER_SETTINGS: usize = 16;

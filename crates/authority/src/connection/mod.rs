@@ -1,7 +1,11 @@
 //! Connections: outside APIs, each with a secret that only gateways can open, or a provider. As in
 //! [`agent`](crate::agent), each function destructures all fields.
+//!
+//! `gateway` has the gateways' registrations, and `checks` validates a connection's fields.
 
 mod checks;
+pub(crate) mod gateway;
+mod transitions;
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,10 +13,10 @@ use std::sync::Arc;
 use chancery_credential::{ConnectionName, Grant, Revision};
 use sha2::{Digest as _, Sha256};
 
-use crate::details::Details;
-use crate::encoding::Canonical;
+use crate::command::details::Details;
 use crate::state::State;
-use crate::validate::{Broken, ensure};
+use crate::state::encoding::Canonical;
+use crate::state::validate::{Broken, ensure};
 
 /// Maximum number of connections at a time. All of them fit into one gRPC message.
 pub const MAX_CONNECTIONS: usize = 256;

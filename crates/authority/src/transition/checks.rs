@@ -10,12 +10,12 @@ use crate::bounds::{
     MAX_ADDRESS_BYTES, MAX_AUDIENCES, MAX_DESCRIPTION_BYTES, MAX_GRANT_SCOPES, MAX_GRANTS,
     MAX_GRANTS_BYTES, MAX_KEYS,
 };
+use crate::command::rejection::{Reason, Rejection};
 use crate::node::{NodeRecord, NodeSpec};
-use crate::operator::{OperatorSpec, check_roles};
 use crate::principal::has_ended;
-use crate::record::Holder;
-use crate::rejection::{Reason, Rejection};
-use crate::service::ServiceSpec;
+use crate::principal::operator::{OperatorSpec, check_roles};
+use crate::principal::service::ServiceSpec;
+use crate::state::key_holders::Holder;
 
 pub(crate) fn refuse<T>(reason: Reason, about: impl fmt::Display) -> Result<T, Rejection> {
     Err(Rejection::new(reason, about))
@@ -31,7 +31,7 @@ impl Transition<'_> {
     }
 
     /// `own`: the principal that may have the keys already.
-    pub(super) fn check_operator(
+    pub(crate) fn check_operator(
         &self,
         spec: &OperatorSpec,
         own: Option<&Holder>,
@@ -43,7 +43,7 @@ impl Transition<'_> {
     }
 
     /// As [`check_operator`](Self::check_operator).
-    pub(super) fn check_service(
+    pub(crate) fn check_service(
         &self,
         spec: &ServiceSpec,
         own: Option<&Holder>,
@@ -55,7 +55,7 @@ impl Transition<'_> {
         self.check_keys(&spec.keys, own)
     }
 
-    pub(super) fn check_node(&self, spec: &NodeSpec) -> Result<(), Rejection> {
+    pub(crate) fn check_node(&self, spec: &NodeSpec) -> Result<(), Rejection> {
         check_node_name(&spec.name)?;
         check_address(&spec.api_address)?;
         check_address(&spec.peer_address)?;
@@ -74,7 +74,7 @@ impl Transition<'_> {
         keys.iter().try_for_each(|key| self.check_holder(key, own))
     }
 
-    pub(super) fn check_holder(
+    pub(crate) fn check_holder(
         &self,
         key: &KeyThumbprint,
         own: Option<&Holder>,
@@ -88,12 +88,12 @@ impl Transition<'_> {
     }
 
     /// Whether a registration has expired and may be replaced.
-    pub(super) fn is_replaceable(&self, holder: &Holder) -> bool {
+    pub(crate) fn is_replaceable(&self, holder: &Holder) -> bool {
         self.state.is_replaceable(holder, self.now.calendar_ms())
     }
 
     /// The record of a node, or a rejection if there is none.
-    pub(super) fn known_node(&self, number: NodeNumber) -> Result<Arc<NodeRecord>, Rejection> {
+    pub(crate) fn known_node(&self, number: NodeNumber) -> Result<Arc<NodeRecord>, Rejection> {
         let record = self.state.node(number).cloned();
         record.ok_or_else(|| Rejection::new(Reason::NodeUnknown, number))
     }
@@ -145,7 +145,7 @@ fn check_node_name(name: &str) -> Result<(), Rejection> {
     }
 }
 
-pub(super) fn check_address(address: &str) -> Result<(), Rejection> {
+pub(crate) fn check_address(address: &str) -> Result<(), Rejection> {
     let visible = address.bytes().all(|byte| byte.is_ascii_graphic());
     let (host, port) = address.rsplit_once(':').unwrap_or_default();
     let sound = !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port != 0);

@@ -1,71 +1,47 @@
 //! Carries out commands whose actor is authorized. Each command checks everything before it changes
 //! anything, so that a rejection leaves the state as it was.
+//!
+//! This module has the shared context and [`Transition::dispatch`]. Each feature implements its
+//! commands in its own `transitions` modules.
 
-mod agents;
-mod approvals;
-mod audiences;
-mod bootstrap;
-mod budgets;
 mod checks;
-mod epochs;
-mod expiry;
-mod findings;
-mod floor;
-mod gateways;
-mod instances;
-mod issuers;
-mod links;
-mod nodes;
-mod open_issuer;
-mod platform_enrolment;
-mod platforms;
-mod principals;
-mod public_keys;
-mod settings;
-mod sign_ins;
-mod suspension;
-mod tokens;
-mod trust_domains;
-mod version;
-mod workload_ca;
 
 use std::{fmt, ops::Deref};
 
 use chancery_credential::{KeyThumbprint, Revision, Subject};
 use chancery_revocation::Change;
 
+use crate::access::evidence::Evidence;
 use crate::bounds::{ASKED_BEHIND_MS, EFFECTS_SINCE, LIMITS_SINCE};
-use crate::calendar::Now;
+use crate::cluster::MetaRecord;
+use crate::cluster::wall_clock::Now;
 use crate::command::Command;
-use crate::escape::Escape;
-use crate::event::{Answer, Event};
-use crate::evidence::Evidence;
+use crate::command::event::{Answer, Event};
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::{Actor, Stamped};
 use crate::instance::Run;
-use crate::link::Linked;
-use crate::record::MetaRecord;
-use crate::rejection::{Reason, Rejection};
-use crate::row::{Row, RowKey};
-use crate::stamped::{Actor, Stamped};
 use crate::state::State;
+use crate::state::row::{Row, RowKey};
+use crate::suspension::bypass::Escape;
+use crate::suspension::link::Linked;
 
-pub(crate) use checks::{check_description, check_expiry, check_grants, refuse};
-pub use open_issuer::open_issuer_message;
+pub(crate) use checks::{check_address, check_description, check_expiry, check_grants, refuse};
 
 /// One command being carried out.
 pub(crate) struct Transition<'a> {
     pub(crate) state: TargetState<'a>,
-    revision: Revision,
-    actor: &'a Actor,
-    evidence: &'a Evidence,
-    reason: &'a str,
+    pub(crate) revision: Revision,
+    pub(crate) actor: &'a Actor,
+    pub(crate) evidence: &'a Evidence,
+    pub(crate) reason: &'a str,
     /// When the client made the request, converted from its clock to log time, in milliseconds. The
     /// conversion never dates it too late.
-    asked_ms: u64,
+    pub(crate) asked_ms: u64,
     /// The time as of this command.
     pub(crate) now: Now,
     /// The time in the leader's stamp, in milliseconds.
-    stamped_ms: u64,
-    events: Vec<Event>,
+    pub(crate) stamped_ms: u64,
+    pub(crate) events: Vec<Event>,
 }
 
 /// The state that a command is carried out on.
@@ -137,12 +113,12 @@ impl<'a> Transition<'a> {
     }
 
     /// Whether the cluster version is 12 or later.
-    fn has_effects(&self) -> bool {
+    pub(crate) fn has_effects(&self) -> bool {
         self.state.version() >= EFFECTS_SINCE
     }
 
     /// Whether the cluster version is 14 or later.
-    fn has_limits(&self) -> bool {
+    pub(crate) fn has_limits(&self) -> bool {
         self.state.version() >= LIMITS_SINCE
     }
 
@@ -285,7 +261,11 @@ impl<'a> Transition<'a> {
     /// was delayed, perhaps by a paused node, does not undo a later one, even if no node had
     /// decided it before. The times are by the clients' clocks, and by log time where those are
     /// behind.
-    fn check_not_outdated(&self, former_ms: u64, what: impl fmt::Display) -> Result<(), Rejection> {
+    pub(crate) fn check_not_outdated(
+        &self,
+        former_ms: u64,
+        what: impl fmt::Display,
+    ) -> Result<(), Rejection> {
         if self.asked_ms < former_ms {
             return Err(Rejection::new(Reason::AskedBefore, what));
         }
@@ -295,7 +275,7 @@ impl<'a> Transition<'a> {
     /// The request time to record with a change by this command: requests made before it do not
     /// undo the change. At least log time less [`ASKED_BEHIND_MS`], in case the client's clock is
     /// behind.
-    const fn asked_ms_to_record(&self) -> u64 {
+    pub(crate) const fn asked_ms_to_record(&self) -> u64 {
         let latest = self.now.log_ms.saturating_sub(ASKED_BEHIND_MS);
         if self.asked_ms > latest {
             self.asked_ms
@@ -305,7 +285,7 @@ impl<'a> Transition<'a> {
     }
 
     /// Writes a row. Other registrations with the same keys, which have expired, are dropped first.
-    fn put(&mut self, row: Row) {
+    pub(crate) fn put(&mut self, row: Row) {
         for holder in self.state.other_holders(&row) {
             self.expire(&holder);
         }
@@ -314,18 +294,18 @@ impl<'a> Transition<'a> {
         }
     }
 
-    fn erase(&mut self, key: RowKey) {
+    pub(crate) fn erase(&mut self, key: RowKey) {
         if let TargetState::Live(state) = &mut self.state {
             state.erase(key);
         }
     }
 
-    fn emit(&mut self, event: Event) {
+    pub(crate) fn emit(&mut self, event: Event) {
         self.events.push(event);
     }
 
     /// Updates the row with the cluster-wide counters.
-    fn change_meta(&mut self, change: impl FnOnce(&mut MetaRecord)) {
+    pub(crate) fn change_meta(&mut self, change: impl FnOnce(&mut MetaRecord)) {
         if let Some(mut meta) = self.state.tables.meta {
             change(&mut meta);
             self.put(Row::Meta(meta));
@@ -333,13 +313,13 @@ impl<'a> Transition<'a> {
     }
 
     /// Revokes the subject's tokens by a watermark, which is compared with their `rev`.
-    fn revoke_tokens_of(&mut self, subject: Subject) {
+    pub(crate) fn revoke_tokens_of(&mut self, subject: Subject) {
         let revision = self.revision;
         self.put(Row::Watermark(subject.clone(), revision));
         self.emit(Event::View(Change::Watermark { subject, revision }));
     }
 
-    fn keys_changed(&mut self, keys: &[KeyThumbprint]) {
+    pub(crate) fn keys_changed(&mut self, keys: &[KeyThumbprint]) {
         for key in keys {
             self.emit(Event::KeyChanged(*key));
         }

@@ -5,14 +5,14 @@
 #[cfg(not(loom))]
 mod cluster;
 #[cfg(not(loom))]
-mod conjuncts;
-#[cfg(not(loom))]
 mod deltas;
 #[cfg(not(loom))]
-mod outgrown;
+mod memory_use;
 #[cfg(loom)]
 mod publication_loom;
 #[cfg(not(loom))]
 mod publication_threads;
 #[cfg(not(loom))]
-mod twin;
+mod reference_model;
+#[cfg(not(loom))]
+mod validation_rules;

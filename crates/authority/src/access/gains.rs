@@ -1,0 +1,567 @@
+//! The gains of a command: every way in which it widens what a subject can obtain, or who can act
+//! as that subject. Suspensions (`bypass`), two-person approval (`sensitive`) and team limits (`team`)
+//! all decide by this result, and approvers are shown it.
+//!
+//! Each function compares one record before and after the command, and never walks the members of
+//! a grant set. Commands and records are destructured completely, so a new command or field does
+//! not compile until it is classified here.
+
+use std::fmt;
+use std::sync::Arc;
+
+use chancery_credential::{
+    Audience, ConnectionName, Grant, GrantSetName, KeyThumbprint, OwnerName, PrincipalName,
+    SpiffeId, TrustDomain,
+};
+
+use crate::access::role::Role;
+use crate::agent::{AgentSpec, AgentTerms, Limits, is_covered, unlimited_last};
+use crate::budget::BudgetKey;
+use crate::command::Command;
+use crate::command::details::hash_of;
+use crate::command::stamped::Actor;
+use crate::connection::Connection;
+use crate::connection::gateway::GatewaySpec;
+use crate::identity_provider::rule::PlatformRule;
+use crate::identity_provider::{PlatformEnrolment, PlatformKeys, PlatformSpec};
+use crate::instance::EnrolmentSpec;
+use crate::node::NodeSpec;
+use crate::principal::keys::KeyChange;
+use crate::principal::operator::{OperatorChange, OperatorSpec};
+use crate::principal::service::{ServiceChange, ServiceSpec};
+use crate::state::State;
+use crate::trust_domain::{BundleProfile, TrustBundle, TrustDomainSpec};
+
+/// What a command gives to one subject.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Effect {
+    /// The subject whose record the command changes.
+    pub grantee: Grantee,
+    /// Empty if the command only narrows the record.
+    pub gains: Vec<Gain>,
+}
+
+/// A subject that can gain something.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Grantee {
+    /// An agent.
+    Agent {
+        /// Its id.
+        id: SpiffeId,
+        /// Its terms before the command; `None` for a new registration.
+        before: Option<Arc<AgentTerms>>,
+        /// Its terms after the command.
+        after: Arc<AgentTerms>,
+    },
+    /// A grant set, and through it every agent and person that has the set.
+    GrantSet(GrantSetName),
+    /// A service.
+    Service {
+        /// Its name.
+        name: PrincipalName,
+        /// Its audiences after the command.
+        audiences: Vec<Audience>,
+    },
+    /// An operator.
+    Operator(PrincipalName),
+    /// An identity provider.
+    Platform(PrincipalName),
+    /// A federated trust domain.
+    TrustDomain(TrustDomain),
+    /// A gateway, which receives the sealed secrets of all connections.
+    Gateway(PrincipalName),
+    /// A connection, and through it every agent and person that has a grant for it.
+    Connection(ConnectionName),
+    /// The subject of a budget, at the budget's connection.
+    Budget(BudgetKey),
+    /// A node, by its name or number. A node is trusted to say who called it.
+    Node(String),
+    /// The cluster's settings or its workload root.
+    Cluster,
+}
+
+/// One widening.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Gain {
+    /// The subject is new.
+    Registration,
+    /// A grant that no single previous grant of the same record covers.
+    Grant(Grant),
+    /// Membership of a grant set.
+    GrantSet(GrantSetName),
+    /// A higher rate of mints per second; 0: unlimited.
+    Rate(u32),
+    /// A later expiry, in seconds since the Unix epoch; 0: never.
+    Expiry(u64),
+    /// A key that can act as the subject.
+    Key(KeyThumbprint),
+    /// An enrolment secret, whose holder can act as the agent.
+    EnrolmentSecret,
+    /// An owner: an agent's new owner, a team that may use a grant set, or one whose agents an
+    /// operator may manage.
+    Owner(OwnerName),
+    /// The agent leaves an owner, so suspending that owner no longer covers it.
+    LeavesOwner(OwnerName),
+    /// The agent leaves a grant set, so suspending that set no longer covers it.
+    LeavesGrantSet(GrantSetName),
+    /// An operator's role.
+    Role(Role),
+    /// An operator is no longer limited to some owners.
+    AllOwners,
+    /// An audience whose tokens a service may verify and redeem.
+    Audience(Audience),
+    /// A provider rule that is new, or that may match tokens which an earlier rule took.
+    Rule(PlatformRule),
+    /// A new value of a setting, or of something that the cluster trusts: an issuer, keys, a root.
+    Setting {
+        /// The name of the setting.
+        name: &'static str,
+        /// Its value, or the SHA-256 hash of a long one.
+        value: String,
+    },
+}
+
+impl State {
+    /// What `command`, sent by `actor`, would give to whom in this state. It does not check
+    /// whether the command is valid or allowed.
+    #[must_use]
+    pub fn gains(&self, actor: &Actor, command: &Command) -> Vec<Effect> {
+        let one = |grantee, gains| Some(Effect { grantee, gains });
+        let effect = match command {
+            Command::RegisterAgent(spec) => Some(self.on_agent(None, spec)),
+            Command::RegisterAgents(specs) => {
+                return (specs.iter().map(|spec| self.on_agent(None, spec))).collect();
+            }
+            // Kept tokens allow nothing that they did not allow before.
+            Command::UpdateAgent {
+                spec,
+                keep_tokens: _,
+                changed_at: _,
+            } => {
+                let before = self.agent(&spec.id).map(|record| &record.spec);
+                Some(self.on_agent(before, spec))
+            }
+            Command::AddEnrolment(EnrolmentSpec {
+                agent,
+                secret: _,
+                valid_ms: _,
+                lifetime_ms: _,
+            }) => self.new_holder(agent, Gain::EnrolmentSecret),
+            Command::Enrol {
+                key,
+                description: _,
+            } => match actor {
+                Actor::Agent(id) => self.new_holder(id, Gain::Key(*key)),
+                _ => None,
+            },
+            Command::EnrolByPlatform(enrolment) => self.of_enrolment(actor, enrolment),
+            Command::PutGrantSet {
+                name,
+                grants,
+                keep_tokens: _,
+            } => {
+                let before = self.grant_set(name).map_or(&[][..], |set| &set.grants);
+                let gains = new_grants(before, grants, self.version()).collect();
+                one(Grantee::GrantSet(name.clone()), gains)
+            }
+            Command::ShareGrantSet { name, owners } => {
+                let before = self.grant_set(name).map_or(&[][..], |set| &set.shared_with);
+                let gains = added(before, owners).map(Gain::Owner).collect();
+                one(Grantee::GrantSet(name.clone()), gains)
+            }
+            Command::AddService(spec) => Some(of_new_service(spec)),
+            Command::UpdateService(change) => self.of_service_change(change),
+            Command::AddOperator(spec) => Some(of_new_operator(spec)),
+            Command::UpdateOperator(change) => self.of_operator_change(change),
+            Command::PutPlatform(spec) => Some(self.of_platform(spec)),
+            Command::PutTrustDomain(spec) => Some(of_trust_domain(spec)),
+            Command::PutGateway(spec) => Some(self.of_gateway(spec)),
+            Command::PutConnection {
+                connection,
+                replaces,
+            } => Some(self.of_connection(connection, replaces.is_none())),
+            Command::PutBudget { key, limit } => Some(self.of_budget(key, Some(*limit))),
+            Command::RemoveBudget(key) => Some(self.of_budget(key, None)),
+            Command::AdmitNode(NodeSpec {
+                name,
+                peer_key,
+                api_address: _,
+                peer_address: _,
+                check_only: _,
+            }) => {
+                let gains = vec![Gain::Registration, Gain::Key(peer_key.thumbprint())];
+                one(Grantee::Node(name.clone()), gains)
+            }
+            Command::ReadmitNode { node, peer_key } => {
+                let gains = vec![Gain::Key(peer_key.thumbprint())];
+                one(Grantee::Node(node.to_string()), gains)
+            }
+            Command::CertifyIssuingCas(certification) => {
+                let root = &certification.root;
+                let replaced = self.workload_root().filter(|it| it.certificate != *root);
+                let hash = KeyThumbprint::of_spki(root);
+                replaced.and(one(Grantee::Cluster, vec![setting("workload-root", hash)]))
+            }
+            Command::SetSettings(change) => {
+                let entries = change.entries().into_iter();
+                let gains = entries.map(|(name, values)| setting(name, values.join(" ")));
+                one(Grantee::Cluster, gains.collect())
+            }
+            // These restore earlier access. `bypass` and the permission table decide who may send
+            // them.
+            Command::Resume(_)
+            | Command::CloseFinding { number: _, safe: _ }
+            // These only continue access that a rule or a secret already allowed.
+            | Command::SignIn(_)
+            | Command::RenewInstances(_)
+            | Command::LeaseBudgets(_)
+            | Command::BeginRun { .. }
+            // The pending command is classified in its place.
+            | Command::Approve(_)
+            // Nobody new can act, and nothing new can be obtained.
+            | Command::AddOwner { name: _, description: _ }
+            | Command::KeepPublicKey(_)
+            | Command::PutAudience { audience: _, algorithm: _, status_list: _ }
+            | Command::RemoveAudience(_)
+            | Command::SeatNode { node: _, seat: _ }
+            | Command::OpenEpoch { emergency: _ }
+            | Command::RaiseVersion(_)
+            // These only remove access.
+            | Command::Suspend(_)
+            | Command::RevokeTokens(_)
+            | Command::RevokeToken { .. }
+            | Command::RevokeIssuer(_)
+            | Command::RevokeEpoch(_)
+            | Command::RevokeNode(_)
+            | Command::RetireNode(_)
+            | Command::RemoveNode { .. }
+            | Command::RemoveAgent(_)
+            | Command::RemoveGrantSet(_)
+            | Command::RemoveOperator(_)
+            | Command::RemoveService(_)
+            | Command::RemovePlatform(_)
+            | Command::RemoveTrustDomain(_)
+            | Command::RemoveGateway(_)
+            | Command::RemoveConnection(_)
+            | Command::EndInstance(_)
+            | Command::SlowAgent { .. }
+            | Command::Decline(_)
+            | Command::SignOut
+            // Sent by nodes, or to create the cluster.
+            | Command::Bootstrap(_)
+            | Command::Tick
+            | Command::OpenIssuer(_)
+            | Command::RetireIssuer(_)
+            | Command::ExpireIssuer(_)
+            | Command::ExpireRegistrations
+            | Command::ExpireInstances
+            | Command::RaiseFloor(_)
+            | Command::ForgetFormer(_)
+            | Command::CompareState { .. }
+            | Command::OfferIssuingCa { .. }
+            | Command::RenewTrustBundle(_)
+            | Command::NoteRecords(_)
+            | Command::RaiseFinding(_) => None,
+        };
+        effect.into_iter().collect()
+    }
+
+    /// The effect of a new key or secret that can act as an agent, whose registration is unchanged.
+    fn new_holder(&self, id: &SpiffeId, gain: Gain) -> Option<Effect> {
+        let agent = &self.agent(id)?.spec;
+        let mut effect = self.on_agent(Some(agent), agent);
+        effect.gains.push(gain);
+        Some(effect)
+    }
+
+    fn of_enrolment(&self, actor: &Actor, enrolment: &PlatformEnrolment) -> Option<Effect> {
+        let PlatformEnrolment {
+            claims,
+            key,
+            platform_changed_at: _,
+            valid_ms: _,
+            description: _,
+        } = enrolment;
+        let Actor::Platform(name) = actor else {
+            return None;
+        };
+        let rule = self.platform(name)?.spec.rule_for(claims)?;
+        let id = rule.agent_of(claims).ok()?;
+        self.new_holder(&id, Gain::Key(*key)).or_else(|| {
+            let template = &self.agent(rule.like.as_ref()?)?.spec;
+            let copy = AgentSpec {
+                id,
+                keys: [*key].into(),
+                ..template.clone()
+            };
+            Some(self.on_agent(None, &copy))
+        })
+    }
+
+    fn of_service_change(&self, change: &ServiceChange) -> Option<Effect> {
+        let ServiceChange {
+            name,
+            audiences,
+            keys,
+        } = change;
+        let before = &self.service(name)?.audiences;
+        let audiences = audiences.as_ref().unwrap_or(before).clone();
+        let gains = added(before, &audiences).map(Gain::Audience);
+        let gains = gains.chain(new_keys(keys)).collect();
+        let name = name.clone();
+        let grantee = Grantee::Service { name, audiences };
+        Some(Effect { grantee, gains })
+    }
+
+    fn of_operator_change(&self, change: &OperatorChange) -> Option<Effect> {
+        let OperatorChange {
+            name,
+            roles,
+            keys,
+            expires_at,
+            owners,
+        } = change;
+        let before = self.operator(name)?;
+        let roles = roles.iter().flat_map(|roles| roles.iter());
+        let roles = roles.filter(|role| !before.roles.contains(*role));
+        let mut gains: Vec<_> = roles.map(Gain::Role).chain(new_keys(keys)).collect();
+        gains.extend(expires_at.and_then(|at| later_expiry(before.expires_at, at)));
+        match owners.as_deref().filter(|_| !before.owners.is_empty()) {
+            Some([]) => gains.push(Gain::AllOwners),
+            Some(owners) => gains.extend(added(&before.owners, owners).map(Gain::Owner)),
+            None => {}
+        }
+        let grantee = Grantee::Operator(name.clone());
+        Some(Effect { grantee, gains })
+    }
+
+    fn of_platform(&self, spec: &PlatformSpec) -> Effect {
+        let before = self.platform(&spec.name).map(|record| &record.spec);
+        let trusted = before.map_or_else(Vec::new, trust_in);
+        let mut gains: Vec<_> = added(&trusted, &trust_in(spec)).collect();
+        // The first rule that matches decides, so a change affects every rule after it.
+        let rules_before = before.filter(|_| gains.is_empty());
+        let rules_before = rules_before.map_or(&[][..], |before| &before.rules);
+        let unchanged = (spec.rules.iter().zip(rules_before)).take_while(|(new, old)| new == old);
+        let changed = spec.rules.iter().skip(unchanged.count());
+        gains.extend(changed.cloned().map(Gain::Rule));
+        let grantee = Grantee::Platform(spec.name.clone());
+        Effect { grantee, gains }
+    }
+
+    fn of_gateway(&self, spec: &GatewaySpec) -> Effect {
+        let GatewaySpec {
+            name,
+            keys,
+            addresses,
+        } = spec;
+        let before = self.gateway(name);
+        let mut gains = Vec::from_iter(before.is_none().then_some(Gain::Registration));
+        gains.extend(added(before.map_or(&[][..], |it| &it.keys), keys).map(Gain::Key));
+        let addresses = added(before.map_or(&[][..], |it| it.addresses()), addresses);
+        gains.extend(addresses.map(|address| setting("address", address)));
+        let grantee = Grantee::Gateway(name.clone());
+        Effect { grantee, gains }
+    }
+
+    /// A node cannot compare sealed secrets, so every part of a connection counts as new.
+    fn of_connection(&self, connection: &Connection, is_new: bool) -> Effect {
+        let Connection { spec, secret } = connection;
+        let mut gains = Vec::from_iter(is_new.then_some(Gain::Registration));
+        // Before cluster version 13 such grants could be added beside `*` without approval.
+        let holders = self.tables.connection_holders.get(spec.name.as_str());
+        gains.extend(holders.map(|count| setting("agents-and-grant-sets-with-access", count)));
+        gains.extend(spec.upstreams.iter().map(|it| setting("upstream", it)));
+        gains.extend(spec.options().map(|(name, value)| setting(name, value)));
+        if let Some(secret) = secret {
+            gains.push(setting("sealing-key", &secret.key_id));
+            let hash = KeyThumbprint::from_bytes(secret.ciphertext_sha256());
+            gains.push(setting("ciphertext-sha256", hash));
+        }
+        let grantee = Grantee::Connection(spec.name.clone());
+        Effect { grantee, gains }
+    }
+
+    /// Without a budget there is no limit, so creating one gains nothing. `None` removes it.
+    pub(crate) fn of_budget(&self, key: &BudgetKey, limit: Option<u64>) -> Effect {
+        let before = self.budget(key).map(|it| it.ledger.limit);
+        let raised = before.filter(|before| limit.is_none_or(|limit| limit > *before));
+        let gain = raised.map(|before| {
+            let after = limit.map_or_else(|| "unlimited".to_owned(), |it| it.to_string());
+            setting("budget", format_args!("{after} {key} (was {before})"))
+        });
+        let (grantee, gains) = (Grantee::Budget(key.clone()), Vec::from_iter(gain));
+        Effect { grantee, gains }
+    }
+
+    /// The effect of replacing an agent's registration `before` with `after`.
+    pub(crate) fn on_agent(&self, before: Option<&AgentSpec>, after: &AgentSpec) -> Effect {
+        let AgentSpec {
+            id,
+            keys,
+            terms,
+            expires_at,
+            description: _,
+        } = after;
+        let AgentTerms {
+            owners,
+            grants,
+            grant_sets,
+            limits: Limits { rate },
+        } = &**terms;
+        let nothing = AgentTerms::default();
+        let old = before.map_or(&nothing, |before| &before.terms);
+        let old_keys = before.map_or(&[][..], |before| &before.keys);
+
+        let mut gains = Vec::from_iter(before.is_none().then_some(Gain::Registration));
+        gains.extend(new_grants(&old.grants, grants, self.version()));
+        gains.extend(added(&old.grant_sets, grant_sets).map(Gain::GrantSet));
+        gains.extend(added(old_keys, keys).map(Gain::Key));
+        gains.extend(added(&old.owners, owners).map(Gain::Owner));
+        gains.extend(added(owners, &old.owners).map(Gain::LeavesOwner));
+        gains.extend(added(grant_sets, &old.grant_sets).map(Gain::LeavesGrantSet));
+        if let Some(before) = before {
+            if unlimited_last((*rate).into()) > unlimited_last(old.limits.rate.into()) {
+                gains.push(Gain::Rate(*rate));
+            }
+            gains.extend(later_expiry(before.expires_at, *expires_at));
+        }
+        let grantee = Grantee::Agent {
+            id: id.clone(),
+            before: before.map(|before| Arc::clone(&before.terms)),
+            after: Arc::clone(terms),
+        };
+        Effect { grantee, gains }
+    }
+}
+
+fn of_new_service(spec: &ServiceSpec) -> Effect {
+    let ServiceSpec {
+        name,
+        audiences,
+        keys,
+    } = spec;
+    let mut gains = vec![Gain::Registration];
+    gains.extend(audiences.iter().cloned().map(Gain::Audience));
+    gains.extend(keys.iter().copied().map(Gain::Key));
+    let (name, audiences) = (name.clone(), audiences.clone());
+    let grantee = Grantee::Service { name, audiences };
+    Effect { grantee, gains }
+}
+
+fn of_new_operator(spec: &OperatorSpec) -> Effect {
+    let OperatorSpec {
+        name,
+        roles,
+        keys,
+        expires_at,
+        owners,
+    } = spec;
+    let mut gains = vec![Gain::Registration];
+    gains.extend(roles.iter().map(Gain::Role));
+    gains.extend(keys.iter().copied().map(Gain::Key));
+    gains.push(Gain::Expiry(*expires_at));
+    gains.extend(owners.is_empty().then_some(Gain::AllOwners));
+    gains.extend(owners.iter().cloned().map(Gain::Owner));
+    let grantee = Grantee::Operator(name.clone());
+    Effect { grantee, gains }
+}
+
+fn of_trust_domain(spec: &TrustDomainSpec) -> Effect {
+    let TrustDomainSpec {
+        name,
+        bundle_url,
+        profile,
+        bundle,
+    } = spec;
+    let server = match profile {
+        BundleProfile::Web { roots } => trusted_roots(roots),
+        BundleProfile::Spiffe { endpoint } => setting("endpoint-id", endpoint),
+    };
+    let mut gains = vec![setting("bundle-url", bundle_url), server];
+    if let Some(TrustBundle {
+        x509_authorities,
+        jwt_authorities,
+    }) = bundle
+    {
+        let hashes = x509_authorities
+            .iter()
+            .map(|der| KeyThumbprint::of_spki(der));
+        gains.extend(hashes.map(|hash| setting("x509-authority", hash)));
+        gains.push(setting("jwt-authorities", hash_of(jwt_authorities)));
+    }
+    let grantee = Grantee::TrustDomain(name.clone());
+    Effect { grantee, gains }
+}
+
+/// What decides whether a provider's token is accepted at all.
+fn trust_in(spec: &PlatformSpec) -> Vec<Gain> {
+    let PlatformSpec {
+        issuer,
+        audience,
+        keys,
+        review_url,
+        name: _,
+        rules: _,
+    } = spec;
+    let or = |text: &str, default: &str| if text.is_empty() { default } else { text }.to_owned();
+    let mut trusted = vec![setting("issuer", issuer), setting("audience", audience)];
+    match keys {
+        PlatformKeys::Given(jwks) => trusted.push(setting("jwks", hash_of(jwks))),
+        PlatformKeys::Fetched { url, roots } => {
+            trusted.push(setting("jwks-url", or(url, "from discovery")));
+            trusted.push(trusted_roots(roots));
+        }
+    }
+    trusted.push(setting("token-review", or(review_url, "none")));
+    trusted
+}
+
+fn trusted_roots(pem: &str) -> Gain {
+    match pem.is_empty() {
+        true => setting("roots", "the system's"),
+        false => setting("roots", hash_of(pem)),
+    }
+}
+
+fn setting(name: &'static str, value: impl fmt::Display) -> Gain {
+    let value = value.to_string();
+    Gain::Setting { name, value }
+}
+
+fn added<'a, T: Clone + PartialEq>(before: &'a [T], after: &'a [T]) -> impl Iterator<Item = T> {
+    after.iter().filter(|it| !before.contains(it)).cloned()
+}
+
+fn new_grants(before: &[Grant], after: &[Grant], version: u32) -> impl Iterator<Item = Gain> {
+    let is_new = move |grant: &&Grant| !is_covered(grant, before, version);
+    after.iter().filter(is_new).cloned().map(Gain::Grant)
+}
+
+fn new_keys(change: &KeyChange) -> impl Iterator<Item = Gain> {
+    let KeyChange { added, removed: _ } = change;
+    added.iter().copied().map(Gain::Key)
+}
+
+fn later_expiry(before: u64, after: u64) -> Option<Gain> {
+    (unlimited_last(after) > unlimited_last(before)).then_some(Gain::Expiry(after))
+}
+
+/// As in [`Command::about`]: `agent:<SPIFFE ID>`, `grant-set:<name>`, `cluster`.
+impl fmt::Display for Grantee {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Agent { id, .. } => write!(f, "agent:{id}"),
+            Self::GrantSet(name) => write!(f, "grant-set:{name}"),
+            Self::Service { name, .. } => write!(f, "service:{name}"),
+            Self::Operator(name) => write!(f, "operator:{name}"),
+            Self::Platform(name) => write!(f, "platform:{name}"),
+            Self::TrustDomain(name) => write!(f, "trust-domain:{name}"),
+            Self::Gateway(name) => write!(f, "gateway:{name}"),
+            Self::Connection(name) => write!(f, "connection:{name}"),
+            Self::Budget(key) => write!(f, "{}", key.subject),
+            Self::Node(name) => write!(f, "node:{name}"),
+            Self::Cluster => f.write_str("cluster"),
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! Teams: operators who are limited to the agents of specific owners. The limit applies to their
+//! registrar and responder roles. It does not restrict what they can read.
+
+use std::collections::BTreeSet;
+
+use chancery_credential::{GrantSetName, KeyThumbprint, OwnerName, SpiffeId, Subject};
+
+use crate::access::gains::Gain;
+use crate::access::role::{Role, Roles};
+use crate::access::{Operation, Who};
+use crate::agent::AgentSpec;
+use crate::bounds::EFFECTS_SINCE;
+use crate::budget::{BudgetKey, BudgetSubject};
+use crate::command::Command;
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
+use crate::principal::operator::OperatorRecord;
+use crate::state::State;
+use crate::state::key_holders::Holder;
+use crate::state::lists::sorted;
+use crate::suspension::link::Linked;
+
+/// The owner limit of an operator in one role, against which a command is checked.
+struct Team<'a> {
+    state: &'a State,
+    role: Role,
+    owners: Vec<OwnerName>,
+}
+
+impl State {
+    /// The only owners whose agents an operator manages in a role; empty: all. For an operator who
+    /// signed in, each role is limited as the matching rules with that role say, from cluster
+    /// version 12 on.
+    #[must_use]
+    pub fn owner_limit(&self, operator: &OperatorRecord, role: Role) -> Vec<OwnerName> {
+        match self.version() >= EFFECTS_SINCE {
+            true => self.owner_limit_by_rules(operator, role),
+            false => operator.owners.clone(),
+        }
+    }
+
+    pub(crate) fn owner_limit_by_rules(
+        &self,
+        operator: &OperatorRecord,
+        role: Role,
+    ) -> Vec<OwnerName> {
+        let Some(signed_in) = &operator.signed_in else {
+            return operator.owners.clone();
+        };
+        let platform = self.platform(&signed_in.platform);
+        let rules = platform.into_iter().flat_map(|it| &it.spec.rules);
+        let matching = rules.filter(|rule| rule.mismatch(&signed_in.claims).is_none());
+        let mut owners = BTreeSet::new();
+        for given in matching.filter_map(|rule| rule.operators.as_deref()) {
+            match (given.roles.contains(role), given.owners.is_empty()) {
+                (true, true) => return Vec::new(),
+                (true, false) => owners.extend(&given.owners),
+                (false, _) => {}
+            }
+        }
+        owners.into_iter().cloned().collect()
+    }
+
+    /// Whether an actor is an operator who is limited to specific owners in this role.
+    pub(crate) fn is_team(&self, actor: &Actor, role: Role) -> bool {
+        (self.operator_of(actor)).is_some_and(|it| !self.owner_limit(it, role).is_empty())
+    }
+
+    /// Whether a grant set is shared with one of the owners.
+    pub(crate) fn is_shared(&self, set: &GrantSetName, owners: &[OwnerName]) -> bool {
+        (self.grant_set(set))
+            .is_some_and(|set| set.shared_with.iter().any(|it| owners.contains(it)))
+    }
+
+    /// Checks that an operator has a role for the operation whose limit allows the command.
+    pub(crate) fn check_team(
+        &self,
+        actor: &Actor,
+        operation: Operation,
+        command: &Command,
+        limit: fn(&Self, &OperatorRecord, Role) -> Vec<OwnerName>,
+    ) -> Result<(), Rejection> {
+        let Some(operator) = self.operator_of(actor) else {
+            return Ok(());
+        };
+        let who = operation.rule().who;
+        let is_permitted = |role: &Role| who.has(Who::of_roles(Roles::of(&[*role])));
+        let check = |role| {
+            let (state, owners) = (self, limit(self, operator, role));
+            match owners.is_empty() {
+                true => Ok(()),
+                false => Team {
+                    state,
+                    role,
+                    owners,
+                }
+                .check(command),
+            }
+        };
+        let mut roles = operator.roles.iter().filter(is_permitted);
+        let first = roles.next().map_or(Ok(()), check);
+        roles.fold(first, |outcome, role| outcome.or_else(|_| check(role)))
+    }
+}
+
+impl Team<'_> {
+    fn check(&self, command: &Command) -> Result<(), Rejection> {
+        match command {
+            Command::RegisterAgent(spec) | Command::UpdateAgent { spec, .. } => {
+                self.check_registration(spec)
+            }
+            Command::RegisterAgents(specs) => specs
+                .iter()
+                .try_for_each(|spec| self.check_registration(spec)),
+            Command::RemoveAgent(id) => self.check_whole(id),
+            Command::AddEnrolment(spec) => self.check_whole(&spec.agent),
+            Command::KeepPublicKey(spki) => {
+                match self.state.holder(&KeyThumbprint::of_spki(spki)) {
+                    Some(Holder::Agent(id)) => self.check_whole(&id),
+                    _ => Err(self.outside("the key")),
+                }
+            }
+            Command::EndInstance(number) => match self.state.instance(*number) {
+                Some(instance) => self.check_stop(&instance.agent),
+                None => Err(self.outside(number.subject())),
+            },
+            Command::RevokeToken {
+                agent: Some(id), ..
+            } => self.check_stop(id),
+            Command::Suspend(Subject::Agent(id)) if self.had_until_expiry(id) => Ok(()),
+            Command::Suspend(subject)
+            | Command::Resume(subject)
+            | Command::RevokeTokens(subject) => self.check_subject(subject),
+            Command::SlowAgent { agent, .. } => self.check_shared(agent),
+            Command::CloseFinding { number, .. } => {
+                let finding = self.state.finding(*number);
+                match finding.and_then(|finding| finding.agent.as_ref()) {
+                    Some(agent) => self.check_shared(agent),
+                    None => Err(self.outside(format_args!("finding:{number}"))),
+                }
+            }
+            Command::PutBudget { key, limit } => self.check_budget(key, *limit),
+            Command::SignOut => Ok(()),
+            Command::Approve(number) | Command::Decline(number) => {
+                // A pending command is never an approval or a decline, so this recursion ends.
+                (self.state.pending(*number)).map_or(Ok(()), |pending| self.check(&pending.command))
+            }
+            // All other registrar and responder commands affect more than one team.
+            other
+                if other
+                    .operation()
+                    .rule()
+                    .who
+                    .has(Who::REGISTRAR.or(Who::RESPONDER)) =>
+            {
+                let about = other.about().into_iter().next();
+                Err(self.outside(about.as_deref().unwrap_or("this")))
+            }
+            // Teams do not limit the admin role. `check_pending_kept` protects admins' changes.
+            _ => Ok(()),
+        }
+    }
+
+    fn outside(&self, what: impl std::fmt::Display) -> Rejection {
+        Rejection::new(Reason::OutsideTeam, what)
+    }
+
+    fn has(&self, owner: &OwnerName) -> bool {
+        self.owners.contains(owner)
+    }
+
+    fn had_until_expiry(&self, id: &SpiffeId) -> bool {
+        let mut owners = self.state.links_to(&Linked::expired(id));
+        owners.any(|it| matches!(it, Subject::Owner(owner) if self.has(owner)))
+    }
+
+    fn has_all(&self, owners: &[OwnerName]) -> bool {
+        !owners.is_empty() && owners.iter().all(|owner| self.has(owner))
+    }
+
+    /// Checks that the team has all of the agent's owners, which is required to change it.
+    fn check_whole(&self, id: &SpiffeId) -> Result<(), Rejection> {
+        let agent = self.state.agent(id);
+        match agent.is_some_and(|agent| self.has_all(&agent.terms.owners)) {
+            true => Ok(()),
+            false => Err(self.outside(format_args!("agent:{id}"))),
+        }
+    }
+
+    /// Checks that the team has at least one of the agent's owners, which is enough to suspend it.
+    fn check_shared(&self, id: &SpiffeId) -> Result<(), Rejection> {
+        let agent = self.state.agent(id);
+        match agent.is_some_and(|agent| agent.terms.owners.iter().any(|it| self.has(it))) {
+            true => Ok(()),
+            false => Err(self.outside(format_args!("agent:{id}"))),
+        }
+    }
+
+    /// Checks a command that both roles may send: a responder needs one of the agent's owners, a
+    /// registrar all of them.
+    fn check_stop(&self, id: &SpiffeId) -> Result<(), Rejection> {
+        match self.role == Role::Responder {
+            true => self.check_shared(id),
+            false => self.check_whole(id),
+        }
+    }
+
+    fn check_subject(&self, subject: &Subject) -> Result<(), Rejection> {
+        match subject {
+            Subject::Agent(id) => self.check_shared(id),
+            Subject::Owner(owner) if self.has(owner) => Ok(()),
+            Subject::GrantSet(name) => {
+                let number = chancery_credential::InstanceNumber::from_set_name(name);
+                let instance = number.and_then(|number| self.state.instance(number));
+                let former = self.state.links_from(subject).find_map(|to| match to {
+                    Linked::InstanceOf(agent) => Some(agent),
+                    _ => None,
+                });
+                let agent = instance.map(|it| &it.agent).or(former);
+                match agent.filter(|_| self.state.grant_set(name).is_none()) {
+                    Some(agent) => self.check_shared(agent),
+                    None => Err(self.outside(subject)),
+                }
+            }
+            Subject::Owner(_) | Subject::Everything => Err(self.outside(subject)),
+        }
+    }
+
+    /// A team may limit its own agents and owners, but may not relax a limit.
+    fn check_budget(&self, key: &BudgetKey, limit: u64) -> Result<(), Rejection> {
+        match &key.subject {
+            BudgetSubject::Agent(id) => self.check_whole(id)?,
+            BudgetSubject::Owner(owner) if self.has(owner) => {}
+            BudgetSubject::Owner(_) => return Err(self.outside(&key.subject)),
+        }
+        match self.state.of_budget(key, Some(limit)).gains.is_empty() {
+            true => Ok(()),
+            false => Err(self.outside(format_args!("the budget for {key}"))),
+        }
+    }
+
+    /// Checks the agent before and after, and that it gets no more than the team may give.
+    fn check_registration(&self, spec: &AgentSpec) -> Result<(), Rejection> {
+        let former = self.state.agent(&spec.id);
+        if former.is_some() {
+            self.check_whole(&spec.id)?;
+        }
+        if !self.has_all(&spec.terms.owners) {
+            return Err(self.outside(format_args!("agent:{}", spec.id)));
+        }
+        // Existing grants were given for the current owners. If the owners change, all grants are
+        // checked as new.
+        let kept = former.filter(|former| former.terms.owners == sorted(&spec.terms.owners));
+        let refuse = |what: &str| Err(Rejection::new(Reason::GrantNotShared, what));
+        let effect = self.state.on_agent(kept.map(|kept| &kept.spec), spec);
+        effect.gains.iter().try_for_each(|gain| match gain {
+            Gain::Grant(_) => refuse("directly"),
+            Gain::GrantSet(name) if !self.state.is_shared(name, &spec.terms.owners) => {
+                refuse(&format!("through grant set {name}"))
+            }
+            // A team decides who acts as its agents. `limits` checks rates, expiry and owners.
+            Gain::GrantSet(_)
+            | Gain::Registration
+            | Gain::Key(_)
+            | Gain::EnrolmentSecret
+            | Gain::Rate(_)
+            | Gain::Expiry(_)
+            | Gain::Owner(_)
+            | Gain::LeavesOwner(_)
+            | Gain::LeavesGrantSet(_) => Ok(()),
+            Gain::Role(_)
+            | Gain::AllOwners
+            | Gain::Audience(_)
+            | Gain::Rule(_)
+            | Gain::Setting { .. } => Err(self.outside(&effect.grantee)),
+        })
+    }
+}

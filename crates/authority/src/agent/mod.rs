@@ -1,0 +1,507 @@
+//! The registration of an agent.
+//!
+//! Each function here destructures all fields, so that a new field does not compile until every
+//! function handles it: how it is checked, what tightens it, and how it enters the digest.
+
+mod transitions;
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use arcstr::ArcStr;
+use chancery_credential::{
+    Grant, GrantSetName, KeyThumbprint, OwnerName, Revision, SpiffeId, Subject,
+};
+
+use crate::bounds::{
+    MAX_AGENT_GRANT_SETS, MAX_AGENT_OWNERS, MAX_DESCRIPTION_BYTES, MAX_GRANTS, MAX_KEYS,
+    MAX_TEMPLATES,
+};
+use crate::command::details::Details;
+use crate::command::rejection::{Reason, Rejection};
+use crate::connection::gateway::GATEWAYS_SINCE;
+use crate::instance::INSTANCES_SINCE;
+use crate::state::State;
+use crate::state::encoding::Canonical;
+use crate::state::key_holders::Holder;
+use crate::state::lists::{is_ordered, sorted};
+use crate::state::validate::{Broken, ensure, within};
+use crate::transition::{Transition, check_description, check_expiry, check_grants, refuse};
+use crate::trust_domain::{BUNDLE_ENDPOINT, TRUST_DOMAINS_SINCE};
+
+/// The first cluster version in which grants have conditions.
+pub(crate) const CONDITIONS_SINCE: u32 = 5;
+
+/// Whether one of the grants has conditions.
+pub(crate) fn have_conditions(grants: &[Grant]) -> bool {
+    grants.iter().any(|grant| grant.limited.is_some())
+}
+
+/// Limits on the requests of an agent.
+#[derive(Copy, Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Limits {
+    /// Maximum mints per second on each node; 0 means unlimited.
+    pub rate: u32,
+}
+
+/// The owners of an agent, and what it may mint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AgentTerms {
+    /// 1 to 8, each in the table of owners.
+    pub owners: Box<[OwnerName]>,
+    /// At most 64.
+    pub grants: Box<[Grant]>,
+    /// At most 8, each in the table of grant sets.
+    pub grant_sets: Box<[GrantSetName]>,
+    /// Limits on its requests.
+    pub limits: Limits,
+}
+
+/// What an agent is registered with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AgentSpec {
+    /// In the cluster's trust domain.
+    pub id: SpiffeId,
+    /// The agent's keys: at most 8, and at least 1 before cluster version 3. No other principal or
+    /// node may have them.
+    pub keys: Box<[KeyThumbprint]>,
+    /// Shared in memory by the agents of a state that have the same terms.
+    pub terms: Arc<AgentTerms>,
+    /// When the registration expires, in seconds since the Unix epoch; 0: never.
+    pub expires_at: u64,
+    /// Human-readable, at most 256 bytes.
+    pub description: ArcStr,
+}
+
+/// A registered agent. Suspensions have a table of their own, because a suspension outlives the
+/// registration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AgentRecord {
+    /// Keys, owners and grant sets are sorted and without duplicates.
+    pub spec: AgentSpec,
+    /// Never after `changed_at`.
+    pub registered_at: Revision,
+    /// Never after the applied revision.
+    pub changed_at: Revision,
+    /// The template that the agent was created from, then the template of that one, and so on.
+    /// Suspending any of them suspends the agent. From cluster version 12 on.
+    pub templates: Box<[SpiffeId]>,
+}
+
+impl Deref for AgentRecord {
+    type Target = AgentSpec;
+
+    fn deref(&self) -> &AgentSpec {
+        &self.spec
+    }
+}
+
+impl AgentSpec {
+    /// An agent with one owner and one key that may mint nothing yet and never expires.
+    #[must_use]
+    pub fn new(id: SpiffeId, owner: OwnerName, key: KeyThumbprint) -> Self {
+        Self {
+            id,
+            keys: [key].into(),
+            terms: Arc::new(AgentTerms {
+                owners: [owner].into(),
+                ..AgentTerms::default()
+            }),
+            expires_at: 0,
+            description: ArcStr::new(),
+        }
+    }
+
+    /// The terms, to change them: a copy if other agents share them.
+    pub fn terms_mut(&mut self) -> &mut AgentTerms {
+        Arc::make_mut(&mut self.terms)
+    }
+
+    /// The same registration with sorted lists, as records have them.
+    pub(crate) fn in_order(&self) -> Self {
+        let Self {
+            id,
+            keys,
+            terms,
+            expires_at,
+            description,
+        } = self;
+        let terms = if is_ordered(&terms.owners) && is_ordered(&terms.grant_sets) {
+            Arc::clone(terms)
+        } else {
+            Arc::new(AgentTerms {
+                owners: sorted(&terms.owners),
+                grants: terms.grants.clone(),
+                grant_sets: sorted(&terms.grant_sets),
+                limits: terms.limits,
+            })
+        };
+        Self {
+            id: id.clone(),
+            keys: sorted(keys),
+            terms,
+            expires_at: *expires_at,
+            description: description.clone(),
+        }
+    }
+
+    /// Whether replacing `former` by this takes anything away, so that the agent's tokens have to
+    /// be revoked. Both have sorted lists. Field by field:
+    ///
+    /// | field | tightened when | because |
+    /// |---|---|---|
+    /// | owners | the set differs at all | a token names the owners it was minted under. If one is removed, the token names an owner that is no longer responsible for the agent; if one is added, suspending that one would not reach the token |
+    /// | keys | one is missing | the holder of that key may have tokens that it minted |
+    /// | grants | one is not covered by a single new one | a token may have a scope that no grant allows any more. Grants of a set do not count: a token that names no set would outlive the set's suspension |
+    /// | grant sets | one is missing | tokens minted under it are no longer allowed. Another one only widens |
+    /// | rate | lower than before (0 is the highest) | a limit was tightened |
+    /// | expiry | earlier than before (0 is the latest) | no token may outlive its registration |
+    /// | description | never | it limits nothing |
+    pub(crate) fn tightens(&self, former: &Self, version: u32) -> bool {
+        let Self {
+            id: _,
+            keys,
+            terms,
+            expires_at,
+            description: _,
+        } = self;
+        let AgentTerms {
+            owners,
+            grants,
+            grant_sets,
+            limits: Limits { rate },
+        } = &**terms;
+        let before = &former.terms;
+        *owners != before.owners
+            || !all_in(&former.keys, keys)
+            || !covers(grants, &before.grants, version)
+            || !all_in(&before.grant_sets, grant_sets)
+            || unlimited_last((*rate).into()) < unlimited_last(before.limits.rate.into())
+            || unlimited_last(*expires_at) < unlimited_last(former.expires_at)
+    }
+
+    /// Whether replacing `former` by this takes away anything besides grants and grant sets.
+    pub(crate) fn tightens_beyond_grants(&self, former: &Self, version: u32) -> bool {
+        let mut former = former.clone();
+        let terms = former.terms_mut();
+        (terms.grants, terms.grant_sets) = Default::default();
+        self.tightens(&former, version)
+    }
+
+    /// The details that the audit log shows of a registration. The id, the owners and the grant
+    /// sets are listed apart, by [`Command::about`](crate::Command::about).
+    pub(crate) fn describe(&self, details: &mut Details) {
+        let Self {
+            id: _,
+            keys,
+            terms,
+            expires_at,
+            description: _,
+        } = self;
+        let AgentTerms {
+            owners: _,
+            grants,
+            grant_sets: _,
+            limits: Limits { rate },
+        } = &**terms;
+        details.keys(keys);
+        details.grants(grants);
+        if *rate != 0 {
+            details.field("rate", rate);
+        }
+        details.expiry(*expires_at);
+    }
+}
+
+impl Transition<'_> {
+    /// Checks whether an agent may be registered like that. Nodes compare outcomes, so the order of
+    /// the checks must not change: the first one that fails is the outcome.
+    pub(crate) fn check_agent(&self, spec: &AgentSpec) -> Result<(), Rejection> {
+        let AgentSpec {
+            id,
+            keys,
+            terms,
+            expires_at,
+            description,
+        } = spec;
+        let AgentTerms {
+            owners,
+            grants,
+            grant_sets,
+            limits: Limits { rate: _ },
+        } = &**terms;
+        self.check_domain(id)?;
+        if self.state.version() >= TRUST_DOMAINS_SINCE && id.path() == BUNDLE_ENDPOINT {
+            return refuse(Reason::AgentIdReserved, id);
+        }
+        // An agent that was registered before the rule for people keeps its id.
+        if self.state.is_person(id) && self.state.agent(id).is_none() {
+            return refuse(Reason::AgentIsPerson, id);
+        }
+        if owners.is_empty() || owners.len() > MAX_AGENT_OWNERS {
+            return refuse(Reason::OwnersCount, owners.len());
+        }
+        if grant_sets.len() > MAX_AGENT_GRANT_SETS {
+            return refuse(Reason::GrantSetsCount, grant_sets.len());
+        }
+        check_grants(grants)?;
+        check_description(description)?;
+        check_expiry(*expires_at, self.now.calendar_ms())?;
+        // An agent without a key of its own has instances only.
+        if !keys.is_empty() || self.state.version() < INSTANCES_SINCE {
+            self.check_keys(keys, Some(&Holder::Agent(id.clone())))?;
+        }
+        if let Some(owner) = owners.iter().find(|it| self.state.owner(it).is_none()) {
+            return refuse(Reason::OwnerUnknown, owner);
+        }
+        if let Some(set) = (grant_sets.iter()).find(|it| self.state.grant_set(it).is_none()) {
+            return refuse(Reason::GrantSetUnknown, set);
+        }
+        Ok(())
+    }
+}
+
+impl AgentRecord {
+    /// The subjects whose suspension affects the agent: itself, its templates, its owners and its
+    /// grant sets.
+    pub fn subjects(&self) -> impl Iterator<Item = Subject> {
+        let agents = std::iter::once(&self.id).chain(&self.templates).cloned();
+        let owners = self.terms.owners.iter().cloned().map(Subject::Owner);
+        let sets = self.terms.grant_sets.iter().cloned().map(Subject::GrantSet);
+        agents.map(Subject::Agent).chain(owners).chain(sets)
+    }
+
+    /// Whether the agent is what a rule with this template would register. Agents that were created
+    /// before cluster version 12 are recognized by this.
+    pub(crate) fn is_copy_of(&self, template: &Self) -> bool {
+        self.id != template.id && self.keys.is_empty() && self.terms == template.terms
+    }
+
+    /// Writes the record's canonical bytes, for the digest of the state.
+    pub(crate) fn encode(&self, out: &mut Canonical) {
+        let Self {
+            spec:
+                AgentSpec {
+                    id,
+                    keys,
+                    terms,
+                    expires_at,
+                    description,
+                },
+            registered_at,
+            changed_at,
+            templates,
+        } = self;
+        let AgentTerms {
+            owners,
+            grants,
+            grant_sets,
+            limits: Limits { rate },
+        } = &**terms;
+        out.text(id.as_str());
+        out.list(owners, |out, owner| out.text(owner.as_str()));
+        out.keys(keys);
+        out.grants(grants);
+        out.list(grant_sets, |out, set| out.text(set.as_str()));
+        out.u32(*rate);
+        out.u64(*expires_at);
+        out.text(description);
+        out.u64(registered_at.0);
+        out.u64(changed_at.0);
+        // Omitted when absent, so that the digest matches older builds.
+        if !templates.is_empty() {
+            out.list(templates, |out, template| out.text(template.as_str()));
+        }
+    }
+
+    /// Checks the invariants of the fields.
+    pub(crate) fn validate(&self, state: &State) -> Result<(), Broken> {
+        let Self {
+            spec:
+                AgentSpec {
+                    id,
+                    keys,
+                    terms,
+                    expires_at: _,
+                    description,
+                },
+            registered_at,
+            changed_at,
+            templates,
+        } = self;
+        let AgentTerms {
+            owners,
+            grants,
+            grant_sets,
+            limits: Limits { rate: _ },
+        } = &**terms;
+        let domain = state.settings().map(|settings| &settings.trust_domain);
+        let least_keys = usize::from(state.version() < INSTANCES_SINCE);
+        let checks = [
+            (
+                domain.is_some_and(|it| id.is_member_of(it)),
+                "its id is in another trust domain",
+            ),
+            (
+                within(owners, 1, MAX_AGENT_OWNERS),
+                "the owners are invalid",
+            ),
+            (within(keys, least_keys, MAX_KEYS), "the keys are invalid"),
+            (
+                within(grant_sets, 0, MAX_AGENT_GRANT_SETS),
+                "the grant sets are invalid",
+            ),
+            (grants.len() <= MAX_GRANTS, "there are too many grants"),
+            (
+                templates.len() <= MAX_TEMPLATES,
+                "there are too many templates",
+            ),
+            (
+                description.len() <= MAX_DESCRIPTION_BYTES,
+                "the description is too long",
+            ),
+            (
+                owners.iter().all(|it| state.owner(it).is_some()),
+                "an owner is unknown",
+            ),
+            (
+                grant_sets.iter().all(|it| state.grant_set(it).is_some()),
+                "a grant set is unknown",
+            ),
+            (
+                registered_at <= changed_at && *changed_at <= state.revision(),
+                "the revisions are out of order",
+            ),
+        ];
+        checks.into_iter().try_for_each(|(holds, what)| {
+            ensure(
+                holds,
+                format_args!("the stored record of agent {id}: {what}"),
+            )
+        })
+    }
+}
+
+/// Whether each grant of `former` is covered by one of `next`.
+pub(crate) fn covers(next: &[Grant], former: &[Grant], version: u32) -> bool {
+    former.iter().all(|old| is_covered(old, next, version))
+}
+
+/// Whether one of `others` permits everything that `grant` permits at a cluster version.
+///
+/// Only a grant that opens a connection covers another one that opens it. That holds before the
+/// connection is created, too: a grant that was added beside `*` without approval would otherwise
+/// open it later.
+pub(crate) fn is_covered(grant: &Grant, others: &[Grant], version: u32) -> bool {
+    let connection = grant.connection_name();
+    let connection = connection.filter(|_| version >= GATEWAYS_SINCE);
+    let has_connection = |it: &Grant| connection.is_none() || it.connection_name() == connection;
+    (others.iter()).any(|other| other.covers(grant) && has_connection(other))
+}
+
+fn all_in<T: Ord>(former: &[T], next: &[T]) -> bool {
+    former.iter().all(|item| next.binary_search(item).is_ok())
+}
+
+/// Orders 0, which stands for no limit, after every limit.
+pub(crate) const fn unlimited_last(limit: u64) -> u64 {
+    match limit {
+        0 => u64::MAX,
+        limit => limit,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn grant(audience: &str, scope: &str) -> Grant {
+        Grant {
+            audience: audience.parse().unwrap(),
+            scopes: vec![scope.parse().unwrap()],
+            max_ttl_seconds: 60,
+            bearer: false,
+            limited: None,
+        }
+    }
+
+    fn keys<const N: usize>(bytes: [u8; N]) -> Box<[KeyThumbprint]> {
+        bytes
+            .map(|byte| KeyThumbprint::from_bytes([byte; 32]))
+            .into()
+    }
+
+    fn names<T: std::str::FromStr<Err: std::fmt::Debug>>(names: &[&str]) -> Box<[T]> {
+        names.iter().map(|name| name.parse().unwrap()).collect()
+    }
+
+    fn agent() -> AgentSpec {
+        AgentSpec {
+            id: "spiffe://example.org/a".parse().unwrap(),
+            keys: keys([1, 2]),
+            terms: Arc::new(AgentTerms {
+                owners: names(&["alice", "bob"]),
+                grants: [grant("files", "read"), grant("mail", "send:*")].into(),
+                grant_sets: names(&["base"]),
+                limits: Limits { rate: 10 },
+            }),
+            expires_at: 1_000,
+            description: "".into(),
+        }
+    }
+
+    fn tightened_by(change: impl FnOnce(&mut AgentSpec)) -> bool {
+        let mut next = agent();
+        change(&mut next);
+        next.tightens(&agent(), GATEWAYS_SINCE)
+    }
+
+    #[test]
+    fn widening_or_cosmetic_changes_do_not_tighten_a_registration() {
+        assert!(!tightened_by(|_| ()));
+        assert!(!tightened_by(|next| next.description = "other".into()));
+        assert!(!tightened_by(|next| next.expires_at = 1_001));
+        assert!(!tightened_by(|next| next.expires_at = 0));
+        assert!(!tightened_by(|next| next.terms_mut().limits.rate = 11));
+        assert!(!tightened_by(|next| next.terms_mut().limits.rate = 0));
+        assert!(!tightened_by(|next| next.keys = keys([1, 2, 3])));
+        let more = || names(&["base", "more"]);
+        assert!(!tightened_by(|next| next.terms_mut().grant_sets = more()));
+        let all = || [grant("*", "*")].into();
+        assert!(!tightened_by(|next| next.terms_mut().grants = all()));
+        assert!(!tightened_by(|next| next.terms_mut().grants.reverse()));
+    }
+
+    #[test]
+    fn narrowing_access_or_changing_owners_tightens_a_registration() {
+        let owners = |owners: &[&str]| {
+            let owners = names(owners);
+            tightened_by(|next| next.terms_mut().owners = owners)
+        };
+        assert!(owners(&["alice"]));
+        assert!(owners(&["alice", "bob", "carol"]), "another owner");
+        assert!(tightened_by(|next| next.keys = keys([1, 3])));
+        let fewer = || [grant("files", "*")].into();
+        assert!(tightened_by(|next| next.terms_mut().grants = fewer()));
+        assert!(tightened_by(|next| next.terms_mut().grants = [].into()));
+        assert!(tightened_by(|next| next.terms_mut().grant_sets = [].into()));
+        assert!(tightened_by(|next| next.terms_mut().limits.rate = 9));
+        assert!(tightened_by(|next| next.expires_at = 999));
+    }
+
+    #[test]
+    fn adding_a_rate_or_expiry_tightens_an_unlimited_registration() {
+        let mut unlimited = agent();
+        unlimited.terms_mut().limits.rate = 0;
+        unlimited.expires_at = 0;
+        let mut slower = unlimited.clone();
+        slower.terms_mut().limits.rate = u32::MAX;
+        assert!(slower.tightens(&unlimited, GATEWAYS_SINCE));
+        let mut shorter = unlimited.clone();
+        shorter.expires_at = u64::MAX;
+        // An expiry of `u64::MAX` is equivalent to no expiry.
+        assert!(!shorter.tightens(&unlimited, GATEWAYS_SINCE));
+        shorter.expires_at = u64::MAX - 1;
+        assert!(shorter.tightens(&unlimited, GATEWAYS_SINCE));
+    }
+}

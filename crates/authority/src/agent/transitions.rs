@@ -1,0 +1,223 @@
+//! Registering, updating and removing agents.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chancery_credential::{OwnerName, Revision, SpiffeId, Subject};
+
+use crate::access::role::Role;
+use crate::agent::{AgentRecord, AgentSpec};
+use crate::bounds::MAX_AGENTS_AT_ONCE;
+use crate::command::event::{Answer, Event};
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
+use crate::state::key_holders::Holder;
+use crate::state::row::{Row, RowKey};
+use crate::suspension::SuspensionRecord;
+use crate::suspension::link::Linked;
+use crate::transition::{TargetState, Transition};
+
+impl Transition<'_> {
+    /// The id of a removed agent may be registered again. Its watermark keeps the previous tokens
+    /// revoked, and its suspension, if there is one, still applies.
+    pub(crate) fn register_agent(&mut self, spec: &AgentSpec) -> Result<Answer, Rejection> {
+        if self.state.agent(&spec.id).is_none() {
+            self.check_agent(spec)?;
+            self.put_new_agent(spec, Box::default());
+        } else {
+            self.check_registration(spec)?;
+            self.put_registration(spec, Box::default());
+        }
+        Ok(Answer::Agent(spec.id.clone()))
+    }
+
+    /// Registers all of the agents or none. A rejection names the agent that caused it.
+    pub(crate) fn register_agents(&mut self, specs: &[AgentSpec]) -> Result<Answer, Rejection> {
+        if specs.is_empty() || specs.len() > MAX_AGENTS_AT_ONCE {
+            return Err(Rejection::new(Reason::AgentsCount, specs.len()));
+        }
+        let (mut ids, mut holders) = (BTreeSet::new(), BTreeMap::new());
+        for spec in specs {
+            self.check_registration(spec)
+                .map_err(|rejection| rejection.of_agent(&spec.id))?;
+            if !ids.insert(&spec.id) {
+                return Err(Rejection::new(Reason::AgentTwice, &spec.id));
+            }
+            for key in &spec.keys {
+                let other = holders.insert(key, &spec.id);
+                if let Some(other) = other.filter(|other| **other != spec.id) {
+                    let both = format_args!("{key} (agents {other} and {})", spec.id);
+                    return Err(Rejection::new(Reason::KeyTwice, both));
+                }
+            }
+        }
+        // A dry run needs only the checks above.
+        if matches!(self.state, TargetState::Live(_)) {
+            for spec in specs {
+                self.put_registration(spec, Box::default());
+            }
+        }
+        Ok(Answer::Nothing)
+    }
+
+    fn check_registration(&self, spec: &AgentSpec) -> Result<(), Rejection> {
+        let own = Holder::Agent(spec.id.clone());
+        if self.state.agent(&spec.id).is_some() && !self.is_replaceable(&own) {
+            return Err(Rejection::new(Reason::AgentExists, &spec.id));
+        }
+        self.check_agent(spec)
+    }
+
+    pub(crate) fn put_registration(&mut self, spec: &AgentSpec, templates: Box<[SpiffeId]>) {
+        self.expire(&Holder::Agent(spec.id.clone()));
+        self.put_new_agent(spec, templates);
+    }
+
+    fn put_new_agent(&mut self, spec: &AgentSpec, templates: Box<[SpiffeId]>) {
+        if self.state.is_removed(&spec.id) {
+            self.unlink(Subject::Agent(spec.id.clone()), Linked::Removal);
+        }
+        let record = AgentRecord {
+            spec: spec.in_order(),
+            registered_at: self.revision,
+            changed_at: self.revision,
+            templates,
+        };
+        self.keys_changed(&record.keys);
+        self.put_agent(record);
+    }
+
+    pub(crate) fn update_agent(
+        &mut self,
+        spec: &AgentSpec,
+        keep_tokens: bool,
+        changed_at: Option<Revision>,
+    ) -> Result<Answer, Rejection> {
+        let former = self.known_agent(&spec.id)?;
+        if changed_at.is_some_and(|changed_at| changed_at != former.changed_at) {
+            return Err(Rejection::new(Reason::AgentChanged, &spec.id));
+        }
+        self.check_agent(spec)?;
+        let next = AgentRecord {
+            spec: spec.in_order(),
+            registered_at: former.registered_at,
+            changed_at: self.revision,
+            templates: former.templates.clone(),
+        };
+        let narrowed = next.tightens(&former, self.state.version());
+        let only_grants = narrowed && !next.tightens_beyond_grants(&former, self.state.version());
+        let (lost, gained) = (
+            missing(&former.keys, &next.keys),
+            missing(&next.keys, &former.keys),
+        );
+        self.keys_changed(&lost);
+        self.keys_changed(&gained);
+        self.link_keys(&spec.id, &lost);
+        self.note_removed_keys(&spec.id, &lost);
+        let suspended = self.inherit_suspension(&former, &next.terms.owners);
+        let joined = missing(&next.terms.owners, &former.terms.owners);
+        let left = missing(&former.terms.owners, &next.terms.owners);
+        self.put_agent(next);
+
+        let is_suspended = |it: &OwnerName| self.state.is_suspended(&Subject::Owner(it.clone()));
+        if self.has_effects() && joined.iter().chain(&left).any(is_suspended) {
+            self.drop_enrolments_of(&spec.id);
+        }
+        // Kept tokens do not name the new owners.
+        let revokes = suspended
+            || narrowed && !keep_tokens
+            || !(joined.into_iter()).all(|it| self.link_tokens(Subject::Owner(it), &spec.id));
+        if revokes {
+            self.revoke_tokens_of(Subject::Agent(spec.id.clone()));
+            if only_grants {
+                self.emit(Event::OnlyGrantsNarrowed);
+            }
+        }
+        if narrowed {
+            self.emit(Event::StandingLost);
+        }
+        Ok(Answer::TokensRevoked(revokes))
+    }
+
+    pub(crate) fn remove_agent(&mut self, id: &SpiffeId) -> Result<Answer, Rejection> {
+        let former = self.known_agent(id)?;
+        self.inherit_suspension(&former, &[]);
+        self.note_removed_keys(id, &former.keys);
+        if self.has_limits() {
+            let (actor, now_ms) = (self.actor, self.now.calendar_ms());
+            self.link_limits(&former, |state, it| {
+                state.binding_limit(actor, it, now_ms).is_some()
+            });
+        }
+        self.drop_agent(&former, true);
+        self.revoke_tokens_of(Subject::Agent(id.clone()));
+        self.emit(Event::StandingLost);
+        Ok(Answer::Nothing)
+    }
+
+    /// Drops a registration. If `is_final`, no template registers the agent again.
+    pub(crate) fn drop_agent(&mut self, agent: &AgentRecord, is_final: bool) {
+        let id = &agent.id;
+        self.link_agent(id, &agent.keys);
+        if is_final && (!agent.templates.is_empty() || self.state.templates_for(id).count() > 0) {
+            self.link(Subject::Agent(id.clone()), Linked::Removal);
+        }
+        self.erase(RowKey::Agent(id.clone()));
+        self.emit(Event::AgentChanged(id.clone()));
+        self.keys_changed(&agent.keys);
+    }
+
+    fn drop_enrolments_of(&mut self, agent: &SpiffeId) {
+        for secret in self.state.tables.enrolments_of(agent).collect::<Vec<_>>() {
+            self.erase(RowKey::Enrolment(secret));
+        }
+    }
+
+    /// The rule of cluster versions 2 to 11, which `bypass` replaces: suspends an agent that loses a
+    /// suspended owner, unless a responder makes the change. Returns whether it did; the agent's
+    /// tokens have to be revoked then.
+    fn inherit_suspension(&mut self, agent: &AgentRecord, owners: &[OwnerName]) -> bool {
+        let by_responder = match self.actor {
+            Actor::Operator(name) => (self.state.operator(name))
+                .is_some_and(|operator| operator.roles.contains(Role::Responder)),
+            _ => false,
+        };
+        if self.state.version() < 2 || self.has_effects() || by_responder {
+            return false;
+        }
+        let left = (agent.terms.owners.iter()).filter(|owner| !owners.contains(owner));
+        let suspension = left
+            .filter_map(|owner| self.state.suspension(&Subject::Owner(owner.clone())))
+            .max_by_key(|record| record.asked_ms)
+            .cloned();
+        let subject = Subject::Agent(agent.id.clone());
+        let Some(record) = suspension.filter(|_| !self.state.is_suspended(&subject)) else {
+            return false;
+        };
+        let since = self.revision;
+        self.put(Row::Suspension(
+            subject,
+            SuspensionRecord { since, ..record },
+        ));
+        true
+    }
+
+    fn known_agent(&self, id: &SpiffeId) -> Result<Arc<AgentRecord>, Rejection> {
+        let record = self.state.agent(id).cloned();
+        record.ok_or_else(|| Rejection::new(Reason::AgentUnknown, id))
+    }
+
+    pub(crate) fn put_agent(&mut self, record: AgentRecord) {
+        let id = record.id.clone();
+        self.forget_removed_keys(&record.keys);
+        self.unlink_tombstones(&record);
+        self.put(Row::Agent(Arc::new(record)));
+        self.emit(Event::AgentChanged(id));
+    }
+}
+
+/// The items of `list` that `other` lacks.
+fn missing<T: Clone + PartialEq>(list: &[T], other: &[T]) -> Vec<T> {
+    let missing = list.iter().filter(|item| !other.contains(item));
+    missing.cloned().collect()
+}

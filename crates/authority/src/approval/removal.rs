@@ -1,0 +1,146 @@
+//! Commands that remove or restrict an operator. With two-person approval, the target of such a
+//! command cannot obstruct it.
+
+use std::sync::Arc;
+
+use chancery_credential::{PrincipalName, Revision};
+
+use crate::access::gains::Gain;
+use crate::access::role::Roles;
+use crate::agent::unlimited_last;
+use crate::approval::PendingRecord;
+use crate::bounds::EFFECTS_SINCE;
+use crate::command::Command;
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::{Actor, Stamped};
+use crate::principal::operator::{OperatorChange, OperatorRecord};
+use crate::state::State;
+
+impl State {
+    /// The operators, other than the actor, whom a command removes, signs out or narrows.
+    pub(crate) fn targets(&self, actor: &Actor, command: &Command) -> Vec<&Arc<OperatorRecord>> {
+        let signed_out = |platform: &PrincipalName, rules| self.signed_out_by(platform, rules);
+        let mut targets = match command {
+            Command::RemoveOperator(name) => Vec::from_iter(self.operator(name)),
+            Command::UpdateOperator(change) => {
+                Vec::from_iter(self.operator(&change.name).filter(|it| narrows(change, it)))
+            }
+            Command::PutPlatform(spec) => signed_out(&spec.name, Some(spec)),
+            Command::RemovePlatform(name) => signed_out(name, None),
+            _ => Vec::new(),
+        };
+        targets.retain(|target| !actor.is_operator(&target.name));
+        targets
+    }
+
+    /// Whether a command takes something away from another operator.
+    pub(crate) fn is_removal(&self, actor: &Actor, command: &Command) -> bool {
+        !self.targets(actor, command).is_empty()
+    }
+
+    /// [`check_no_obstruction`](Self::check_no_obstruction) for a command that needs no approval.
+    pub(crate) fn check_unobstructive(&self, stamped: &Stamped) -> Result<(), Rejection> {
+        let (actor, command) = (&stamped.meta.actor, &stamped.command);
+        if self.version() < EFFECTS_SINCE {
+            return Ok(());
+        }
+        // Only somebody who could approve a removal may decline it.
+        if let Command::Decline(number) = command
+            && let Some(pending) = self.pending(*number)
+            && self.is_removal(&pending.meta.actor, &pending.command)
+        {
+            let roles = self.operator_of(actor).map_or(Roles::NONE, |it| it.roles);
+            self.check_may_send(&pending.command, actor, roles)?;
+        }
+        self.check_no_obstruction(&[actor], command)
+    }
+
+    /// Rejects a command that declines or overtakes the pending removal of one of `operators`: its
+    /// sender and its approver.
+    pub(crate) fn check_no_obstruction(
+        &self,
+        operators: &[&Actor],
+        command: &Command,
+    ) -> Result<(), Rejection> {
+        let dropped = match command {
+            Command::Decline(number) => vec![*number],
+            // Otherwise a stolen key could disable every approver, by asking for their removal.
+            Command::RemoveOperator(_) | Command::RemovePlatform(_) => return Ok(()),
+            _ => [
+                self.overtaken_by(command),
+                self.losing_a_key_to(operators, command),
+            ]
+            .concat(),
+        };
+        let is_obstructed = |pending: &&Arc<PendingRecord>| {
+            let targets = self.targets(&pending.meta.actor, &pending.command);
+            let is_target = |it: &&Actor| targets.iter().any(|to| self.is_same_person(it, to));
+            !pending.has_ended(self.calendar_ms()) && operators.iter().any(is_target)
+        };
+        let mut dropped = dropped.into_iter().filter_map(|it| self.pending(it));
+        match dropped.find(is_obstructed) {
+            Some(pending) => Err(Rejection::new(Reason::PendingRemoval, pending.number)),
+            None => Ok(()),
+        }
+    }
+
+    /// Stops an operator whose own removal is pending from removing or restricting a permanent
+    /// admin, which could leave too few admins to complete that removal. The admin who requested it
+    /// is not protected, or a stolen key could disable every approver by requesting their removal.
+    pub(crate) fn check_leaves_approvers(
+        &self,
+        operator: &Actor,
+        change: &PendingRecord,
+    ) -> Result<(), Rejection> {
+        let is_against = |pending: &&Arc<PendingRecord>| {
+            let targets = self.targets(&pending.meta.actor, &pending.command);
+            pending.number != change.number
+                && !pending.has_ended(self.calendar_ms())
+                && targets.iter().any(|it| self.is_same_person(operator, it))
+        };
+        let against: Vec<_> = self.all_pending().filter(is_against).collect();
+        let is_bystander = |admin: &&Arc<OperatorRecord>| {
+            admin.is_lasting_admin()
+                && !operator.is_operator(&admin.name)
+                && !(against.iter()).any(|it| it.meta.actor.is_operator(&admin.name))
+        };
+        let targets = self.targets(&change.meta.actor, &change.command);
+        match against.first().filter(|_| targets.iter().any(is_bystander)) {
+            Some(pending) => Err(Rejection::new(Reason::PendingRemoval, pending.number)),
+            None => Ok(()),
+        }
+    }
+
+    /// The pending changes that give an operator a key which this command would take first.
+    fn losing_a_key_to(&self, operators: &[&Actor], command: &Command) -> Vec<Revision> {
+        let sender = operators.last().filter(|_| !self.tables.pending.is_empty());
+        let effects = sender.into_iter().flat_map(|it| self.gains(it, command));
+        let gains: Vec<_> = effects.flat_map(|effect| effect.gains).collect();
+        let losing = self.all_pending().filter(|pending| match &pending.command {
+            Command::UpdateOperator(change) => {
+                (change.keys.added.iter()).any(|key| gains.contains(&Gain::Key(*key)))
+            }
+            _ => false,
+        });
+        losing.map(|pending| pending.number).collect()
+    }
+}
+
+fn narrows(change: &OperatorChange, before: &OperatorRecord) -> bool {
+    let OperatorChange {
+        name: _,
+        roles,
+        keys,
+        expires_at,
+        owners,
+    } = change;
+    let has_fewer_owners = |owners: &Vec<_>| {
+        let keeps_all =
+            !before.owners.is_empty() && before.owners.iter().all(|it| owners.contains(it));
+        !owners.is_empty() && !keeps_all
+    };
+    !keys.removed.is_empty()
+        || roles.is_some_and(|roles| before.roles.iter().any(|role| !roles.contains(role)))
+        || expires_at.is_some_and(|at| unlimited_last(at) < unlimited_last(before.expires_at))
+        || owners.as_ref().is_some_and(has_fewer_owners)
+}

@@ -1,0 +1,159 @@
+//! Which gains affect a sensitive audience, and therefore need two-person approval.
+
+use std::sync::Arc;
+
+use chancery_credential::{AudiencePattern, Grant, GrantSetName, SpiffeId};
+
+use crate::access::gains::{Gain, Grantee};
+use crate::agent::AgentTerms;
+use crate::bounds::EFFECTS_SINCE;
+use crate::command::Command;
+use crate::identity_provider::rule::PlatformRule;
+use crate::state::State;
+
+/// The state as two-person approval sees it. From cluster version 12 on, that is the current state
+/// together with every pending change: otherwise one operator could join a grant set while its
+/// sensitive grant waits, and gain it when somebody else approves.
+pub struct Sensitivity<'a> {
+    state: &'a State,
+    pending: Vec<&'a Command>,
+    sensitive: Vec<&'a AudiencePattern>,
+}
+
+impl State {
+    /// The view by which gains are classified at the wall clock time `now_ms`.
+    #[must_use]
+    pub fn sensitivity(&self, now_ms: u64) -> Sensitivity<'_> {
+        let pending = self.all_pending().filter(|it| !it.has_ended(now_ms));
+        let pending = pending.filter(|_| self.version() >= EFFECTS_SINCE);
+        let pending: Vec<_> = pending.map(|it| &it.command).collect();
+        let proposed = pending.iter().filter_map(|command| match command {
+            Command::SetSettings(change) => change.sensitive.as_ref(),
+            _ => None,
+        });
+        let present = self.settings().map(|settings| &settings.sensitive);
+        Sensitivity {
+            state: self,
+            sensitive: present.into_iter().chain(proposed).flatten().collect(),
+            pending,
+        }
+    }
+}
+
+impl<'a> Sensitivity<'a> {
+    /// Whether a gain widens access to a sensitive audience.
+    #[must_use]
+    pub fn is_sensitive(&self, grantee: &Grantee, gain: &Gain) -> bool {
+        if self.state.version() < EFFECTS_SINCE {
+            return self.was_sensitive(grantee, gain);
+        }
+        let overlaps = |audience: &AudiencePattern| {
+            (self.sensitive.iter()).any(|sensitive| sensitive.may_overlap(audience))
+        };
+        match (grantee, gain) {
+            (_, Gain::Audience(audience)) => overlaps(&audience.clone().into()),
+            (Grantee::Budget(key), _) => {
+                let audience = format!("connection:{}", key.connection).parse();
+                audience.ok().is_none_or(|it| overlaps(&it))
+            }
+            (Grantee::Service { audiences, .. }, _) => {
+                audiences.iter().any(|it| overlaps(&it.clone().into()))
+            }
+            _ => (self.reach(grantee, gain).iter()).any(|grant| overlaps(&grant.audience)),
+        }
+    }
+
+    /// The grants that a gain gives access to, or gives to somebody else.
+    #[must_use]
+    pub fn reach<'b>(&'b self, grantee: &'b Grantee, gain: &'b Gain) -> Vec<&'b Grant> {
+        match gain {
+            Gain::Grant(grant) => vec![grant],
+            Gain::GrantSet(name) => self.grants_of_set(name),
+            Gain::Rule(rule) => self.grants_of_rule(rule),
+            Gain::Key(_)
+            | Gain::EnrolmentSecret
+            | Gain::Owner(_)
+            | Gain::Rate(_)
+            | Gain::Expiry(_) => match grantee {
+                Grantee::Agent { id, after, .. } => {
+                    // An update drops the agent's pending updates, but a new enrolment secret does
+                    // not, so their grants count for it.
+                    let pending = self.pending_terms(id);
+                    let pending = pending.filter(|_| *gain == Gain::EnrolmentSecret);
+                    let terms = std::iter::once(after).chain(pending);
+                    terms.flat_map(|terms| self.grants_of(terms)).collect()
+                }
+                Grantee::GrantSet(name) => self.grants_of_set(name),
+                _ => Vec::new(),
+            },
+            // The owner's budgets no longer limit the agent.
+            Gain::LeavesOwner(owner) => {
+                let Grantee::Agent { after, .. } = grantee else {
+                    return Vec::new();
+                };
+                let is_limited = |name: &str| self.state.has_owner_budget(owner, name);
+                let mut grants = self.grants_of(after);
+                grants.retain(|grant| grant.connection_name().is_some_and(is_limited));
+                grants
+            }
+            // A registration's grants are gains of their own.
+            Gain::Registration
+            | Gain::LeavesGrantSet(_)
+            | Gain::Role(_)
+            | Gain::AllOwners
+            | Gain::Audience(_)
+            | Gain::Setting { .. } => Vec::new(),
+        }
+    }
+
+    /// The rule of cluster versions 10 and 11, which nodes must apply until the version is raised.
+    /// It has fewer kinds of gain, ignores a grant that the agent already has through another
+    /// grant set, and compares audiences exactly.
+    fn was_sensitive(&self, grantee: &Grantee, gain: &Gain) -> bool {
+        let had = match (grantee, gain) {
+            (Grantee::Agent { before, .. }, Gain::Grant(_) | Gain::GrantSet(_)) => {
+                before.as_ref().map(|terms| self.grants_of(terms))
+            }
+            (_, Gain::Grant(_) | Gain::Key(_) | Gain::Expiry(_) | Gain::EnrolmentSecret) => None,
+            _ => return false,
+        };
+        let is_new = |grant: &&Grant| !had.iter().flatten().any(|old| old.covers(grant));
+        let mut new = self.reach(grantee, gain).into_iter().filter(is_new);
+        new.any(|Grant { audience, .. }| {
+            (self.sensitive.iter()).any(|it| it.covers(audience) || audience.covers(it))
+        })
+    }
+
+    fn grants_of<'b>(&'b self, terms: &'b AgentTerms) -> Vec<&'b Grant> {
+        let of_sets = (terms.grant_sets.iter()).flat_map(|name| self.grants_of_set(name));
+        terms.grants.iter().chain(of_sets).collect()
+    }
+
+    fn grants_of_set(&self, set: &GrantSetName) -> Vec<&'a Grant> {
+        let present = self.state.grant_set(set).map(|set| &*set.grants);
+        let proposed = self.pending.iter().filter_map(|command| match command {
+            Command::PutGrantSet { name, grants, .. } if name == set => Some(&**grants),
+            _ => None,
+        });
+        present.into_iter().chain(proposed).flatten().collect()
+    }
+
+    /// The grants of the agent, the template or the people that a rule names.
+    fn grants_of_rule(&self, rule: &PlatformRule) -> Vec<&Grant> {
+        if let Some(people) = &rule.people {
+            return self.grants_of_set(&people.grant_set);
+        }
+        let ids = rule.agent.parse().into_iter().chain(rule.like.clone());
+        let agents = ids.filter_map(|id: SpiffeId| self.state.agent(&id));
+        agents.flat_map(|it| self.grants_of(&it.terms)).collect()
+    }
+
+    fn pending_terms<'b>(&'b self, id: &'b SpiffeId) -> impl Iterator<Item = &'b Arc<AgentTerms>> {
+        self.pending
+            .iter()
+            .filter_map(move |command| match command {
+                Command::UpdateAgent { spec, .. } if spec.id == *id => Some(&spec.terms),
+                _ => None,
+            })
+    }
+}

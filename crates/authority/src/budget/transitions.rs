@@ -1,0 +1,199 @@
+//! Budgets, and the slices that gateways lease of them.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use chancery_credential::{ConnectionName, Subject};
+
+use crate::budget::{
+    BUDGET_SIGNAL, BudgetKey, BudgetLedger, BudgetRecord, BudgetSubject, BudgetUnit,
+    MAX_BUDGET_FINDINGS, MAX_BUDGET_LIMIT, MAX_BUDGETS, MAX_SLICE_REPORTS, SliceReport,
+};
+use crate::command::event::{Answer, Event};
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
+use crate::finding::{FindingRecord, MAX_FINDING_BYTES};
+use crate::state::row::{Row, RowKey};
+use crate::transition::{Transition, refuse};
+
+/// The size of the rows that one command's reports rewrite. Further reports are skipped as if they
+/// were lost, which the gateway sees by their sequence numbers. All 4,096 fit unless their budgets
+/// have more than eight slices or very long subjects.
+const MAX_LEASED_BYTES: usize = 3 << 20;
+
+impl Transition<'_> {
+    pub(crate) fn put_budget(&mut self, key: &BudgetKey, limit: u64) -> Result<Answer, Rejection> {
+        if limit > MAX_BUDGET_LIMIT {
+            return refuse(Reason::BudgetInvalid, "its limit is above 10^15");
+        }
+        let connection = self.state.connection(key.connection.as_str());
+        let Some(connection) = connection.and_then(|it| it.current.as_ref()) else {
+            return refuse(Reason::ConnectionUnknown, &key.connection);
+        };
+        if key.unit == BudgetUnit::Tokens && !connection.spec.mcp_path.is_empty() {
+            let why = "an MCP server reports no model tokens";
+            return refuse(Reason::BudgetInvalid, why);
+        }
+        let mut record = match self.state.budget(key) {
+            Some(former) => BudgetRecord::clone(former),
+            None if self.state.budget_count() >= MAX_BUDGETS => {
+                return refuse(Reason::BudgetsFull, MAX_BUDGETS);
+            }
+            None => BudgetRecord {
+                id: self.revision,
+                key: key.clone(),
+                asked_ms: 0,
+                warned: false,
+                ledger: BudgetLedger::new(key.period, limit),
+            },
+        };
+        self.check_not_outdated(record.asked_ms, format_args!("the budget for {key}"))?;
+        record.asked_ms = record.asked_ms.max(self.asked_ms_to_record());
+        record.ledger.limit = limit;
+        // A raised limit gets a finding of its own.
+        record.warned &= is_nearly_spent(&record.ledger, self.now.calendar_ms());
+        self.put(Row::Budget(Arc::new(record)));
+        if self.has_limits() {
+            self.revoke_kept_tokens(&match &key.subject {
+                BudgetSubject::Agent(id) => Subject::Agent(id.clone()),
+                BudgetSubject::Owner(name) => Subject::Owner(name.clone()),
+            });
+        }
+        self.emit(Event::ConnectionsChanged);
+        Ok(Answer::Nothing)
+    }
+
+    pub(crate) fn remove_budget(&mut self, key: &BudgetKey) -> Result<Answer, Rejection> {
+        let Some(record) = self.state.budget(key) else {
+            return refuse(Reason::BudgetUnknown, key);
+        };
+        self.check_not_outdated(record.asked_ms, format_args!("the budget for {key}"))?;
+        self.erase(RowKey::Budget(record.id));
+        self.emit(Event::ConnectionsChanged);
+        Ok(Answer::Nothing)
+    }
+
+    /// A deletion writes only the budget's id, so one command can remove all budgets.
+    pub(crate) fn remove_budgets_at(&mut self, connection: &ConnectionName) {
+        let all = self.state.tables.budget_ids.iter();
+        let own = all.filter(|(key, _)| key.connection == *connection);
+        for id in own.map(|(_, id)| *id).collect::<Vec<_>>() {
+            self.erase(RowKey::Budget(id));
+        }
+    }
+
+    pub(crate) fn lease_budgets(&mut self, reports: &[SliceReport]) -> Result<Answer, Rejection> {
+        if !matches!(self.actor, Actor::Service(name) if self.state.gateway(name).is_some()) {
+            return refuse(Reason::RoleMissing, self.actor);
+        }
+        if reports.len() > MAX_SLICE_REPORTS {
+            return refuse(Reason::SliceReportsCount, reports.len());
+        }
+        let (gateways, now_ms) = (self.state.tables.gateways.len(), self.now.calendar_ms());
+        let (mut bytes, mut nearly_spent) = (0, Vec::new());
+        for report in reports {
+            let Some(former) = self.state.budget_by_id(report.budget) else {
+                continue;
+            };
+            let mut record = BudgetRecord::clone(former);
+            record.ledger.report(report, gateways, now_ms);
+            let was_warned = former.warned && former.ledger.resets_ms == record.ledger.resets_ms;
+            record.warned = was_warned || is_nearly_spent(&record.ledger, now_ms);
+            if record == **former {
+                continue;
+            }
+            bytes += stored_bytes(&record);
+            if bytes > MAX_LEASED_BYTES {
+                break;
+            }
+            let record = Arc::new(record);
+            if record.warned && !was_warned {
+                nearly_spent.push(Arc::clone(&record));
+            }
+            self.put(Row::Budget(record));
+        }
+        if !nearly_spent.is_empty() {
+            self.raise_budget_finding(&nearly_spent);
+        }
+        Ok(Answer::Nothing)
+    }
+
+    /// A finding's number is its revision, so the budgets of one command share one.
+    fn raise_budget_finding(&mut self, budgets: &[Arc<BudgetRecord>]) {
+        let now_ms = self.now.calendar_ms();
+        let own = || (self.state.findings()).filter(|it| *it.signal == *BUDGET_SIGNAL);
+        let over = match own().count() >= MAX_BUDGET_FINDINGS {
+            true => {
+                let oldest = own().min_by_key(|it| (it.closed.is_none(), it.number));
+                Vec::from_iter(oldest.map(|it| it.number))
+            }
+            false => self.state.findings_over(now_ms),
+        };
+        for number in over {
+            self.erase(RowKey::Finding(number));
+        }
+        let subject = budgets.first().map(|it| &it.key.subject);
+        let agent = match subject.filter(|one| budgets.iter().all(|it| it.key.subject == **one)) {
+            Some(BudgetSubject::Agent(id)) => Some(id.clone()),
+            Some(BudgetSubject::Owner(_)) | None => None,
+        };
+        self.put(Row::Finding(Arc::new(FindingRecord {
+            number: self.revision,
+            what: describe(budgets, agent.is_none(), now_ms).into(),
+            agent,
+            signal: BUDGET_SIGNAL.into(),
+            is_alert: false,
+            strength: budgets.len() as u64,
+            raised_ms: now_ms,
+            slowed: None,
+            slowed_by_nodes_ms: None,
+            closed: None,
+            held_ms: None,
+        })));
+        self.emit(Event::FindingsChanged);
+    }
+}
+
+fn is_nearly_spent(ledger: &BudgetLedger, now_ms: u64) -> bool {
+    let spent = ledger.usage(now_ms).spent;
+    spent > 0 && spent.saturating_mul(5) >= ledger.limit.saturating_mul(4)
+}
+
+/// An upper bound of a row's size on disk.
+fn stored_bytes(record: &BudgetRecord) -> usize {
+    let subject = match &record.key.subject {
+        BudgetSubject::Agent(id) => id.as_str(),
+        BudgetSubject::Owner(name) => name.as_str(),
+    };
+    160 + subject.len() + 56 * record.ledger.slices.len()
+}
+
+/// The sentence of a finding. It names the first budgets, and counts the others.
+fn describe(budgets: &[Arc<BudgetRecord>], with_subjects: bool, now_ms: u64) -> String {
+    let mut text = match budgets.len() {
+        1 => "reached 80 % of a budget".to_owned(),
+        count => format!("reached 80 % of {count} budgets"),
+    };
+    let mut separator = ':';
+    for budget in budgets {
+        let BudgetKey {
+            connection,
+            subject,
+            unit,
+            period,
+        } = &budget.key;
+        let (spent, limit) = (budget.ledger.usage(now_ms).spent, budget.ledger.limit);
+        let mut part =
+            format!("{separator} {spent} of {limit} {unit}/{period} at connection {connection}");
+        if with_subjects {
+            // Writing to a string does not fail.
+            let _ = write!(part, " for {subject}");
+        }
+        if text.len() + part.len() > MAX_FINDING_BYTES - " ...".len() {
+            return text + " ...";
+        }
+        text.push_str(&part);
+        separator = ';';
+    }
+    text
+}

@@ -1,0 +1,72 @@
+//! The cluster as a whole: its ID, counters, version and clocks.
+//!
+//! A cluster starts with the bootstrap command, or with a `restore`. `wall_clock` explains how log
+//! time and wall clock time relate.
+
+mod bootstrap_transitions;
+pub(crate) mod restore;
+mod version_transitions;
+pub(crate) mod wall_clock;
+
+use chancery_credential::{Lineage, Revision};
+
+/// The cluster ID and the cluster-wide counters.
+#[derive(Copy, Clone, Debug, PartialEq, Eq)]
+pub struct MetaRecord {
+    /// Fixed when the cluster is created.
+    pub lineage: Lineage,
+    /// Greater than every number assigned.
+    pub next_issuer: u32,
+    /// Greater than every number assigned.
+    pub next_node: u64,
+    /// Tokens with an earlier `rev` are refused. Only rises; never after
+    /// `view_revision`, so that a token minted now is above it.
+    pub floor: Revision,
+    /// The last revision that changed the revocation view, other than its time. Never after the
+    /// applied revision.
+    pub view_revision: Revision,
+    /// The last revision under this cluster ID that removed a gateway. From cluster version 13 on.
+    pub gateway_removed_at: Option<Revision>,
+}
+
+/// The cluster version: which kinds of commands and rows every node knows. Without this record it
+/// is 1.
+#[derive(Copy, Clone, Debug, PartialEq, Eq)]
+pub struct VersionRecord {
+    /// At least 2, and at most [`CLUSTER_VERSION`](crate::CLUSTER_VERSION).
+    pub number: u32,
+    /// Never after the applied revision.
+    pub raised_at: Revision,
+}
+
+/// The offset between log time and the cluster wall clock. There is one from cluster version 2 on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CalendarRecord {
+    /// Log time minus the cluster wall clock, in milliseconds.
+    pub ahead_ms: i64,
+    /// The recent previous offsets, in the order in which they ended.
+    pub former: Box<[FormerCalendar]>,
+    /// The revision at which the cluster wall clock last went back so far that consumers have to
+    /// discard the time that they were sent before; 0: never. Never after the applied revision.
+    pub back_at: Revision,
+}
+
+/// An offset that the cluster wall clock had.
+#[derive(Copy, Clone, Debug, PartialEq, Eq)]
+pub struct FormerCalendar {
+    /// Log time minus the cluster wall clock, in milliseconds.
+    pub ahead_ms: i64,
+    /// The log time at which it ended, in milliseconds.
+    pub until_ms: u64,
+}
+
+/// How far the log has been applied, and the time.
+#[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClockRecord {
+    /// The last entry applied.
+    pub applied: Revision,
+    /// The greatest stamp so far, in milliseconds since the Unix epoch.
+    pub log_time_ms: u64,
+    /// The wall clock time that consumers were last sent, in seconds since the Unix epoch.
+    pub announced_time_s: u64,
+}

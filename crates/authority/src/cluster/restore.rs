@@ -1,0 +1,259 @@
+//! Restore: a cluster with a new cluster ID takes over the registry of a cluster whose nodes are
+//! gone. The registry comes from a backup, or from the disk of the last surviving node.
+//!
+//! No credential of the previous cluster is valid in the new one, because its signing keys are
+//! gone. The backup or disk may lack changes that were acknowledged, including suspensions.
+//! Everything is therefore suspended until an operator has reviewed the state.
+
+use std::sync::Arc;
+
+use chancery_credential::{
+    EpochNumber, KeyThumbprint, Lineage, NodeNumber, PrincipalName, Revision, Subject,
+};
+
+use crate::access::role::Role;
+use crate::bounds::{EFFECTS_SINCE, MAX_NODES};
+use crate::budget::BudgetRecord;
+use crate::command::Command;
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
+use crate::instance::InstanceRecord;
+use crate::node::{NodeRecord, NodeSpec};
+use crate::signing_key::EpochRecord;
+use crate::state::State;
+use crate::state::key_holders::Holder;
+use crate::state::row::{Row, RowKey, Table};
+use crate::suspension::SuspensionRecord;
+use crate::suspension::link::{Link, Linked};
+use crate::workload_ca::IssuingCaRecord;
+
+/// How far a restore advances each counter, because the previous cluster may have assigned more
+/// numbers after the backup.
+const REVISIONS: u64 = 1 << 32;
+const ISSUERS: u32 = 1 << 20;
+const EPOCHS: u64 = 1 << 20;
+const NODES: u64 = 100;
+/// Maximum number of the previous cluster's nodes, newest first, that stay on record so that their
+/// issuing CAs are revoked. The rest of the table is left for new nodes.
+const MOST_FORMER_NODES: usize = MAX_NODES / 2;
+
+impl Table {
+    /// Whether a restore keeps this table's rows. The other tables describe credentials, secrets
+    /// and requests that are valid only in the previous cluster.
+    #[must_use]
+    pub const fn is_inherited(self) -> bool {
+        !matches!(
+            self,
+            Self::Issuer | Self::Watermark | Self::RevokedToken | Self::Request | Self::Enrolment
+        )
+    }
+}
+
+/// The number of a restored cluster's first node, given the previous cluster's `next_node`.
+#[must_use]
+pub const fn first_node_after(next_node: u64) -> NodeNumber {
+    NodeNumber(next_node.saturating_add(NODES))
+}
+
+impl State {
+    /// The number that the next node will get.
+    #[must_use]
+    pub fn next_node(&self) -> u64 {
+        self.tables.meta.map_or(1, |meta| meta.next_node)
+    }
+
+    /// Turns the inherited rows into a restored cluster with a new cluster ID. Only the `survivor`
+    /// node remains a member, as a voter.
+    ///
+    /// # Errors
+    /// The state was never bootstrapped, or the survivor was removed or quarantined.
+    pub fn succeed(
+        &mut self,
+        lineage: Lineage,
+        survivor: Option<NodeNumber>,
+    ) -> Result<(), Rejection> {
+        let Some(mut meta) = self.tables.meta else {
+            return Err(Rejection::new(Reason::NotBootstrapped, ""));
+        };
+        if let Some(number) = survivor {
+            let node = self.node(number);
+            let node = node.ok_or_else(|| Rejection::new(Reason::NodeUnknown, number))?;
+            if !node.stands() {
+                return Err(Rejection::new(Reason::NodeLeaving, number));
+            }
+        }
+        let foreign: Vec<RowKey> = (self.rows())
+            .map(|row| row.key())
+            .filter(|key| !key.table().is_inherited())
+            .collect();
+        for key in foreign {
+            self.erase(key);
+        }
+
+        let began = Revision(self.revision().0.saturating_add(REVISIONS));
+        self.advance(began);
+        meta.lineage = lineage;
+        meta.next_issuer = meta.next_issuer.saturating_add(ISSUERS);
+        meta.next_node = first_node_after(meta.next_node).0;
+        (meta.floor, meta.view_revision) = (began, began);
+        meta.gateway_removed_at = None;
+        self.put(Row::Meta(meta));
+        let epoch = self.epoch().map_or(0, |epoch| epoch.number.0);
+        self.put(Row::Epoch(EpochRecord {
+            number: EpochNumber(epoch.saturating_add(EPOCHS)),
+            opened_at: began,
+            opened_at_ms: self.log_time_ms(),
+            emergency: false,
+        }));
+        self.leave_alone(survivor, began);
+        self.forget_runs();
+        self.settle_budgets();
+        // Log time does not advance until a node runs again. Every request to the previous cluster
+        // is therefore older than this, and cannot lift the suspension.
+        let asked_ms = self.log_time_ms();
+        let former = self.suspension(&Subject::Everything);
+        let record = SuspensionRecord {
+            since: former.map_or(began, |former| former.since),
+            asked_ms: former.map_or(asked_ms, |former| former.asked_ms.max(asked_ms)),
+            by: former.map_or_else(Vec::new, |former| former.by.clone()),
+        };
+        self.put(Row::Suspension(Subject::Everything, record));
+        for to in self
+            .links_from(&Subject::Everything)
+            .cloned()
+            .collect::<Vec<_>>()
+        {
+            let subject = Subject::Everything;
+            self.erase(RowKey::Link(Box::new(Link { subject, to })));
+        }
+        Ok(())
+    }
+
+    /// After [`succeed`](Self::succeed), lets only the operator with this key resume the cluster:
+    /// any other may have been removed since the backup. Returns that operator. Has no effect before
+    /// cluster version 12, or unless the operator may resume everything and has no expiry date.
+    pub fn reserve_resumption(&mut self, key: &KeyThumbprint) -> Option<PrincipalName> {
+        let Some(Holder::Operator(name)) = self.holder(key) else {
+            return None;
+        };
+        if self.version() < EFFECTS_SINCE || !self.can_resume_cluster(&name) {
+            return None;
+        }
+        let (subject, to) = (Subject::Everything, Linked::Restorer(name.clone()));
+        self.put(Row::Link(Box::new(Link { subject, to }), 0));
+        Some(name)
+    }
+
+    fn can_resume_cluster(&self, name: &PrincipalName) -> bool {
+        self.operator(name).is_some_and(|it| {
+            it.expires_at == 0 && it.roles.contains(Role::Responder) && it.owners.is_empty()
+        })
+    }
+
+    /// Until the operator who restored the cluster has resumed it, others may take access away, but
+    /// may not resume or grant anything, or change that operator.
+    pub(crate) fn check_restorer(&self, actor: &Actor, command: &Command) -> Result<(), Rejection> {
+        if self.tables.links.is_empty() || !matches!(actor, Actor::Operator(_)) {
+            return Ok(());
+        }
+        let restorer = self
+            .links_from(&Subject::Everything)
+            .find_map(|to| match to {
+                Linked::Restorer(name) if self.can_resume_cluster(name) => Some(name),
+                _ => None,
+            });
+        let Some(restorer) = restorer.filter(|name| !actor.is_operator(name)) else {
+            return Ok(());
+        };
+        let is_reserved = matches!(command, Command::Resume(_))
+            || (self.gains(actor, command).iter()).any(|effect| !effect.gains.is_empty())
+            || (self.targets(actor, command).iter()).any(|it| it.name == *restorer);
+        match is_reserved {
+            true => Err(Rejection::new(Reason::RestoreNotResumed, restorer)),
+            false => Ok(()),
+        }
+    }
+
+    /// Removes all nodes but the survivor. Those with an issuing CA stay on record, so that the root
+    /// revokes its certificates.
+    fn leave_alone(&mut self, survivor: Option<NodeNumber>, began: Revision) {
+        let former: Vec<Arc<NodeRecord>> = self.nodes().rev().cloned().collect();
+        for (count, node) in former.into_iter().enumerate() {
+            let number = node.number;
+            if Some(number) == survivor {
+                self.put(Row::Node(Arc::new(NodeRecord {
+                    votes: true,
+                    lead_asked_at: None,
+                    ..NodeRecord::clone(&node)
+                })));
+                continue;
+            }
+            match self.issuing_ca(number).cloned() {
+                Some(ca) if count < MOST_FORMER_NODES => {
+                    self.put(Row::IssuingCa(Arc::new(IssuingCaRecord {
+                        certificate: Box::default(),
+                        is_void: true,
+                        ..IssuingCaRecord::clone(&ca)
+                    })));
+                    self.put(Row::Node(Arc::new(NodeRecord {
+                        retiring: true,
+                        votes: false,
+                        lead_asked_at: None,
+                        removed_at: node.removed_at.or(Some(began)),
+                        ..NodeRecord::clone(&node)
+                    })));
+                }
+                _ => {
+                    self.erase(RowKey::IssuingCa(number));
+                    self.erase(RowKey::Node(number));
+                }
+            }
+        }
+    }
+
+    /// Clears each instance's last run. Runs that started after the backup would otherwise look
+    /// like copied keys.
+    fn forget_runs(&mut self) {
+        let instances = self.tables.instances.values();
+        let running = instances.filter(|instance| instance.run.is_some());
+        let running: Vec<Arc<InstanceRecord>> = running.cloned().collect();
+        for instance in running {
+            self.put(Row::Instance(Arc::new(InstanceRecord {
+                run: None,
+                ..InstanceRecord::clone(&instance)
+            })));
+        }
+    }
+
+    /// Counts all slices as spent: their gateways may have spent them since.
+    fn settle_budgets(&mut self) {
+        let leased = (self.tables.budgets.values()).filter(|it| !it.ledger.slices.is_empty());
+        for budget in leased.cloned().collect::<Vec<_>>() {
+            let mut budget = BudgetRecord::clone(&budget);
+            budget.ledger.settle_all();
+            self.put(Row::Budget(Arc::new(budget)));
+        }
+    }
+
+    /// Adds the first node of a restored cluster that has no surviving node.
+    ///
+    /// # Errors
+    /// The state was never bootstrapped, or the node's key is already registered.
+    pub fn admit_first(&mut self, spec: &NodeSpec) -> Result<NodeNumber, Rejection> {
+        let key = spec.peer_key.thumbprint();
+        if self.holder(&key).is_some() {
+            return Err(Rejection::new(Reason::KeyInUse, key));
+        }
+        let Some(mut meta) = self.tables.meta else {
+            return Err(Rejection::new(Reason::NotBootstrapped, ""));
+        };
+        let number = NodeNumber(meta.next_node);
+        meta.next_node = meta.next_node.saturating_add(1);
+        self.put(Row::Meta(meta));
+        self.put(Row::Node(Arc::new(NodeRecord {
+            votes: true,
+            ..NodeRecord::new(number, spec.clone(), self.revision())
+        })));
+        Ok(number)
+    }
+}

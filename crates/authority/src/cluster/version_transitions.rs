@@ -1,0 +1,41 @@
+//! Raising the cluster version.
+
+use std::sync::Arc;
+
+use crate::audience::ALGORITHMS_SINCE;
+use crate::bounds::CLUSTER_VERSION;
+use crate::cluster::{CalendarRecord, VersionRecord};
+use crate::command::event::Answer;
+use crate::command::rejection::{Reason, Rejection};
+use crate::state::row::Row;
+use crate::transition::Transition;
+
+impl Transition<'_> {
+    /// No effect if the version is that high already. The leader makes sure that every node knows
+    /// the version before the command enters the log.
+    ///
+    /// Version 2 introduces the cluster wall clock, which begins with the time by most clocks. If
+    /// wrong clocks had moved log time ahead, log time stays ahead, which does not matter from then
+    /// on.
+    pub(crate) fn raise_version(&mut self, number: u32) -> Result<Answer, Rejection> {
+        if number > CLUSTER_VERSION {
+            let about = format_args!("this build does not support version {number}");
+            return Err(Rejection::new(Reason::VersionUnknown, about));
+        }
+        let former = self.state.version();
+        if number > former {
+            self.put(Row::Version(VersionRecord {
+                number,
+                raised_at: self.revision,
+            }));
+            if self.state.tables.calendar.is_none() {
+                let calendar = CalendarRecord::beginning(self.now.log_ms, self.stamped_ms);
+                self.put(Row::Calendar(Arc::new(calendar)));
+            }
+            if former < ALGORITHMS_SINCE && number >= ALGORITHMS_SINCE {
+                self.open_epoch_for_new_keys();
+            }
+        }
+        Ok(Answer::Nothing)
+    }
+}

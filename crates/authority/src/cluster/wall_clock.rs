@@ -1,0 +1,210 @@
+//! Log time and the cluster wall clock (the calendar). Log time never goes back. In cluster version
+//! 1 it is also the wall clock. From version 2 it only measures elapsed time. The wall clock is the
+//! time that most nodes' clocks show, and is stored as an offset from log time that can change in
+//! either direction:
+//!
+//! ```text
+//!  log time ──────────────────────────────────────────────►  requests, epochs, history
+//!      └─ ahead ─► calendar: the date and time of day    ───►  registration expiry, `exp`
+//! ```
+//!
+//! A single log entry can therefore correct the wall clock, even after clocks were wrong for days.
+
+use chancery_credential::Revision;
+
+use crate::bounds::REQUEST_WINDOW_MS;
+use crate::cluster::{CalendarRecord, FormerCalendar};
+
+/// How far the nodes' clocks may differ from the cluster wall clock before it is adjusted, in
+/// milliseconds.
+const TOLERANCE_MS: u64 = 1_000;
+/// How far the cluster wall clock may go back without an event, in milliseconds: consumers that
+/// were sent a later time wait until the cluster wall clock reaches it.
+const SILENT_STEP_BACK_MS: u64 = 10_000;
+/// Maximum number of previous offsets that are kept.
+const MAX_FORMER: usize = 8;
+/// How long a previous clock offset delays the deletion of expired registrations, in milliseconds
+/// of log time. A registration is deleted only once it has expired under every recent offset, so a
+/// wall clock that runs ahead for days deletes nothing early.
+const GRACE_MS: u64 = 7 * 24 * 3_600 * 1_000;
+
+/// Log time, and how far it is ahead of the cluster wall clock.
+#[derive(Copy, Clone, Debug)]
+pub(crate) struct Now {
+    pub(crate) log_ms: u64,
+    pub(crate) ahead_ms: i64,
+}
+
+impl Now {
+    /// The wall clock time.
+    pub(crate) const fn calendar_ms(self) -> u64 {
+        shifted(self.log_ms, self.ahead_ms.saturating_neg())
+    }
+
+    /// The log time at which the cluster wall clock says `calendar_ms`.
+    pub(crate) const fn log_time_of(self, calendar_ms: u64) -> u64 {
+        shifted(calendar_ms, self.ahead_ms)
+    }
+}
+
+const fn shifted(time_ms: u64, by_ms: i64) -> u64 {
+    time_ms.saturating_add_signed(by_ms)
+}
+
+/// How far `log_ms` is ahead of `calendar_ms`.
+fn ahead(log_ms: u64, calendar_ms: u64) -> i64 {
+    let apart = i64::try_from(log_ms.abs_diff(calendar_ms)).unwrap_or(i64::MAX);
+    if log_ms >= calendar_ms { apart } else { -apart }
+}
+
+impl CalendarRecord {
+    /// The first record: at log time `log_ms` most clocks say `calendar_ms`.
+    pub(crate) fn beginning(log_ms: u64, calendar_ms: u64) -> Self {
+        // Until now log time was the cluster wall clock.
+        let former = FormerCalendar {
+            ahead_ms: 0,
+            until_ms: log_ms,
+        };
+        Self {
+            ahead_ms: ahead(log_ms, calendar_ms),
+            former: [former].into(),
+            back_at: Revision(0),
+        }
+    }
+
+    /// The updated record when most clocks show `clocks_ms` at log time `log_ms`. Returns `None` if
+    /// no adjustment is needed, or if the list of previous offsets is full and all are still needed
+    /// to recognize retries.
+    pub(crate) fn following(&self, clocks_ms: u64, log_ms: u64) -> Option<Self> {
+        let now = Now {
+            log_ms,
+            ahead_ms: self.ahead_ms,
+        };
+        if now.calendar_ms().abs_diff(clocks_ms) <= TOLERANCE_MS {
+            return None;
+        }
+        let ahead_ms = ahead(log_ms, clocks_ms);
+        let since = |former: &FormerCalendar| log_ms.saturating_sub(former.until_ms);
+        // Request ids that were recorded with such an offset are rejected for their time now, so no
+        // retry needs it.
+        let is_far =
+            |former: &FormerCalendar| former.ahead_ms.abs_diff(ahead_ms) > 2 * REQUEST_WINDOW_MS;
+        let mut former: Vec<_> = self.former.to_vec();
+        former.retain(|former| since(former) < GRACE_MS);
+        if former.len() >= MAX_FORMER {
+            let forgettable = (former.iter().enumerate())
+                .filter(|(_, former)| since(former) > 2 * REQUEST_WINDOW_MS || is_far(former))
+                .min_by_key(|(_, former)| former.ahead_ms);
+            let place = forgettable.map(|(place, _)| place)?;
+            former.remove(place);
+        }
+        former.push(FormerCalendar {
+            ahead_ms: self.ahead_ms,
+            until_ms: log_ms,
+        });
+        Some(Self {
+            ahead_ms,
+            former: former.into(),
+            back_at: self.back_at,
+        })
+    }
+
+    /// The wall clock time that has passed under every offset of the last week, at log time
+    /// `log_ms`, in milliseconds since the Unix epoch.
+    pub(crate) fn ended_ms(&self, log_ms: u64) -> u64 {
+        let recent = |former: &&FormerCalendar| log_ms.saturating_sub(former.until_ms) < GRACE_MS;
+        let former = self.former.iter().filter(recent);
+        let most = former.map(|former| former.ahead_ms).max();
+        let ahead_ms = most.map_or(self.ahead_ms, |most| most.max(self.ahead_ms));
+        Now { log_ms, ahead_ms }.calendar_ms()
+    }
+
+    /// The smallest offset of the last two minutes, including `ahead_ms`. Converting with it never
+    /// dates a request later than it was made.
+    pub(crate) fn least_ahead_ms(&self, ahead_ms: i64, log_ms: u64) -> i64 {
+        let recent = |former: &&FormerCalendar| {
+            log_ms.saturating_sub(former.until_ms) <= 2 * REQUEST_WINDOW_MS
+        };
+        let former = self.former.iter().filter(recent);
+        let former = former.map(|former| former.ahead_ms);
+        former.fold(ahead_ms.min(self.ahead_ms), i64::min)
+    }
+
+    /// Every offset that a request may have been recorded with.
+    pub(crate) fn offsets(&self) -> impl Iterator<Item = i64> {
+        let former = self.former.iter().map(|former| former.ahead_ms);
+        std::iter::once(self.ahead_ms).chain(former)
+    }
+}
+
+/// Whether the cluster wall clock went back so far, from `sent_s` to `now_s`, that consumers have
+/// to discard the later time.
+pub(crate) const fn has_stepped_back(sent_s: u64, now_s: u64) -> bool {
+    sent_s.saturating_sub(now_s) > SILENT_STEP_BACK_MS / 1_000
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+    const NOON_MS: u64 = 1_800_000_000_000;
+
+    fn right() -> CalendarRecord {
+        CalendarRecord::beginning(NOON_MS, NOON_MS)
+    }
+
+    /// The record after it is adjusted to clocks that show `clocks_ms`.
+    fn followed(calendar: &CalendarRecord, clocks_ms: u64, log_ms: u64) -> CalendarRecord {
+        calendar
+            .following(clocks_ms, log_ms)
+            .unwrap_or_else(|| calendar.clone())
+    }
+
+    #[test]
+    fn wall_clock_follows_node_clocks_in_both_directions_but_ignores_small_drift() {
+        let calendar = right();
+        assert_eq!(calendar.following(NOON_MS + 900, NOON_MS), None);
+        let later = followed(&calendar, NOON_MS + HOUR_MS, NOON_MS);
+        assert_eq!(later.ahead_ms, -HOUR_MS.cast_signed());
+        let back = followed(&later, NOON_MS + 5_000, NOON_MS + 5_000);
+        assert_eq!(back.ahead_ms, 0);
+        assert_eq!(back.offsets().count(), 4, "retries are known by each");
+        let hour_ms = HOUR_MS.cast_signed();
+        assert_eq!(back.least_ahead_ms(0, NOON_MS + 5_000), -hour_ms);
+        assert_eq!(back.least_ahead_ms(0, NOON_MS + HOUR_MS), 0);
+    }
+
+    #[test]
+    fn clocks_running_ahead_do_not_advance_the_deletion_cutoff_for_a_week() {
+        let ahead = followed(&right(), NOON_MS + 90 * 24 * HOUR_MS, NOON_MS);
+        let after = |days: u64| NOON_MS + days * 24 * HOUR_MS;
+        assert_eq!(ahead.ended_ms(after(6)), after(6));
+        // After a week the new offset applies to deletions too.
+        assert_eq!(ahead.ended_ms(after(8)), after(98));
+        // A backward step applies immediately.
+        let back = followed(&right(), NOON_MS - HOUR_MS, NOON_MS);
+        assert_eq!(back.ended_ms(NOON_MS), NOON_MS - HOUR_MS);
+    }
+
+    #[test]
+    fn wall_clock_is_not_adjusted_while_all_offset_slots_are_needed_for_retries() {
+        let mut calendar = right();
+        for time in 1..=7 {
+            calendar = followed(&calendar, NOON_MS + time * 2_000, NOON_MS + time);
+        }
+        assert_eq!(calendar.following(NOON_MS, NOON_MS + 9), None);
+        let tomorrow = calendar.following(NOON_MS + 24 * HOUR_MS, NOON_MS + 9);
+        assert!(
+            tomorrow.is_some(),
+            "a step by a day makes a former offset useless for retries"
+        );
+        let later = NOON_MS + 3 * REQUEST_WINDOW_MS;
+        let next = followed(&calendar, later, later);
+        assert_eq!(next.former.len(), MAX_FORMER);
+        assert!(
+            next.offsets().any(|offset| offset == 0),
+            "what ended longest ago stays"
+        );
+    }
+}

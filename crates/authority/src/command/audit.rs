@@ -1,0 +1,405 @@
+//! The name, subjects and details of a command, as the audit log shows and searches them.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use chancery_credential::KeyThumbprint;
+
+use crate::agent::AgentSpec;
+use crate::command::Command;
+use crate::command::details::Details;
+use crate::node::issuance_log_head::RecordsHead;
+
+impl Command {
+    /// Every [`name`](Self::name).
+    pub const NAMES: [&str; 70] = [
+        "SIGN_IN",
+        "SIGN_OUT",
+        "SHARE_GRANT_SET",
+        "KEEP_PUBLIC_KEY",
+        "BIRTH",
+        "TICK",
+        "REGISTER_AGENT",
+        "REGISTER_AGENTS",
+        "UPDATE_AGENT",
+        "REMOVE_AGENT",
+        "SUSPEND",
+        "RESUME",
+        "REVOKE_HELD",
+        "REVOKE_TOKEN",
+        "ADD_OWNER",
+        "PUT_GRANT_SET",
+        "REMOVE_GRANT_SET",
+        "ADD_OPERATOR",
+        "ADD_SERVICE",
+        "UPDATE_OPERATOR",
+        "UPDATE_SERVICE",
+        "REMOVE_OPERATOR",
+        "REMOVE_SERVICE",
+        "OPEN_EPOCH",
+        "OPEN_ISSUER",
+        "RETIRE_ISSUER",
+        "EXPIRE_ISSUER",
+        "REVOKE_ISSUER",
+        "REVOKE_EPOCH",
+        "REVOKE_NODE",
+        "ADMIT_NODE",
+        "RETIRE_NODE",
+        "READMIT_NODE",
+        "SEAT_NODE",
+        "REMOVE_NODE",
+        "EXPIRE_REGISTRATIONS",
+        "RAISE_FLOOR",
+        "SET_SETTINGS",
+        "FORGET_FORMER",
+        "COMPARE_STATE",
+        "RAISE_VERSION",
+        "ADD_ENROLMENT",
+        "ENROL",
+        "RENEW_INSTANCES",
+        "END_INSTANCE",
+        "EXPIRE_INSTANCES",
+        "BEGIN_RUN",
+        "PUT_AUDIENCE",
+        "REMOVE_AUDIENCE",
+        "PUT_PLATFORM",
+        "REMOVE_PLATFORM",
+        "ENROL_BY_PLATFORM",
+        "OFFER_ISSUING_CA",
+        "CERTIFY_ISSUING_CAS",
+        "PUT_TRUST_DOMAIN",
+        "REMOVE_TRUST_DOMAIN",
+        "RENEW_TRUST_BUNDLE",
+        "NOTE_RECORDS",
+        "RAISE_FINDING",
+        "CLOSE_FINDING",
+        "SLOW_AGENT",
+        "APPROVE",
+        "DECLINE",
+        "PUT_GATEWAY",
+        "REMOVE_GATEWAY",
+        "PUT_CONNECTION",
+        "REMOVE_CONNECTION",
+        "PUT_BUDGET",
+        "REMOVE_BUDGET",
+        "LEASE_BUDGETS",
+    ];
+
+    /// The command's stable `UPPER_SNAKE` name in the audit log.
+    #[must_use]
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Self::Bootstrap(_) => "BIRTH",
+            Self::Tick => "TICK",
+            Self::RegisterAgent(_) => "REGISTER_AGENT",
+            Self::RegisterAgents(_) => "REGISTER_AGENTS",
+            Self::UpdateAgent { .. } => "UPDATE_AGENT",
+            Self::RemoveAgent(_) => "REMOVE_AGENT",
+            Self::Suspend(_) => "SUSPEND",
+            Self::Resume(_) => "RESUME",
+            Self::RevokeTokens(_) => "REVOKE_HELD",
+            Self::RevokeToken { .. } => "REVOKE_TOKEN",
+            Self::AddOwner { .. } => "ADD_OWNER",
+            Self::PutGrantSet { .. } => "PUT_GRANT_SET",
+            Self::RemoveGrantSet(_) => "REMOVE_GRANT_SET",
+            Self::AddOperator(_) => "ADD_OPERATOR",
+            Self::AddService(_) => "ADD_SERVICE",
+            Self::UpdateOperator(_) => "UPDATE_OPERATOR",
+            Self::UpdateService(_) => "UPDATE_SERVICE",
+            Self::RemoveOperator(_) => "REMOVE_OPERATOR",
+            Self::RemoveService(_) => "REMOVE_SERVICE",
+            Self::OpenEpoch { .. } => "OPEN_EPOCH",
+            Self::OpenIssuer(_) => "OPEN_ISSUER",
+            Self::RetireIssuer(_) => "RETIRE_ISSUER",
+            Self::ExpireIssuer(_) => "EXPIRE_ISSUER",
+            Self::RevokeIssuer(_) => "REVOKE_ISSUER",
+            Self::RevokeEpoch(_) => "REVOKE_EPOCH",
+            Self::RevokeNode(_) => "REVOKE_NODE",
+            Self::AdmitNode(_) => "ADMIT_NODE",
+            Self::RetireNode(_) => "RETIRE_NODE",
+            Self::ReadmitNode { .. } => "READMIT_NODE",
+            Self::SeatNode { .. } => "SEAT_NODE",
+            Self::RemoveNode { .. } => "REMOVE_NODE",
+            Self::ExpireRegistrations => "EXPIRE_REGISTRATIONS",
+            Self::RaiseFloor(_) => "RAISE_FLOOR",
+            Self::SetSettings(_) => "SET_SETTINGS",
+            Self::ForgetFormer(_) => "FORGET_FORMER",
+            Self::CompareState { .. } => "COMPARE_STATE",
+            Self::RaiseVersion(_) => "RAISE_VERSION",
+            Self::AddEnrolment(_) => "ADD_ENROLMENT",
+            Self::Enrol { .. } => "ENROL",
+            Self::RenewInstances(_) => "RENEW_INSTANCES",
+            Self::EndInstance(_) => "END_INSTANCE",
+            Self::ExpireInstances => "EXPIRE_INSTANCES",
+            Self::BeginRun { .. } => "BEGIN_RUN",
+            Self::PutAudience { .. } => "PUT_AUDIENCE",
+            Self::RemoveAudience(_) => "REMOVE_AUDIENCE",
+            Self::PutPlatform(_) => "PUT_PLATFORM",
+            Self::RemovePlatform(_) => "REMOVE_PLATFORM",
+            Self::EnrolByPlatform(_) => "ENROL_BY_PLATFORM",
+            Self::OfferIssuingCa { .. } => "OFFER_ISSUING_CA",
+            Self::KeepPublicKey(_) => "KEEP_PUBLIC_KEY",
+            Self::CertifyIssuingCas(_) => "CERTIFY_ISSUING_CAS",
+            Self::PutTrustDomain(_) => "PUT_TRUST_DOMAIN",
+            Self::RemoveTrustDomain(_) => "REMOVE_TRUST_DOMAIN",
+            Self::RenewTrustBundle(_) => "RENEW_TRUST_BUNDLE",
+            Self::NoteRecords(_) => "NOTE_RECORDS",
+            Self::RaiseFinding(_) => "RAISE_FINDING",
+            Self::CloseFinding { .. } => "CLOSE_FINDING",
+            Self::SlowAgent { .. } => "SLOW_AGENT",
+            Self::Approve(_) => "APPROVE",
+            Self::Decline(_) => "DECLINE",
+            Self::SignIn(_) => "SIGN_IN",
+            Self::SignOut => "SIGN_OUT",
+            Self::ShareGrantSet { .. } => "SHARE_GRANT_SET",
+            Self::PutGateway(_) => "PUT_GATEWAY",
+            Self::RemoveGateway(_) => "REMOVE_GATEWAY",
+            Self::PutConnection { .. } => "PUT_CONNECTION",
+            Self::RemoveConnection(_) => "REMOVE_CONNECTION",
+            Self::PutBudget { .. } => "PUT_BUDGET",
+            Self::RemoveBudget(_) => "REMOVE_BUDGET",
+            Self::LeaseBudgets(_) => "LEASE_BUDGETS",
+        }
+    }
+
+    /// The subjects of the command, each as `kind:name`: `agent:<SPIFFE ID>`, `owner:<name>`,
+    /// `grant-set:<name>`, `operator:<name>`, `service:<name>`, `token:<id>`, `issuer:<number>`,
+    /// `epoch:<number>`, `node:<number or name>`, `audience:<aud>`, `platform:<name>`, `pending:<number>`,
+    /// `trust-domain:<name>`, `gateway:<name>`, `connection:<name>`, `everything`.
+    #[must_use]
+    pub fn about(&self) -> Vec<String> {
+        let one = |kind: &str, name: &dyn fmt::Display| vec![format!("{kind}:{name}")];
+        match self {
+            Self::RegisterAgent(spec) | Self::UpdateAgent { spec, .. } => {
+                let agent = std::iter::once(format!("agent:{}", spec.id));
+                agent.chain(owners_and_sets(spec)).collect()
+            }
+            Self::RegisterAgents(specs) => {
+                let agents = specs.iter().map(|spec| format!("agent:{}", spec.id));
+                // The agents of a fleet share a few owners and grant sets.
+                let owners_and_sets: BTreeSet<String> =
+                    specs.iter().flat_map(owners_and_sets).collect();
+                agents.chain(owners_and_sets).collect()
+            }
+            Self::RemoveAgent(id) => one("agent", id),
+            Self::Suspend(subject) | Self::Resume(subject) | Self::RevokeTokens(subject) => {
+                vec![subject.to_string()]
+            }
+            Self::RevokeToken { token, agent } => {
+                let agent = agent.iter().map(|id| format!("agent:{id}"));
+                std::iter::once(format!("token:{token}"))
+                    .chain(agent)
+                    .collect()
+            }
+            Self::AddOwner { name, .. } => one("owner", name),
+            Self::PutGrantSet { name, .. }
+            | Self::RemoveGrantSet(name)
+            | Self::ShareGrantSet { name, .. } => one("grant-set", name),
+            Self::SignIn(sign_in) => one("operator", &sign_in.name),
+            Self::AddOperator(spec) => one("operator", &spec.name),
+            Self::UpdateOperator(change) => one("operator", &change.name),
+            Self::UpdateService(change) => one("service", &change.name),
+            Self::RemoveOperator(name) => one("operator", name),
+            Self::AddService(spec) => one("service", &spec.name),
+            Self::RemoveService(name) => one("service", name),
+            Self::OpenIssuer(request) => {
+                vec![
+                    format!("node:{}", request.node),
+                    format!("epoch:{}", request.epoch),
+                ]
+            }
+            Self::RetireIssuer(number)
+            | Self::ExpireIssuer(number)
+            | Self::RevokeIssuer(number) => one("issuer", number),
+            Self::RevokeEpoch(number) => one("epoch", number),
+            Self::RevokeNode(number)
+            | Self::RetireNode(number)
+            | Self::RemoveNode { node: number, .. }
+            | Self::SeatNode { node: number, .. }
+            | Self::ReadmitNode { node: number, .. }
+            | Self::OfferIssuingCa { node: number, .. }
+            | Self::NoteRecords(RecordsHead { node: number, .. }) => one("node", number),
+            Self::CertifyIssuingCas(certification) => {
+                let nodes = certification.certificates.iter();
+                nodes.map(|it| format!("node:{}", it.node)).collect()
+            }
+            Self::AdmitNode(spec) => one("node", &spec.name),
+            Self::SlowAgent { agent, .. } => one("agent", agent),
+            Self::RaiseFinding(spec) => {
+                let agent = spec.agent.iter();
+                agent.map(|agent| format!("agent:{agent}")).collect()
+            }
+            Self::CloseFinding { number, .. } => one("finding", number),
+            Self::Approve(number) | Self::Decline(number) => one("pending", number),
+            Self::AddEnrolment(spec) => one("agent", &spec.agent),
+            Self::EndInstance(number)
+            | Self::BeginRun {
+                instance: number, ..
+            } => vec![number.subject().to_string()],
+            Self::PutAudience { audience, .. } | Self::RemoveAudience(audience) => {
+                one("audience", audience)
+            }
+            Self::PutPlatform(spec) => one("platform", &spec.name),
+            Self::RemovePlatform(name) => one("platform", name),
+            Self::PutTrustDomain(spec) => one("trust-domain", &spec.name),
+            Self::RemoveTrustDomain(name) => one("trust-domain", name),
+            Self::RenewTrustBundle(renewal) => one("trust-domain", &renewal.trust_domain),
+            Self::PutGateway(spec) => one("gateway", &spec.name),
+            Self::RemoveGateway(name) => one("gateway", name),
+            Self::PutConnection { connection, .. } => one("connection", &connection.spec.name),
+            Self::RemoveConnection(name) => one("connection", name),
+            Self::PutBudget { key, .. } | Self::RemoveBudget(key) => {
+                let connection = format!("connection:{}", key.connection);
+                vec![key.subject.to_string(), connection]
+            }
+            Self::KeepPublicKey(spki) => vec![format!("key:{}", KeyThumbprint::of_spki(spki))],
+            Self::Bootstrap(_)
+            | Self::Tick
+            | Self::OpenEpoch { .. }
+            | Self::ExpireRegistrations
+            | Self::RaiseFloor(_)
+            | Self::SetSettings(_)
+            | Self::ForgetFormer(_)
+            | Self::CompareState { .. }
+            | Self::RaiseVersion(_)
+            | Self::LeaseBudgets(_)
+            // These commands concern only their sender, which the audit log records separately.
+            | Self::SignOut
+            | Self::Enrol { .. }
+            | Self::EnrolByPlatform(_)
+            | Self::RenewInstances(_)
+            | Self::ExpireInstances => Vec::new(),
+        }
+    }
+
+    /// Its other parameters, human-readable: `keep-held`, `roles=admin`, `ttl_cap_s=60`.
+    #[must_use]
+    pub fn details(&self) -> String {
+        self.described().text
+    }
+
+    /// The length of [`details`](Self::details) without quoting, which a limit of the state machine
+    /// applies to.
+    pub(crate) fn details_bytes(&self) -> usize {
+        let Details { text, quoting } = self.described();
+        text.len().saturating_sub(quoting)
+    }
+
+    fn described(&self) -> Details {
+        let mut details = Details::default();
+        match self {
+            Self::RegisterAgent(spec) => spec.describe(&mut details),
+            Self::RegisterAgents(specs) => {
+                for spec in specs {
+                    // `about` does not say which agent has which owners and grant sets.
+                    details.field("agent", &spec.id);
+                    details.owners_and_sets(spec);
+                    spec.describe(&mut details);
+                }
+            }
+            Self::UpdateAgent {
+                spec, keep_tokens, ..
+            } => {
+                spec.describe(&mut details);
+                details.flag("keep-held", *keep_tokens);
+            }
+            Self::PutGrantSet {
+                grants,
+                keep_tokens,
+                ..
+            } => {
+                details.grants(grants);
+                details.flag("keep-held", *keep_tokens);
+            }
+            Self::AddOperator(spec) => spec.describe(&mut details),
+            Self::AddService(spec) => spec.describe(&mut details),
+            Self::UpdateOperator(change) => change.describe(&mut details),
+            Self::UpdateService(change) => change.describe(&mut details),
+            Self::OpenEpoch { emergency } => details.flag("emergency", *emergency),
+            Self::OpenIssuer(request) => details.flag("lasting", request.lasting),
+            Self::AdmitNode(spec) => spec.describe(&mut details),
+            Self::ReadmitNode { peer_key, .. } => details.field("key", peer_key.thumbprint()),
+            Self::SeatNode { seat, .. } => details.field("seat", seat.as_str()),
+            Self::RaiseFloor(revision) => details.field("floor", revision),
+            Self::SetSettings(change) => details.settings(change),
+            Self::ForgetFormer(since) => details.field("since", since),
+            Self::CompareState { at, .. } => details.field("at", at),
+            Self::RaiseVersion(number) => details.field("version", number),
+            Self::AddEnrolment(spec) => {
+                details.field("valid-s", spec.valid_ms / 1_000);
+                details.field("lasts-s", spec.lifetime_ms / 1_000);
+            }
+            Self::Enrol { key, description } => {
+                details.field("key", key);
+                details.field("description", format_args!("{description:?}"));
+            }
+            Self::BeginRun { from, .. } => details.field("from", from),
+            Self::RenewInstances(numbers) => details.field("instances", numbers.len()),
+            Self::PutAudience {
+                algorithm,
+                status_list,
+                ..
+            } => {
+                if let Some(algorithm) = algorithm {
+                    details.field("algorithm", algorithm);
+                }
+                if let Some(status_list) = status_list {
+                    details.field("status-list", status_list);
+                }
+            }
+            Self::PutPlatform(spec) => spec.describe(&mut details),
+            Self::EnrolByPlatform(enrolment) => enrolment.describe(&mut details),
+            Self::SignIn(sign_in) => sign_in.describe(&mut details),
+            Self::ShareGrantSet { owners, .. } => {
+                for owner in owners {
+                    details.field("owner", owner);
+                }
+            }
+            Self::OfferIssuingCa { key, .. } => details.field("key", key.thumbprint()),
+            Self::PutTrustDomain(spec) => spec.describe(&mut details),
+            Self::RenewTrustBundle(renewal) => renewal.describe(&mut details),
+            Self::PutGateway(spec) => spec.describe(&mut details),
+            Self::PutConnection {
+                connection,
+                replaces,
+            } => {
+                connection.describe(&mut details);
+                if let Some(revision) = replaces {
+                    details.field("replaces", revision);
+                }
+            }
+            Self::PutBudget { key, limit } => {
+                details.field("budget", format_args!("{}/{}", key.unit, key.period));
+                details.field("limit", limit);
+            }
+            Self::RemoveBudget(key) => {
+                details.field("budget", format_args!("{}/{}", key.unit, key.period));
+            }
+            Self::NoteRecords(head) => {
+                details.field("segment", head.segment);
+                details.field("bytes", head.length);
+                details.field("records", head.records);
+            }
+            Self::RaiseFinding(spec) => {
+                details.field("signal", &spec.signal);
+                details.flag("alert", spec.is_alert);
+                details.flag("hold", spec.hold);
+                details.field("what", format_args!("{:?}", &*spec.what));
+            }
+            Self::CloseFinding { safe, .. } => details.flag("safe", *safe),
+            Self::SlowAgent { slow, .. } => {
+                details.field("tokens", slow.tokens);
+                details.field("lasts-s", slow.lasts_ms / 1_000);
+            }
+            _ => {}
+        }
+        details
+    }
+}
+
+/// The owners and the grant sets of an agent.
+fn owners_and_sets(spec: &AgentSpec) -> impl Iterator<Item = String> {
+    let owners = (spec.terms.owners.iter()).map(|name| format!("owner:{name}"));
+    let sets = spec.terms.grant_sets.iter();
+    owners.chain(sets.map(|name| format!("grant-set:{name}")))
+}

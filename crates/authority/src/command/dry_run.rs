@@ -1,0 +1,203 @@
+//! Tries a sequence of registry changes on a copy of the state, so that `chancery diff` finds what
+//! `chancery apply` would be refused. Of the tables that grow with the number of agents, the copy has
+//! only the rows that the changes refer to.
+
+use std::collections::BTreeSet;
+
+use chancery_credential::{KeyThumbprint, Revision, SpiffeId, Subject};
+
+use crate::access::gains::{Effect, Gain, Grantee};
+use crate::access::role::Roles;
+use crate::budget::{BudgetKey, BudgetSubject};
+use crate::command::Command;
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::{Meta, Stamp, Stamped};
+use crate::state::State;
+use crate::state::key_holders::Holder;
+use crate::state::tables::Tables;
+use crate::suspension::link::{Link, Linked};
+use crate::transition::Transition;
+
+/// Changes to owners, grant sets, services, agents, gateways, connections and budgets, with the part
+/// of the state that decides their outcomes.
+pub struct DryRun {
+    state: State,
+    meta: Meta,
+    commands: Vec<Command>,
+}
+
+impl DryRun {
+    /// Copies what the commands need from `live`.
+    #[must_use]
+    pub fn new(live: &State, meta: Meta, commands: Vec<Command>) -> Self {
+        let from = &live.tables;
+        let mut state = State::default();
+        state.tables = Tables {
+            clock: from.clock,
+            meta: from.meta,
+            version: from.version,
+            settings: from.settings.clone(),
+            owners: from.owners.clone(),
+            grant_sets: from.grant_sets.clone(),
+            operators: from.operators.clone(),
+            services: from.services.clone(),
+            nodes: from.nodes.clone(),
+            issuers: from.issuers.clone(),
+            suspensions: from.suspensions.clone(),
+            calendar: from.calendar.clone(),
+            audiences: from.audiences.clone(),
+            platforms: from.platforms.clone(),
+            findings: from.findings.clone(),
+            pending: from.pending.clone(),
+            former_platforms: from.former_platforms.clone(),
+            connections: from.connections.clone(),
+            budgets: from.budgets.clone(),
+            budget_ids: from.budget_ids.clone(),
+            gateways: from.gateways.clone(),
+            connection_holders: from.connection_holders.clone(),
+            derived_from: from.derived_from.clone(),
+            agents_under: from.agents_under.clone(),
+            set_pairs: from.set_pairs.clone(),
+            ..Tables::default()
+        };
+        let (mut agents, mut keys) = (BTreeSet::new(), BTreeSet::new());
+        let pending = live.all_pending().map(|it| &it.command);
+        for command in commands.iter().chain(pending) {
+            referenced(
+                command,
+                live.gains(&meta.actor, command),
+                &mut agents,
+                &mut keys,
+            );
+        }
+        let rules = live
+            .platforms()
+            .chain(from.former_platforms.values())
+            .flat_map(|it| &it.spec.rules);
+        agents.extend(rules.filter_map(|rule| rule.like.clone()));
+        let tables = &mut state.tables;
+        for subject in from.suspensions.keys() {
+            if let Subject::Agent(id) = subject {
+                agents.insert(id.clone());
+            }
+            for to in live.links_from(subject) {
+                copy_link(tables, subject, to);
+                if let Linked::Agent(id) = to {
+                    agents.insert(id.clone());
+                }
+            }
+        }
+        for (key, holder) in keys
+            .iter()
+            .filter_map(|key| Some((*key, live.holder(key)?)))
+        {
+            match &holder {
+                Holder::Agent(id) => agents.extend([id.clone()]),
+                Holder::Instance(number) => {
+                    let instance = live.instance(*number);
+                    agents.extend(instance.map(|it| it.agent.clone()));
+                    tables
+                        .instances
+                        .extend(instance.map(|it| (*number, it.clone())));
+                }
+                Holder::Operator(_) | Holder::Service(_) | Holder::Node(_) => {}
+            }
+            tables.keys.insert(key, holder);
+        }
+        for id in agents {
+            let to = Linked::limited(&id);
+            for subject in live.links_to(&to) {
+                copy_link(tables, subject, &to);
+            }
+            tables
+                .agents
+                .extend(live.agent(&id).map(|it| (id, it.clone())));
+        }
+        Self {
+            state,
+            meta,
+            commands,
+        }
+    }
+
+    /// The outcome of each command after those before it. A command that needs approval counts as
+    /// approved. If the sender lacks the role for a command, as a reviewer may, only the checks that
+    /// apply to every sender are made.
+    pub fn outcomes(self) -> impl Iterator<Item = Result<(), Rejection>> {
+        let Self {
+            mut state,
+            meta,
+            commands,
+        } = self;
+        let roles = state
+            .operator_of(&meta.actor)
+            .map_or(Roles::NONE, |it| it.roles);
+        let stamp = Stamp {
+            time_ms: state.log_time_ms(),
+            calendar_ms: None,
+            entropy: [0; 32],
+        };
+        commands.into_iter().map(move |command| {
+            let revision = Revision(state.revision().0.saturating_add(1));
+            state.advance(revision);
+            let stamped = Stamped {
+                command,
+                meta: meta.clone(),
+                stamp,
+            };
+            let command = &stamped.command;
+            if state.version() < command.needs_version() {
+                return Err(Rejection::new(
+                    Reason::VersionTooLow,
+                    command.needs_version(),
+                ));
+            }
+            if command.check_permission(&meta.actor, roles).is_err() {
+                return Transition::begin(&mut state, revision, &stamped)
+                    .dispatch(command)
+                    .map(drop);
+            }
+            state.check_before_upgrade(&meta.actor, command)?;
+            state.authorize(revision, &stamped, state.calendar_ms())?;
+            Transition::begin(&mut state, revision, &stamped)
+                .carry_out(command)
+                .map(drop)
+        })
+    }
+}
+
+/// Adds the agents and the new keys that a command with these effects refers to.
+fn referenced(
+    command: &Command,
+    effects: Vec<Effect>,
+    agents: &mut BTreeSet<SpiffeId>,
+    keys: &mut BTreeSet<KeyThumbprint>,
+) {
+    if let Command::RemoveAgent(id) = command {
+        agents.insert(id.clone());
+    }
+    for Effect { grantee, gains } in effects {
+        if let Grantee::Agent { id, .. }
+        | Grantee::Budget(BudgetKey {
+            subject: BudgetSubject::Agent(id),
+            ..
+        }) = grantee
+        {
+            agents.insert(id);
+        }
+        keys.extend(gains.iter().filter_map(|gain| match gain {
+            Gain::Key(key) => Some(*key),
+            _ => None,
+        }));
+    }
+}
+
+fn copy_link(tables: &mut Tables, subject: &Subject, to: &Linked) {
+    let (subject, to) = (subject.clone(), to.clone());
+    tables
+        .link_subjects
+        .entry(to.clone())
+        .or_default()
+        .insert(subject.clone());
+    tables.links.insert(Link { subject, to }, 0);
+}

@@ -1,0 +1,107 @@
+//! The result of a command: the events that each consumer must publish, and the response.
+
+use std::net::IpAddr;
+
+use chancery_credential::{
+    Audience, EpochNumber, GrantSetName, InstanceNumber, IssuerNumber, KeyThumbprint, NodeNumber,
+    OwnerName, PrincipalName, Revision, SpiffeId,
+};
+use chancery_revocation::Change;
+
+use crate::command::rejection::{Reason, Rejection};
+
+/// One consequence of a command, in the order in which they have to be published.
+/// The changed records are read from the [`State`](crate::State).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// A change to the revocation view, which decides whether tokens are valid.
+    View(Change),
+    /// An agent was registered, changed, suspended, resumed or removed, or one of its instances
+    /// enrolled or ended.
+    AgentChanged(SpiffeId),
+    /// An owner was added, suspended or resumed.
+    OwnerChanged(OwnerName),
+    /// A grant set was put, suspended or resumed.
+    GrantSetChanged(GrantSetName),
+    /// The record of an audience was put or removed.
+    AudienceChanged(Audience),
+    /// An operator was added or removed.
+    OperatorChanged(PrincipalName),
+    /// A service or a gateway was added, changed or removed.
+    ServiceChanged(PrincipalName),
+    /// A connection or a budget was created, changed or removed. Leases do not count.
+    ConnectionsChanged,
+    /// A key belongs to another principal or node, or to none.
+    KeyChanged(KeyThumbprint),
+    /// A node was admitted, quarantined, retired, readmitted or removed.
+    NodeChanged(NodeNumber),
+    /// A finding was raised or closed, or an agent throttled.
+    FindingsChanged,
+    /// The settings changed.
+    SettingsChanged,
+    /// A new epoch began, so every minting process must register a new signing key.
+    EpochOpened {
+        /// The epoch.
+        epoch: EpochNumber,
+        /// Whether the new keys sign immediately, without waiting for verifiers to learn them.
+        emergency: bool,
+    },
+    /// Minting is refused everywhere, or allowed again.
+    EverythingSuspended(bool),
+    /// The cluster wall clock went back: consumers have to discard the time that they were sent.
+    TimeWentBack,
+    /// A caller may have lost its authorization: open streams have to check theirs again.
+    StandingLost,
+    /// The command revoked tokens only because it took grants away. A gateway's open stream may
+    /// continue if the remaining grants allow it.
+    OnlyGrantsNarrowed,
+    /// The answer to the requester. Always there, always last.
+    Answer {
+        /// The revision of the change; for a retry, that of the first attempt.
+        revision: Revision,
+        /// The answer.
+        answer: Answer,
+    },
+}
+
+/// The answer to a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// Done; there is nothing to return.
+    Nothing,
+    /// The id of the registered agent.
+    Agent(SpiffeId),
+    /// The number of the node admitted.
+    Node(NodeNumber),
+    /// The number of the signing key that was registered.
+    Issuer(IssuerNumber),
+    /// The number of the epoch opened.
+    Epoch(EpochNumber),
+    /// The signing keys revoked or retired.
+    Issuers(Vec<IssuerNumber>),
+    /// For an update: whether tokens were revoked.
+    TokensRevoked(bool),
+    /// For a resumption, and for the revocation of a subject's tokens: whether the subject can mint
+    /// again at once. It cannot while something that covers it is suspended. Its previous tokens
+    /// stay revoked either way.
+    MayMintAnew(bool),
+    /// How many registrations had ended and were dropped.
+    Expired(u32),
+    /// The number of the instance that enrolled.
+    Instance(InstanceNumber),
+    /// The instance's key was copied: another run with the same key began from this address.
+    KeyCopied(IpAddr),
+    /// The command awaits approval, under this number.
+    Pending(Revision),
+}
+
+impl Answer {
+    /// Why the command was not carried out, although it was accepted: it awaits approval.
+    #[must_use]
+    pub fn pending(&self) -> Option<Rejection> {
+        match self {
+            Self::Pending(number) => Some(Rejection::new(Reason::SecondPersonNeeded, number)),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,538 @@
+//! The commands of the Raft log. They must never contain a private key, a token or a secret that a
+//! node can read.
+//!
+//! `stamped` adds the sender and the time. A command results in an `event` list or a `rejection`,
+//! which `idempotency` records for retries. `precheck` and `dry_run` predict the outcome. `audit`
+//! and `details` describe a command for the audit log.
+
+mod audit;
+pub(crate) mod details;
+pub(crate) mod dry_run;
+pub(crate) mod event;
+pub(crate) mod idempotency;
+pub(crate) mod precheck;
+pub(crate) mod rejection;
+pub(crate) mod stamped;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use arcstr::ArcStr;
+use chancery_credential::{
+    Algorithm, Audience, ConnectionName, Ed25519PublicKey, EpochNumber, Grant, GrantSetName,
+    InstanceNumber, IssuerNumber, KeyThumbprint, Lineage, NodeNumber, OwnerName, P256PublicKey,
+    PeerPublicKey, PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId, TrustDomain,
+};
+
+use crate::agent::{AgentSpec, CONDITIONS_SINCE, have_conditions};
+use crate::approval::APPROVALS_SINCE;
+use crate::audience::{ALGORITHMS_SINCE, STATUS_LISTS_SINCE};
+use crate::bounds::LASTING_ISSUERS_SINCE;
+use crate::budget::{BudgetKey, SliceReport};
+use crate::connection::Connection;
+use crate::connection::gateway::{GATEWAYS_SINCE, GatewaySpec};
+use crate::finding::{FINDINGS_SINCE, FindingSpec, HOLDS_SINCE, Slowing};
+use crate::identity_provider::{PEOPLE_SINCE, PLATFORMS_SINCE, PlatformEnrolment, PlatformSpec};
+use crate::instance::{EXCLUSIVE_RUNS_SINCE, EnrolmentSpec, INSTANCES_SINCE, RUNS_SINCE};
+use crate::node::NodeSpec;
+use crate::node::issuance_log_head::{RECORDS_HEADS_SINCE, RecordsHead};
+use crate::principal::operator::{OperatorChange, OperatorSpec};
+use crate::principal::service::{ServiceChange, ServiceSpec};
+use crate::public_key::PUBLIC_KEYS_SINCE;
+use crate::settings::{Settings, SettingsChange};
+use crate::sso::{SIGN_INS_SINCE, SignIn};
+use crate::trust_domain::{BundleRenewal, TRUST_DOMAINS_SINCE, TrustDomainSpec};
+use crate::workload_ca::{CERTIFICATES_SINCE, WorkloadCertification};
+
+/// A log entry that changes the state. [`TABLE`](crate::TABLE) says which callers may send which
+/// command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Command {
+    /// Creates the cluster with its ID, settings, first node (number 1), first operators and first
+    /// epoch.
+    /// Accepted once, before any other command.
+    Bootstrap(Bootstrap),
+    /// Advances log time and changes nothing else.
+    Tick,
+
+    /// Registers an agent.
+    RegisterAgent(AgentSpec),
+    /// Registers 1 to 256 agents, all of them or none, at a fraction of the cost of single
+    /// registrations.
+    RegisterAgents(Vec<AgentSpec>),
+    /// Replaces a registration. If that takes anything away, the agent's tokens are revoked unless
+    /// `keep_tokens` is set.
+    UpdateAgent {
+        /// The whole new registration; its id names the one to replace.
+        spec: AgentSpec,
+        /// Do not revoke the agent's tokens although something is taken away.
+        keep_tokens: bool,
+        /// Apply the update only if the registration was last changed at this revision, so that an
+        /// update made from an old copy does not undo a later narrowing.
+        changed_at: Option<Revision>,
+    },
+    /// Removes a registration and revokes the agent's tokens. The id may be registered again; its
+    /// watermark and its suspension stay.
+    RemoveAgent(SpiffeId),
+    /// Revokes the subject's tokens permanently, and refuses minting until it is resumed.
+    Suspend(Subject),
+    /// Allows minting again. Revoked tokens stay revoked.
+    Resume(Subject),
+    /// Revokes the subject's tokens; it may mint new ones at once.
+    RevokeTokens(Subject),
+    /// Revokes one token and the tokens derived from it.
+    RevokeToken {
+        /// The id of the token.
+        token: TokenId,
+        /// The token's `sub`, if the node that took the request verified the token; absent for a
+        /// bare id.
+        agent: Option<SpiffeId>,
+    },
+
+    /// Adds an owner.
+    AddOwner {
+        /// The name that agents refer to.
+        name: OwnerName,
+        /// A human-readable description.
+        description: String,
+    },
+    /// Adds a grant set or replaces its grants. If that takes anything away, the tokens minted
+    /// under the set are revoked unless `keep_tokens` is set.
+    PutGrantSet {
+        /// The name that agents refer to.
+        name: GrantSetName,
+        /// All of its grants.
+        grants: Vec<Grant>,
+        /// Do not revoke the tokens minted under the set although something is taken away.
+        keep_tokens: bool,
+    },
+    /// Removes a grant set that no agent refers to, and revokes the tokens minted under it. The
+    /// name may be used again; its watermark and its suspension stay.
+    RemoveGrantSet(GrantSetName),
+    /// Adds an operator.
+    AddOperator(OperatorSpec),
+    /// Adds a service.
+    AddService(ServiceSpec),
+    /// Changes an operator. Removed roles and keys stop working immediately.
+    UpdateOperator(OperatorChange),
+    /// Changes a service. Removed audiences and keys stop working immediately.
+    UpdateService(ServiceChange),
+    /// Removes an operator, but never the last admin with no expiry date.
+    RemoveOperator(PrincipalName),
+    /// Removes a service.
+    RemoveService(PrincipalName),
+
+    /// Opens the next key epoch.
+    OpenEpoch {
+        /// Use the new signing keys immediately, without waiting for verifiers to learn them.
+        emergency: bool,
+    },
+    /// Registers a signing key for a process of a node.
+    OpenIssuer(OpenIssuer),
+    /// Retires a signing key: it signs no more, and the tokens that it signed until now stay valid.
+    RetireIssuer(IssuerNumber),
+    /// Removes a retired or revoked signing key from the state, with the ids of its revoked tokens.
+    ExpireIssuer(IssuerNumber),
+    /// Revokes a signing key permanently: all of its tokens are invalid, whatever their `rev`.
+    RevokeIssuer(IssuerNumber),
+    /// Revokes every signing key of an epoch. For the newest epoch, also opens the next one.
+    RevokeEpoch(EpochNumber),
+    /// Revokes all signing keys of a node and quarantines it. The node cannot register keys or send
+    /// commands other than ticks. Requests through it are rejected while another node is usable.
+    RevokeNode(NodeNumber),
+    /// Admits a node; the answer is its number.
+    AdmitNode(NodeSpec),
+    /// Begins a node's removal: its active signing keys are retired, and it cannot register new
+    /// ones.
+    RetireNode(NodeNumber),
+    /// Undoes [`RevokeNode`](Self::RevokeNode) or [`RetireNode`](Self::RetireNode). Revoked signing
+    /// keys stay revoked.
+    ReadmitNode {
+        /// The node.
+        node: NodeNumber,
+        /// The node's new peer key, which no other node or principal has. It replaces the old one,
+        /// so that requests signed with the old one are rejected.
+        peer_key: PeerPublicKey,
+    },
+    /// Drops agents and operators whose registration has expired, a bounded number at a time. The
+    /// answer is how many.
+    ExpireRegistrations,
+    /// Records the Raft role that an admin requests for a node. The leader changes the membership
+    /// only as recorded here, because Raft's membership entries do not name a requester. Rejected
+    /// if the node may not have that role.
+    SeatNode {
+        /// The node.
+        node: NodeNumber,
+        /// The requested Raft role.
+        seat: Seat,
+    },
+    /// Completes a removal that [`RetireNode`](Self::RetireNode) or
+    /// [`RevokeNode`](Self::RevokeNode) began: the node is no longer a member, and its number is
+    /// never used again. Its record and key stay, so that the cluster recognizes the node if it
+    /// comes back.
+    RemoveNode {
+        /// The node.
+        node: NodeNumber,
+        /// The peer key that the node had while its removal was prepared. A node that has been
+        /// readmitted with another key since is not removed.
+        key: KeyThumbprint,
+    },
+    /// Raises the garbage-collection horizon: tokens below it are refused, watermarks at or below
+    /// it are dropped.
+    RaiseFloor(Revision),
+    /// Changes some of the replicated settings.
+    SetSettings(SettingsChange),
+    /// Drops the longer durations that the settings change at this revision replaced, once no read
+    /// lease, verifier or cached JWKS relies on them. Has no effect unless that was the latest
+    /// change to shorten a duration.
+    ForgetFormer(Revision),
+    /// Announces the digest that most voters have for their state at a revision. A node that had
+    /// another digest there has to stop. Does not change the state.
+    CompareState {
+        /// The revision that is compared; before the command's own.
+        at: Revision,
+        /// [`State::digest`](crate::State::digest) at that revision.
+        digest: [u8; 32],
+    },
+    /// Raises the cluster version: from here on, commands, rows and outcomes may be of a
+    /// kind that builds of a lower version do not know.
+    RaiseVersion(u32),
+
+    /// Makes a secret with which one process can enrol as an instance of an agent.
+    AddEnrolment(EnrolmentSpec),
+    /// Enrols an instance of the actor, which proved an enrolment secret and the instance's key.
+    Enrol {
+        /// The instance's key.
+        key: KeyThumbprint,
+        /// Where it runs. At most 256 bytes.
+        description: ArcStr,
+    },
+    /// Extends the expiry of up to 4096 instances that have called a node.
+    RenewInstances(Vec<InstanceNumber>),
+    /// Removes an instance and revokes its tokens.
+    EndInstance(InstanceNumber),
+    /// Records that a process has started with an instance's key. If it does not name that key's
+    /// last run, the key was copied, and the instance is suspended.
+    BeginRun {
+        /// The instance, which sends the command itself.
+        instance: InstanceNumber,
+        /// The number of the previous run, as the process stored it.
+        former: u64,
+        /// The number of this run, chosen at random by the process.
+        number: u64,
+        /// Where the program called from.
+        from: IpAddr,
+        /// The hash of a secret that comes with each call of this run, if nobody else may use the key.
+        /// From cluster version 5 on.
+        exclusive: Option<SecretHash>,
+    },
+    /// Drops instances, enrolment secrets and identity providers' tokens that have expired, a
+    /// bounded number at a time. The answer is how many.
+    ExpireInstances,
+
+    /// Sets the signature algorithm and status list option for an audience's future tokens.
+    PutAudience {
+        /// The `aud` of the tokens.
+        audience: Audience,
+        /// The signature algorithm. From cluster version 8 on, `None` keeps the current one, or
+        /// selects ES256 if the audience has no record.
+        algorithm: Option<Algorithm>,
+        /// Whether they name a status list, from cluster version 8 on. `None`: it stays as it is.
+        status_list: Option<bool>,
+    },
+    /// Removes an audience's token settings, so that the defaults apply again.
+    RemoveAudience(Audience),
+    /// Adds an identity provider whose tokens enrol instances, or replaces its whole configuration.
+    PutPlatform(PlatformSpec),
+    /// Removes an identity provider: its tokens enrol nobody any more.
+    RemovePlatform(PrincipalName),
+    /// Enrols an instance for a process that presented a token of the actor, an identity provider.
+    /// Also registers the agent if the matching rule names a template.
+    EnrolByPlatform(PlatformEnrolment),
+
+    /// Makes the key of a node's issuing CA known, for an admin to certify.
+    OfferIssuingCa {
+        /// The node, which sends the command itself.
+        node: NodeNumber,
+        /// The public key.
+        key: PeerPublicKey,
+    },
+    /// Publishes what an admin signed with the workload root.
+    CertifyIssuingCas(WorkloadCertification),
+
+    /// Keeps the public half of a registered key (SubjectPublicKeyInfo, DER), so that what it signs outside of
+    /// TLS handshakes can be checked.
+    KeepPublicKey(Arc<[u8]>),
+
+    /// Adds or replaces a federated trust domain, whose workloads the agents can verify.
+    PutTrustDomain(TrustDomainSpec),
+    /// Removes another trust domain: its workloads are verified no more.
+    RemoveTrustDomain(TrustDomain),
+    /// Records the bundle of another trust domain that the leader fetched, or why it could not.
+    RenewTrustBundle(BundleRenewal),
+
+    /// Anchors the head of a node's issuance log in the audit log. Does not change the state.
+    NoteRecords(RecordsHead),
+
+    /// Records a finding of anomaly detection.
+    RaiseFinding(FindingSpec),
+    /// Closes a finding that an operator has reviewed.
+    CloseFinding {
+        /// The finding.
+        number: Revision,
+        /// Whether it was a false alarm. If so, the same finding is suppressed for a week.
+        safe: bool,
+    },
+    /// Throttles an agent for a time.
+    SlowAgent {
+        /// The agent.
+        agent: SpiffeId,
+        /// The throttle's rate and duration.
+        slow: Slowing,
+    },
+
+    /// Carries out a command that awaits approval, as its sender sent it.
+    Approve(Revision),
+    /// Drops a command that awaits approval.
+    Decline(Revision),
+    /// Registers a person who showed an ID token of the actor, which is an identity provider, as an
+    /// operator for some hours.
+    SignIn(SignIn),
+    /// Ends the actor's own sign-in.
+    SignOut,
+    /// Sets the owners whose teams may assign a grant set to their agents.
+    ShareGrantSet {
+        /// The grant set.
+        name: GrantSetName,
+        /// The complete list of owners. Agents of an owner that is no longer listed keep the set.
+        owners: Vec<OwnerName>,
+    },
+
+    /// Registers a gateway, or replaces its keys and addresses.
+    PutGateway(GatewaySpec),
+    /// Removes a gateway.
+    RemoveGateway(PrincipalName),
+    /// Creates or replaces a connection.
+    PutConnection {
+        /// The API and its sealed secret.
+        connection: Box<Connection>,
+        /// The revision at which the connection to replace was last changed; `None` for a new one.
+        replaces: Option<Revision>,
+    },
+    /// Removes a connection with its budgets, and revokes its tokens. Its name cannot be used again.
+    RemoveConnection(ConnectionName),
+    /// Creates a budget, or changes its limit. What is spent stays spent.
+    PutBudget {
+        /// The budget.
+        key: BudgetKey,
+        /// How much may be spent in one period.
+        limit: u64,
+    },
+    /// Removes a budget.
+    RemoveBudget(BudgetKey),
+    /// Reports what a gateway has spent, and leases or returns slices of budgets. The gateway's
+    /// response is read from the state afterwards.
+    LeaseBudgets(Vec<SliceReport>),
+}
+
+impl Command {
+    /// The command as the audit log keeps it: without a sealed secret, which would otherwise outlive
+    /// its rotation or removal.
+    #[must_use]
+    pub fn without_ciphertext(mut self) -> Self {
+        if let Self::PutConnection { connection, .. } = &mut self
+            && let Some(secret) = &mut connection.secret
+        {
+            secret.ciphertext = Arc::default();
+        }
+        self
+    }
+
+    /// Whether the outcome is recorded under the request id, so that a retry gets the same answer.
+    /// Ticks are not recorded: they are idempotent, and must work when the request table is full,
+    /// because they free space in it. Raising the version is idempotent too, and must work when log
+    /// time is so far ahead that every request id is rejected. Budget leases have their own
+    /// sequence numbers.
+    pub(crate) const fn is_remembered(&self) -> bool {
+        !matches!(
+            self,
+            Self::Tick | Self::RaiseVersion(_) | Self::LeaseBudgets(_)
+        )
+    }
+
+    /// The first cluster version in which the command may enter the log. Builds that know only
+    /// lower versions stop at it.
+    #[must_use]
+    pub fn needs_version(&self) -> u32 {
+        match self {
+            Self::AddEnrolment(_)
+            | Self::Enrol { .. }
+            | Self::RenewInstances(_)
+            | Self::EndInstance(_)
+            | Self::ExpireInstances => INSTANCES_SINCE,
+            Self::PutAudience {
+                algorithm: Some(_),
+                status_list: None,
+                ..
+            }
+            | Self::RemoveAudience(_) => ALGORITHMS_SINCE,
+            Self::PutAudience { .. } => STATUS_LISTS_SINCE,
+            Self::OpenIssuer(request) if request.lasting => LASTING_ISSUERS_SINCE,
+            Self::OpenIssuer(request) if request.p256.is_some() => ALGORITHMS_SINCE,
+            Self::SignIn(_) | Self::SignOut | Self::ShareGrantSet { .. } => SIGN_INS_SINCE,
+            Self::PutPlatform(spec) if spec.has_operators() => SIGN_INS_SINCE,
+            Self::AddOperator(spec) if !spec.owners.is_empty() => SIGN_INS_SINCE,
+            Self::UpdateOperator(change) if change.owners.is_some() => SIGN_INS_SINCE,
+            Self::PutPlatform(spec) if spec.has_people() => PEOPLE_SINCE,
+            Self::PutPlatform(_) | Self::RemovePlatform(_) | Self::EnrolByPlatform(_) => {
+                PLATFORMS_SINCE
+            }
+            Self::BeginRun {
+                exclusive: Some(_), ..
+            } => EXCLUSIVE_RUNS_SINCE,
+            Self::BeginRun { .. } => RUNS_SINCE,
+            Self::RegisterAgent(spec) | Self::UpdateAgent { spec, .. }
+                if have_conditions(&spec.terms.grants) =>
+            {
+                CONDITIONS_SINCE
+            }
+            Self::RegisterAgents(specs)
+                if (specs.iter()).any(|spec| have_conditions(&spec.terms.grants)) =>
+            {
+                CONDITIONS_SINCE
+            }
+            Self::PutGrantSet { grants, .. } if have_conditions(grants) => CONDITIONS_SINCE,
+            Self::OfferIssuingCa { .. } | Self::CertifyIssuingCas(_) => CERTIFICATES_SINCE,
+            Self::KeepPublicKey(_) => PUBLIC_KEYS_SINCE,
+            Self::PutTrustDomain(_) | Self::RemoveTrustDomain(_) | Self::RenewTrustBundle(_) => {
+                TRUST_DOMAINS_SINCE
+            }
+            Self::NoteRecords(_) => RECORDS_HEADS_SINCE,
+            Self::RaiseFinding(spec) if spec.hold => HOLDS_SINCE,
+            Self::RaiseFinding(_) | Self::CloseFinding { .. } | Self::SlowAgent { .. } => {
+                FINDINGS_SINCE
+            }
+            Self::SetSettings(change) if change.is_about_approval() => APPROVALS_SINCE,
+            Self::SetSettings(change) if change.hold_idle_days.is_some() => HOLDS_SINCE,
+            Self::SetSettings(change) if change.slow_on_alert.is_some() => FINDINGS_SINCE,
+            Self::Approve(_) | Self::Decline(_) => APPROVALS_SINCE,
+            Self::PutGateway(_)
+            | Self::RemoveGateway(_)
+            | Self::PutConnection { .. }
+            | Self::RemoveConnection(_)
+            | Self::PutBudget { .. }
+            | Self::RemoveBudget(_)
+            | Self::LeaseBudgets(_) => GATEWAYS_SINCE,
+            _ => 1,
+        }
+    }
+
+    /// Whether the command only suspends or revokes, and is therefore safe to repeat. Such a
+    /// command is never rejected for the time in its request id, has priority over others, and is
+    /// retried until it is applied.
+    #[must_use]
+    pub const fn is_stop(&self) -> bool {
+        matches!(
+            self,
+            Self::Suspend(_)
+                | Self::RevokeTokens(_)
+                | Self::RevokeToken { .. }
+                | Self::RevokeIssuer(_)
+                | Self::RevokeEpoch(_)
+                | Self::RevokeNode(_)
+                | Self::EndInstance(_)
+        )
+    }
+
+    /// Whether the command adds rows and can be refused while the disk is nearly full.
+    /// Registrations fill disks; suspensions do not.
+    #[must_use]
+    pub const fn needs_room(&self) -> bool {
+        matches!(
+            self,
+            Self::RegisterAgent(_)
+                | Self::RegisterAgents(_)
+                | Self::AddOwner { .. }
+                | Self::AddService(_)
+                | Self::AddEnrolment(_)
+                | Self::PutAudience { .. }
+                | Self::PutPlatform(_)
+                | Self::EnrolByPlatform(_)
+                | Self::KeepPublicKey(_)
+                | Self::PutTrustDomain(_)
+                | Self::RenewTrustBundle(_)
+                | Self::PutConnection { replaces: None, .. }
+        )
+    }
+}
+
+/// A node's role in the Raft membership.
+#[derive(Copy, Clone, Debug, PartialEq, Eq)]
+pub enum Seat {
+    /// Replicates, and has no vote.
+    Learner,
+    /// Votes, and counts for a quorum.
+    Voter,
+    /// Votes, and leads until another election.
+    Leader,
+}
+
+impl Seat {
+    /// The name in lower case.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Learner => "learner",
+            Self::Voter => "voter",
+            Self::Leader => "leader",
+        }
+    }
+}
+
+/// What a cluster is created with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Bootstrap {
+    /// Chosen by `chancery init`.
+    pub lineage: Lineage,
+    /// Checked like any other settings.
+    pub settings: Settings,
+    /// Becomes node 1.
+    pub node: NodeSpec,
+    /// At least one is an admin with no expiry date.
+    pub operators: Vec<OperatorSpec>,
+}
+
+/// A request to register a signing key, signed with the node's peer key and with the new key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OpenIssuer {
+    /// The node that the signing key is for.
+    pub node: NodeNumber,
+    /// The newest epoch.
+    pub epoch: EpochNumber,
+    /// A random number that identifies the node's process, chosen at startup. Signing keys of the
+    /// node's other processes are retired, unless they are persistent.
+    pub process: u64,
+    /// The node's newest signing key, even if it has expired; absent for the first.
+    pub former: Option<IssuerNumber>,
+    /// The issuer's public key; exactly one.
+    pub keys: Vec<Ed25519PublicKey>,
+    /// The signature of the node's peer key over
+    /// [`open_issuer_message`](crate::open_issuer_message), ECDSA P-256 with SHA-256, ASN.1 DER.
+    pub peer_signature: Vec<u8>,
+    /// The signature of each of `keys` over the same message, 64 bytes each.
+    pub key_signatures: Vec<Vec<u8>>,
+    /// The issuer's key for ES256. From cluster version 4 on.
+    pub p256: Option<ProvedP256Key>,
+    /// Whether the key is persistent, so that the node may still sign with it after a restart.
+    /// Requires `p256`. From cluster version 7 on.
+    pub lasting: bool,
+}
+
+/// A P-256 key of an issuer, with its proof of possession.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProvedP256Key {
+    /// The key.
+    pub key: P256PublicKey,
+    /// Its signature over [`open_issuer_message`](crate::open_issuer_message): r and s, 64 bytes.
+    pub signature: Vec<u8>,
+}

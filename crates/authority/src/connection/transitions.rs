@@ -1,0 +1,202 @@
+//! Gateways and connections.
+
+use std::sync::Arc;
+
+use chancery_credential::{Audience, ConnectionName, PrincipalName, Revision, Subject};
+
+use crate::command::event::{Answer, Event};
+use crate::command::rejection::{Reason, Rejection};
+use crate::connection::gateway::{GatewaySpec, GatewayTerms, MAX_GATEWAY_ADDRESSES, MAX_GATEWAYS};
+use crate::connection::{
+    Connection, ConnectionRecord, ConnectionSpec, MAX_CONNECTION_NAMES, MAX_CONNECTIONS, Upstream,
+};
+use crate::principal::service::{ServiceRecord, ServiceSpec};
+use crate::state::key_holders::Holder;
+use crate::state::lists::sorted;
+use crate::state::row::{Row, RowKey};
+use crate::transition::{Transition, check_address, refuse};
+
+impl Transition<'_> {
+    pub(crate) fn put_gateway(&mut self, spec: &GatewaySpec) -> Result<Answer, Rejection> {
+        let GatewaySpec {
+            name,
+            keys,
+            addresses,
+        } = spec;
+        if self.state.service(name).is_some() {
+            return refuse(Reason::ServiceExists, name);
+        }
+        let former = self.state.gateway(name).cloned();
+        let mut asked_ms = self.asked_ms_to_record();
+        if let Some(former) = &former {
+            self.check_not_outdated(former.asked_ms, format_args!("gateway {name}"))?;
+            asked_ms = asked_ms.max(former.asked_ms);
+        } else if self.state.tables.gateways.len() >= MAX_GATEWAYS {
+            return refuse(Reason::GatewaysFull, MAX_GATEWAYS);
+        }
+        if addresses.is_empty() || addresses.len() > MAX_GATEWAY_ADDRESSES {
+            return refuse(Reason::AddressesCount, addresses.len());
+        }
+        addresses.iter().try_for_each(|it| check_address(it))?;
+        self.check_keys(keys, Some(&Holder::Service(name.clone())))?;
+
+        self.keys_changed(keys);
+        self.put(Row::Service(Arc::new(ServiceRecord {
+            spec: ServiceSpec {
+                name: name.clone(),
+                audiences: Vec::new(),
+                keys: sorted(keys).into(),
+            },
+            added_at: former.as_ref().map_or(self.revision, |it| it.added_at),
+            asked_ms,
+            gateway: Some(GatewayTerms {
+                addresses: addresses.clone(),
+            }),
+        })));
+        self.emit(Event::ServiceChanged(name.clone()));
+        let former_keys = former.iter().flat_map(|it| &it.keys);
+        let lost: Vec<_> = former_keys
+            .filter(|it| !keys.contains(it))
+            .copied()
+            .collect();
+        if !lost.is_empty() {
+            self.keys_changed(&lost);
+            self.emit(Event::StandingLost);
+        }
+        Ok(Answer::Nothing)
+    }
+
+    pub(crate) fn remove_gateway(&mut self, name: &PrincipalName) -> Result<Answer, Rejection> {
+        let unknown = || Rejection::new(Reason::GatewayUnknown, name);
+        let record = self.state.gateway(name).cloned().ok_or_else(unknown)?;
+        self.erase(RowKey::Service(name.clone()));
+        let revision = self.revision;
+        self.change_meta(|meta| meta.gateway_removed_at = Some(revision));
+        self.emit(Event::ServiceChanged(name.clone()));
+        self.keys_changed(&record.keys);
+        self.emit(Event::StandingLost);
+        Ok(Answer::Nothing)
+    }
+
+    /// Replacing a connection keeps its tokens, so that rotating a secret drops no request.
+    pub(crate) fn put_connection(
+        &mut self,
+        connection: &Connection,
+        replaces: Option<Revision>,
+    ) -> Result<Answer, Rejection> {
+        connection.check()?;
+        let name = &connection.spec.name;
+        let created_at = match (self.state.connection(name.as_str()), replaces) {
+            (Some(former), _) if former.current.is_none() => {
+                return refuse(Reason::ConnectionRemoved, name);
+            }
+            (Some(former), Some(at)) if former.changed_at == at => {
+                let (created_at, former) = (former.created_at, former.current.clone());
+                former.map_or(Ok(()), |it| self.replace_spec(&it.spec, &connection.spec))?;
+                created_at
+            }
+            (None, None) => {
+                self.check_new_connection(name)?;
+                // New tokens carry the last revision that changed the view. The watermark makes
+                // that this revision, by which gateways tell them from older tokens.
+                self.revoke_tokens_of(Subject::GrantSet(name.set_name()));
+                self.revision
+            }
+            _ => return refuse(Reason::ConnectionChanged, name),
+        };
+        self.put_connection_record(name, Some(connection.clone()), created_at);
+        Ok(Answer::Nothing)
+    }
+
+    fn replace_spec(
+        &mut self,
+        former: &ConnectionSpec,
+        next: &ConnectionSpec,
+    ) -> Result<(), Rejection> {
+        // As an HTTP rule, `tool=*` allows every method and path.
+        if former.mcp_path.is_empty() != next.mcp_path.is_empty() {
+            let why = "a change between an MCP server and an HTTP API would change what its grants \
+                       allow, and needs another name";
+            return refuse(Reason::ConnectionInvalid, why);
+        }
+        let [before, after] = [former, next].map(|spec| spec.provider.as_ref().map(|it| &it.kind));
+        if before != after {
+            let why = "adding or removing a provider, or changing its kind, would change what its \
+                       grants allow, and needs another name";
+            return refuse(Reason::ConnectionInvalid, why);
+        }
+        // Gateways close a socket only when its token expires or is revoked, so removing an
+        // upstream revokes the tokens.
+        let is_kept = |old: &Upstream| {
+            (next.upstreams.iter()).any(|it| it.host == old.host && it.port == old.port)
+        };
+        if !former.upstreams.iter().all(is_kept) {
+            self.revoke_tokens_of(Subject::GrantSet(next.name.set_name()));
+        }
+        Ok(())
+    }
+
+    fn check_new_connection(&self, name: &ConnectionName) -> Result<(), Rejection> {
+        if self.state.grant_set(&name.set_name()).is_some() {
+            return refuse(Reason::ConnectionSetName, name.set_name());
+        }
+        if self.state.connections().count() >= MAX_CONNECTIONS {
+            return refuse(Reason::ConnectionsFull, MAX_CONNECTIONS);
+        }
+        if self.state.tables.connections.len() >= MAX_CONNECTION_NAMES {
+            return refuse(Reason::ConnectionNamesFull, MAX_CONNECTION_NAMES);
+        }
+        Ok(())
+    }
+
+    /// The name stays on record. Otherwise the grants for it would open the next connection of that
+    /// name.
+    pub(crate) fn remove_connection(&mut self, name: &ConnectionName) -> Result<Answer, Rejection> {
+        let record = self.state.connection(name.as_str());
+        let Some(record) = record.filter(|it| it.current.is_some()) else {
+            return refuse(Reason::ConnectionUnknown, name);
+        };
+        let created_at = record.created_at;
+        self.put_connection_record(name, None, created_at);
+        self.remove_budgets_at(name);
+        self.revoke_tokens_of(Subject::GrantSet(name.set_name()));
+        Ok(Answer::Nothing)
+    }
+
+    fn put_connection_record(
+        &mut self,
+        name: &ConnectionName,
+        current: Option<Connection>,
+        created_at: Revision,
+    ) {
+        self.put(Row::Connection(Arc::new(ConnectionRecord {
+            name: name.clone(),
+            current,
+            created_at,
+            changed_at: self.revision,
+        })));
+        self.emit(Event::ConnectionsChanged);
+    }
+
+    /// Rejects a command for services that names a gateway.
+    pub(crate) fn check_not_gateway(&self, name: &PrincipalName) -> Result<(), Rejection> {
+        match self.state.gateway(name) {
+            Some(_) => refuse(Reason::ServiceIsGateway, name),
+            None => Ok(()),
+        }
+    }
+
+    /// Rejects a connection's audience for a service that does not have it already.
+    pub(crate) fn check_no_connection(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
+        let former = self.state.service(&spec.name);
+        let is_taken = |audience: &&Audience| {
+            let name = audience.connection_name();
+            name.is_some_and(|name| self.state.connection(name).is_some())
+                && former.is_none_or(|former| !former.audiences.contains(audience))
+        };
+        match spec.audiences.iter().find(is_taken) {
+            Some(audience) => refuse(Reason::AudienceIsConnection, audience),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! Enrolment by an identity provider's token.
+
+use std::sync::Arc;
+
+use chancery_credential::{InstanceNumber, SecretHash, SpiffeId, Subject};
+
+use crate::access::evidence::Evidence;
+use crate::agent::{AgentRecord, AgentSpec};
+use crate::bounds::{
+    MAX_ENROLMENT_CLAIMS, MAX_PLATFORM_CLAIMS, MAX_TEMPLATES, MAX_WORKLOAD_INSTANCES,
+};
+use crate::command::event::Answer;
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
+use crate::identity_provider::rule::{PlatformClaim, PlatformRule};
+use crate::identity_provider::{PlatformEnrolment, PlatformRecord, PlatformTokenRecord};
+use crate::instance::InstanceRecord;
+use crate::principal::has_ended;
+use crate::state::row::Row;
+use crate::suspension::link::Linked;
+use crate::transition::{Transition, check_description};
+
+impl Transition<'_> {
+    /// Enrols an instance by an identity provider's token. A token has one instance at a time: a
+    /// process that was started again, and has lost its key, replaces its previous instance.
+    pub(crate) fn enrol_by_platform(
+        &mut self,
+        enrolment: &PlatformEnrolment,
+    ) -> Result<Answer, Rejection> {
+        let (Actor::Platform(name), Evidence::PlatformToken(token)) = (self.actor, self.evidence)
+        else {
+            return Err(Rejection::new(Reason::PlatformUnknown, self.actor));
+        };
+        let unknown = || Rejection::new(Reason::PlatformUnknown, name);
+        let platform = self.state.platform(name).cloned().ok_or_else(unknown)?;
+        if platform.changed_at != enrolment.platform_changed_at {
+            return Err(Rejection::new(Reason::PlatformChanged, name));
+        }
+        enrolment.check(match self.has_effects() {
+            true => MAX_ENROLMENT_CLAIMS,
+            false => MAX_PLATFORM_CLAIMS,
+        })?;
+        check_description(&enrolment.description)?;
+        let rule = platform
+            .spec
+            .rule_for(&enrolment.claims)
+            .ok_or_else(|| Rejection::new(Reason::PlatformNoRule, name))?;
+        let agent = rule.agent_of(&enrolment.claims)?;
+        let former = self.check_token(token)?;
+        let former = former.filter(|former| former.agent == agent);
+        self.check_holder(&enrolment.key, None)?;
+        let registration = self.registration_for(&agent, rule)?;
+        let templates = self.new_templates(&agent, rule)?;
+        let workload = platform.spec.workload_of(&enrolment.claims);
+        let workload = workload.filter(|_| self.has_effects());
+        let source = (self.state.agent(&agent)).or_else(|| self.state.agent(rule.like.as_ref()?));
+        self.check_not_suspended(&platform, &enrolment.claims, workload, source)?;
+        // All checks have passed. Any remaining suspensions under previous rules are of grant sets.
+        let former_sets = source.into_iter().flat_map(|source| {
+            let claims = &enrolment.claims;
+            let mut sets =
+                (self.state).suspensions_under_former_rules(&platform, claims, Some(&source.id));
+            sets.retain(|set| !source.subjects().any(|own| own == *set));
+            sets
+        });
+        for set in former_sets.collect::<Vec<_>>() {
+            self.link(set, Linked::Agent(agent.clone()));
+        }
+        match registration {
+            Some(spec) => self.put_registration(&spec, templates),
+            None => self.adopt(&agent, templates),
+        }
+        // A restarted process keeps its instance number, so that a suspension by that number still
+        // reaches it.
+        let number = match former {
+            Some(former) => {
+                self.remove_instance(&former);
+                former.number
+            }
+            None => InstanceNumber(self.revision.0),
+        };
+        if let Some(workload) = &workload {
+            self.make_room_in(workload);
+        }
+        self.put(Row::PlatformToken(Arc::new(PlatformTokenRecord {
+            token: *token,
+            instance: number,
+            ends_ms: self.now.log_ms.saturating_add(enrolment.valid_ms),
+            barred: false,
+        })));
+        self.put_instance(InstanceRecord {
+            number,
+            agent,
+            key: enrolment.key,
+            description: enrolment.description.clone(),
+            lifetime_ms: rule.lifetime_ms,
+            ends_ms: self.now.log_ms.saturating_add(rule.lifetime_ms),
+            platform_token: Some(Box::new(*token)),
+            workload: workload.map(Box::new),
+            run: None,
+        });
+        Ok(Answer::Instance(number))
+    }
+
+    /// Rejects a token of a pod or job that has a suspended instance, and one whose holder was
+    /// suspended under the name that previous rules gave it. `source` is the agent that it enrols
+    /// for, or else the template.
+    fn check_not_suspended(
+        &self,
+        platform: &PlatformRecord,
+        claims: &[PlatformClaim],
+        workload: Option<SecretHash>,
+        source: Option<&Arc<AgentRecord>>,
+    ) -> Result<(), Rejection> {
+        let state = &*self.state;
+        let mut instances = workload.into_iter().flat_map(|workload| {
+            let present = state.instances_in(&workload).map(|it| it.number.subject());
+            present.chain(state.links_to(&Linked::Workload(workload)).cloned())
+        });
+        let is_taken = |set: &_| source.is_some_and(|it| state.terms_bypass(set, &it.terms));
+        let source = source.map(|agent| &agent.id);
+        let (subject, why) = match instances.find(|subject| state.is_suspended(subject)) {
+            Some(subject) => (subject, "which belongs to the same pod or job"),
+            None => match state.suspension_under_former_rules(platform, claims, source, is_taken) {
+                Some(subject) => (
+                    subject,
+                    "which included this workload before the identity provider's rules changed",
+                ),
+                None => return Ok(()),
+            },
+        };
+        let about = format_args!("{}, {why},", state.in_words(&subject));
+        Err(Rejection::new(Reason::ActorSuspended, about))
+    }
+
+    /// Evicts the oldest instance of a pod or job that has reached its instance limit.
+    fn make_room_in(&mut self, workload: &SecretHash) {
+        let is_full = self.state.instances_in(workload).count() >= MAX_WORKLOAD_INSTANCES;
+        let oldest = self.state.instances_in(workload).next().cloned();
+        if let Some(oldest) = oldest.filter(|_| is_full) {
+            self.remove_instance(&oldest);
+        }
+    }
+
+    /// The templates to record for an agent that the rule creates, or that it created before cluster
+    /// version 12. Empty for any other agent.
+    fn new_templates(
+        &self,
+        id: &SpiffeId,
+        rule: &PlatformRule,
+    ) -> Result<Box<[SpiffeId]>, Rejection> {
+        let template = rule.like.as_ref().and_then(|like| self.state.agent(like));
+        let is_new = |template: &&Arc<AgentRecord>| {
+            let agent = self.state.agent(id);
+            agent.is_none_or(|agent| agent.templates.is_empty() && agent.is_copy_of(template))
+        };
+        let Some(template) = template.filter(|it| self.has_effects() && is_new(it)) else {
+            return Ok(Box::default());
+        };
+        if self.state.is_agent_suspended(&template.id) {
+            let about = format_args!("agent:{}", template.id);
+            return Err(Rejection::new(Reason::ActorSuspended, about));
+        }
+        if template.templates.len() >= MAX_TEMPLATES {
+            let why = format!(
+                "its template {} is nested in too many other templates",
+                template.id
+            );
+            return Err(Rejection::new(Reason::PlatformAgent, why));
+        }
+        let templates = std::iter::once(&template.id).chain(&template.templates);
+        Ok(templates.cloned().collect())
+    }
+
+    /// Records the templates of an agent that exists already. Its present tokens do not name them.
+    fn adopt(&mut self, id: &SpiffeId, templates: Box<[SpiffeId]>) {
+        let Some(agent) = self.state.agent(id).filter(|_| !templates.is_empty()) else {
+            return;
+        };
+        let adopted = AgentRecord {
+            templates,
+            ..AgentRecord::clone(agent)
+        };
+        if !(adopted.templates.iter()).all(|it| self.link_tokens(Subject::Agent(it.clone()), id)) {
+            self.revoke_tokens_of(Subject::Agent(id.clone()));
+        }
+        self.put_agent(adopted);
+    }
+
+    /// The instance that the token enrolled before, if it is still there.
+    fn check_token(&self, token: &SecretHash) -> Result<Option<Arc<InstanceRecord>>, Rejection> {
+        let Some(used) = self.state.platform_token(token) else {
+            return Ok(None);
+        };
+        let is_suspended = self.state.is_suspended(&used.instance.subject());
+        if used.barred || is_suspended {
+            return Err(Rejection::new(Reason::PlatformTokenBarred, used.instance));
+        }
+        Ok(self.state.present_instance(used.instance).cloned())
+    }
+
+    /// What has to be registered before an instance of the agent can enrol; `None` when it is
+    /// registered.
+    fn registration_for(
+        &self,
+        agent: &SpiffeId,
+        rule: &PlatformRule,
+    ) -> Result<Option<AgentSpec>, Rejection> {
+        let suspended = |id: &SpiffeId| {
+            let suspended = self.state.is_enrolling_suspended(id);
+            let templates = self
+                .state
+                .agent(id)
+                .into_iter()
+                .flat_map(|it| &it.templates);
+            let mut subjects = templates.chain([id]).cloned().map(Subject::Agent);
+            let cause = subjects.find(|it| self.state.is_suspended(it));
+            let cause = || cause.unwrap_or_else(|| Subject::Agent(id.clone()));
+            suspended.then(|| Rejection::new(Reason::ActorSuspended, cause()))
+        };
+        let ended = |spec: &AgentSpec| {
+            let ended = has_ended(spec.expires_at, self.now.calendar_ms() / 1_000);
+            ended.then(|| Rejection::new(Reason::ActorExpired, format_args!("agent:{}", spec.id)))
+        };
+        if let Some(rejection) = suspended(agent) {
+            return Err(rejection);
+        }
+        if let Some(record) = self.state.agent(agent) {
+            return match ended(record) {
+                Some(rejection) => Err(rejection),
+                None => Ok(None),
+            };
+        }
+        let unknown = || Rejection::new(Reason::AgentUnknown, agent);
+        let like = rule.like.as_ref().ok_or_else(unknown)?;
+        if self.state.is_removed(agent) {
+            return Err(Rejection::new(Reason::AgentRemoved, agent));
+        }
+        let unknown = || Rejection::new(Reason::AgentUnknown, like);
+        let template = self.state.agent(like).ok_or_else(unknown)?;
+        if let Some(rejection) = suspended(like).or_else(|| ended(template)) {
+            return Err(rejection);
+        }
+        let spec = AgentSpec {
+            id: agent.clone(),
+            keys: Box::default(),
+            ..AgentSpec::clone(template)
+        };
+        self.check_agent(&spec)?;
+        Ok(Some(spec))
+    }
+
+    /// Keeps the token that enrolled this instance, which is gone, from enrolling another one.
+    pub(crate) fn bar_token_of_former(&mut self, number: InstanceNumber) {
+        let mut tokens = self.state.tables.platform_tokens.values();
+        let used = tokens.find(|used| used.instance == number);
+        if let Some(used) = used.map(|used| PlatformTokenRecord::clone(used)) {
+            let barred = PlatformTokenRecord {
+                barred: true,
+                ..used
+            };
+            self.put(Row::PlatformToken(Arc::new(barred)));
+        }
+    }
+
+    /// Keeps the token of an instance from enrolling another one.
+    pub(crate) fn bar_token_of(&mut self, instance: &InstanceRecord) {
+        let token = instance.platform_token.as_ref();
+        let used = token.and_then(|token| self.state.platform_token(token));
+        if let Some(used) = used.filter(|used| used.instance == instance.number) {
+            let barred = PlatformTokenRecord {
+                barred: true,
+                ..used.clone()
+            };
+            self.put(Row::PlatformToken(Arc::new(barred)));
+        }
+    }
+}

@@ -1,0 +1,401 @@
+//! Identity providers (platforms), whose tokens enrol instances: a Kubernetes cluster, GitHub
+//! Actions, or any OIDC issuer that a registrar trusts. Available from cluster version 4.
+//!
+//! The node that receives a request checks the token's signature, audience and expiry. Everything
+//! else is decided here, when the command is applied: which rule the token's claims match, and
+//! whether the token has already enrolled an instance.
+
+mod enrolment_transitions;
+pub(crate) mod rule;
+mod transitions;
+
+use std::sync::Arc;
+
+use chancery_credential::{InstanceNumber, PrincipalName, Revision, SecretHash, SpiffeId, Subject};
+
+use crate::bounds::{
+    LONGEST_ENROLMENT_MS, MAX_CLAIM_BYTES, MAX_PLATFORM_KEYS_BYTES, MAX_PLATFORM_RULES,
+    MAX_PLATFORM_URL_BYTES,
+};
+use crate::command::details::{Details, hash_of};
+use crate::command::rejection::{Reason, Rejection};
+use crate::identity_provider::rule::{People, PlatformClaim, PlatformRule};
+use crate::state::State;
+use crate::state::encoding::Canonical;
+use crate::state::lists::is_ordered;
+use crate::state::validate::{Broken, ensure};
+
+/// The first cluster version with identity providers.
+pub(crate) const PLATFORMS_SINCE: u32 = 4;
+/// The first cluster version in which an identity provider's tokens can identify people.
+pub(crate) const PEOPLE_SINCE: u32 = 5;
+
+/// The first cluster version in which an identity provider can suspend the agents that its tokens
+/// enrol.
+pub const PASSED_STOPS_SINCE: u32 = 8;
+
+/// The claims that identify one pod or job across its tokens: those of Kubernetes, GitHub Actions and
+/// GitLab CI.
+pub(crate) const WORKLOAD_CLAIMS: [&str; 3] = ["/kubernetes.io/pod/uid", "check_run_id", "job_id"];
+
+/// An identity provider, and which of its tokens enrol an instance of which agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlatformSpec {
+    /// Not taken by another identity provider.
+    pub name: PrincipalName,
+    /// The `iss` of its tokens, octet for octet.
+    pub issuer: String,
+    /// The only `aud` that its tokens may have.
+    pub audience: String,
+    /// Where its public keys come from.
+    pub keys: PlatformKeys,
+    /// The Kubernetes TokenReview URL, used to reject the tokens of deleted pods. Empty disables
+    /// the review.
+    pub review_url: String,
+    /// 1 to 64 rules. The first one that matches a token applies.
+    pub rules: Vec<PlatformRule>,
+}
+
+/// Where the public keys of an identity provider come from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PlatformKeys {
+    /// Each node fetches them over HTTPS.
+    Fetched {
+        /// The URL of the JWKS; empty: the one that the issuer's metadata names.
+        url: String,
+        /// The root certificates for verifying the server, as PEM. Empty means the node's system
+        /// roots.
+        roots: String,
+    },
+    /// A static JWKS that a registrar supplied.
+    Given(String),
+}
+
+/// An identity provider on record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlatformRecord {
+    /// The configuration, which was validated before it was stored.
+    pub spec: PlatformSpec,
+    /// Never after the applied revision.
+    pub changed_at: Revision,
+    /// Requests made before this time do not change the record, in milliseconds since the Unix
+    /// epoch.
+    pub asked_ms: u64,
+}
+
+/// An identity provider's token that enrolled an instance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlatformTokenRecord {
+    /// The primary key.
+    pub token: SecretHash,
+    /// The last instance that it enrolled.
+    pub instance: InstanceNumber,
+    /// The log time at which the token has certainly expired, in milliseconds.
+    pub ends_ms: u64,
+    /// Whether the token is blocked from enrolling again, because another caller removed its
+    /// instance.
+    pub barred: bool,
+}
+
+/// An enrolment by an identity provider's token. The token's hash is the evidence of the actor.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlatformEnrolment {
+    /// The [`changed_at`](PlatformRecord::changed_at) of the record by which the token was checked.
+    pub platform_changed_at: Revision,
+    /// The claims of the token that the identity provider's rules or [`State::further_claims`]
+    /// name, as far as it has them, in order of their names.
+    pub claims: Vec<PlatformClaim>,
+    /// After how long the token has certainly expired, in milliseconds: at most a week.
+    pub valid_ms: u64,
+    /// The instance's key, which the caller proved.
+    pub key: chancery_credential::KeyThumbprint,
+    /// Where it runs. At most 256 bytes.
+    pub description: arcstr::ArcStr,
+}
+
+pub(crate) fn is_https(url: &str) -> bool {
+    url.len() <= MAX_PLATFORM_URL_BYTES
+        && url.strip_prefix("https://").is_some_and(|rest| {
+            !rest.is_empty()
+                && !rest.starts_with('/')
+                && rest.bytes().all(|it| it.is_ascii_graphic())
+        })
+}
+
+impl PlatformSpec {
+    /// The rule by which a token with these claims enrols an instance.
+    #[must_use]
+    pub fn rule_for(&self, claims: &[PlatformClaim]) -> Option<&PlatformRule> {
+        let mut rules =
+            (self.rules.iter()).filter(|rule| rule.people.is_none() && rule.operators.is_none());
+        rules.find(|rule| rule.mismatch(claims).is_none())
+    }
+
+    /// The rule by which a token with these claims stands for a person.
+    #[must_use]
+    pub fn people_rule_for(&self, claims: &[PlatformClaim]) -> Option<(&PlatformRule, &People)> {
+        let rules = self.rules.iter();
+        let mut rules = rules.filter_map(|rule| Some((rule, rule.people.as_deref()?)));
+        rules.find(|(rule, _)| rule.mismatch(claims).is_none())
+    }
+
+    /// The pod or job that a token with these claims belongs to.
+    pub(crate) fn workload_of(&self, claims: &[PlatformClaim]) -> Option<SecretHash> {
+        let claim = |name: &&str| claims.iter().find(|claim| claim.name == *name);
+        let claim = WORKLOAD_CLAIMS.iter().find_map(claim)?;
+        Some(SecretHash::of_secret(&format!("{} {claim}", self.issuer)))
+    }
+
+    /// Whether every token that matched a rule of `before` has the same name, template and grant set
+    /// under these rules.
+    pub(crate) fn extends(&self, before: &Self) -> bool {
+        let set = |rule: &PlatformRule| rule.people.as_ref().map(|it| it.grant_set.clone());
+        let is_same = |(new, old): (&PlatformRule, &PlatformRule)| {
+            (&new.claims, &new.agent, &new.like, set(new))
+                == (&old.claims, &old.agent, &old.like, set(old))
+        };
+        self.issuer == before.issuer
+            && self.rules.len() >= before.rules.len()
+            && self.rules.iter().zip(&before.rules).all(is_same)
+    }
+
+    pub(crate) fn has_people(&self) -> bool {
+        self.rules.iter().any(|rule| rule.people.is_some())
+    }
+
+    /// Validates the fields. The transition checks that the named agents exist.
+    pub(crate) fn check(&self) -> Result<(), Rejection> {
+        let refuse = |why: &str| Err(Rejection::new(Reason::PlatformInvalid, why));
+        if !is_https(&self.issuer) {
+            return refuse("its issuer must be an https URL of at most 512 bytes");
+        }
+        if self.audience.is_empty() || self.audience.len() > MAX_PLATFORM_URL_BYTES {
+            return refuse("its audience must have 1 to 512 bytes");
+        }
+        if !self.review_url.is_empty() && !is_https(&self.review_url) {
+            return refuse("its TokenReview URL must be an https URL of at most 512 bytes");
+        }
+        match &self.keys {
+            PlatformKeys::Fetched { url, roots } => {
+                if !url.is_empty() && !is_https(url) {
+                    return refuse("its JWKS URL must be an https URL of at most 512 bytes");
+                }
+                if roots.len() > MAX_PLATFORM_KEYS_BYTES {
+                    return refuse("its CA certificates must total at most 65536 bytes");
+                }
+            }
+            PlatformKeys::Given(keys) => {
+                if keys.is_empty() || keys.len() > MAX_PLATFORM_KEYS_BYTES {
+                    return refuse("its JWKS must have 1 to 65536 bytes");
+                }
+            }
+        }
+        if self.rules.is_empty() || self.rules.len() > MAX_PLATFORM_RULES {
+            return refuse("it must have 1 to 64 rules");
+        }
+        self.check_operators()?;
+        self.rules.iter().try_for_each(PlatformRule::check)
+    }
+
+    pub(crate) fn describe(&self, details: &mut Details) {
+        details.field("issuer", &self.issuer);
+        let audience = details.word(&self.audience);
+        details.field("audience", audience);
+        match &self.keys {
+            PlatformKeys::Fetched { url, roots } => {
+                if !url.is_empty() {
+                    details.field("keys", url);
+                }
+                if !roots.is_empty() {
+                    details.field("roots-sha256", hash_of(roots));
+                }
+            }
+            PlatformKeys::Given(keys) => details.field("keys-sha256", hash_of(keys)),
+        }
+        if !self.review_url.is_empty() {
+            details.field("review", &self.review_url);
+        }
+        for rule in &self.rules {
+            let claim = |it: &PlatformClaim| format!("{}={:?}", details.word(&it.name), it.value);
+            let claims: Vec<_> = rule.claims.iter().map(claim).collect();
+            let agent = details.word(&rule.agent);
+            let set = rule.people.as_ref().map(|people| {
+                let agents: Vec<_> = people.agents.iter().map(SpiffeId::as_str).collect();
+                format!("[{}]by[{}]", people.grant_set, agents.join(","))
+            });
+            let like =
+                (rule.like.as_ref()).map_or_else(String::new, |like| format!(",like={like}"));
+            let operators = rule.operators.as_ref().map(|it| it.describe());
+            let set = set.or(operators).unwrap_or_default();
+            details.field(
+                "rule",
+                format_args!("{}->{agent}{set}{like}", claims.join(",")),
+            );
+        }
+    }
+
+    fn encode(&self, out: &mut Canonical) {
+        let Self {
+            name,
+            issuer,
+            audience,
+            keys,
+            review_url,
+            rules,
+        } = self;
+        out.text(name.as_str());
+        out.text(issuer);
+        out.text(audience);
+        match keys {
+            PlatformKeys::Fetched { url, roots } => {
+                out.u8(1);
+                out.text(url);
+                out.text(roots);
+            }
+            PlatformKeys::Given(keys) => {
+                out.u8(2);
+                out.text(keys);
+            }
+        }
+        out.text(review_url);
+        out.list(rules, |out, rule| rule.encode(out));
+    }
+}
+
+impl PlatformRecord {
+    pub(crate) fn encode(&self, out: &mut Canonical) {
+        let Self {
+            spec,
+            changed_at,
+            asked_ms,
+        } = self;
+        spec.encode(out);
+        out.u64(changed_at.0);
+        out.u64(*asked_ms);
+    }
+
+    pub(crate) fn validate(&self, state: &State) -> Result<(), Broken> {
+        ensure(
+            self.changed_at <= state.revision() && self.spec.check().is_ok(),
+            format_args!(
+                "the stored record of identity provider {} is invalid",
+                self.spec.name
+            ),
+        )
+    }
+}
+
+impl PlatformTokenRecord {
+    pub(crate) fn encode(&self, out: &mut Canonical) {
+        let Self {
+            token,
+            instance,
+            ends_ms,
+            barred,
+        } = self;
+        out.fixed(token.as_bytes());
+        out.u64(instance.0);
+        out.u64(*ends_ms);
+        out.flag(*barred);
+    }
+
+    pub(crate) fn validate(&self, state: &State) -> Result<(), Broken> {
+        ensure(
+            self.instance.0 <= state.revision().0,
+            "an identity provider's token enrolled an instance at a revision that is ahead of the \
+             log",
+        )
+    }
+}
+
+impl PlatformEnrolment {
+    pub(crate) fn check(&self, max_claims: usize) -> Result<(), Rejection> {
+        if self.valid_ms > LONGEST_ENROLMENT_MS {
+            return Err(Rejection::new(Reason::PlatformTokenTooLong, self.valid_ms));
+        }
+        let is_short =
+            |claim: &PlatformClaim| claim.name.len().max(claim.value.len()) <= MAX_CLAIM_BYTES;
+        let is_sound = self.claims.len() <= max_claims
+            && is_ordered(&self.claims)
+            && self.claims.iter().all(is_short);
+        if !is_sound {
+            let why = "the node forwarded token claims that are too many, too long or unsorted";
+            return Err(Rejection::new(Reason::PlatformInvalid, why));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn describe(&self, details: &mut Details) {
+        details.field("key", self.key);
+        details.field("description", format_args!("{:?}", self.description));
+        for claim in &self.claims {
+            details.field("claim", claim);
+        }
+    }
+}
+
+impl State {
+    /// An identity provider.
+    #[must_use]
+    pub fn platform(&self, name: &PrincipalName) -> Option<&Arc<PlatformRecord>> {
+        self.tables.platforms.get(name)
+    }
+
+    /// Whether a rule of an identity provider gives this name to people, so that no agent can have
+    /// it.
+    pub(crate) fn is_person(&self, id: &SpiffeId) -> bool {
+        let platforms = self.tables.platforms.values();
+        let mut rules = platforms.flat_map(|platform| &platform.spec.rules);
+        rules.any(|rule| rule.people.is_some() && rule.may_name(id))
+    }
+
+    /// Whether an identity provider may suspend this subject, which must be an agent that the
+    /// provider's tokens can enrol as.
+    pub(crate) fn may_stop(&self, platform: &PlatformRecord, subject: &Subject) -> bool {
+        let Subject::Agent(id) = subject else {
+            return false;
+        };
+        let mut rules = platform.spec.rules.iter();
+        self.version() >= PASSED_STOPS_SINCE && rules.any(|rule| rule.may_name(id))
+    }
+
+    /// The templates of the rules that would register this agent if it did not exist.
+    pub fn templates_for<'a>(&'a self, id: &'a SpiffeId) -> impl Iterator<Item = &'a SpiffeId> {
+        let rules = self.platforms().flat_map(|platform| &platform.spec.rules);
+        rules.filter_map(|rule| rule.like.as_ref().filter(|_| rule.may_name(id)))
+    }
+
+    /// Every identity provider, in order.
+    pub fn platforms(&self) -> impl Iterator<Item = &Arc<PlatformRecord>> {
+        self.tables.platforms.values()
+    }
+
+    /// What is known about an identity provider's token that enrolled an instance.
+    #[must_use]
+    pub fn platform_token(&self, token: &SecretHash) -> Option<&PlatformTokenRecord> {
+        self.tables
+            .platform_tokens
+            .get(token)
+            .map(|record| &**record)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_https() {
+        assert!(is_https("https://token.actions.githubusercontent.com"));
+        for wrong in [
+            "http://a",
+            "https://",
+            "https:///etc",
+            "https://a b",
+            "file:///etc",
+            "",
+        ] {
+            assert!(!is_https(wrong), "{wrong}");
+        }
+    }
+}

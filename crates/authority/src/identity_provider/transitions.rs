@@ -1,0 +1,137 @@
+//! Adding, replacing and removing identity providers.
+
+use std::sync::Arc;
+
+use chancery_credential::{PrincipalName, Subject};
+
+use crate::bounds::MAX_PLATFORMS;
+use crate::command::event::Answer;
+use crate::command::rejection::{Reason, Rejection};
+use crate::identity_provider::rule::{People, PlatformClaim, PlatformRule};
+use crate::identity_provider::{PlatformRecord, PlatformSpec};
+use crate::state::row::{Row, RowKey};
+use crate::transition::Transition;
+
+impl Transition<'_> {
+    /// Adds an identity provider or replaces its record. Instances that enrolled before stay.
+    pub(crate) fn put_platform(&mut self, spec: &PlatformSpec) -> Result<Answer, Rejection> {
+        spec.check()?;
+        for rule in &spec.rules {
+            if let Some(operators) = &rule.operators {
+                self.check_owners(&operators.owners)?;
+                continue;
+            }
+            self.check_domain(&rule.example()?)?;
+            if let Some(like) = &rule.like
+                && self.state.agent(like).is_none()
+            {
+                return Err(Rejection::new(Reason::AgentUnknown, like));
+            }
+            if let Some(People { grant_set, agents }) = rule.people.as_deref() {
+                if self.state.grant_set(grant_set).is_none() {
+                    return Err(Rejection::new(Reason::GrantSetUnknown, grant_set));
+                }
+                if let Some(unknown) = agents.iter().find(|id| self.state.agent(id).is_none()) {
+                    return Err(Rejection::new(Reason::AgentUnknown, unknown));
+                }
+            }
+        }
+        self.check_people(spec)?;
+        let is_same = |other: &&Arc<PlatformRecord>| {
+            other.spec.name != spec.name
+                && other.spec.issuer == spec.issuer
+                && other.spec.audience == spec.audience
+        };
+        if let Some(other) = self.state.platforms().find(is_same) {
+            let why = format!(
+                "identity provider {} already has the same issuer and audience",
+                other.spec.name
+            );
+            return Err(Rejection::new(Reason::PlatformInvalid, why));
+        }
+        let name = &spec.name;
+        let mut asked_ms = self.asked_ms_to_record();
+        if let Some(former) = self.state.platform(name).cloned() {
+            self.check_not_outdated(former.asked_ms, format_args!("platform {name}"))?;
+            asked_ms = asked_ms.max(former.asked_ms);
+            if former.spec.has_operators() != spec.has_operators() {
+                let why = "an existing provider cannot be converted to or from operator SSO (remove it \
+                     first)";
+                return Err(Rejection::new(Reason::PlatformInvalid, why));
+            }
+            self.end_sign_ins(name, Some(spec));
+            self.keep_rules(&former.spec, Some(spec));
+            self.revoke_renamed_people(&former.spec, Some(spec));
+        } else if self.state.platforms().count() >= MAX_PLATFORMS {
+            return Err(Rejection::new(Reason::PlatformsFull, MAX_PLATFORMS));
+        }
+        self.put(Row::Platform(Arc::new(PlatformRecord {
+            spec: spec.clone(),
+            changed_at: self.revision,
+            asked_ms,
+        })));
+        Ok(Answer::Nothing)
+    }
+
+    /// Revokes the tokens for people whose names may change, since suspending a person's next name
+    /// would miss them. Those tokens are found by their rule's grant set.
+    fn revoke_renamed_people(&mut self, before: &PlatformSpec, next: Option<&PlatformSpec>) {
+        fn of_people(spec: &PlatformSpec) -> Vec<(&[PlatformClaim], &str)> {
+            let rules = spec.rules.iter().filter(|rule| rule.people.is_some());
+            rules.map(|rule| (&*rule.claims, &*rule.agent)).collect()
+        }
+        let next = next.filter(|next| next.issuer == before.issuer);
+        let next = next.map(of_people).unwrap_or_default();
+        if !self.has_effects() || next.starts_with(&of_people(before)) {
+            return;
+        }
+        for rule in &before.rules {
+            let keeps_names = !next.is_empty() && next.iter().all(|(_, name)| *name == rule.agent);
+            if let Some(people) = rule.people.as_ref().filter(|_| !keeps_names) {
+                self.revoke_tokens_of(Subject::GrantSet(people.grant_set.clone()));
+            }
+        }
+    }
+
+    /// Rejects rules that could give two people the same id, which would make suspensions and logs
+    /// ambiguous.
+    fn check_people(&self, spec: &PlatformSpec) -> Result<(), Rejection> {
+        let others = self
+            .state
+            .platforms()
+            .filter(|other| other.spec.name != spec.name);
+        let others =
+            others.flat_map(|other| other.spec.rules.iter().map(|rule| (&other.spec.name, rule)));
+        // Identical id patterns within one provider identify the same person.
+        let own = spec.rules.iter().map(|rule| (&spec.name, rule));
+        let others: Vec<_> = others.chain(own).collect();
+        for rule in &spec.rules {
+            let is_shared = |(platform, other): &&(&PrincipalName, &PlatformRule)| {
+                rule.may_share_names(other)
+                    && (**platform != spec.name || rule.agent != other.agent)
+            };
+            if let Some((platform, other)) = others.iter().find(is_shared) {
+                let why = format!(
+                    "the pattern `{}` and the pattern `{}` of identity provider {platform} could \
+                     give two people the same name",
+                    rule.agent, other.agent
+                );
+                return Err(Rejection::new(Reason::PlatformRule, why));
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes an identity provider. Instances that enrolled with its tokens stay until they
+    /// expire.
+    pub(crate) fn remove_platform(&mut self, name: &PrincipalName) -> Result<Answer, Rejection> {
+        let Some(former) = self.state.platform(name).cloned() else {
+            return Err(Rejection::new(Reason::PlatformUnknown, name));
+        };
+        self.keep_rules(&former.spec, None);
+        self.revoke_renamed_people(&former.spec, None);
+        self.erase(RowKey::Platform(name.clone()));
+        self.end_sign_ins(name, None);
+        Ok(Answer::Nothing)
+    }
+}

@@ -1,0 +1,228 @@
+//! Enrolling, renewing and removing instances of agents.
+
+use std::sync::Arc;
+
+use arcstr::ArcStr;
+use chancery_credential::{InstanceNumber, KeyThumbprint};
+
+use crate::access::evidence::Evidence;
+use crate::bounds::{EXPIRED_REGISTRATIONS, MAX_RENEWED_AT_ONCE};
+use crate::command::event::{Answer, Event};
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
+use crate::instance::{EnrolmentRecord, EnrolmentSpec, INSTANCES_SINCE, InstanceRecord, Run};
+use crate::state::key_holders::Holder;
+use crate::state::row::{Row, RowKey};
+use crate::suspension::link::Linked;
+use crate::transition::{Transition, check_description};
+
+impl Transition<'_> {
+    pub(crate) fn add_enrolment(&mut self, spec: &EnrolmentSpec) -> Result<Answer, Rejection> {
+        spec.check()?;
+        if self.state.agent(&spec.agent).is_none() {
+            return Err(Rejection::new(Reason::AgentUnknown, &spec.agent));
+        }
+        if self.state.enrolment(&spec.secret).is_some() {
+            return Err(Rejection::new(Reason::EnrolmentExists, &spec.agent));
+        }
+        self.put(Row::Enrolment(Arc::new(EnrolmentRecord {
+            secret: spec.secret,
+            agent: spec.agent.clone(),
+            made_at: self.revision,
+            ends_ms: self.now.log_ms.saturating_add(spec.valid_ms),
+            lifetime_ms: spec.lifetime_ms,
+        })));
+        Ok(Answer::Nothing)
+    }
+
+    /// Uses up the secret that is the evidence of the actor. `authorize` has checked it.
+    pub(crate) fn enrol(
+        &mut self,
+        key: KeyThumbprint,
+        description: &ArcStr,
+    ) -> Result<Answer, Rejection> {
+        let Evidence::EnrolmentSecret(secret) = self.evidence else {
+            return Err(Rejection::new(Reason::EnrolmentUnknown, self.actor));
+        };
+        let Some(enrolment) = self.state.enrolment(secret).cloned() else {
+            return Err(Rejection::new(Reason::EnrolmentUnknown, self.actor));
+        };
+        check_description(description)?;
+        self.check_holder(&key, None)?;
+        self.erase(RowKey::Enrolment(*secret));
+        let number = InstanceNumber(self.revision.0);
+        self.put_instance(InstanceRecord {
+            number,
+            agent: enrolment.agent.clone(),
+            key,
+            description: description.clone(),
+            lifetime_ms: enrolment.lifetime_ms,
+            ends_ms: self.now.log_ms.saturating_add(enrolment.lifetime_ms),
+            platform_token: None,
+            workload: None,
+            run: None,
+        });
+        Ok(Answer::Instance(number))
+    }
+
+    pub(crate) fn put_instance(&mut self, instance: InstanceRecord) {
+        let (key, agent) = (instance.key, instance.agent.clone());
+        self.put(Row::Instance(Arc::new(instance)));
+        self.instance_changed(key, &agent);
+    }
+
+    /// Extends the expiry of instances. Those that have already expired are skipped, and must enrol
+    /// again.
+    pub(crate) fn renew_instances(
+        &mut self,
+        numbers: &[InstanceNumber],
+    ) -> Result<Answer, Rejection> {
+        if numbers.is_empty() || numbers.len() > MAX_RENEWED_AT_ONCE {
+            return Err(Rejection::new(Reason::InstancesCount, numbers.len()));
+        }
+        for number in numbers {
+            let Some(instance) = self.state.present_instance(*number).cloned() else {
+                continue;
+            };
+            let ends_ms = self.now.log_ms.saturating_add(instance.lifetime_ms);
+            if ends_ms > instance.ends_ms {
+                self.keys_changed(&[instance.key]);
+                self.put(Row::Instance(Arc::new(InstanceRecord {
+                    ends_ms,
+                    ..InstanceRecord::clone(&instance)
+                })));
+            }
+        }
+        Ok(Answer::Nothing)
+    }
+
+    /// Records a new run with its request time, or suspends the instance if its key was copied. A
+    /// process stores its run number before sending it and reuses it on retries, so only two
+    /// different processes can name the same previous run.
+    pub(crate) fn begin_run(
+        &mut self,
+        instance: InstanceNumber,
+        former: u64,
+        run: Run,
+    ) -> Result<Answer, Rejection> {
+        let number = run.number;
+        let known = self.state.present_instance(instance).cloned();
+        let record = known.ok_or_else(|| Rejection::new(Reason::InstanceUnknown, instance))?;
+        if let Some(last) = &record.run {
+            if last.number == number {
+                return Ok(Answer::Nothing);
+            }
+            // After an exclusive run, a different run cannot be a delayed request, so its time is
+            // not checked.
+            if last.exclusive.is_none() {
+                self.check_not_outdated(last.asked_ms, instance)?;
+            }
+            if last.number != former {
+                self.suspend(&instance.subject())?;
+                return Ok(Answer::KeyCopied(last.from));
+            }
+        }
+        let asked_ms = self.asked_ms_to_record();
+        self.put_run(&record, Some(Run { asked_ms, ..run }));
+        Ok(Answer::Nothing)
+    }
+
+    pub(crate) fn put_run(&mut self, instance: &InstanceRecord, run: Option<Run>) {
+        self.put(Row::Instance(Arc::new(InstanceRecord {
+            run: run.map(Box::new),
+            ..instance.clone()
+        })));
+        self.instance_changed(instance.key, &instance.agent);
+    }
+
+    /// Removes an instance and revokes its tokens. Unless the instance removed itself, its identity
+    /// provider token is blocked from enrolling again.
+    pub(crate) fn end_instance(&mut self, number: InstanceNumber) -> Result<Answer, Rejection> {
+        let known = self.state.present_instance(number).cloned();
+        let instance = known.ok_or_else(|| Rejection::new(Reason::InstanceUnknown, number))?;
+        if !matches!(self.actor, Actor::Agent(_)) {
+            self.bar_token_of(&instance);
+            self.link_keys(&instance.agent, &[instance.key]);
+        }
+        self.remove_instance(&instance);
+        Ok(Answer::Nothing)
+    }
+
+    /// Drops an instance and revokes its tokens.
+    pub(crate) fn remove_instance(&mut self, instance: &InstanceRecord) {
+        self.drop_instance(instance);
+        self.revoke_tokens_of(instance.number.subject());
+        self.emit(Event::StandingLost);
+    }
+
+    /// Drops expired instances and enrolment secrets, earliest first. It sets no watermark: an
+    /// instance that was silent for so long has exited, and its last tokens expire within minutes.
+    pub(crate) fn expire_instances(&mut self) -> Answer {
+        let ended = self.state.tables.ended_by_log_time(self.now.log_ms);
+        let ended: Vec<RowKey> = ended.take(EXPIRED_REGISTRATIONS).cloned().collect();
+        for key in &ended {
+            match key {
+                RowKey::Instance(number) => {
+                    if let Some(instance) = self.state.instance(*number).cloned() {
+                        self.expire_instance(&instance);
+                    }
+                }
+                other => self.erase(other.clone()),
+            }
+        }
+        if !ended.is_empty() {
+            self.emit(Event::StandingLost);
+        }
+        Answer::Expired(u32::try_from(ended.len()).unwrap_or(u32::MAX))
+    }
+
+    /// An instance that is suspended stays until it is resumed, ended, or its agent removed: a process
+    /// that can enrol by itself would otherwise be back without the suspension. Cluster version 3
+    /// drops it.
+    fn expire_instance(&mut self, instance: &Arc<InstanceRecord>) {
+        let is_present = self.state.present_instance(instance.number).is_some();
+        let is_suspended = self.state.is_suspended(&instance.number.subject());
+        if is_present && is_suspended && self.state.version() > INSTANCES_SINCE {
+            self.put(Row::Instance(Arc::new(InstanceRecord {
+                ends_ms: self.now.log_ms.saturating_add(instance.lifetime_ms),
+                ..InstanceRecord::clone(instance)
+            })));
+        } else {
+            self.drop_instance(instance);
+        }
+    }
+
+    /// Drops an instance if it belongs to a previous registration, so that its key is free.
+    pub(crate) fn drop_former_instance(&mut self, holder: &Holder) {
+        if let Holder::Instance(number) = holder
+            && let Some(instance) = self.state.instance(*number).cloned()
+        {
+            self.link_keys(&instance.agent, &[instance.key]);
+            self.drop_instance(&instance);
+        }
+    }
+
+    /// From cluster version 12 on, the instance's suspension stays, and keeps its key and its pod or
+    /// job from enrolling again until it is resumed.
+    fn drop_instance(&mut self, instance: &InstanceRecord) {
+        let subject = instance.number.subject();
+        if self.state.is_suspended(&subject) {
+            self.bar_token_of(instance);
+            self.link(subject.clone(), Linked::Key(instance.key));
+            self.link(subject.clone(), Linked::InstanceOf(instance.agent.clone()));
+            if let Some(workload) = instance.workload.as_deref() {
+                self.link(subject.clone(), Linked::Workload(*workload));
+            }
+        }
+        self.erase(RowKey::Instance(instance.number));
+        if !self.has_effects() {
+            self.erase(RowKey::Suspension(subject));
+        }
+        self.instance_changed(instance.key, &instance.agent);
+    }
+
+    fn instance_changed(&mut self, key: KeyThumbprint, agent: &chancery_credential::SpiffeId) {
+        self.emit(Event::AgentChanged(agent.clone()));
+        self.keys_changed(&[key]);
+    }
+}

@@ -1,0 +1,53 @@
+//! The head of a node's issuance log. It is stored in the Raft log, which no single node can
+//! change, so a later rewrite of the issuance log's files is detected.
+
+use chancery_credential::{Lineage, NodeNumber};
+use chancery_transparency::RecordsTree;
+
+use crate::command::event::Answer;
+use crate::command::rejection::{Reason, Rejection};
+use crate::transition::Transition;
+
+/// The first cluster version in which nodes anchor the heads of their issuance logs.
+pub const RECORDS_HEADS_SINCE: u32 = 9;
+
+/// The end of the synced part of a node's issuance log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordsHead {
+    /// The node.
+    pub node: NodeNumber,
+    /// The cluster ID under which the log was written. After a restore, the node starts a new log.
+    pub lineage: Lineage,
+    /// The segment that is being written. Segments count from 1.
+    pub segment: u64,
+    /// The segment's synced length in bytes, which is at a frame boundary.
+    pub length: u64,
+    /// How many records the node has written, those of all segments.
+    pub records: u64,
+    /// The hash of the last frame, which is chained to all earlier frames.
+    pub hash: [u8; 32],
+    /// The newest file of hourly rollups; `None` before there is one.
+    pub sums: Option<SumsHead>,
+    /// The Merkle tree over the records since the previous head; `None` if the node could not read
+    /// them back.
+    pub tree: Option<RecordsTree>,
+}
+
+/// The end of a node's hourly rollups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SumsHead {
+    /// The number of the file, from 1.
+    pub file: u64,
+    /// The hash of the file's last frame, which is chained to all earlier files.
+    pub hash: [u8; 32],
+}
+
+impl Transition<'_> {
+    /// Only checks that the node exists. The head is preserved by the command's audit log entry.
+    pub(crate) fn note_records(&self, head: &RecordsHead) -> Result<Answer, Rejection> {
+        match self.state.node(head.node) {
+            Some(_) => Ok(Answer::Nothing),
+            None => Err(Rejection::new(Reason::NodeUnknown, head.node)),
+        }
+    }
+}

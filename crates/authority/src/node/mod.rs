@@ -1,0 +1,146 @@
+//! Nodes of the cluster. As in [`agent`](crate::agent), each function destructures all fields.
+
+pub(crate) mod issuance_log_head;
+mod transitions;
+
+use std::ops::{Deref, DerefMut};
+
+use chancery_credential::{IssuerNumber, NodeNumber, PeerPublicKey, Revision};
+
+use crate::command::details::Details;
+use crate::state::encoding::Canonical;
+
+/// What a node is admitted with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeSpec {
+    /// Not taken by another node that was not removed. At most 128 bytes.
+    pub name: String,
+    /// `host:port` where clients reach it. At most 256 bytes.
+    pub api_address: String,
+    /// `host:port` where its peers reach it. At most 256 bytes.
+    pub peer_address: String,
+    /// The key that it proves to its peers. No other node or principal has it.
+    pub peer_key: PeerPublicKey,
+    /// A check-only node: it checks tokens and never mints, so it registers no signing key.
+    pub check_only: bool,
+}
+
+/// A node that was admitted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeRecord {
+    /// Below the next number to assign.
+    pub number: NodeNumber,
+    /// What it was admitted with; its key changes when it is readmitted.
+    pub spec: NodeSpec,
+    /// Whether the node is quarantined: its signing keys are revoked, and it cannot register new
+    /// ones.
+    pub barred: bool,
+    /// Whether the node is being removed: it has no active signing key, and cannot register one.
+    pub retiring: bool,
+    /// Whether an admin wants it to vote. The leader makes voters of such nodes, and of no others.
+    /// Of the check-only nodes, only node 1 can vote.
+    pub votes: bool,
+    /// The revision at which an admin last asked that the node lead. Only the leader of that time
+    /// acts on it. Never after the applied revision.
+    pub lead_asked_at: Option<Revision>,
+    /// The highest-numbered signing key that the node registered, even if it has expired.
+    pub newest_issuer: Option<IssuerNumber>,
+    /// Never after the applied revision.
+    pub admitted_at: Revision,
+    /// The revision at which it was removed from the cluster permanently; such a node is retiring
+    /// or quarantined too. Its name is free for another node; its number and its key are not.
+    pub removed_at: Option<Revision>,
+}
+
+impl Deref for NodeRecord {
+    type Target = NodeSpec;
+
+    fn deref(&self) -> &NodeSpec {
+        &self.spec
+    }
+}
+
+impl DerefMut for NodeRecord {
+    fn deref_mut(&mut self) -> &mut NodeSpec {
+        &mut self.spec
+    }
+}
+
+impl NodeSpec {
+    pub(crate) fn describe(&self, details: &mut Details) {
+        let Self {
+            name: _,
+            api_address,
+            peer_address,
+            peer_key,
+            check_only,
+        } = self;
+        details.field("api", api_address);
+        details.field("peer", peer_address);
+        details.field("key", peer_key.thumbprint());
+        details.flag("check-only", *check_only);
+    }
+}
+
+impl NodeRecord {
+    /// A node that was just admitted.
+    #[must_use]
+    pub const fn new(number: NodeNumber, spec: NodeSpec, admitted_at: Revision) -> Self {
+        Self {
+            number,
+            spec,
+            barred: false,
+            retiring: false,
+            votes: false,
+            lead_asked_at: None,
+            newest_issuer: None,
+            admitted_at,
+            removed_at: None,
+        }
+    }
+
+    /// Whether it is a full member: neither revoked, nor being removed, nor removed.
+    #[must_use]
+    pub const fn stands(&self) -> bool {
+        !self.barred && !self.retiring && self.removed_at.is_none()
+    }
+
+    /// Writes the record's canonical bytes, for the digest of the state.
+    pub(crate) fn encode(&self, out: &mut Canonical) {
+        let Self {
+            number,
+            spec:
+                NodeSpec {
+                    name,
+                    api_address,
+                    peer_address,
+                    peer_key,
+                    check_only,
+                },
+            barred,
+            retiring,
+            votes,
+            lead_asked_at,
+            newest_issuer,
+            admitted_at,
+            removed_at,
+        } = self;
+        out.u64(number.0);
+        out.text(name);
+        out.text(api_address);
+        out.text(peer_address);
+        out.length(peer_key.spki().len());
+        out.fixed(peer_key.spki());
+        out.flag(*check_only);
+        out.flag(*barred);
+        out.flag(*retiring);
+        out.flag(*votes);
+        out.flag(lead_asked_at.is_some());
+        out.u64(lead_asked_at.map_or(0, |at| at.0));
+        out.flag(newest_issuer.is_some());
+        out.u32(newest_issuer.map_or(0, |number| number.0));
+        out.u64(admitted_at.0);
+        out.flag(removed_at.is_some());
+        out.u64(removed_at.map_or(0, |at| at.0));
+    }
+}

@@ -1,0 +1,179 @@
+//! Adding, promoting, demoting, revoking, readmitting and removing nodes.
+
+use std::sync::Arc;
+
+use chancery_credential::{KeyThumbprint, NodeNumber, PeerPublicKey};
+
+use crate::bounds::MAX_NODES;
+use crate::command::Seat;
+use crate::command::event::{Answer, Event};
+use crate::command::rejection::{Reason, Rejection};
+use crate::node::{NodeRecord, NodeSpec};
+use crate::state::row::{Row, RowKey};
+use crate::transition::Transition;
+
+impl Transition<'_> {
+    pub(crate) fn admit_node(&mut self, spec: &NodeSpec) -> Result<Answer, Rejection> {
+        self.check_node(spec)?;
+        let named = |node: &Arc<NodeRecord>| node.name == spec.name && node.removed_at.is_none();
+        if self.state.nodes().any(named) {
+            return Err(Rejection::new(Reason::NodeExists, &spec.name));
+        }
+        let count = self.state.nodes().count();
+        let replaced = self.removed_first();
+        if count >= MAX_NODES && replaced.is_none() {
+            return Err(Rejection::new(Reason::NodesFull, count));
+        }
+        let number = self.put_node(spec, false)?;
+        if let Some(former) = replaced.filter(|_| count >= MAX_NODES) {
+            self.erase(RowKey::Node(former.number));
+            self.erase(RowKey::IssuingCa(former.number));
+            self.keys_changed(&[former.peer_key.thumbprint()]);
+            self.emit(Event::NodeChanged(former.number));
+        }
+        Ok(Answer::Node(number))
+    }
+
+    /// The earliest removed node that has no unexpired signing key. Its record is evicted when the
+    /// table is full. Its number is not reused, and the cluster no longer recognizes its key.
+    fn removed_first(&self) -> Option<Arc<NodeRecord>> {
+        let removed = self.state.nodes().filter(|node| {
+            node.removed_at.is_some() && self.state.issuers_of(node.number).next().is_none()
+        });
+        removed.min_by_key(|node| node.removed_at).cloned()
+    }
+
+    /// Records the Raft role that an admin requests for a node, if the node may have it. The
+    /// membership itself is not part of the state.
+    pub(crate) fn seat_node(
+        &mut self,
+        number: NodeNumber,
+        seat: Seat,
+    ) -> Result<Answer, Rejection> {
+        let node = self.known_node(number)?;
+        if node.removed_at.is_some() {
+            return Err(Rejection::new(Reason::NodeRemoved, number));
+        }
+        if seat != Seat::Learner {
+            if !node.stands() {
+                return Err(Rejection::new(Reason::NodeLeaving, number));
+            }
+            if node.check_only {
+                return Err(Rejection::new(Reason::CheckOnlyVoter, number));
+            }
+        }
+        let lead_asked_at = (seat == Seat::Leader).then_some(self.revision);
+        self.change_node(&node, |node| {
+            node.votes = seat != Seat::Learner;
+            node.lead_asked_at = lead_asked_at;
+        });
+        Ok(Answer::Nothing)
+    }
+
+    /// Completes a node's removal. The proposer must ensure that the node has left the Raft
+    /// membership, and can no longer accept revoked tokens.
+    pub(crate) fn remove_node(
+        &mut self,
+        number: NodeNumber,
+        key: &KeyThumbprint,
+    ) -> Result<Answer, Rejection> {
+        let node = self.known_node(number)?;
+        if node.peer_key.thumbprint() != *key {
+            return Err(Rejection::new(Reason::NodeReadmitted, number));
+        }
+        if node.stands() {
+            return Err(Rejection::new(Reason::NodeNotLeaving, number));
+        }
+        if node.removed_at.is_none() {
+            let removed_at = Some(self.revision);
+            self.change_node(&node, |node| node.removed_at = removed_at);
+        }
+        Ok(Answer::Nothing)
+    }
+
+    pub(crate) fn put_node(
+        &mut self,
+        spec: &NodeSpec,
+        votes: bool,
+    ) -> Result<NodeNumber, Rejection> {
+        let next = self.state.tables.meta.map(|meta| meta.next_node);
+        let number = match next {
+            Some(next) if next < u64::MAX => NodeNumber(next),
+            _ => return Err(Rejection::new(Reason::NumbersExhausted, "node")),
+        };
+        self.change_meta(|meta| meta.next_node = number.0.saturating_add(1));
+        self.put(Row::Node(Arc::new(NodeRecord {
+            votes,
+            ..NodeRecord::new(number, spec.clone(), self.revision)
+        })));
+        self.keys_changed(&[spec.peer_key.thumbprint()]);
+        self.emit(Event::NodeChanged(number));
+        Ok(number)
+    }
+
+    pub(crate) fn revoke_node(&mut self, number: NodeNumber) -> Result<Answer, Rejection> {
+        let node = self.known_node(number)?;
+        let answer = self.revoke_where(|issuer| issuer.node == number);
+        self.change_node(&node, |node| node.barred = true);
+        self.drop_bundles_of(number);
+        Ok(answer)
+    }
+
+    pub(crate) fn retire_node(&mut self, number: NodeNumber) -> Result<Answer, Rejection> {
+        let node = self.known_node(number)?;
+        if node.removed_at.is_some() {
+            return Err(Rejection::new(Reason::NodeRemoved, number));
+        }
+        let open: Vec<_> = (self.state.issuers_of(number))
+            .filter(|issuer| issuer.standing == crate::signing_key::IssuerStanding::Open)
+            .cloned()
+            .collect();
+        for issuer in &open {
+            self.retire(issuer);
+        }
+        // A readmitted node must be promoted again before it votes.
+        self.change_node(&node, |node| {
+            node.retiring = true;
+            node.votes = false;
+        });
+        Ok(Answer::Issuers(
+            open.iter().map(|issuer| issuer.number).collect(),
+        ))
+    }
+
+    /// Readmits a node with a new peer key. Any in-flight request to register a signing key that
+    /// was signed with the stolen peer key is then rejected.
+    pub(crate) fn readmit_node(
+        &mut self,
+        number: NodeNumber,
+        peer_key: &PeerPublicKey,
+    ) -> Result<Answer, Rejection> {
+        let node = self.known_node(number)?;
+        if node.removed_at.is_some() {
+            return Err(Rejection::new(Reason::NodeRemoved, number));
+        }
+        if node.stands() {
+            return Err(Rejection::new(Reason::NodeStands, number));
+        }
+        if *peer_key == node.peer_key {
+            return Err(Rejection::new(Reason::PeerKeyUnchanged, number));
+        }
+        self.check_holder(&peer_key.thumbprint(), None)?;
+        self.change_node(&node, |node| {
+            node.barred = false;
+            node.retiring = false;
+            node.peer_key = peer_key.clone();
+        });
+        self.keys_changed(&[node.peer_key.thumbprint(), peer_key.thumbprint()]);
+        self.void_issuing_ca(number);
+        Ok(Answer::Nothing)
+    }
+
+    fn change_node(&mut self, node: &NodeRecord, change: impl FnOnce(&mut NodeRecord)) {
+        let mut next = node.clone();
+        change(&mut next);
+        let number = next.number;
+        self.put(Row::Node(Arc::new(next)));
+        self.emit(Event::NodeChanged(number));
+    }
+}

@@ -1,0 +1,79 @@
+//! Expired registrations.
+
+use std::sync::Arc;
+
+use chancery_credential::Subject;
+
+use crate::agent::AgentRecord;
+use crate::bounds::{EXPIRED_REGISTRATIONS, SWEPT_ROWS};
+use crate::command::event::{Answer, Event};
+use crate::state::key_holders::Holder;
+use crate::state::row::RowKey;
+use crate::transition::Transition;
+
+impl Transition<'_> {
+    /// Drops registrations that have expired, the earliest first.
+    pub(crate) fn expire_registrations(&mut self) -> Answer {
+        let ended = self.state.ended().take(EXPIRED_REGISTRATIONS);
+        let ended: Vec<_> = ended.cloned().collect();
+        let most_links = self.state.tables.links.len().saturating_add(SWEPT_ROWS);
+        let mut count = 0_u32;
+        for holder in &ended {
+            if self.state.tables.links.len() >= most_links {
+                break;
+            }
+            self.expire(holder);
+            count += 1;
+        }
+        if count > 0 {
+            self.emit(Event::StandingLost);
+        }
+        Answer::Expired(count)
+    }
+
+    /// Whether a template may register an agent again after it has expired. It may not if that would
+    /// undo what an operator decided about the agent.
+    fn is_renewable(&self, agent: &AgentRecord) -> bool {
+        let templates = self.state.templates_for(&agent.id);
+        let mut templates = templates.filter_map(|id| self.state.agent(id));
+        agent.changed_at == agent.registered_at
+            && (!agent.templates.is_empty() || templates.any(|it| agent.is_copy_of(it)))
+    }
+
+    fn note_expiry(&mut self, agent: &AgentRecord) {
+        self.link_expired(agent);
+        // Shortening a registration is another way to remove it.
+        if agent.changed_at != agent.registered_at {
+            let now_ms = self.now.calendar_ms();
+            self.link_limits(agent, |state, it| state.is_limited(it, now_ms));
+        }
+        // The agent's tokens have expired, but its streams at older gateways end only by a revocation.
+        if self.state.has_gateways() {
+            self.revoke_tokens_of(Subject::Agent(agent.id.clone()));
+        }
+    }
+
+    /// Drops a registration, if it is there.
+    pub(crate) fn expire(&mut self, holder: &Holder) {
+        match holder {
+            Holder::Agent(id) => {
+                if let Some(agent) = self.state.agent(id).map(Arc::clone) {
+                    if self.has_limits() {
+                        self.note_expiry(&agent);
+                    }
+                    self.drop_agent(&agent, !self.is_renewable(&agent));
+                }
+            }
+            Holder::Operator(name) => {
+                if let Some(operator) = self.state.operator(name).map(Arc::clone) {
+                    self.erase(RowKey::Operator(name.clone()));
+                    self.emit(Event::OperatorChanged(name.clone()));
+                    self.keys_changed(&operator.keys);
+                }
+            }
+            // Services and nodes never expire.
+            Holder::Service(_) | Holder::Node(_) => {}
+            Holder::Instance(_) => self.drop_former_instance(holder),
+        }
+    }
+}

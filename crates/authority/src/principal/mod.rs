@@ -1,0 +1,216 @@
+//! Principals, as the directory returns them.
+//!
+//! A principal is a caller with registered keys: an [`agent`](crate::agent), an `operator` or a
+//! `service`. `transitions` changes operators, services, owners and grant sets.
+//! `expiry_transitions` drops expired registrations.
+
+mod expiry_transitions;
+pub(crate) mod keys;
+pub(crate) mod operator;
+pub(crate) mod owner_and_grant_set;
+pub(crate) mod service;
+mod transitions;
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use chancery_credential::{Audience, GrantSetName, KeyThumbprint, OwnerName, SpiffeId};
+
+use crate::access::role::Roles;
+use crate::agent::AgentRecord;
+use crate::command::stamped::Actor;
+use crate::instance::InstanceRecord;
+use crate::principal::operator::OperatorRecord;
+use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
+use crate::principal::service::ServiceRecord;
+
+/// An agent as published. Cheap to clone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AgentEntry {
+    /// Its registration.
+    pub record: Arc<AgentRecord>,
+    /// Whether it is itself suspended.
+    pub suspended: bool,
+    /// The instance that the key belongs to; none if it is a key of the agent itself.
+    pub instance: Option<InstanceEntry>,
+}
+
+/// An instance as published. Cheap to clone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InstanceEntry {
+    /// Its record.
+    pub record: Arc<InstanceRecord>,
+    /// Whether it is itself suspended.
+    pub suspended: bool,
+}
+
+impl AgentEntry {
+    /// The names that the agent's credentials carry among their grant sets, so that suspending its
+    /// instance or one of its templates revokes them at verifiers of any release.
+    pub fn revocation_names(&self) -> impl Iterator<Item = GrantSetName> {
+        let instance = self.instance.iter().map(|it| it.record.number.set_name());
+        instance.chain(self.templates.iter().map(GrantSetName::of_template))
+    }
+}
+
+impl Deref for AgentEntry {
+    type Target = AgentRecord;
+
+    fn deref(&self) -> &AgentRecord {
+        &self.record
+    }
+}
+
+/// An owner as published. Cheap to clone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnerEntry {
+    /// Its record.
+    pub record: Arc<OwnerRecord>,
+    /// Whether it is suspended, so that its agents cannot mint.
+    pub suspended: bool,
+}
+
+/// A grant set as published. Cheap to clone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GrantSetEntry {
+    /// Its grants.
+    pub record: Arc<GrantSetRecord>,
+    /// Whether it is suspended, so that nothing is minted under it.
+    pub suspended: bool,
+}
+
+/// The principal that a key belongs to. Cheap to clone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Principal {
+    /// An agent.
+    Agent(AgentEntry),
+    /// An operator.
+    Operator(Arc<OperatorRecord>),
+    /// A service or a gateway.
+    Service(Arc<ServiceRecord>),
+}
+
+impl Principal {
+    /// The actor of its commands.
+    #[must_use]
+    pub fn actor(&self) -> Actor {
+        match self {
+            Self::Agent(entry) => Actor::Agent(entry.record.id.clone()),
+            Self::Operator(record) => Actor::Operator(record.name.clone()),
+            Self::Service(record) => Actor::Service(record.name.clone()),
+        }
+    }
+
+    /// An operator's roles; empty for other principals.
+    #[must_use]
+    pub fn roles(&self) -> Roles {
+        match self {
+            Self::Operator(record) => record.roles,
+            Self::Agent(_) | Self::Service(_) => Roles::NONE,
+        }
+    }
+
+    /// Whether it is a gateway.
+    #[must_use]
+    pub fn is_gateway(&self) -> bool {
+        matches!(self, Self::Service(record) if record.is_gateway())
+    }
+
+    /// A service's audiences; empty for gateways and other principals.
+    #[must_use]
+    pub fn audiences(&self) -> &[Audience] {
+        match self {
+            Self::Service(record) => &record.audiences,
+            Self::Agent(_) | Self::Operator(_) => &[],
+        }
+    }
+
+    /// The keys that it is registered with.
+    #[must_use]
+    pub fn keys(&self) -> &[KeyThumbprint] {
+        match self {
+            Self::Agent(entry) => &entry.record.keys,
+            Self::Operator(record) => &record.keys,
+            Self::Service(record) => &record.keys,
+        }
+    }
+
+    /// When its registration expires, in seconds since the Unix epoch; 0: never.
+    #[must_use]
+    pub fn expires_at(&self) -> u64 {
+        match self {
+            Self::Agent(entry) => entry.record.expires_at,
+            Self::Operator(record) => record.expires_at,
+            Self::Service(_) => 0,
+        }
+    }
+
+    /// Whether its registration has expired at `now_s`.
+    #[must_use]
+    pub fn has_ended(&self, now_s: u64) -> bool {
+        has_ended(self.expires_at(), now_s)
+    }
+}
+
+/// Whether something that ends at `expires_at` (0: never) has expired at `now_s`.
+pub(crate) const fn has_ended(expires_at: u64, now_s: u64) -> bool {
+    expires_at != 0 && expires_at <= now_s
+}
+
+/// Why a caller is not authorized.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AccessDenial {
+    /// The key is not registered.
+    #[error("the key is not registered")]
+    Unknown,
+    /// The registration has expired.
+    #[error("the registration has expired")]
+    Expired,
+    /// The agent itself is suspended.
+    #[error("the agent is suspended")]
+    Suspended,
+    /// The template that the agent was created from is suspended.
+    #[error("the agent's template `{0}` is suspended")]
+    TemplateSuspended(SpiffeId),
+    /// This instance of the agent is suspended.
+    #[error("this instance of the agent is suspended")]
+    InstanceSuspended,
+    /// One of the agent's owners is suspended.
+    #[error("the agent's owner `{0}` is suspended")]
+    OwnerSuspended(OwnerName),
+}
+
+impl AccessDenial {
+    /// UPPER_SNAKE, stable.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::Unknown => "UNKNOWN_KEY",
+            Self::Expired => "REGISTRATION_EXPIRED",
+            Self::Suspended | Self::TemplateSuspended(_) => "AGENT_SUSPENDED",
+            Self::InstanceSuspended => "INSTANCE_SUSPENDED",
+            Self::OwnerSuspended(_) => "OWNER_SUSPENDED",
+        }
+    }
+
+    /// What to do about it.
+    #[must_use]
+    pub const fn remedy(&self) -> &'static str {
+        match self {
+            Self::Unknown => "register the key, or connect with a registered key",
+            Self::Expired => {
+                "if you signed in through SSO, run `chancery login`; otherwise ask a registrar to \
+                 register the agent again, or an admin to register the operator again"
+            }
+            Self::InstanceSuspended => {
+                "ask a responder to resume the instance; `chancery history` shows why it was \
+                 suspended. If its key was copied, the responder must remove the instance before \
+                 resuming it, and the program then enrols again"
+            }
+            Self::Suspended | Self::TemplateSuspended(_) | Self::OwnerSuspended(_) => {
+                "ask a responder to resume the suspended agent, template or owner; tokens minted \
+                 before the suspension stay revoked"
+            }
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Services: resource servers, which verify and check tokens. As in [`agent`](crate::agent), each
+//! function destructures all fields.
+
+use std::ops::Deref;
+
+use chancery_credential::{Audience, KeyThumbprint, PrincipalName, Revision};
+
+use crate::bounds::{MAX_AUDIENCES, MAX_KEYS};
+use crate::command::details::Details;
+use crate::command::rejection::Rejection;
+use crate::connection::gateway::{GatewayTerms, MAX_GATEWAY_ADDRESSES};
+use crate::principal::keys::KeyChange;
+use crate::state::encoding::Canonical;
+use crate::state::validate::within;
+
+/// What a service is registered with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServiceSpec {
+    /// Not taken by another service.
+    pub name: PrincipalName,
+    /// The audiences whose tokens it may verify and check; 1 to 64.
+    pub audiences: Vec<Audience>,
+    /// 1 to 8, none of them registered for another principal or node.
+    pub keys: Vec<KeyThumbprint>,
+}
+
+/// A change of a service. Absent fields stay as they are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServiceChange {
+    /// Which service.
+    pub name: PrincipalName,
+    /// All audiences that it has afterwards; 1 to 64.
+    pub audiences: Option<Vec<Audience>>,
+    /// Keys to add and to remove.
+    pub keys: KeyChange,
+}
+
+/// A registered service or gateway.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServiceRecord {
+    /// Its audiences and keys are sorted and without duplicates.
+    pub spec: ServiceSpec,
+    /// Never after the applied revision.
+    pub added_at: Revision,
+    /// Requests made before this time do not change the record, in milliseconds since the Unix
+    /// epoch.
+    pub asked_ms: u64,
+    /// Set for a gateway, which has no audiences. From cluster version 13 on.
+    pub gateway: Option<GatewayTerms>,
+}
+
+impl Deref for ServiceRecord {
+    type Target = ServiceSpec;
+
+    fn deref(&self) -> &ServiceSpec {
+        &self.spec
+    }
+}
+
+impl ServiceSpec {
+    pub(crate) fn describe(&self, details: &mut Details) {
+        let Self {
+            name: _,
+            audiences,
+            keys,
+        } = self;
+        details.audiences(audiences);
+        details.keys(keys);
+    }
+}
+
+impl ServiceChange {
+    /// The service with the change made.
+    ///
+    /// # Errors
+    /// [`Reason::KeyNotTheirs`](crate::Reason::KeyNotTheirs).
+    pub(crate) fn made_to(&self, former: &ServiceSpec) -> Result<ServiceSpec, Rejection> {
+        let Self {
+            name,
+            audiences,
+            keys,
+        } = self;
+        Ok(ServiceSpec {
+            name: name.clone(),
+            audiences: (audiences.clone()).unwrap_or_else(|| former.audiences.clone()),
+            keys: keys.made_to(&former.keys)?,
+        })
+    }
+
+    pub(crate) fn describe(&self, details: &mut Details) {
+        let Self {
+            name: _,
+            audiences,
+            keys,
+        } = self;
+        details.audiences(audiences.as_deref().unwrap_or_default());
+        keys.describe(details);
+    }
+}
+
+impl ServiceRecord {
+    /// Writes the record's canonical bytes, for the digest of the state.
+    pub(crate) fn encode(&self, out: &mut Canonical) {
+        let Self {
+            spec:
+                ServiceSpec {
+                    name,
+                    audiences,
+                    keys,
+                },
+            added_at,
+            asked_ms,
+            gateway,
+        } = self;
+        out.text(name.as_str());
+        out.list(audiences, |out, audience| out.text(audience.as_str()));
+        out.keys(keys);
+        out.u64(added_at.0);
+        out.u64(*asked_ms);
+        // Omitted when absent, so that the digest matches older builds.
+        if let Some(GatewayTerms { addresses }) = gateway {
+            out.list(addresses, |out, address| out.text(address));
+        }
+    }
+
+    pub(crate) fn is_sound(&self, applied: Revision) -> bool {
+        let has_terms = match &self.gateway {
+            None => within(&self.audiences, 1, MAX_AUDIENCES),
+            Some(GatewayTerms { addresses }) => {
+                self.audiences.is_empty() && (1..=MAX_GATEWAY_ADDRESSES).contains(&addresses.len())
+            }
+        };
+        has_terms && within(&self.keys, 1, MAX_KEYS) && self.added_at <= applied
+    }
+}

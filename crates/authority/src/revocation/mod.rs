@@ -1,0 +1,161 @@
+//! The revocation view of a state, expressed as the changes that build it from an empty view.
+//!
+//! `chancery-revocation` validates tokens against this view. `transitions` revokes single tokens,
+//! and `horizon_transitions` advances the garbage-collection horizon, which lets old watermarks be
+//! dropped.
+
+mod horizon_transitions;
+mod transitions;
+
+use std::ops::Bound;
+
+use chancery_credential::{IssuerNumber, Subject, TokenId};
+use chancery_revocation::{Change, Snapshot};
+
+use crate::signing_key::{IssuerRecord, IssuerStanding};
+use crate::state::State;
+
+/// A position in the ordered list of changes that build a view.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ViewCursor {
+    /// After this signing key. Number 0: before the first signing key, after the changes that occur
+    /// once.
+    Issuer(IssuerNumber),
+    /// After all signing keys and this subject's watermark.
+    Watermark(Subject),
+    /// After all watermarks and this revoked token.
+    Token(TokenId),
+}
+
+impl State {
+    /// The view of this state, for a node that starts or takes a snapshot; none before the cluster
+    /// was created.
+    #[must_use]
+    pub fn view(&self) -> Option<Snapshot> {
+        let meta = self.tables.meta?;
+        let changes = self.view_after(None).map(|(_, change)| change);
+        Some(Snapshot {
+            lineage: meta.lineage,
+            revision: self.revision(),
+            view_revision: meta.view_revision,
+            changes: changes.collect(),
+        })
+    }
+
+    /// The changes that build the view, each with the position to continue from after it. With
+    /// `place`, only the changes after that position.
+    ///
+    /// A page must hold at least two changes, because one signing key can need two. Pages read from
+    /// successive states are not a consistent view, because they omit whatever was dropped in
+    /// between. They become consistent once the log's changes since before the first page are
+    /// applied on top.
+    pub fn view_after(
+        &self,
+        place: Option<&ViewCursor>,
+    ) -> impl Iterator<Item = (ViewCursor, Change)> {
+        let head = place.is_none().then(|| self.head()).into_iter().flatten();
+        let head = head.map(|change| (ViewCursor::Issuer(IssuerNumber(0)), change));
+        head.chain(self.issuers_after(place))
+            .chain(self.watermarks_after(place))
+            .chain(self.revoked_after(place))
+    }
+
+    /// The changes that occur once in a view: the time, the garbage-collection horizon and the
+    /// newest signing key number.
+    fn head(&self) -> Vec<Change> {
+        let Some(meta) = self.tables.meta else {
+            return Vec::new();
+        };
+        let mut head = vec![
+            Change::Time(self.clock().announced_time_s),
+            Change::Floor(meta.floor),
+        ];
+        // The newest signing key number has to appear even if that signing key has expired: it
+        // separates the numbers of expired signing keys from those that are still to be assigned.
+        let newest = IssuerNumber(meta.next_issuer.saturating_sub(1));
+        if newest > IssuerNumber(0) && self.issuer(newest).is_none() {
+            head.push(Change::IssuerExpired(newest));
+        }
+        head
+    }
+
+    fn issuers_after(
+        &self,
+        place: Option<&ViewCursor>,
+    ) -> impl Iterator<Item = (ViewCursor, Change)> {
+        let from = match place {
+            None => Some(Bound::Unbounded),
+            Some(ViewCursor::Issuer(number)) => Some(Bound::Excluded(*number)),
+            Some(ViewCursor::Watermark(_) | ViewCursor::Token(_)) => None,
+        };
+        let issuers = from.map(|from| self.tables.issuers.range((from, Bound::Unbounded)));
+        let issuers = issuers.into_iter().flatten();
+        issuers.flat_map(|(_, issuer)| changes_of(issuer))
+    }
+
+    fn watermarks_after(
+        &self,
+        place: Option<&ViewCursor>,
+    ) -> impl Iterator<Item = (ViewCursor, Change)> {
+        let from = match place {
+            None | Some(ViewCursor::Issuer(_)) => Some(Bound::Unbounded),
+            Some(ViewCursor::Watermark(subject)) => Some(Bound::Excluded(subject.clone())),
+            Some(ViewCursor::Token(_)) => None,
+        };
+        let watermarks = from.map(|from| self.tables.watermarks.range((from, Bound::Unbounded)));
+        let watermarks = watermarks.into_iter().flatten();
+        let floor = self.floor();
+        watermarks
+            .filter(move |(_, revision)| **revision > floor)
+            .map(|(subject, revision)| {
+                let place = ViewCursor::Watermark(subject.clone());
+                let (subject, revision) = (subject.clone(), *revision);
+                (place, Change::Watermark { subject, revision })
+            })
+    }
+
+    fn revoked_after(
+        &self,
+        place: Option<&ViewCursor>,
+    ) -> impl Iterator<Item = (ViewCursor, Change)> {
+        let last = match place {
+            Some(ViewCursor::Token(token)) => Some(*token),
+            None | Some(ViewCursor::Issuer(_) | ViewCursor::Watermark(_)) => None,
+        };
+        let first = last.map_or(IssuerNumber(0), |token| token.issuer());
+        let known = |issuer: &IssuerNumber| self.tables.issuers.contains_key(issuer);
+        (self.tables.revoked.range(first..))
+            .filter(move |(issuer, _)| known(issuer))
+            .flat_map(move |(_, tokens)| {
+                let from = last.map_or(Bound::Unbounded, Bound::Excluded);
+                tokens.range((from, Bound::Unbounded))
+            })
+            .map(|token| (ViewCursor::Token(*token), Change::TokenRevoked(*token)))
+    }
+}
+
+/// The changes that describe a signing key: two if it is retired or revoked. A reader that resumes
+/// after the first gets it again.
+fn changes_of(issuer: &IssuerRecord) -> impl Iterator<Item = (ViewCursor, Change)> + use<> {
+    let number = issuer.number;
+    let opened = Change::IssuerOpened {
+        number,
+        node: issuer.node,
+        epoch: issuer.epoch,
+        opened_at: issuer.opened_at,
+        keys: Box::new(issuer.keys),
+    };
+    let ended = match issuer.standing {
+        IssuerStanding::Open => None,
+        IssuerStanding::Retired(retired_at) => Some(Change::IssuerRetired { number, retired_at }),
+        IssuerStanding::Revoked(_) => Some(Change::IssuerRevoked(number)),
+    };
+    let after = ViewCursor::Issuer(number);
+    let before = ViewCursor::Issuer(IssuerNumber(number.0.saturating_sub(1)));
+    let place = if ended.is_some() {
+        before
+    } else {
+        after.clone()
+    };
+    std::iter::once((place, opened)).chain(ended.map(|ended| (after, ended)))
+}

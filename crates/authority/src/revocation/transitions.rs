@@ -1,0 +1,41 @@
+//! Revoking one token.
+
+use chancery_credential::TokenId;
+use chancery_revocation::Change;
+
+use crate::bounds::{MAX_REVOKED_TOKENS, RESERVED_REVOKED_TOKENS};
+use crate::command::event::{Answer, Event};
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
+use crate::signing_key::IssuerStanding;
+use crate::state::row::Row;
+use crate::transition::Transition;
+
+impl Transition<'_> {
+    /// The id is kept until its signing key expires. No effect if the token or its signing key is
+    /// revoked already.
+    pub(crate) fn revoke_token(&mut self, token: TokenId) -> Result<Answer, Rejection> {
+        let number = token.issuer();
+        let Some(issuer) = self.state.issuer(number) else {
+            return Err(Rejection::new(Reason::IssuerUnknown, number));
+        };
+        let is_revoked = matches!(issuer.standing, IssuerStanding::Revoked(_));
+        if is_revoked || self.state.is_revoked(&token) {
+            return Ok(Answer::Nothing);
+        }
+        let limit = match self.actor {
+            Actor::Operator(_) => MAX_REVOKED_TOKENS,
+            Actor::Agent(_)
+            | Actor::Service(_)
+            | Actor::Node(_)
+            | Actor::Bootstrap
+            | Actor::Platform(_) => MAX_REVOKED_TOKENS - RESERVED_REVOKED_TOKENS,
+        };
+        if self.state.revoked_tokens(number) >= limit {
+            return Err(Rejection::new(Reason::RevokedTokensFull, number));
+        }
+        self.put(Row::RevokedToken(token));
+        self.emit(Event::View(Change::TokenRevoked(token)));
+        Ok(Answer::Nothing)
+    }
+}

@@ -1,0 +1,91 @@
+//! Changing the settings, and comparing states.
+
+use std::sync::Arc;
+
+use chancery_credential::Revision;
+
+use crate::approval::{ADMINS_TO_APPROVE, MAX_SENSITIVE};
+use crate::command::event::{Answer, Event};
+use crate::command::rejection::{Reason, Rejection};
+use crate::settings::{FormerSpans, Settings, SettingsChange};
+use crate::signing_key::{IssuerRecord, IssuerStanding};
+use crate::state::row::Row;
+use crate::transition::Transition;
+
+impl Transition<'_> {
+    pub(crate) fn set_settings(&mut self, change: &SettingsChange) -> Result<Answer, Rejection> {
+        let Some(present) = self.state.settings() else {
+            return Err(Rejection::new(Reason::NotBootstrapped, ""));
+        };
+        let mut settings = change.made_to(present);
+        check_settings(&settings)?;
+        if settings.sensitive.len() > MAX_SENSITIVE {
+            return Err(Rejection::new(
+                Reason::SensitiveFull,
+                settings.sensitive.len(),
+            ));
+        }
+        let admins = self.state.lasting_admins().count();
+        if settings.second_person && !present.second_person && admins < ADMINS_TO_APPROVE {
+            return Err(Rejection::new(Reason::TooFewAdmins, admins));
+        }
+        if settings.shortens(present) {
+            settings.former.since = self.revision;
+        }
+        let expiry_ms = settings.issuer_expiry_ms();
+        self.put(Row::Settings(Arc::new(settings)));
+        self.lengthen_expiry(expiry_ms);
+        self.emit(Event::SettingsChanged);
+        Ok(Answer::Nothing)
+    }
+
+    /// Drops the previous, longer durations. The leader has checked by its own clock that they have
+    /// elapsed.
+    pub(crate) fn forget_former(&mut self, since: Revision) -> Result<Answer, Rejection> {
+        let Some(present) = self.state.settings() else {
+            return Err(Rejection::new(Reason::NotBootstrapped, ""));
+        };
+        if present.former.since == since && present.former != FormerSpans::default() {
+            let settings = Settings {
+                former: FormerSpans::default(),
+                ..Settings::clone(present)
+            };
+            self.put(Row::Settings(Arc::new(settings)));
+            self.emit(Event::SettingsChanged);
+        }
+        Ok(Answer::Nothing)
+    }
+
+    /// Changes nothing in the state. Each node compares the digest with its own elsewhere.
+    pub(crate) fn compare_state(&self, at: Revision) -> Result<Answer, Rejection> {
+        if at < self.revision {
+            Ok(Answer::Nothing)
+        } else {
+            Err(Rejection::new(Reason::ComparedAhead, at))
+        }
+    }
+
+    /// Lengthens the expiry of signing keys to that of the new settings, by which they sign from
+    /// now on. Retired signing keys are included: the process of one that was retired just before
+    /// may sign by the new settings until it learns of the retirement.
+    fn lengthen_expiry(&mut self, expiry_ms: u64) {
+        let shorter: Vec<_> = (self.state.issuers())
+            .filter(|issuer| !matches!(issuer.standing, IssuerStanding::Revoked(_)))
+            .filter(|issuer| issuer.expiry_ms < expiry_ms)
+            .cloned()
+            .collect();
+        for issuer in shorter {
+            self.put(Row::Issuer(Arc::new(IssuerRecord {
+                expiry_ms,
+                ..IssuerRecord::clone(&issuer)
+            })));
+        }
+    }
+}
+
+pub(crate) fn check_settings(settings: &Settings) -> Result<(), Rejection> {
+    settings.check().map_err(|broken| {
+        let arithmetic: Vec<_> = broken.iter().map(ToString::to_string).collect();
+        Rejection::new(Reason::SettingsUnsound, arithmetic.join("; "))
+    })
+}

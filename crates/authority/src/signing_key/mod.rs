@@ -1,0 +1,64 @@
+//! Signing keys (issuers) and epochs, which are their generations.
+//!
+//! Each minting process registers a key in each epoch. A key is active ("open") until it is retired
+//! or revoked, and expires once all its tokens have. Only `persistent` keys survive a restart.
+
+mod epoch_transitions;
+mod persistent;
+pub(crate) mod registration_transitions;
+mod transitions;
+
+use chancery_credential::{EpochNumber, IssuerKeys, IssuerNumber, NodeNumber, Revision};
+
+/// An issuer: a numbered signing key of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IssuerRecord {
+    /// Below the next number to assign; never assigned twice.
+    pub number: IssuerNumber,
+    /// In the table of nodes.
+    pub node: NodeNumber,
+    /// Not after the newest epoch.
+    pub epoch: EpochNumber,
+    /// The process that registered the key. A node's active, non-persistent keys all have the same
+    /// process and different epochs.
+    pub process: u64,
+    /// The public keys, which no other unexpired record shares.
+    pub keys: IssuerKeys,
+    /// Tokens with an earlier `rev` are refused.
+    pub opened_at: Revision,
+    /// How long after its retirement all tokens that it signed have expired, in milliseconds by the
+    /// clock of the leader's maintenance: the longest time that the settings have demanded since it
+    /// was opened.
+    pub expiry_ms: u64,
+    /// Its present status.
+    pub standing: IssuerStanding,
+    /// Set for a persistent signing key: the log time in milliseconds until which only its own node
+    /// may retire it. A persistent key always supports ES256.
+    pub lasts_until_ms: Option<u64>,
+}
+
+/// The status of a signing key. It only advances through the variants in order, until the key
+/// expires and is deleted.
+#[derive(Copy, Clone, Debug, PartialEq, Eq)]
+pub enum IssuerStanding {
+    /// The key is active and signs tokens.
+    Open,
+    /// Its tokens with a `rev` up to this revision are valid. Not before `opened_at`.
+    Retired(Revision),
+    /// None of its tokens is valid since this revision. Not before `opened_at`.
+    Revoked(Revision),
+}
+
+/// The newest epoch.
+#[derive(Copy, Clone, Debug, PartialEq, Eq)]
+pub struct EpochRecord {
+    /// Counts from 1.
+    pub number: EpochNumber,
+    /// Never after the applied revision.
+    pub opened_at: Revision,
+    /// Log time at that revision, in milliseconds. Never after log time.
+    pub opened_at_ms: u64,
+    /// Whether nodes use this epoch's keys immediately, without waiting for verifiers to learn
+    /// them.
+    pub emergency: bool,
+}

@@ -1,0 +1,195 @@
+//! Registering a signing key (opening an issuer), which is the only way for one to become valid.
+
+use std::sync::Arc;
+
+use chancery_credential::{IssuerKeys, IssuerNumber, Lineage};
+use chancery_revocation::Change;
+
+use crate::bounds::{LASTING_ISSUER_MS, MAX_NODE_ISSUERS};
+use crate::command::OpenIssuer;
+use crate::command::event::{Answer, Event};
+use crate::command::rejection::{Reason, Rejection};
+use crate::node::NodeRecord;
+use crate::signing_key::{IssuerRecord, IssuerStanding};
+use crate::state::row::Row;
+use crate::transition::Transition;
+
+/// The message that the node's peer key and each new key sign to register a signing key. Fields are
+/// big-endian, and fixed-width or length-prefixed. The optional P-256 key and persistence flag come
+/// last. The cluster ID prevents replay into a restored cluster, and the previous key's number
+/// prevents replay into this one.
+#[must_use]
+pub fn open_issuer_message(lineage: Lineage, request: &OpenIssuer) -> Vec<u8> {
+    let mut message = b"chancery open-issuer v1\0".to_vec();
+    for word in [
+        lineage.generation,
+        lineage.random,
+        request.node.0,
+        request.epoch.0,
+        request.process,
+        request.keys.len() as u64,
+    ] {
+        message.extend_from_slice(&word.to_be_bytes());
+    }
+    message.push(u8::from(request.former.is_some()));
+    let former = request.former.map_or(0, |number| number.0);
+    message.extend_from_slice(&former.to_be_bytes());
+    for key in &request.keys {
+        message.extend_from_slice(key.as_bytes());
+    }
+    if let Some(proved) = &request.p256 {
+        message.extend_from_slice(proved.key.as_bytes());
+    }
+    if request.lasting {
+        message.extend_from_slice(b"lasting");
+    }
+    message
+}
+
+impl Transition<'_> {
+    /// Registers a signing key and retires the node's other active keys, except those that the same
+    /// process registered in earlier epochs. In a planned rotation, the process uses its previous
+    /// key until the lead time has passed. A restarted process has a new number, so its
+    /// predecessor's keys are retired.
+    ///
+    /// Persistent keys stay active whichever process registered them. A node has at most two: the
+    /// one that signs, and the next, which verifiers learn in the meantime.
+    ///
+    /// The process number is not secret. A request with that number and a stolen peer key looks
+    /// like a rotation, until the real process registers its key for that epoch, which retires the
+    /// attacker's.
+    pub(crate) fn open_issuer(&mut self, request: &OpenIssuer) -> Result<Answer, Rejection> {
+        let node = self.known_node(request.node)?;
+        check_may_open(&node)?;
+        self.check_follows(&node, request)?;
+        let keys = self.check_keys_proved(&node, request)?;
+        let number = self.next_issuer(&node)?;
+        let replaced = if request.lasting {
+            let open = self.state.lasting_issuers_of(node.number);
+            open.rev().skip(1).cloned().collect()
+        } else {
+            self.replaced_by(request)
+        };
+        for issuer in replaced {
+            self.retire(&issuer);
+        }
+        self.put(Row::Issuer(Arc::new(IssuerRecord {
+            number,
+            node: node.number,
+            epoch: request.epoch,
+            process: request.process,
+            keys,
+            opened_at: self.revision,
+            expiry_ms: self
+                .state
+                .settings()
+                .map_or(0, |settings| settings.issuer_expiry_ms()),
+            standing: IssuerStanding::Open,
+            lasts_until_ms: (request.lasting)
+                .then(|| self.now.log_ms.saturating_add(LASTING_ISSUER_MS)),
+        })));
+        self.put(Row::Node(Arc::new(NodeRecord {
+            newest_issuer: Some(number),
+            ..NodeRecord::clone(&node)
+        })));
+        self.change_meta(|meta| meta.next_issuer = number.0.saturating_add(1));
+        self.emit(Event::View(Change::IssuerOpened {
+            number,
+            node: node.number,
+            epoch: request.epoch,
+            opened_at: self.revision,
+            keys: Box::new(keys),
+        }));
+        self.emit(Event::NodeChanged(node.number));
+        Ok(Answer::Issuer(number))
+    }
+
+    /// The signing keys that the requested key replaces.
+    fn replaced_by(&self, request: &OpenIssuer) -> Vec<Arc<IssuerRecord>> {
+        (self.state.issuers_of(request.node))
+            .filter(|issuer| !issuer.is_lasting())
+            .filter(|issuer| issuer.process != request.process || issuer.epoch == request.epoch)
+            .cloned()
+            .collect()
+    }
+
+    /// Checks that the request is for the newest epoch, and that it names the node's newest signing
+    /// key: a late request of a previous process does not.
+    fn check_follows(&self, node: &NodeRecord, request: &OpenIssuer) -> Result<(), Rejection> {
+        let newest = self.state.epoch().map(|epoch| epoch.number);
+        if newest != Some(request.epoch) {
+            return Err(Rejection::new(Reason::EpochNotNewest, request.epoch));
+        }
+        if request.former != node.newest_issuer {
+            return Err(match node.newest_issuer {
+                Some(number) => Rejection::new(Reason::FormerNotNewest, number),
+                None => Rejection::new(Reason::FormerNotNewest, "none"),
+            });
+        }
+        Ok(())
+    }
+
+    /// The new keys, after checking that no other issuer has one of them, and that each of them and
+    /// the node's peer key signed the request.
+    fn check_keys_proved(
+        &self,
+        node: &NodeRecord,
+        request: &OpenIssuer,
+    ) -> Result<IssuerKeys, Rejection> {
+        let ([key], [proof]) = (&*request.keys, &*request.key_signatures) else {
+            let count = request.keys.len().max(request.key_signatures.len());
+            return Err(Rejection::new(Reason::IssuerKeysCount, count));
+        };
+        let p256 = request.p256.as_ref();
+        if request.lasting && p256.is_none() {
+            let about = "a persistent signing key without an ES256 key";
+            return Err(Rejection::new(Reason::IssuerKeysCount, about));
+        }
+        let keys = IssuerKeys {
+            ed25519: *key,
+            p256: p256.map(|proved| proved.key),
+        };
+        for key in keys.iter() {
+            let id = key.key_id();
+            if self.state.issuers().any(|issuer| issuer.keys.contains(&id)) {
+                return Err(Rejection::new(Reason::IssuerKeyInUse, id));
+            }
+        }
+        let lineage = self.state.lineage().unwrap_or_default();
+        let message = open_issuer_message(lineage, request);
+        if !node.peer_key.verify(&message, &request.peer_signature) {
+            return Err(Rejection::new(Reason::PeerProofWrong, node.number));
+        }
+        if !key.verify(&message, proof) {
+            return Err(Rejection::new(Reason::KeyProofWrong, key.key_id()));
+        }
+        if let Some(proved) = p256
+            && !proved.key.verify(&message, &proved.signature)
+        {
+            return Err(Rejection::new(Reason::KeyProofWrong, proved.key.key_id()));
+        }
+        Ok(keys)
+    }
+
+    fn next_issuer(&self, node: &NodeRecord) -> Result<IssuerNumber, Rejection> {
+        if self.state.issuers_of(node.number).count() >= MAX_NODE_ISSUERS {
+            return Err(Rejection::new(Reason::IssuersFull, node.number));
+        }
+        match self.state.tables.meta.map(|meta| meta.next_issuer) {
+            Some(next) if next < u32::MAX => Ok(IssuerNumber(next)),
+            _ => Err(Rejection::new(Reason::NumbersExhausted, "issuer")),
+        }
+    }
+}
+
+fn check_may_open(node: &NodeRecord) -> Result<(), Rejection> {
+    // `authorize` has rejected the commands of a quarantined node before.
+    let reason = if node.retiring {
+        Reason::NodeRetiring
+    } else if node.check_only {
+        Reason::NodeCheckOnly
+    } else {
+        return Ok(());
+    };
+    Err(Rejection::new(reason, node.number))
+}

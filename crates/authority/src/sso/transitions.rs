@@ -1,0 +1,151 @@
+//! Operator single sign-on (SSO), and sharing grant sets with teams.
+
+use std::sync::Arc;
+
+use chancery_credential::{GrantSetName, InstanceNumber, OwnerName, PrincipalName};
+
+use crate::access::evidence::Evidence;
+use crate::bounds::MAX_OPERATORS;
+use crate::command::event::{Answer, Event};
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
+use crate::identity_provider::{PlatformSpec, PlatformTokenRecord};
+use crate::principal::operator::{MAX_OPERATOR_OWNERS, OperatorRecord, OperatorSpec};
+use crate::principal::owner_and_grant_set::GrantSetRecord;
+use crate::sso::{SignIn, SignedIn, may_be_one_account};
+use crate::state::key_holders::Holder;
+use crate::state::lists::sorted;
+use crate::state::row::{Row, RowKey};
+use crate::transition::Transition;
+
+impl Transition<'_> {
+    /// Registers an operator until the sign-in ends. A person is signed in on one machine: signing
+    /// in again replaces the previous key.
+    pub(crate) fn sign_in(&mut self, sign_in: &SignIn) -> Result<Answer, Rejection> {
+        let (Actor::Platform(platform), Evidence::PlatformToken(token)) =
+            (self.actor, self.evidence)
+        else {
+            return Err(Rejection::new(Reason::PlatformUnknown, self.actor));
+        };
+        let record = self.state.platform(platform).cloned();
+        let record = record.ok_or_else(|| Rejection::new(Reason::PlatformUnknown, platform))?;
+        if record.changed_at != sign_in.platform_changed_at {
+            return Err(Rejection::new(Reason::PlatformChanged, platform));
+        }
+        sign_in.check()?;
+        let terms = record.spec.sign_in_terms(&sign_in.claims)?;
+        let terms = terms.ok_or_else(|| Rejection::new(Reason::PlatformNoRule, platform))?;
+        let name = &terms.name;
+        if *name != sign_in.name {
+            return Err(Rejection::new(
+                Reason::SignInName,
+                "the node that received the request derived a different name",
+            ));
+        }
+        if self.state.platform_token(token).is_some() {
+            return Err(Rejection::new(Reason::SignInTokenUsed, name));
+        }
+        let own = Holder::Operator(name.clone());
+        let former = self.state.operator(name).cloned();
+        if let Some(former) = &former {
+            let is_same = former.signed_in.as_ref().is_some_and(|it| {
+                it.platform == *platform
+                    && (!self.has_effects() || may_be_one_account(&it.claims, &sign_in.claims))
+            });
+            if !is_same && !self.is_replaceable(&own) {
+                return Err(Rejection::new(Reason::SignInNameTaken, name));
+            }
+        } else if self.state.operators().count() >= MAX_OPERATORS {
+            return Err(Rejection::new(Reason::OperatorsFull, MAX_OPERATORS));
+        }
+        self.check_holder(&sign_in.key, Some(&own))?;
+        // Nothing is rejected from here on.
+        self.put(Row::PlatformToken(Arc::new(PlatformTokenRecord {
+            token: *token,
+            // No instance has the number of this revision.
+            instance: InstanceNumber(self.revision.0),
+            ends_ms: self.now.log_ms.saturating_add(sign_in.valid_ms),
+            barred: true,
+        })));
+        if let Some(former) = former {
+            self.end_operator(&former);
+        }
+        let lasts_s = terms.lifetime_ms.min(sign_in.lasts_ms) / 1_000;
+        self.keys_changed(&[sign_in.key]);
+        self.put(Row::Operator(Arc::new(OperatorRecord {
+            spec: OperatorSpec {
+                name: name.clone(),
+                roles: terms.roles,
+                keys: vec![sign_in.key],
+                expires_at: (self.now.calendar_ms() / 1_000).saturating_add(lasts_s),
+                owners: terms.owners,
+            },
+            added_at: self.revision,
+            asked_ms: self.asked_ms_to_record(),
+            signed_in: Some(Box::new(SignedIn {
+                platform: platform.clone(),
+                claims: sign_in.claims.clone(),
+            })),
+        })));
+        self.emit(Event::OperatorChanged(terms.name));
+        Ok(Answer::Nothing)
+    }
+
+    /// Ends the actor's own sign-in.
+    pub(crate) fn sign_out(&mut self) -> Result<Answer, Rejection> {
+        let record = match self.actor {
+            Actor::Operator(name) => self.state.operator(name).cloned(),
+            _ => None,
+        };
+        let record = record.filter(|record| record.signed_in.is_some());
+        let record = record.ok_or_else(|| Rejection::new(Reason::NotSignedIn, self.actor))?;
+        self.end_operator(&record);
+        Ok(Answer::Nothing)
+    }
+
+    /// Signs out the provider's operators whom the new `rules` no longer give the same access, or
+    /// all of them if `rules` is `None`.
+    pub(crate) fn end_sign_ins(&mut self, platform: &PrincipalName, rules: Option<&PlatformSpec>) {
+        let over = self.state.signed_out_by(platform, rules);
+        for operator in over.into_iter().cloned().collect::<Vec<_>>() {
+            self.end_operator(&operator);
+        }
+    }
+
+    fn end_operator(&mut self, operator: &OperatorRecord) {
+        self.erase(RowKey::Operator(operator.name.clone()));
+        self.emit(Event::OperatorChanged(operator.name.clone()));
+        self.keys_changed(&operator.keys);
+        self.emit(Event::StandingLost);
+    }
+
+    /// Sets the owners whose teams may assign the grant set to their agents.
+    pub(crate) fn share_grant_set(
+        &mut self,
+        name: &GrantSetName,
+        owners: &[OwnerName],
+    ) -> Result<Answer, Rejection> {
+        let former = self.state.grant_set(name).cloned();
+        let former = former.ok_or_else(|| Rejection::new(Reason::GrantSetUnknown, name))?;
+        self.check_not_outdated(former.asked_ms, format_args!("grant set {name}"))?;
+        self.check_owners(owners)?;
+        self.put(Row::GrantSet(Arc::new(GrantSetRecord {
+            shared_with: sorted(owners),
+            changed_at: self.revision,
+            asked_ms: self.asked_ms_to_record().max(former.asked_ms),
+            ..GrantSetRecord::clone(&former)
+        })));
+        self.emit(Event::GrantSetChanged(name.clone()));
+        Ok(Answer::Nothing)
+    }
+
+    pub(crate) fn check_owners(&self, owners: &[OwnerName]) -> Result<(), Rejection> {
+        if owners.len() > MAX_OPERATOR_OWNERS {
+            return Err(Rejection::new(Reason::TeamOwnersCount, owners.len()));
+        }
+        match owners.iter().find(|name| self.state.owner(name).is_none()) {
+            Some(unknown) => Err(Rejection::new(Reason::OwnerUnknown, unknown)),
+            None => Ok(()),
+        }
+    }
+}

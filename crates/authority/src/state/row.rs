@@ -1,0 +1,366 @@
+//! The state as rows: what is written to disk after each command, streamed to a
+//! joining node, and hashed.
+
+use std::sync::Arc;
+
+use chancery_credential::{
+    Audience, ConnectionName, GrantSetName, InstanceNumber, IssuerNumber, KeyThumbprint,
+    NodeNumber, OwnerName, PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId,
+    TrustDomain,
+};
+
+use crate::agent::AgentRecord;
+use crate::approval::PendingRecord;
+use crate::audience::AudienceRecord;
+use crate::budget::BudgetRecord;
+use crate::cluster::{CalendarRecord, ClockRecord, MetaRecord, VersionRecord};
+use crate::command::idempotency::{RequestKey, RequestRecord};
+use crate::connection::ConnectionRecord;
+use crate::finding::FindingRecord;
+use crate::identity_provider::{PlatformRecord, PlatformTokenRecord};
+use crate::instance::{EnrolmentRecord, InstanceRecord};
+use crate::node::NodeRecord;
+use crate::principal::operator::OperatorRecord;
+use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
+use crate::principal::service::ServiceRecord;
+use crate::public_key::PublicKeyRecord;
+use crate::settings::Settings;
+use crate::signing_key::{EpochRecord, IssuerRecord};
+use crate::suspension::SuspensionRecord;
+use crate::suspension::link::Link;
+use crate::trust_domain::TrustDomainRecord;
+use crate::workload_ca::{IssuingCaRecord, WorkloadRootRecord};
+
+/// The tables, in the order in which their rows are listed.
+#[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u8)]
+pub enum Table {
+    /// One row: how far the log has been applied. Changes with every entry.
+    Clock = 1,
+    /// One row: the cluster ID and the cluster-wide counters.
+    Meta = 2,
+    /// One row: the replicated settings.
+    Settings = 3,
+    /// One row: the newest epoch.
+    Epoch = 4,
+    /// Registered agents.
+    Agent = 5,
+    /// Owners.
+    Owner = 6,
+    /// Grant sets.
+    GrantSet = 7,
+    /// Operators.
+    Operator = 8,
+    /// Services and, from cluster version 13 on, gateways.
+    Service = 9,
+    /// Nodes.
+    Node = 10,
+    /// Signing keys that have not expired.
+    Issuer = 11,
+    /// Suspended subjects.
+    Suspension = 12,
+    /// The last revision at which a subject's tokens were revoked.
+    Watermark = 13,
+    /// Ids of revoked tokens.
+    RevokedToken = 14,
+    /// Requests and their outcomes.
+    Request = 15,
+    /// One row, once the cluster version was raised: the version.
+    Version = 16,
+    /// One row, from cluster version 2 on: the offset of the cluster wall clock.
+    Calendar = 17,
+    /// Instances of agents, from cluster version 3 on.
+    Instance = 18,
+    /// Enrolment secrets that were not used yet, from cluster version 3 on.
+    Enrolment = 19,
+    /// Audiences that do not have the defaults, from cluster version 4 on.
+    Audience = 20,
+    /// Identity providers whose tokens enrol instances, from cluster version 4 on.
+    Platform = 21,
+    /// Identity providers' tokens that enrolled an instance, from cluster version 4 on.
+    PlatformToken = 22,
+    /// The CAs of the nodes that certify workloads, from cluster version 4 on.
+    IssuingCa = 23,
+    /// One row, once an admin has created it: the root of the nodes' issuing CAs.
+    WorkloadRoot = 24,
+    /// [`PublicKeyRecord`], by [`KeyThumbprint`].
+    PublicKey = 25,
+    /// Other trust domains, from cluster version 8 on.
+    TrustDomain = 26,
+    /// Findings, from cluster version 9 on.
+    Finding = 27,
+    /// Commands that await approval, from cluster version 10 on.
+    Pending = 28,
+    /// Links that keep suspensions attached to removed agents and keys, from cluster version 12 on.
+    Link = 29,
+    /// Providers' rules that were replaced during a suspension, from cluster version 12 on.
+    FormerPlatform = 30,
+    /// Connections, including removed ones, from cluster version 13 on.
+    Connection = 31,
+    /// Budgets, from cluster version 13 on.
+    Budget = 32,
+}
+
+impl Table {
+    /// All of them, in order.
+    pub const ALL: [Self; 32] = [
+        Self::Clock,
+        Self::Meta,
+        Self::Settings,
+        Self::Epoch,
+        Self::Agent,
+        Self::Owner,
+        Self::GrantSet,
+        Self::Operator,
+        Self::Service,
+        Self::Node,
+        Self::Issuer,
+        Self::Suspension,
+        Self::Watermark,
+        Self::RevokedToken,
+        Self::Request,
+        Self::Version,
+        Self::Calendar,
+        Self::Instance,
+        Self::Enrolment,
+        Self::Audience,
+        Self::Platform,
+        Self::PlatformToken,
+        Self::IssuingCa,
+        Self::WorkloadRoot,
+        Self::PublicKey,
+        Self::TrustDomain,
+        Self::Finding,
+        Self::Pending,
+        Self::Link,
+        Self::FormerPlatform,
+        Self::Connection,
+        Self::Budget,
+    ];
+
+    /// Whether builds of cluster version 1 know the table. The others are empty until the version
+    /// is raised, and an empty one of them does not enter the digest.
+    pub(crate) const fn is_first(self) -> bool {
+        (self as u8) <= Self::Request as u8
+    }
+}
+
+/// The key of a row, with its table.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RowKey {
+    /// The row of [`Table::Clock`].
+    Clock,
+    /// The row of [`Table::Meta`].
+    Meta,
+    /// The row of [`Table::Settings`].
+    Settings,
+    /// The row of [`Table::Epoch`].
+    Epoch,
+    /// A row of [`Table::Agent`].
+    Agent(SpiffeId),
+    /// A row of [`Table::Owner`].
+    Owner(OwnerName),
+    /// A row of [`Table::GrantSet`].
+    GrantSet(GrantSetName),
+    /// A row of [`Table::Operator`].
+    Operator(PrincipalName),
+    /// A row of [`Table::Service`].
+    Service(PrincipalName),
+    /// A row of [`Table::Node`].
+    Node(NodeNumber),
+    /// A row of [`Table::Issuer`].
+    Issuer(IssuerNumber),
+    /// A row of [`Table::Suspension`].
+    Suspension(Subject),
+    /// A row of [`Table::Watermark`].
+    Watermark(Subject),
+    /// A row of [`Table::RevokedToken`].
+    RevokedToken(TokenId),
+    /// A row of [`Table::Request`].
+    Request(RequestKey),
+    /// The row of [`Table::Version`].
+    Version,
+    /// The row of [`Table::Calendar`].
+    Calendar,
+    /// A row of [`Table::Instance`].
+    Instance(InstanceNumber),
+    /// A row of [`Table::Enrolment`].
+    Enrolment(SecretHash),
+    /// A row of [`Table::Audience`].
+    Audience(Audience),
+    /// A row of [`Table::Platform`].
+    Platform(PrincipalName),
+    /// A row of [`Table::PlatformToken`].
+    PlatformToken(SecretHash),
+    /// A row of [`Table::IssuingCa`].
+    IssuingCa(NodeNumber),
+    /// The row of [`Table::WorkloadRoot`].
+    WorkloadRoot,
+    /// A row of [`Table::PublicKey`].
+    PublicKey(KeyThumbprint),
+    /// A row of [`Table::TrustDomain`].
+    TrustDomain(TrustDomain),
+    /// A row of [`Table::Finding`].
+    Finding(Revision),
+    /// A row of [`Table::Pending`].
+    Pending(Revision),
+    /// A row of [`Table::Link`].
+    Link(Box<Link>),
+    /// A row of [`Table::FormerPlatform`]: the revision at which the rules were replaced.
+    FormerPlatform(Revision),
+    /// A row of [`Table::Connection`].
+    Connection(ConnectionName),
+    /// A row of [`Table::Budget`]: the budget's id.
+    Budget(Revision),
+}
+
+impl RowKey {
+    /// The table of the row.
+    #[must_use]
+    pub const fn table(&self) -> Table {
+        match self {
+            Self::Clock => Table::Clock,
+            Self::Meta => Table::Meta,
+            Self::Settings => Table::Settings,
+            Self::Epoch => Table::Epoch,
+            Self::Agent(_) => Table::Agent,
+            Self::Owner(_) => Table::Owner,
+            Self::GrantSet(_) => Table::GrantSet,
+            Self::Operator(_) => Table::Operator,
+            Self::Service(_) => Table::Service,
+            Self::Node(_) => Table::Node,
+            Self::Issuer(_) => Table::Issuer,
+            Self::Suspension(_) => Table::Suspension,
+            Self::Watermark(_) => Table::Watermark,
+            Self::RevokedToken(_) => Table::RevokedToken,
+            Self::Request(_) => Table::Request,
+            Self::Version => Table::Version,
+            Self::Calendar => Table::Calendar,
+            Self::Instance(_) => Table::Instance,
+            Self::Enrolment(_) => Table::Enrolment,
+            Self::Audience(_) => Table::Audience,
+            Self::Platform(_) => Table::Platform,
+            Self::PlatformToken(_) => Table::PlatformToken,
+            Self::IssuingCa(_) => Table::IssuingCa,
+            Self::WorkloadRoot => Table::WorkloadRoot,
+            Self::PublicKey(_) => Table::PublicKey,
+            Self::TrustDomain(_) => Table::TrustDomain,
+            Self::Finding(_) => Table::Finding,
+            Self::Pending(_) => Table::Pending,
+            Self::Link(_) => Table::Link,
+            Self::FormerPlatform(_) => Table::FormerPlatform,
+            Self::Connection(_) => Table::Connection,
+            Self::Budget(_) => Table::Budget,
+        }
+    }
+}
+
+/// A row, key and value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Row {
+    /// The row of [`Table::Clock`].
+    Clock(ClockRecord),
+    /// The row of [`Table::Meta`].
+    Meta(MetaRecord),
+    /// The row of [`Table::Settings`].
+    Settings(Arc<Settings>),
+    /// The row of [`Table::Epoch`].
+    Epoch(EpochRecord),
+    /// A row of [`Table::Agent`].
+    Agent(Arc<AgentRecord>),
+    /// A row of [`Table::Owner`].
+    Owner(Arc<OwnerRecord>),
+    /// A row of [`Table::GrantSet`].
+    GrantSet(Arc<GrantSetRecord>),
+    /// A row of [`Table::Operator`].
+    Operator(Arc<OperatorRecord>),
+    /// A row of [`Table::Service`].
+    Service(Arc<ServiceRecord>),
+    /// A row of [`Table::Node`].
+    Node(Arc<NodeRecord>),
+    /// A row of [`Table::Issuer`].
+    Issuer(Arc<IssuerRecord>),
+    /// A row of [`Table::Suspension`].
+    Suspension(Subject, SuspensionRecord),
+    /// A row of [`Table::Watermark`]: the subject's tokens with an earlier `rev` are revoked.
+    Watermark(Subject, Revision),
+    /// A row of [`Table::RevokedToken`].
+    RevokedToken(TokenId),
+    /// A row of [`Table::Request`].
+    Request(RequestKey, Arc<RequestRecord>),
+    /// The row of [`Table::Version`].
+    Version(VersionRecord),
+    /// The row of [`Table::Calendar`].
+    Calendar(Arc<CalendarRecord>),
+    /// A row of [`Table::Instance`].
+    Instance(Arc<InstanceRecord>),
+    /// A row of [`Table::Enrolment`].
+    Enrolment(Arc<EnrolmentRecord>),
+    /// A row of [`Table::Audience`].
+    Audience(Arc<AudienceRecord>),
+    /// A row of [`Table::Platform`].
+    Platform(Arc<PlatformRecord>),
+    /// A row of [`Table::PlatformToken`].
+    PlatformToken(Arc<PlatformTokenRecord>),
+    /// A row of [`Table::IssuingCa`].
+    IssuingCa(Arc<IssuingCaRecord>),
+    /// The row of [`Table::WorkloadRoot`].
+    WorkloadRoot(Arc<WorkloadRootRecord>),
+    /// A row of [`Table::PublicKey`].
+    PublicKey(Arc<PublicKeyRecord>),
+    /// A row of [`Table::TrustDomain`].
+    TrustDomain(Arc<TrustDomainRecord>),
+    /// A row of [`Table::Finding`].
+    Finding(Arc<FindingRecord>),
+    /// A row of [`Table::Pending`].
+    Pending(Arc<PendingRecord>),
+    /// A row of [`Table::Link`], with the log time at which it expires, in milliseconds; 0: never.
+    Link(Box<Link>, u64),
+    /// A row of [`Table::FormerPlatform`]. Its `changed_at` is when the rules were replaced.
+    FormerPlatform(Arc<PlatformRecord>),
+    /// A row of [`Table::Connection`].
+    Connection(Arc<ConnectionRecord>),
+    /// A row of [`Table::Budget`].
+    Budget(Arc<BudgetRecord>),
+}
+
+impl Row {
+    /// The key that it is stored under.
+    #[must_use]
+    pub fn key(&self) -> RowKey {
+        match self {
+            Self::Clock(_) => RowKey::Clock,
+            Self::Meta(_) => RowKey::Meta,
+            Self::Settings(_) => RowKey::Settings,
+            Self::Epoch(_) => RowKey::Epoch,
+            Self::Agent(record) => RowKey::Agent(record.id.clone()),
+            Self::Owner(record) => RowKey::Owner(record.name.clone()),
+            Self::GrantSet(record) => RowKey::GrantSet(record.name.clone()),
+            Self::Operator(record) => RowKey::Operator(record.name.clone()),
+            Self::Service(record) => RowKey::Service(record.name.clone()),
+            Self::Node(record) => RowKey::Node(record.number),
+            Self::Issuer(record) => RowKey::Issuer(record.number),
+            Self::Suspension(subject, _) => RowKey::Suspension(subject.clone()),
+            Self::Watermark(subject, _) => RowKey::Watermark(subject.clone()),
+            Self::RevokedToken(token) => RowKey::RevokedToken(*token),
+            Self::Request(key, _) => RowKey::Request(key.clone()),
+            Self::Version(_) => RowKey::Version,
+            Self::Calendar(_) => RowKey::Calendar,
+            Self::Instance(record) => RowKey::Instance(record.number),
+            Self::Enrolment(record) => RowKey::Enrolment(record.secret),
+            Self::Audience(record) => RowKey::Audience(record.audience.clone()),
+            Self::Platform(record) => RowKey::Platform(record.spec.name.clone()),
+            Self::PlatformToken(record) => RowKey::PlatformToken(record.token),
+            Self::IssuingCa(record) => RowKey::IssuingCa(record.node),
+            Self::WorkloadRoot(_) => RowKey::WorkloadRoot,
+            Self::PublicKey(record) => RowKey::PublicKey(record.key),
+            Self::TrustDomain(record) => RowKey::TrustDomain(record.spec.name.clone()),
+            Self::Finding(record) => RowKey::Finding(record.number),
+            Self::Pending(record) => RowKey::Pending(record.number),
+            Self::Link(link, _) => RowKey::Link(link.clone()),
+            Self::FormerPlatform(record) => RowKey::FormerPlatform(record.changed_at),
+            Self::Connection(record) => RowKey::Connection(record.name.clone()),
+            Self::Budget(record) => RowKey::Budget(record.id),
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Drops unreachable rows, a bounded number with each command, so that no single command pays for a
+//! million ids that expire together.
+
+use crate::bounds::SWEPT_ROWS;
+use crate::command::idempotency::request_floor_ms;
+use crate::state::State;
+use crate::state::row::RowKey;
+
+impl State {
+    /// Drops up to [`SWEPT_ROWS`] rows: first requests too old to retry, then revoked ids of
+    /// expired signing keys, then watermarks at or below the garbage-collection horizon.
+    pub(crate) fn sweep(&mut self) {
+        for _ in 0..SWEPT_ROWS {
+            let unreachable = (self.old_request())
+                .or_else(|| self.orphaned_token())
+                .or_else(|| self.watermark_below_floor());
+            match unreachable {
+                Some(key) => self.erase(key),
+                None => return,
+            }
+        }
+    }
+
+    fn old_request(&self) -> Option<RowKey> {
+        let (key, _) = self.tables.requests.first_key_value()?;
+        let floor_ms = request_floor_ms(self.log_time_ms());
+        (key.id.time_ms < floor_ms).then(|| RowKey::Request(key.clone()))
+    }
+
+    fn orphaned_token(&self) -> Option<RowKey> {
+        let known = &self.tables.issuers;
+        let mut orphaned =
+            (self.tables.revoked.iter()).filter(|(issuer, _)| !known.contains_key(issuer));
+        let (_, tokens) = orphaned.next()?;
+        tokens.first().map(|token| RowKey::RevokedToken(*token))
+    }
+
+    fn watermark_below_floor(&self) -> Option<RowKey> {
+        let (revision, subjects) = self.tables.watermark_at.first_key_value()?;
+        let subject = subjects.first().filter(|_| *revision <= self.floor())?;
+        Some(RowKey::Watermark(subject.clone()))
+    }
+}

@@ -1,0 +1,708 @@
+//! The tables in memory. Every change of any of them goes through `put` and
+//! `erase`, which keep the indexes and the sums in step. Only `loader` stores
+//! agents and their keys itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use chancery_credential::{
+    Audience, ConnectionName, Grant, GrantSetName, InstanceNumber, IssuerNumber, KeyThumbprint,
+    NodeNumber, OwnerName, PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId,
+    TrustDomain,
+};
+
+use crate::agent::{AgentRecord, AgentTerms};
+use crate::approval::PendingRecord;
+use crate::audience::AudienceRecord;
+use crate::budget::{BudgetKey, BudgetRecord};
+use crate::cluster::{CalendarRecord, ClockRecord, MetaRecord, VersionRecord};
+use crate::command::idempotency::{RequestKey, RequestRecord};
+use crate::connection::ConnectionRecord;
+use crate::finding::FindingRecord;
+use crate::identity_provider::{PlatformRecord, PlatformTokenRecord};
+use crate::instance::{EnrolmentRecord, InstanceRecord};
+use crate::node::NodeRecord;
+use crate::principal::operator::OperatorRecord;
+use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
+use crate::principal::service::ServiceRecord;
+use crate::public_key::PublicKeyRecord;
+use crate::settings::Settings;
+use crate::signing_key::{EpochRecord, IssuerRecord};
+use crate::state::digest::RowSetHash;
+use crate::state::key_holders::{Holder, KeyHolders};
+use crate::state::row::{Row, RowKey, Table};
+use crate::suspension::SuspensionRecord;
+use crate::suspension::link::{Link, Linked};
+use crate::trust_domain::TrustDomainRecord;
+use crate::workload_ca::{IssuingCaRecord, WorkloadRootRecord};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Tables {
+    pub(crate) clock: Option<ClockRecord>,
+    pub(crate) meta: Option<MetaRecord>,
+    pub(crate) settings: Option<Arc<Settings>>,
+    pub(crate) epoch: Option<EpochRecord>,
+    pub(crate) agents: BTreeMap<SpiffeId, Arc<AgentRecord>>,
+    pub(crate) owners: BTreeMap<OwnerName, Arc<OwnerRecord>>,
+    pub(crate) grant_sets: BTreeMap<GrantSetName, Arc<GrantSetRecord>>,
+    pub(crate) operators: BTreeMap<PrincipalName, Arc<OperatorRecord>>,
+    pub(crate) services: BTreeMap<PrincipalName, Arc<ServiceRecord>>,
+    pub(crate) nodes: BTreeMap<NodeNumber, Arc<NodeRecord>>,
+    pub(crate) issuers: BTreeMap<IssuerNumber, Arc<IssuerRecord>>,
+    pub(crate) suspensions: BTreeMap<Subject, SuspensionRecord>,
+    pub(crate) watermarks: BTreeMap<Subject, Revision>,
+    /// By signing key; never an empty set.
+    pub(crate) revoked: BTreeMap<IssuerNumber, BTreeSet<TokenId>>,
+    pub(crate) requests: BTreeMap<RequestKey, Arc<RequestRecord>>,
+    pub(crate) version: Option<VersionRecord>,
+    pub(crate) calendar: Option<Arc<CalendarRecord>>,
+    pub(crate) instances: BTreeMap<InstanceNumber, Arc<InstanceRecord>>,
+    pub(crate) enrolments: BTreeMap<SecretHash, Arc<EnrolmentRecord>>,
+    pub(crate) audiences: BTreeMap<Audience, Arc<AudienceRecord>>,
+    pub(crate) platforms: BTreeMap<PrincipalName, Arc<PlatformRecord>>,
+    pub(crate) platform_tokens: BTreeMap<SecretHash, Arc<PlatformTokenRecord>>,
+    pub(crate) issuing_cas: BTreeMap<NodeNumber, Arc<IssuingCaRecord>>,
+    pub(crate) workload_root: Option<Arc<WorkloadRootRecord>>,
+    pub(crate) public_keys: BTreeMap<KeyThumbprint, Arc<PublicKeyRecord>>,
+    pub(crate) trust_domains: BTreeMap<TrustDomain, Arc<TrustDomainRecord>>,
+    pub(crate) findings: BTreeMap<Revision, Arc<FindingRecord>>,
+    pub(crate) pending: BTreeMap<Revision, Arc<PendingRecord>>,
+    /// With the log time at which each expires; 0: never.
+    pub(crate) links: BTreeMap<Link, u64>,
+    pub(crate) former_platforms: BTreeMap<Revision, Arc<PlatformRecord>>,
+    pub(crate) connections: BTreeMap<ConnectionName, Arc<ConnectionRecord>>,
+    pub(crate) budgets: BTreeMap<Revision, Arc<BudgetRecord>>,
+    /// Index: the id of each budget.
+    pub(crate) budget_ids: BTreeMap<BudgetKey, Revision>,
+    /// Index: the rows of `services` that are gateways.
+    pub(crate) gateways: BTreeSet<PrincipalName>,
+    /// Index: how many agents and grant sets have a grant that opens a connection of this name,
+    /// whether it exists or not. Never 0.
+    pub(crate) connection_holders: BTreeMap<String, u64>,
+    /// Index: the subjects that are linked to each target. Never an empty set.
+    pub(crate) link_subjects: BTreeMap<Linked, BTreeSet<Subject>>,
+    /// Index: the principal or node of each key. Exactly the keys of the principals' and the nodes'
+    /// records.
+    pub(crate) keys: KeyHolders,
+    /// Index: the watermarks by revision. Never an empty set.
+    pub(crate) watermark_at: BTreeMap<Revision, BTreeSet<Subject>>,
+    /// Index: the registrations that expire, ordered by expiry in seconds since the Unix epoch.
+    pub(crate) ends: BTreeSet<(u64, Holder)>,
+    /// Index: the instances, enrolment secrets, identity providers' tokens and links, ordered by
+    /// the log time at which they end.
+    pub(crate) log_time_ends: BTreeSet<(u64, RowKey)>,
+    /// Index: the instances of each agent.
+    pub(crate) agent_instances: BTreeSet<(SpiffeId, InstanceNumber)>,
+    /// Index: the instances of each pod or job. Never an empty set.
+    pub(crate) workload_instances: BTreeMap<SecretHash, BTreeSet<InstanceNumber>>,
+    /// Index: how many agents were created from a template. Never 0.
+    pub(crate) derived_from: BTreeMap<SpiffeId, u64>,
+    /// Index: the unused enrolment secrets of each agent.
+    pub(crate) agent_enrolments: BTreeSet<(SpiffeId, SecretHash)>,
+    /// Index: how many agents refer to a grant set. Never 0.
+    pub(crate) agents_under: BTreeMap<GrantSetName, u64>,
+    /// Index: how many agents are in both of two grant sets, the lesser name first. Never 0.
+    pub(crate) set_pairs: BTreeMap<(GrantSetName, GrantSetName), u64>,
+    /// Index: how many agents have the same terms. Never 0.
+    pub(crate) agents_with_terms: BTreeMap<Arc<AgentTerms>, u64>,
+    /// The hash of each table except the clock, for the state digest.
+    pub(crate) sums: [RowSetHash; Table::ALL.len()],
+}
+
+impl Tables {
+    /// Writes a row, in place of the one with the same key if there is one.
+    pub(crate) fn put(&mut self, row: Row) {
+        let key = row.key();
+        if let Some(former) = self.row(&key) {
+            self.sum(key.table(), |sum| sum.subtract(&former));
+            self.unindex(&former);
+        }
+        let row = self.count_in(row);
+        for (key, holder) in held_keys(&row) {
+            self.keys.insert(key, holder);
+        }
+        self.insert(row);
+    }
+
+    /// Adds a new row to its table's hash and to every index except the key index. Returns the row
+    /// to store.
+    pub(crate) fn count_in(&mut self, row: Row) -> Row {
+        self.sum(row.key().table(), |sum| sum.add(&row));
+        let row = self.with_shared_terms(row);
+        self.index(&row);
+        row
+    }
+
+    /// Interns an agent row's terms, so that agents with equal terms share one allocation.
+    fn with_shared_terms(&self, mut row: Row) -> Row {
+        if let Row::Agent(agent) = &mut row
+            && let Some((terms, _)) = self.agents_with_terms.get_key_value(&agent.terms)
+            && !Arc::ptr_eq(terms, &agent.terms)
+        {
+            Arc::make_mut(agent).spec.terms = Arc::clone(terms);
+        }
+        row
+    }
+
+    /// Deletes a row, if it is there.
+    pub(crate) fn erase(&mut self, key: &RowKey) {
+        if let Some(former) = self.row(key) {
+            self.sum(key.table(), |sum| sum.subtract(&former));
+            self.unindex(&former);
+            self.remove(key);
+        }
+    }
+
+    pub(crate) fn row(&self, key: &RowKey) -> Option<Row> {
+        match key {
+            RowKey::Clock => self.clock.map(Row::Clock),
+            RowKey::Meta => self.meta.map(Row::Meta),
+            RowKey::Settings => self.settings.clone().map(Row::Settings),
+            RowKey::Epoch => self.epoch.map(Row::Epoch),
+            RowKey::Agent(id) => self.agents.get(id).cloned().map(Row::Agent),
+            RowKey::Owner(name) => self.owners.get(name).cloned().map(Row::Owner),
+            RowKey::GrantSet(name) => self.grant_sets.get(name).cloned().map(Row::GrantSet),
+            RowKey::Operator(name) => self.operators.get(name).cloned().map(Row::Operator),
+            RowKey::Service(name) => self.services.get(name).cloned().map(Row::Service),
+            RowKey::Node(number) => self.nodes.get(number).cloned().map(Row::Node),
+            RowKey::Issuer(number) => self.issuers.get(number).cloned().map(Row::Issuer),
+            RowKey::Suspension(subject) => self
+                .suspensions
+                .get(subject)
+                .map(|record| Row::Suspension(subject.clone(), record.clone())),
+            RowKey::Watermark(subject) => self
+                .watermarks
+                .get(subject)
+                .map(|revision| Row::Watermark(subject.clone(), *revision)),
+            RowKey::RevokedToken(token) => {
+                self.is_revoked(token).then_some(Row::RevokedToken(*token))
+            }
+            RowKey::Request(key) => self
+                .requests
+                .get(key)
+                .map(|record| Row::Request(key.clone(), Arc::clone(record))),
+            RowKey::Version => self.version.map(Row::Version),
+            RowKey::Calendar => self.calendar.clone().map(Row::Calendar),
+            RowKey::Instance(number) => self.instances.get(number).cloned().map(Row::Instance),
+            RowKey::Enrolment(secret) => self.enrolments.get(secret).cloned().map(Row::Enrolment),
+            RowKey::Audience(name) => self.audiences.get(name).cloned().map(Row::Audience),
+            RowKey::IssuingCa(node) => self.issuing_cas.get(node).cloned().map(Row::IssuingCa),
+            RowKey::Finding(number) => self.findings.get(number).cloned().map(Row::Finding),
+            RowKey::Pending(number) => self.pending.get(number).cloned().map(Row::Pending),
+            RowKey::Link(link) => (self.links.get(link)).map(|ends| Row::Link(link.clone(), *ends)),
+            RowKey::FormerPlatform(at) => {
+                (self.former_platforms.get(at).cloned()).map(Row::FormerPlatform)
+            }
+            RowKey::Connection(name) => self.connections.get(name).cloned().map(Row::Connection),
+            RowKey::Budget(id) => self.budgets.get(id).cloned().map(Row::Budget),
+            RowKey::WorkloadRoot => self.workload_root.clone().map(Row::WorkloadRoot),
+            RowKey::PublicKey(key) => self.public_keys.get(key).cloned().map(Row::PublicKey),
+            RowKey::TrustDomain(name) => {
+                self.trust_domains.get(name).cloned().map(Row::TrustDomain)
+            }
+            RowKey::Platform(name) => self.platforms.get(name).cloned().map(Row::Platform),
+            RowKey::PlatformToken(token) => {
+                (self.platform_tokens.get(token).cloned()).map(Row::PlatformToken)
+            }
+        }
+    }
+
+    pub(crate) fn rows(&self) -> impl Iterator<Item = Row> + '_ {
+        let single = self
+            .clock
+            .map(Row::Clock)
+            .into_iter()
+            .chain(self.meta.map(Row::Meta))
+            .chain(self.settings.clone().map(Row::Settings))
+            .chain(self.epoch.map(Row::Epoch));
+        let registry = (self.agents.values().cloned().map(Row::Agent))
+            .chain(self.owners.values().cloned().map(Row::Owner))
+            .chain(self.grant_sets.values().cloned().map(Row::GrantSet))
+            .chain(self.operators.values().cloned().map(Row::Operator))
+            .chain(self.services.values().cloned().map(Row::Service))
+            .chain(self.nodes.values().cloned().map(Row::Node))
+            .chain(self.issuers.values().cloned().map(Row::Issuer));
+        let suspensions = (self.suspensions.iter())
+            .map(|(subject, record)| Row::Suspension(subject.clone(), record.clone()));
+        let watermarks = (self.watermarks.iter())
+            .map(|(subject, revision)| Row::Watermark(subject.clone(), *revision));
+        let revoked = (self.revoked.values().flatten()).map(|token| Row::RevokedToken(*token));
+        let requests = (self.requests.iter())
+            .map(|(key, record)| Row::Request(key.clone(), Arc::clone(record)));
+        single
+            .chain(registry)
+            .chain(suspensions)
+            .chain(watermarks)
+            .chain(revoked)
+            .chain(requests)
+            .chain(self.version.map(Row::Version))
+            .chain(self.calendar.clone().map(Row::Calendar))
+            .chain(self.instances.values().cloned().map(Row::Instance))
+            .chain(self.enrolments.values().cloned().map(Row::Enrolment))
+            .chain(self.audiences.values().cloned().map(Row::Audience))
+            .chain(self.platforms.values().cloned().map(Row::Platform))
+            .chain((self.platform_tokens.values().cloned()).map(Row::PlatformToken))
+            .chain(self.issuing_cas.values().cloned().map(Row::IssuingCa))
+            .chain(self.workload_root.clone().map(Row::WorkloadRoot))
+            .chain(self.public_keys.values().cloned().map(Row::PublicKey))
+            .chain(self.trust_domains.values().cloned().map(Row::TrustDomain))
+            .chain(self.findings.values().cloned().map(Row::Finding))
+            .chain(self.pending.values().cloned().map(Row::Pending))
+            .chain((self.links.iter()).map(|(link, ends)| Row::Link(Box::new(link.clone()), *ends)))
+            .chain((self.former_platforms.values().cloned()).map(Row::FormerPlatform))
+            .chain(self.connections.values().cloned().map(Row::Connection))
+            .chain(self.budgets.values().cloned().map(Row::Budget))
+    }
+
+    pub(crate) fn row_count(&self) -> usize {
+        let single = [
+            self.clock.is_some(),
+            self.meta.is_some(),
+            self.settings.is_some(),
+            self.epoch.is_some(),
+            self.version.is_some(),
+            self.calendar.is_some(),
+            self.workload_root.is_some(),
+        ];
+        let single = single.into_iter().filter(|there| *there).count();
+        single
+            + self.agents.len()
+            + self.owners.len()
+            + self.grant_sets.len()
+            + self.operators.len()
+            + self.services.len()
+            + self.nodes.len()
+            + self.issuers.len()
+            + self.suspensions.len()
+            + self.watermarks.len()
+            + self.revoked.values().map(BTreeSet::len).sum::<usize>()
+            + self.requests.len()
+            + self.instances.len()
+            + self.enrolments.len()
+            + self.audiences.len()
+            + self.platforms.len()
+            + self.platform_tokens.len()
+            + self.issuing_cas.len()
+            + self.public_keys.len()
+            + self.trust_domains.len()
+            + self.findings.len()
+            + self.pending.len()
+            + self.links.len()
+            + self.former_platforms.len()
+            + self.connections.len()
+            + self.budgets.len()
+    }
+
+    pub(crate) fn is_revoked(&self, token: &TokenId) -> bool {
+        self.revoked
+            .get(&token.issuer())
+            .is_some_and(|tokens| tokens.contains(token))
+    }
+
+    /// The registrations that have expired by `now_s`, the earliest first.
+    pub(crate) fn ended(&self, now_s: u64) -> impl Iterator<Item = &Holder> {
+        let ended = self.ends.iter().take_while(move |(at, _)| *at <= now_s);
+        ended.map(|(_, holder)| holder)
+    }
+
+    /// The instances, enrolment secrets and identity providers' tokens that have expired by log
+    /// time, the earliest first.
+    pub(crate) fn ended_by_log_time(&self, log_ms: u64) -> impl Iterator<Item = &RowKey> {
+        let ended = (self.log_time_ends.iter()).take_while(move |(at, _)| *at <= log_ms);
+        ended.map(|(_, key)| key)
+    }
+
+    /// The instances of an agent with a number above `after`.
+    pub(crate) fn instances_of<'a>(
+        &'a self,
+        agent: &'a SpiffeId,
+        after: InstanceNumber,
+    ) -> impl Iterator<Item = &'a Arc<InstanceRecord>> {
+        let from = (Bound::Excluded((agent.clone(), after)), Bound::Unbounded);
+        let range = self.agent_instances.range(from);
+        let own = range.take_while(move |(id, _)| id == agent);
+        own.filter_map(|(_, number)| self.instances.get(number))
+    }
+
+    /// The unused enrolment secrets of an agent.
+    pub(crate) fn enrolments_of<'a>(
+        &'a self,
+        agent: &'a SpiffeId,
+    ) -> impl Iterator<Item = SecretHash> + 'a {
+        let from = (agent.clone(), SecretHash::from_bytes([0; 32]));
+        let own = (self.agent_enrolments.range(from..)).take_while(move |(id, _)| id == agent);
+        own.map(|(_, secret)| *secret)
+    }
+
+    /// The hashes of the tables, in the order of [`Table::ALL`].
+    pub(crate) fn sums(&self) -> [RowSetHash; Table::ALL.len()] {
+        let mut sums = self.sums;
+        if let (Some(sum), Some(clock)) = (sums.get_mut(sum_index(Table::Clock)), self.clock) {
+            sum.add(&Row::Clock(clock));
+        }
+        sums
+    }
+
+    fn insert(&mut self, row: Row) {
+        match row {
+            Row::Clock(record) => self.clock = Some(record),
+            Row::Meta(record) => self.meta = Some(record),
+            Row::Settings(record) => self.settings = Some(record),
+            Row::Epoch(record) => self.epoch = Some(record),
+            Row::Agent(record) => {
+                self.agents.insert(record.id.clone(), record);
+            }
+            Row::Owner(record) => {
+                self.owners.insert(record.name.clone(), record);
+            }
+            Row::GrantSet(record) => {
+                self.grant_sets.insert(record.name.clone(), record);
+            }
+            Row::Operator(record) => {
+                self.operators.insert(record.name.clone(), record);
+            }
+            Row::Service(record) => {
+                self.services.insert(record.name.clone(), record);
+            }
+            Row::Node(record) => {
+                self.nodes.insert(record.number, record);
+            }
+            Row::Issuer(record) => {
+                self.issuers.insert(record.number, record);
+            }
+            Row::Suspension(subject, record) => {
+                self.suspensions.insert(subject, record);
+            }
+            Row::Watermark(subject, revision) => {
+                self.watermarks.insert(subject, revision);
+            }
+            Row::RevokedToken(token) => {
+                self.revoked
+                    .entry(token.issuer())
+                    .or_default()
+                    .insert(token);
+            }
+            Row::Request(key, record) => {
+                self.requests.insert(key, record);
+            }
+            Row::Version(record) => self.version = Some(record),
+            Row::Calendar(record) => self.calendar = Some(record),
+            Row::Instance(record) => {
+                self.instances.insert(record.number, record);
+            }
+            Row::Enrolment(record) => {
+                self.enrolments.insert(record.secret, record);
+            }
+            Row::Audience(record) => {
+                self.audiences.insert(record.audience.clone(), record);
+            }
+            Row::Platform(record) => {
+                self.platforms.insert(record.spec.name.clone(), record);
+            }
+            Row::PlatformToken(record) => {
+                self.platform_tokens.insert(record.token, record);
+            }
+            Row::IssuingCa(record) => {
+                self.issuing_cas.insert(record.node, record);
+            }
+            Row::WorkloadRoot(record) => self.workload_root = Some(record),
+            Row::PublicKey(record) => {
+                self.public_keys.insert(record.key, record);
+            }
+            Row::TrustDomain(record) => {
+                self.trust_domains.insert(record.spec.name.clone(), record);
+            }
+            Row::Finding(record) => {
+                self.findings.insert(record.number, record);
+            }
+            Row::Pending(record) => {
+                self.pending.insert(record.number, record);
+            }
+            Row::Link(link, ends_ms) => {
+                self.links.insert(*link, ends_ms);
+            }
+            Row::FormerPlatform(record) => {
+                self.former_platforms.insert(record.changed_at, record);
+            }
+            Row::Budget(record) => {
+                // A budget's key never changes.
+                self.budget_ids.insert(record.key.clone(), record.id);
+                self.budgets.insert(record.id, record);
+            }
+            Row::Connection(record) => {
+                self.connections.insert(record.name.clone(), record);
+            }
+        }
+    }
+
+    fn remove(&mut self, key: &RowKey) {
+        match key {
+            RowKey::Clock => self.clock = None,
+            RowKey::Meta => self.meta = None,
+            RowKey::Settings => self.settings = None,
+            RowKey::Epoch => self.epoch = None,
+            RowKey::Agent(id) => {
+                self.agents.remove(id);
+            }
+            RowKey::Owner(name) => {
+                self.owners.remove(name);
+            }
+            RowKey::GrantSet(name) => {
+                self.grant_sets.remove(name);
+            }
+            RowKey::Operator(name) => {
+                self.operators.remove(name);
+            }
+            RowKey::Service(name) => {
+                self.services.remove(name);
+            }
+            RowKey::Node(number) => {
+                self.nodes.remove(number);
+            }
+            RowKey::Issuer(number) => {
+                self.issuers.remove(number);
+            }
+            RowKey::Suspension(subject) => {
+                self.suspensions.remove(subject);
+            }
+            RowKey::Watermark(subject) => {
+                self.watermarks.remove(subject);
+            }
+            RowKey::RevokedToken(token) => remove_from(&mut self.revoked, &token.issuer(), token),
+            RowKey::Request(key) => {
+                self.requests.remove(key);
+            }
+            RowKey::Version => self.version = None,
+            RowKey::Calendar => self.calendar = None,
+            RowKey::Instance(number) => {
+                self.instances.remove(number);
+            }
+            RowKey::Enrolment(secret) => {
+                self.enrolments.remove(secret);
+            }
+            RowKey::Audience(name) => {
+                self.audiences.remove(name);
+            }
+            RowKey::Platform(name) => {
+                self.platforms.remove(name);
+            }
+            RowKey::PlatformToken(token) => {
+                self.platform_tokens.remove(token);
+            }
+            RowKey::IssuingCa(node) => {
+                self.issuing_cas.remove(node);
+            }
+            RowKey::WorkloadRoot => self.workload_root = None,
+            RowKey::PublicKey(key) => {
+                self.public_keys.remove(key);
+            }
+            RowKey::TrustDomain(name) => {
+                self.trust_domains.remove(name);
+            }
+            RowKey::Finding(number) => {
+                self.findings.remove(number);
+            }
+            RowKey::Pending(number) => {
+                self.pending.remove(number);
+            }
+            RowKey::Link(link) => {
+                self.links.remove(link);
+            }
+            RowKey::FormerPlatform(at) => {
+                self.former_platforms.remove(at);
+            }
+            RowKey::Budget(id) => {
+                if let Some(record) = self.budgets.remove(id) {
+                    self.budget_ids.remove(&record.key);
+                }
+            }
+            RowKey::Connection(name) => {
+                self.connections.remove(name);
+            }
+        }
+    }
+
+    fn index(&mut self, row: &Row) {
+        if let Row::Watermark(subject, revision) = row {
+            (self.watermark_at.entry(*revision).or_default()).insert(subject.clone());
+        }
+        if let Row::Link(link, _) = row {
+            let subjects = self.link_subjects.entry(link.to.clone()).or_default();
+            subjects.insert(link.subject.clone());
+        }
+        if let Row::Service(service) = row
+            && service.is_gateway()
+        {
+            self.gateways.insert(service.name.clone());
+        }
+        self.ends.extend(end_of(row));
+        for name in granted_connections(row) {
+            increment(&mut self.connection_holders, &name);
+        }
+        self.log_time_ends.extend(log_time_end_of(row));
+        if let Row::Agent(agent) = row {
+            increment(&mut self.agents_with_terms, &agent.terms);
+            for set in &agent.terms.grant_sets {
+                increment(&mut self.agents_under, set);
+                for lesser in agent.terms.grant_sets.iter().take_while(|it| *it != set) {
+                    increment(&mut self.set_pairs, &(lesser.clone(), set.clone()));
+                }
+            }
+            for template in &agent.templates {
+                increment(&mut self.derived_from, template);
+            }
+        }
+        if let Row::Instance(instance) = row {
+            let entry = (instance.agent.clone(), instance.number);
+            self.agent_instances.insert(entry);
+            if let Some(workload) = instance.workload.as_deref() {
+                (self.workload_instances.entry(*workload).or_default()).insert(instance.number);
+            }
+        }
+        if let Row::Enrolment(enrolment) = row {
+            let entry = (enrolment.agent.clone(), enrolment.secret);
+            self.agent_enrolments.insert(entry);
+        }
+    }
+
+    fn unindex(&mut self, row: &Row) {
+        if let Row::Watermark(subject, revision) = row {
+            remove_from(&mut self.watermark_at, revision, subject);
+        }
+        if let Row::Link(link, _) = row {
+            remove_from(&mut self.link_subjects, &link.to, &link.subject);
+        }
+        if let Row::Service(service) = row {
+            self.gateways.remove(&service.name);
+        }
+        for name in granted_connections(row) {
+            decrement(&mut self.connection_holders, &name);
+        }
+        if let Some(end) = end_of(row) {
+            self.ends.remove(&end);
+        }
+        if let Some(end) = log_time_end_of(row) {
+            self.log_time_ends.remove(&end);
+        }
+        for (key, _) in held_keys(row) {
+            self.keys.remove(&key);
+        }
+        if let Row::Agent(agent) = row {
+            decrement(&mut self.agents_with_terms, &agent.terms);
+            for set in &agent.terms.grant_sets {
+                decrement(&mut self.agents_under, set);
+                for lesser in agent.terms.grant_sets.iter().take_while(|it| *it != set) {
+                    decrement(&mut self.set_pairs, &(lesser.clone(), set.clone()));
+                }
+            }
+            for template in &agent.templates {
+                decrement(&mut self.derived_from, template);
+            }
+        }
+        if let Row::Instance(instance) = row {
+            let entry = (instance.agent.clone(), instance.number);
+            self.agent_instances.remove(&entry);
+            if let Some(workload) = instance.workload.as_deref() {
+                remove_from(&mut self.workload_instances, workload, &instance.number);
+            }
+        }
+        if let Row::Enrolment(enrolment) = row {
+            let entry = (enrolment.agent.clone(), enrolment.secret);
+            self.agent_enrolments.remove(&entry);
+        }
+    }
+
+    /// Changes the sum of a table. Not that of the clock, which changes several times with every
+    /// entry: [`sums`](Self::sums) computes it when it is needed.
+    fn sum(&mut self, table: Table, change: impl FnOnce(&mut RowSetHash)) {
+        if table == Table::Clock {
+            return;
+        }
+        if let Some(sum) = self.sums.get_mut(sum_index(table)) {
+            change(sum);
+        }
+    }
+}
+
+/// The index of a table in [`Table::ALL`].
+const fn sum_index(table: Table) -> usize {
+    (table as usize).saturating_sub(1)
+}
+
+/// When the registration in a row ends, and the principal; none if it has no expiry.
+fn end_of(row: &Row) -> Option<(u64, Holder)> {
+    let (at, holder) = match row {
+        Row::Agent(agent) => (agent.expires_at, Holder::Agent(agent.id.clone())),
+        Row::Operator(operator) => (operator.expires_at, Holder::Operator(operator.name.clone())),
+        _ => return None,
+    };
+    (at != 0).then_some((at, holder))
+}
+
+/// The log time at which an instance, an enrolment secret, an identity provider's token or a link
+/// ends.
+fn log_time_end_of(row: &Row) -> Option<(u64, RowKey)> {
+    match row {
+        Row::Instance(instance) => Some((instance.ends_ms, row.key())),
+        Row::Enrolment(enrolment) => Some((enrolment.ends_ms, row.key())),
+        Row::PlatformToken(token) => Some((token.ends_ms, row.key())),
+        Row::Link(_, ends_ms) if *ends_ms != 0 => Some((*ends_ms, row.key())),
+        _ => None,
+    }
+}
+
+/// The names of the connections that the grants in a row open.
+fn granted_connections(row: &Row) -> BTreeSet<String> {
+    let grants: &[Grant] = match row {
+        Row::Agent(agent) => &agent.terms.grants,
+        Row::GrantSet(set) => &set.grants,
+        _ => &[],
+    };
+    let names = grants.iter().filter_map(Grant::connection_name);
+    names.map(str::to_owned).collect()
+}
+
+/// The keys in a row, each with its principal or node.
+pub(crate) fn held_keys(row: &Row) -> Vec<(KeyThumbprint, Holder)> {
+    match row {
+        Row::Agent(agent) => with_holder(&agent.keys, &Holder::Agent(agent.id.clone())),
+        Row::Operator(operator) => {
+            with_holder(&operator.keys, &Holder::Operator(operator.name.clone()))
+        }
+        Row::Service(service) => with_holder(&service.keys, &Holder::Service(service.name.clone())),
+        Row::Node(node) => vec![(node.peer_key.thumbprint(), Holder::Node(node.number))],
+        Row::Instance(instance) => vec![(instance.key, Holder::Instance(instance.number))],
+        _ => Vec::new(),
+    }
+}
+
+fn increment<K: Ord + Clone>(index: &mut BTreeMap<K, u64>, key: &K) {
+    if let Some(count) = index.get_mut(key) {
+        *count = count.saturating_add(1);
+    } else {
+        index.insert(key.clone(), 1);
+    }
+}
+
+fn decrement<K: Ord>(index: &mut BTreeMap<K, u64>, key: &K) {
+    if let Some(count) = index.get_mut(key) {
+        *count = count.saturating_sub(1);
+        if *count == 0 {
+            index.remove(key);
+        }
+    }
+}
+
+fn remove_from<K: Ord, V: Ord>(index: &mut BTreeMap<K, BTreeSet<V>>, key: &K, value: &V) {
+    if let Some(values) = index.get_mut(key) {
+        values.remove(value);
+        if values.is_empty() {
+            index.remove(key);
+        }
+    }
+}
+
+fn with_holder(keys: &[KeyThumbprint], holder: &Holder) -> Vec<(KeyThumbprint, Holder)> {
+    keys.iter().map(|key| (*key, holder.clone())).collect()
+}

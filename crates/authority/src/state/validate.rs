@@ -1,0 +1,495 @@
+//! The invariants of the state, as the comments on the records state them. Every test checks them
+//! after every command; a node checks them after it has loaded its tables.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::sync::Arc;
+
+use chancery_credential::{
+    GrantSetName, IssuerNumber, KeyThumbprint, NodeNumber, Revision, Subject,
+};
+
+use crate::bounds::{
+    MAX_DESCRIPTION_BYTES, MAX_GRANTS, MAX_NODE_ISSUERS, MAX_NODES, MAX_OPERATORS, MAX_REQUESTS,
+    MAX_REVOKED_TOKENS,
+};
+use crate::cluster::MetaRecord;
+use crate::node::NodeRecord;
+use crate::signing_key::{IssuerRecord, IssuerStanding};
+use crate::state::State;
+use crate::state::digest::RowSetHash;
+use crate::state::key_holders::Holder;
+use crate::state::lists::is_ordered;
+use crate::state::row::{Row, Table};
+
+/// An invariant that does not hold. No log leads to such a state.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the node's state is corrupt: {0}; remove this node from the cluster, and join it again so \
+     that it copies the state from its peers"
+)]
+pub struct Broken(String);
+
+pub(crate) fn ensure(condition: bool, what: impl Display) -> Result<(), Broken> {
+    if condition {
+        Ok(())
+    } else {
+        Err(Broken(what.to_string()))
+    }
+}
+
+impl State {
+    /// Checks every invariant. Walks the whole state, the hashes of all its rows
+    /// included.
+    ///
+    /// # Errors
+    /// The first invariant that does not hold.
+    pub fn validate(&self) -> Result<(), Broken> {
+        for agent in self.tables.agents.values() {
+            self.validate_holder(&agent.keys, &Holder::Agent(agent.id.clone()))?;
+        }
+        self.validate_rows()?;
+        self.validate_ends()?;
+        self.validate_sets_in_use()?;
+        self.validate_sums()
+    }
+
+    /// Checks what rows can violate, given indexes and sums that were just built from them.
+    pub(crate) fn validate_rows(&self) -> Result<(), Broken> {
+        let tables = &self.tables;
+        let (Some(meta), Some(settings)) = (tables.meta, &tables.settings) else {
+            let only_clock = tables.rows().all(|row| matches!(row, Row::Clock(_)));
+            return ensure(
+                only_clock,
+                "the state holds data although the cluster was never created",
+            );
+        };
+        self.validate_clock(&meta)?;
+        ensure(
+            settings.check().is_ok(),
+            "the stored settings violate a constraint",
+        )?;
+        ensure(
+            self.past(settings.former.since),
+            "the previous cluster settings have a revision that has not been applied yet",
+        )?;
+        for agent in tables.agents.values() {
+            agent.validate(self)?;
+        }
+        for instance in tables.instances.values() {
+            instance.validate(self)?;
+        }
+        for enrolment in tables.enrolments.values() {
+            enrolment.validate(self)?;
+        }
+        for audience in tables.audiences.values() {
+            audience.validate(self)?;
+        }
+        for platform in (tables.platforms.values()).chain(tables.former_platforms.values()) {
+            platform.validate(self)?;
+        }
+        for token in tables.platform_tokens.values() {
+            token.validate(self)?;
+        }
+        for ca in tables.issuing_cas.values() {
+            ca.validate(self)?;
+        }
+        for key in tables.public_keys.values() {
+            key.validate()?;
+        }
+        for domain in tables.trust_domains.values() {
+            domain.validate(self)?;
+        }
+        for finding in tables.findings.values() {
+            finding.validate(self)?;
+        }
+        for pending in tables.pending.values() {
+            pending.validate(self)?;
+        }
+        for connection in tables.connections.values() {
+            connection.validate(self)?;
+        }
+        for budget in tables.budgets.values() {
+            budget.validate(self)?;
+        }
+        self.validate_links()?;
+        self.validate_principals()?;
+        self.validate_keys()?;
+        for node in tables.nodes.values() {
+            self.validate_node(node, &meta)?;
+        }
+        self.validate_names_of_nodes()?;
+        for issuer in tables.issuers.values() {
+            self.validate_issuer(issuer, &meta)?;
+        }
+        self.validate_issuer_keys()?;
+        self.validate_revocations(&meta)?;
+        ensure(
+            tables.requests.len() <= MAX_REQUESTS,
+            "the state tracks more request ids than the limit allows",
+        )
+    }
+
+    /// Whether a revision is one that was applied.
+    fn past(&self, revision: Revision) -> bool {
+        revision <= self.revision()
+    }
+
+    fn validate_clock(&self, meta: &MetaRecord) -> Result<(), Broken> {
+        let clock = self.clock();
+        // From cluster version 2 on, the wall clock may have stepped back after it was announced.
+        let told = self.version() > 1 || clock.announced_time_s <= clock.log_time_ms / 1_000;
+        ensure(
+            told,
+            "the time that was announced to verifiers is later than the time in the Raft log",
+        )?;
+        ensure(
+            self.tables.calendar.is_some() == (self.version() > 1),
+            "the state must have a cluster wall clock exactly when the cluster version is 2 or \
+             later",
+        )?;
+        ensure(
+            meta.floor <= meta.view_revision,
+            "the garbage-collection horizon is later than the revision that new tokens are minted \
+             with",
+        )?;
+        ensure(
+            self.past(meta.view_revision),
+            "the revocation state has a revision that has not been applied yet",
+        )?;
+        let Some(epoch) = self.epoch() else {
+            return ensure(false, "the state has no current signing key epoch");
+        };
+        ensure(epoch.number.0 > 0, "epoch numbers must start at 1")?;
+        ensure(
+            self.past(epoch.opened_at),
+            "the current epoch began at a revision that has not been applied yet",
+        )?;
+        ensure(
+            epoch.opened_at_ms <= clock.log_time_ms,
+            "the current epoch began later than the time in the Raft log",
+        )
+    }
+
+    fn validate_principals(&self) -> Result<(), Broken> {
+        let tables = &self.tables;
+        for owner in tables.owners.values() {
+            let sound =
+                owner.description.len() <= MAX_DESCRIPTION_BYTES && self.past(owner.added_at);
+            ensure(
+                sound,
+                format!("the stored record of owner {} is invalid", owner.name),
+            )?;
+        }
+        for set in tables.grant_sets.values() {
+            let sound = set.grants.len() <= MAX_GRANTS && self.past(set.changed_at);
+            ensure(
+                sound,
+                format!("the stored record of grant set {} is invalid", set.name),
+            )?;
+        }
+        for service in tables.services.values() {
+            ensure(
+                service.is_sound(self.revision()),
+                format!("the stored record of service {} is invalid", service.name),
+            )?;
+        }
+        for operator in tables.operators.values() {
+            ensure(
+                operator.is_sound(self.revision()),
+                format!("the stored record of operator {} is invalid", operator.name),
+            )?;
+        }
+        ensure(
+            tables.operators.len() <= MAX_OPERATORS,
+            "the state has more operators than the limit allows",
+        )?;
+        let lasting = self.operators().any(|operator| operator.is_lasting_admin());
+        ensure(lasting, "the state has no admin without an expiry date")
+    }
+
+    /// Checks the index of the agents under each grant set.
+    fn validate_sets_in_use(&self) -> Result<(), Broken> {
+        let mut counted: BTreeMap<&GrantSetName, u64> = BTreeMap::new();
+        for set in self
+            .tables
+            .agents
+            .values()
+            .flat_map(|agent| &agent.terms.grant_sets)
+        {
+            *counted.entry(set).or_default() += 1;
+        }
+        let indexed = self.tables.agents_under.iter();
+        let same = indexed.eq(counted.iter().map(|(set, agents)| (*set, agents)));
+        ensure(
+            same,
+            "the index of agents by grant set does not match the agents",
+        )
+    }
+
+    fn validate_holder(&self, keys: &[KeyThumbprint], holder: &Holder) -> Result<(), Broken> {
+        ensure(
+            keys.iter()
+                .all(|key| self.holder(key).as_ref() == Some(holder)),
+            format_args!("the key index lists a key of {holder:?} under a different holder"),
+        )
+    }
+
+    /// Checks that no key is in two records. The index has one entry for a key of two agents, and
+    /// names the agent for a key that an agent shares with another principal.
+    fn validate_keys(&self) -> Result<(), Broken> {
+        let mut count: usize = self.tables.agents.values().map(|it| it.keys.len()).sum();
+        let mut check = |keys: &[KeyThumbprint], holder: &Holder| {
+            count += keys.len();
+            self.validate_holder(keys, holder)
+        };
+        for operator in self.tables.operators.values() {
+            check(&operator.keys, &Holder::Operator(operator.name.clone()))?;
+        }
+        for service in self.tables.services.values() {
+            check(&service.keys, &Holder::Service(service.name.clone()))?;
+        }
+        for node in self.tables.nodes.values() {
+            check(&[node.peer_key.thumbprint()], &Holder::Node(node.number))?;
+        }
+        for instance in self.tables.instances.values() {
+            check(&[instance.key], &Holder::Instance(instance.number))?;
+        }
+        ensure(
+            count == self.tables.keys.len(),
+            "a key belongs to two registrations, or to none",
+        )
+    }
+
+    /// Checks the index of registrations by expiry.
+    fn validate_ends(&self) -> Result<(), Broken> {
+        let agents = (self.tables.agents.values())
+            .map(|agent| (agent.expires_at, Holder::Agent(agent.id.clone())));
+        let operators = (self.tables.operators.values())
+            .map(|operator| (operator.expires_at, Holder::Operator(operator.name.clone())));
+        let expected: BTreeSet<_> = agents.chain(operators).filter(|(at, _)| *at != 0).collect();
+        ensure(
+            expected == self.tables.ends,
+            "the index of expiry times does not match the registrations",
+        )?;
+        let tables = &self.tables;
+        let links = tables.links.values().filter(|ends| **ends != 0).count();
+        let indexed = tables.log_time_ends.len()
+            == tables.instances.len()
+                + tables.enrolments.len()
+                + tables.platform_tokens.len()
+                + links
+            && tables.agent_instances.len() == tables.instances.len()
+            && tables.agent_enrolments.len() == tables.enrolments.len();
+        ensure(
+            indexed,
+            "the index of instances does not match the instances",
+        )
+    }
+
+    fn validate_node(&self, node: &NodeRecord, meta: &MetaRecord) -> Result<(), Broken> {
+        let number = node.number;
+        let handed_out = NodeNumber(0) < number && number.0 < meta.next_node;
+        ensure(
+            handed_out,
+            format!("node {number} has a number that was never assigned"),
+        )?;
+        ensure(
+            self.past(node.admitted_at),
+            format!("node {number} was added at a revision that has not been applied yet"),
+        )?;
+        let removal = node.removed_at.is_none_or(|at| {
+            (node.retiring || node.barred) && node.admitted_at <= at && self.past(at)
+        });
+        ensure(
+            removal,
+            format!(
+                "the removal status of node {number} is inconsistent with the rest of the node's \
+                 record"
+            ),
+        )?;
+        let seated = node.lead_asked_at.is_none_or(|at| self.past(at))
+            && !(node.check_only && node.votes && number != NodeNumber(1));
+        ensure(
+            seated,
+            format!("node {number} has an invalid membership role"),
+        )?;
+        let newest = node.newest_issuer.unwrap_or(IssuerNumber(0));
+        ensure(
+            newest.0 < meta.next_issuer,
+            format!("the newest signing key of node {number} was never registered"),
+        )?;
+        let issuers: Vec<_> = self.issuers_of(number).collect();
+        ensure(
+            issuers.len() <= MAX_NODE_ISSUERS,
+            format!("node {number} has too many signing keys"),
+        )?;
+        ensure(
+            issuers.iter().all(|issuer| issuer.number <= newest),
+            format!(
+                "node {number} has a signing key that is newer than the key recorded as its \
+                 newest"
+            ),
+        )?;
+        ensure(
+            !node.check_only || issuers.is_empty(),
+            format!("node {number} is check-only, but has a signing key"),
+        )?;
+        let revoked = |issuer: &IssuerRecord| matches!(issuer.standing, IssuerStanding::Revoked(_));
+        ensure(
+            !node.barred || issuers.iter().all(|issuer| revoked(issuer)),
+            format!("node {number} is quarantined, but has a signing key that is not revoked"),
+        )?;
+        let open: Vec<_> = (issuers.iter())
+            .filter(|issuer| issuer.standing == IssuerStanding::Open)
+            .collect();
+        ensure(
+            !node.retiring || open.is_empty(),
+            format!("node {number} is being removed, but has an active signing key"),
+        )?;
+        let (lasting, open): (Vec<&&Arc<IssuerRecord>>, Vec<_>) =
+            (open.into_iter()).partition(|issuer| issuer.is_lasting());
+        ensure(
+            lasting.len() <= 2,
+            format!("node {number} has too many persistent signing keys"),
+        )?;
+        let one_process = open.windows(2).all(|pair| match pair {
+            [older, newer] => older.process == newer.process && older.epoch < newer.epoch,
+            _ => true,
+        });
+        ensure(
+            one_process,
+            format!("node {number} still has active signing keys from before it restarted"),
+        )
+    }
+
+    fn validate_names_of_nodes(&self) -> Result<(), Broken> {
+        let mut names = BTreeMap::new();
+        for node in self.nodes().filter(|node| node.removed_at.is_none()) {
+            let other = names.insert(&node.name, node.number);
+            ensure(
+                other.is_none(),
+                format!("two nodes are named {}", node.name),
+            )?;
+        }
+        ensure(
+            self.nodes().count() <= MAX_NODES,
+            "the state has more nodes than the limit allows",
+        )
+    }
+
+    fn validate_issuer(&self, issuer: &IssuerRecord, meta: &MetaRecord) -> Result<(), Broken> {
+        let number = issuer.number;
+        let handed_out = IssuerNumber(0) < number && number.0 < meta.next_issuer;
+        ensure(
+            handed_out,
+            format!("signing key {number} has a number that was never assigned"),
+        )?;
+        ensure(
+            self.node(issuer.node).is_some(),
+            format!("signing key {number} belongs to an unknown node"),
+        )?;
+        let newest = self.epoch().map(|epoch| epoch.number);
+        ensure(
+            Some(issuer.epoch) <= newest,
+            format!("signing key {number} belongs to an epoch that does not exist"),
+        )?;
+        let since = match issuer.standing {
+            IssuerStanding::Open => issuer.opened_at,
+            IssuerStanding::Retired(at) | IssuerStanding::Revoked(at) => at,
+        };
+        let dated = issuer.opened_at <= since && since <= meta.view_revision;
+        ensure(
+            dated,
+            format!("the revisions recorded for signing key {number} are out of order"),
+        )?;
+        ensure(
+            !issuer.is_lasting() || issuer.keys.p256.is_some(),
+            format!("signing key {number} is persistent, but has no ES256 key"),
+        )?;
+        let present = (self.settings()).map_or(0, |settings| settings.issuer_expiry_ms());
+        let outlives = issuer.expiry_ms >= present || issuer.standing != IssuerStanding::Open;
+        ensure(
+            outlives,
+            format!("signing key {number} expires before its tokens"),
+        )
+    }
+
+    fn validate_issuer_keys(&self) -> Result<(), Broken> {
+        let keys = || self.issuers().flat_map(|issuer| issuer.keys.iter());
+        let ids: BTreeSet<_> = keys().map(|key| key.key_id()).collect();
+        ensure(
+            ids.len() == keys().count(),
+            "the same key is registered as two signing keys",
+        )
+    }
+
+    fn validate_revocations(&self, meta: &MetaRecord) -> Result<(), Broken> {
+        let tables = &self.tables;
+        for (subject, revision) in &tables.watermarks {
+            let sound = *revision <= meta.view_revision
+                && (tables.watermark_at.get(revision)).is_some_and(|it| it.contains(subject));
+            ensure(
+                sound,
+                format!("the stored revocation of all tokens of {subject} is invalid"),
+            )?;
+        }
+        let indexed: usize = tables.watermark_at.values().map(BTreeSet::len).sum();
+        let counts = indexed == tables.watermarks.len();
+        ensure(
+            counts,
+            "the index of revocation watermarks does not match the stored watermarks",
+        )?;
+        for (issuer, tokens) in &tables.revoked {
+            let sound = issuer.0 < meta.next_issuer
+                && !tokens.is_empty()
+                && tokens.len() <= MAX_REVOKED_TOKENS
+                && tokens.iter().all(|token| token.issuer() == *issuer);
+            ensure(
+                sound,
+                format!("the list of revoked tokens of signing key {issuer} is invalid"),
+            )?;
+        }
+        for (subject, record) in &tables.suspensions {
+            // Owners are never removed. The suspension of an agent or a grant set outlives it. From
+            // version 2 on, a name can be suspended before it is registered.
+            let known = match subject {
+                Subject::Owner(name) => self.version() > 1 || self.owner(name).is_some(),
+                Subject::Agent(_) | Subject::GrantSet(_) | Subject::Everything => true,
+            };
+            ensure(
+                known && self.past(record.since),
+                format!("the stored suspension of {subject} is invalid"),
+            )?;
+            let revoked = tables
+                .watermarks
+                .get(subject)
+                .is_some_and(|at| *at >= record.since);
+            ensure(
+                revoked || record.since <= meta.floor,
+                format!("{subject} is suspended, but its tokens are not revoked"),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the incrementally updated table hashes match the rows.
+    fn validate_sums(&self) -> Result<(), Broken> {
+        let mut fresh = [RowSetHash::default(); Table::ALL.len()];
+        for row in self.tables.rows() {
+            let place = (row.key().table() as usize).checked_sub(1);
+            if let Some(sum) = place.and_then(|place| fresh.get_mut(place)) {
+                sum.add(&row);
+            }
+        }
+        ensure(
+            fresh == self.tables.sums(),
+            "the state's checksum does not match its contents",
+        )
+    }
+}
+
+/// Whether a list is sorted, without duplicates, and has `least` to `most` items.
+pub(crate) fn within<T: Ord>(list: &[T], least: usize, most: usize) -> bool {
+    is_ordered(list) && least <= list.len() && list.len() <= most
+}

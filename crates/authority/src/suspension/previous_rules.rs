@@ -1,0 +1,170 @@
+//! An identity provider's rules decide the name of a person or a workload, and suspensions apply to
+//! names. Changing the rules must not lift a suspension, so a token is also checked against the
+//! names that earlier rules gave it during the suspension. Available from cluster version 12.
+
+use std::collections::BTreeSet;
+
+use chancery_credential::{Audience, GrantSetName, Revision, SpiffeId, Subject};
+
+use crate::bounds::EFFECTS_SINCE;
+use crate::identity_provider::rule::{PlatformClaim, PlatformRule};
+use crate::identity_provider::{PlatformRecord, PlatformSpec, WORKLOAD_CLAIMS};
+use crate::sso::ACCOUNT;
+use crate::state::State;
+
+impl State {
+    /// The claims that a node has to pass on from a provider's token, besides those that the
+    /// provider's own rules name.
+    #[must_use]
+    pub fn further_claims(&self, platform: &PlatformRecord) -> BTreeSet<String> {
+        if platform.spec.has_operators() {
+            return [ACCOUNT.to_owned()].into();
+        }
+        let rules = self.other_rules(platform).flat_map(|(spec, _)| &spec.rules);
+        let names = rules.flat_map(PlatformRule::names).chain(WORKLOAD_CLAIMS);
+        let names = names.filter(|_| self.version() >= EFFECTS_SINCE);
+        names.map(str::to_owned).collect()
+    }
+
+    /// Whether no agent may act for a person at an audience: the person is suspended, under this
+    /// name or a previous one, or `platform` was changed since it checked the token with these
+    /// claims.
+    #[must_use]
+    pub fn is_person_barred(
+        &self,
+        person: &SpiffeId,
+        platform: &PlatformRecord,
+        claims: &[PlatformClaim],
+        audience: &Audience,
+    ) -> bool {
+        let present = self.platform(&platform.spec.name);
+        let is_taken = |set: &GrantSetName| self.took(set, &audience.clone().into());
+        present.is_none_or(|present| present.changed_at != platform.changed_at)
+            || self.is_suspended(&Subject::Agent(person.clone()))
+            || self.agent(person).is_some()
+            || (self.suspension_under_former_rules(platform, claims, None, is_taken)).is_some()
+    }
+
+    /// A suspension that covered the holder of a token before the provider's rules were changed.
+    /// `source` is the registration that the holder would act by now, and `is_taken` says whether the
+    /// holder would get something that a grant set's suspension took.
+    pub(crate) fn suspension_under_former_rules(
+        &self,
+        platform: &PlatformRecord,
+        claims: &[PlatformClaim],
+        source: Option<&SpiffeId>,
+        is_taken: impl Fn(&GrantSetName) -> bool,
+    ) -> Option<Subject> {
+        let mut all = self
+            .suspensions_under_former_rules(platform, claims, source)
+            .into_iter();
+        all.find(|subject| match subject {
+            Subject::GrantSet(set) => is_taken(set),
+            _ => true,
+        })
+    }
+
+    /// All suspensions that covered a token's holder under the provider's previous rules, whatever
+    /// access the holder would get.
+    pub(crate) fn suspensions_under_former_rules(
+        &self,
+        platform: &PlatformRecord,
+        claims: &[PlatformClaim],
+        source: Option<&SpiffeId>,
+    ) -> Vec<Subject> {
+        if self.tables.suspensions.is_empty() || self.version() < EFFECTS_SINCE {
+            return Vec::new();
+        }
+        let of_rules = |(spec, until)| {
+            let subjects = self.subjects_by_rules(spec, claims, source).into_iter();
+            subjects.filter(move |it| self.suspended_since(it).is_some_and(|at| at < until))
+        };
+        self.other_rules(platform).flat_map(of_rules).collect()
+    }
+
+    /// All present and previous rules for the same issuer, each with the revision before which a
+    /// suspension must have begun for them to matter. A provider whose rules are older than a
+    /// suspension is not affected by the names that other rules give.
+    fn other_rules<'a>(
+        &'a self,
+        platform: &'a PlatformRecord,
+    ) -> impl Iterator<Item = (&'a PlatformSpec, Revision)> {
+        let changed_at = platform.changed_at;
+        let present = self.platforms().map(move |it| (&it.spec, changed_at));
+        let former = self.tables.former_platforms.values();
+        let former = former.map(move |it| (&it.spec, it.changed_at.min(changed_at)));
+        let all = present.chain(former);
+        all.filter(|(spec, _)| spec.issuer == platform.spec.issuer && !spec.has_operators())
+    }
+
+    /// The subjects whose suspension covers a token under these rules, other than through `source`.
+    fn subjects_by_rules(
+        &self,
+        spec: &PlatformSpec,
+        claims: &[PlatformClaim],
+        source: Option<&SpiffeId>,
+    ) -> Vec<Subject> {
+        let mut subjects = Vec::new();
+        if let Some(rule) = spec.rule_for(claims)
+            && let Ok(id) = rule.agent_of(claims)
+        {
+            let template = rule.like.as_ref().filter(|_| self.agent(&id).is_none());
+            let agents = template
+                .into_iter()
+                .chain([&id])
+                .filter(|id| Some(*id) != source);
+            subjects.extend(agents.flat_map(|id| self.suspensions_of_agent(id)));
+        }
+        if let Some((rule, people)) = spec.people_rule_for(claims) {
+            subjects.extend(rule.agent_of(claims).map(Subject::Agent));
+            subjects.push(Subject::GrantSet(people.grant_set.clone()));
+        }
+        subjects
+    }
+
+    /// The suspensions of the templates, other than `own`, from which previous rules would have
+    /// registered an agent.
+    pub(crate) fn suspensions_of_former_templates(
+        &self,
+        id: &SpiffeId,
+        own: Option<&SpiffeId>,
+    ) -> Vec<Subject> {
+        let mut all = Vec::new();
+        for former in self.tables.former_platforms.values() {
+            let rules = former.spec.rules.iter().filter(|rule| rule.may_name(id));
+            let templates =
+                rules.filter_map(|rule| rule.like.as_ref().filter(|it| Some(*it) != own));
+            let subjects = templates.flat_map(|template| self.suspensions_of_agent(template));
+            let is_older = |it: &Subject| self.suspended_since(it) < Some(former.changed_at);
+            all.extend(subjects.filter(is_older));
+        }
+        all
+    }
+
+    /// The suspensions that may cover a token under these rules, each with the revision at which it
+    /// began.
+    pub(crate) fn suspensions_named_by<'a>(
+        &'a self,
+        spec: &'a PlatformSpec,
+    ) -> impl Iterator<Item = (&'a Subject, Revision)> {
+        let suspensions = self.tables.suspensions.iter();
+        let named = suspensions.filter(|(subject, _)| self.may_lead_to(spec, subject));
+        named.map(|(subject, record)| (subject, record.since))
+    }
+
+    /// Whether suspending a subject may cover a token under these rules. It errs towards `true`, so
+    /// that it need not walk the agents of an owner or a grant set.
+    pub(crate) fn may_lead_to(&self, spec: &PlatformSpec, subject: &Subject) -> bool {
+        let mut rules = spec.rules.iter().filter(|rule| rule.operators.is_none());
+        rules.any(|rule| match (subject, rule.people.as_deref()) {
+            (Subject::Agent(id), Some(_)) => rule.may_name(id),
+            (Subject::Agent(id), None) => {
+                rule.like.as_ref() == Some(id) || self.derived_from(id) > 0 || rule.may_name(id)
+            }
+            (Subject::Owner(_), None) => true,
+            (Subject::GrantSet(set), None) => !set.is_reserved(),
+            (Subject::GrantSet(set), Some(people)) => people.grant_set == *set,
+            _ => false,
+        })
+    }
+}

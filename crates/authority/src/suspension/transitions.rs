@@ -1,0 +1,240 @@
+//! Suspending and resuming subjects, and revoking their tokens.
+
+use chancery_credential::{GrantSetName, Revision, Subject};
+
+use crate::bounds::{MAX_SUSPENDED_BY, SUSPENSIONS_DROP_SINCE};
+use crate::command::event::{Answer, Event};
+use crate::command::rejection::{Reason, Rejection};
+use crate::instance::INSTANCES_SINCE;
+use crate::state::row::{Row, RowKey};
+use crate::suspension::{SuspendedBy, SuspensionRecord};
+use crate::transition::Transition;
+
+impl Transition<'_> {
+    /// Suspending a suspended subject revokes its tokens again, and keeps the revision of the first
+    /// suspension.
+    ///
+    /// A name that is not registered can be suspended too, since its registration may be on its
+    /// way; what is registered under it is then suspended. Cluster version 1 rejects that.
+    pub(crate) fn suspend(&mut self, subject: &Subject) -> Result<Answer, Rejection> {
+        match subject {
+            Subject::Agent(id) if self.state.version() > 1 => self.check_domain(id)?,
+            _ if self.state.version() > 1 => {}
+            _ => self.check_subject(subject)?,
+        }
+        if let Some(number) = self.state.instance_of(subject)
+            && self.state.instance(number).is_none()
+            && !self.is_older_grant_set(subject)
+        {
+            // The instance is gone and its number is never reused, so no suspension is needed. Its
+            // last tokens may still be valid, so revoke them.
+            if number.0 > self.revision.0 {
+                return Err(Rejection::new(Reason::InstanceUnknown, number));
+            }
+            self.revoke_tokens_of(subject.clone());
+            self.bar_token_of_former(number);
+            return Ok(Answer::Nothing);
+        }
+        for subject in self.with_siblings(subject) {
+            self.put_suspension(&subject);
+        }
+        self.emit(Event::StandingLost);
+        Ok(Answer::Nothing)
+    }
+
+    fn put_suspension(&mut self, subject: &Subject) {
+        let former = self.state.suspension(subject).cloned();
+        let former_since = former.as_ref().map(|former| former.since);
+        let mut record = former.unwrap_or(SuspensionRecord {
+            since: self.revision,
+            asked_ms: 0,
+            by: Vec::new(),
+        });
+        record.asked_ms = record.asked_ms.max(self.asked_ms_to_record());
+        if self.has_effects() {
+            record.by.retain(|by| by.actor != *self.actor);
+            record.by.push(SuspendedBy {
+                actor: self.actor.clone(),
+                reason: self.reason.to_owned(),
+            });
+            record
+                .by
+                .drain(..record.by.len().saturating_sub(MAX_SUSPENDED_BY));
+        }
+        self.put(Row::Suspension(subject.clone(), record));
+        if former_since.is_none() {
+            self.subject_changed(subject);
+        }
+        self.revoke_all_under(subject);
+        if let Some(since) = former_since {
+            self.drop_enrolments(subject, |made_at| made_at > since);
+        }
+    }
+
+    /// The subject and, if it is an instance, its agent's other instances in the same pod or job.
+    fn with_siblings(&self, subject: &Subject) -> Vec<Subject> {
+        let state = &*self.state;
+        let instance = (state.instance_of(subject)).and_then(|number| state.instance(number));
+        let siblings = instance.into_iter().flat_map(|own| {
+            let all = own.workload.iter().flat_map(|it| state.instances_in(it));
+            all.filter(|other| other.agent == own.agent && other.number != own.number)
+        });
+        let siblings = siblings.map(|instance| instance.number.subject());
+        std::iter::once(subject.clone()).chain(siblings).collect()
+    }
+
+    /// Revokes the tokens that name the subject, those of agents created from it, and those that
+    /// agents kept when they came under it.
+    fn revoke_all_under(&mut self, subject: &Subject) {
+        self.revoke_tokens_of(subject.clone());
+        if let Subject::Agent(id) = subject
+            && self.state.derived_from(id) > 0
+        {
+            self.revoke_tokens_of(Subject::GrantSet(GrantSetName::of_template(id)));
+        }
+        self.revoke_kept_tokens(subject);
+    }
+
+    /// Drops enrolment secrets of the agents that a subject covers: whoever has copied one could
+    /// otherwise use it after the resumption. The secrets from before a suspension stay until then,
+    /// so that their processes are told of the suspension. In cluster version 11 only the suspension
+    /// of the agent itself does this.
+    fn drop_enrolments(&mut self, subject: &Subject, is_void: impl Fn(Revision) -> bool) {
+        let (state, tables) = (&*self.state, &self.state.tables);
+        let covered: Vec<_> = match subject {
+            _ if state.version() < SUSPENSIONS_DROP_SINCE => return,
+            Subject::Agent(id) if state.derived_from(id) == 0 => {
+                let own = tables.enrolments_of(id);
+                own.filter_map(|secret| state.enrolment(&secret)).collect()
+            }
+            Subject::GrantSet(_) => return,
+            _ if !self.has_effects() => return,
+            _ => (tables
+                .enrolments
+                .values()
+                .filter(|it| state.stops(subject, &it.agent)))
+            .collect(),
+        };
+        let void = covered.into_iter().filter(|it| is_void(it.made_at));
+        for secret in void.map(|it| it.secret).collect::<Vec<_>>() {
+            self.erase(RowKey::Enrolment(secret));
+        }
+    }
+
+    /// Revoked tokens stay revoked, because the watermark stays. A removed agent can be resumed,
+    /// because its suspension outlives it.
+    pub(crate) fn resume(&mut self, subject: &Subject) -> Result<Answer, Rejection> {
+        let mut suspended = self.with_siblings(subject);
+        suspended.retain(|subject| self.state.is_suspended(subject));
+        let suspension = |subject| self.state.suspension(subject).map(|it| it.asked_ms);
+        let checked = match suspended.iter().filter_map(suspension).max() {
+            Some(asked_ms) => self.check_not_outdated(asked_ms, subject),
+            None => self.check_subject(subject),
+        };
+        // Before cluster version 12, even a rejected resumption ends a throttle.
+        if let Subject::Agent(id) = subject
+            && (checked.is_ok() || !self.has_effects())
+        {
+            self.end_slowing(id);
+            self.end_idleness(id);
+        }
+        checked?;
+        for subject in &suspended {
+            let since = self.state.suspended_since(subject).unwrap_or_default();
+            self.drop_enrolments(subject, |made_at| made_at < since);
+            self.unlink_suspension(subject);
+            self.erase(RowKey::Suspension(subject.clone()));
+            self.subject_changed(subject);
+            self.forget_run(subject);
+        }
+        Ok(Answer::MayMintAnew(self.may_mint(subject)))
+    }
+
+    /// Clears a resumed instance's last run, which may have caused the suspension, so that its next
+    /// run is accepted. An exclusive run is kept.
+    fn forget_run(&mut self, subject: &Subject) {
+        let number = self.state.instance_of(subject);
+        let instance = number.and_then(|number| self.state.present_instance(number).cloned());
+        if let Some(instance) =
+            instance.filter(|it| (it.run.as_ref()).is_some_and(|run| run.exclusive.is_none()))
+        {
+            self.put_run(&instance, None);
+        }
+    }
+
+    pub(crate) fn revoke_tokens(&mut self, subject: &Subject) -> Result<Answer, Rejection> {
+        self.check_subject(subject)?;
+        self.revoke_all_under(subject);
+        Ok(Answer::MayMintAnew(self.may_mint(subject)))
+    }
+
+    fn check_subject(&self, subject: &Subject) -> Result<(), Rejection> {
+        let (known, reason) = match subject {
+            Subject::Agent(id) => (
+                self.state.agent(id).is_some() || self.state.is_person(id),
+                Reason::AgentUnknown,
+            ),
+            Subject::Owner(name) => (self.state.owner(name).is_some(), Reason::OwnerUnknown),
+            Subject::GrantSet(name) => match self.state.instance_of(subject) {
+                Some(number) => (
+                    self.state.present_instance(number).is_some(),
+                    Reason::InstanceUnknown,
+                ),
+                None => (
+                    self.state.grant_set(name).is_some(),
+                    Reason::GrantSetUnknown,
+                ),
+            },
+            Subject::Everything => return Ok(()),
+        };
+        if known {
+            Ok(())
+        } else {
+            Err(Rejection::new(reason, name_of(subject)))
+        }
+    }
+
+    /// Whether the subject is a real grant set with an instance-style name, created before such
+    /// names were reserved.
+    fn is_older_grant_set(&self, subject: &Subject) -> bool {
+        let Subject::GrantSet(name) = subject else {
+            return false;
+        };
+        self.state.version() > INSTANCES_SINCE && self.state.grant_set(name).is_some()
+    }
+
+    /// Whether neither the subject nor anything that covers it is suspended.
+    fn may_mint(&self, subject: &Subject) -> bool {
+        let suspended = match subject {
+            Subject::Agent(id) => self.state.is_agent_suspended(id),
+            other => {
+                let instance = self.state.instance_of(other);
+                let instance = instance.and_then(|number| self.state.present_instance(number));
+                self.state.is_suspended(other)
+                    || instance.is_some_and(|it| self.state.is_agent_suspended(&it.agent))
+            }
+        };
+        !suspended && !self.state.is_suspended(&Subject::Everything)
+    }
+
+    fn subject_changed(&mut self, subject: &Subject) {
+        self.emit(match subject {
+            Subject::Agent(id) => Event::AgentChanged(id.clone()),
+            Subject::Owner(name) => Event::OwnerChanged(name.clone()),
+            Subject::GrantSet(name) => Event::GrantSetChanged(name.clone()),
+            Subject::Everything => {
+                Event::EverythingSuspended(self.state.is_suspended(&Subject::Everything))
+            }
+        });
+    }
+}
+
+/// The subject's name without its kind, which the message says already.
+fn name_of(subject: &Subject) -> &str {
+    match subject {
+        Subject::Agent(id) => id.as_str(),
+        Subject::Owner(name) => name.as_str(),
+        Subject::GrantSet(name) => name.as_str(),
+        Subject::Everything => "everything",
+    }
+}
