@@ -6,8 +6,8 @@ use chancery_client::Client;
 use chancery_tests::{
     agent::Agent,
     cluster::Cluster,
-    one_request::{redeem, redemption, token_for, transfer},
     service::Service,
+    transaction_tokens::{redeem, redemption, token_for, transfer},
 };
 
 use crate::ratio::median;

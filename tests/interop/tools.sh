@@ -4,7 +4,7 @@
 # - grpcurl (Go), grpcio and a validator of OpenAPI (Python), for `tests/tests/e2e/interop/unrelated_clients.rs`;
 # - TLS peers in Go and Java, nginx, and the linters zlint and pkilint, for
 #   `tests/tests/e2e/certificates`;
-# - an OpenID Connect issuer (JavaScript), for `tests/tests/e2e/platforms.rs` and `interop/sign_ins.rs`;
+# - an OpenID Connect issuer (JavaScript), for `tests/tests/e2e/identity_providers.rs` and `interop/sign_ins.rs`;
 # - Keycloak, for `tests/tests/e2e/interop/sign_ins.rs`;
 # - SoftHSM, for `tests/tests/e2e/private_keys.rs`;
 # - PyJWT, for `tests/tests/e2e/interop/status_lists.rs`.

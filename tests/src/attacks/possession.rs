@@ -13,9 +13,9 @@ use super::{Report, Scene};
 use crate::{
     agent::{AUDIENCE, wanted},
     delegation::wanted_for,
-    one_request::redeem,
     platform::now_s,
     service::Service,
+    transaction_tokens::redeem,
 };
 
 const URL: &str = "https://ledger.example/v1/accounts";

@@ -7,8 +7,8 @@ use futures::future::join_all;
 use super::{Report, Scene};
 use crate::{
     agent::wanted,
-    one_request::{TARGET, message, redeem, redemption, token_for, transfer},
     service::Service,
+    transaction_tokens::{TARGET, message, redeem, redemption, token_for, transfer},
     verify::verdict,
 };
 

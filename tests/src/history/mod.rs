@@ -10,7 +10,7 @@
 //! ```
 //!
 //! - `enforcement`: no token is accepted or minted after a response said that this is enforced
-//! - `honesty`: a state is as recent as the response said; sessions never go back
+//! - `freshness`: a state is as recent as the response said; sessions never go back
 //! - `durability`: what was acknowledged is there; no revision was given twice
 //! - `fence`: enforcement takes no longer than promised
 //! - `stops`: no suspension is refused, and nothing is issued for its subject when it takes too
@@ -21,7 +21,7 @@
 mod durability;
 mod enforcement;
 mod fence;
-mod honesty;
+mod freshness;
 mod horizon;
 mod leadership;
 mod stops;
@@ -393,7 +393,7 @@ impl History {
     pub fn judge(&self, promises: &Promises) -> Vec<Violation> {
         let mut verdict = Verdict::default();
         enforcement::judge(self, promises, &mut verdict);
-        honesty::judge(self, promises, &mut verdict);
+        freshness::judge(self, promises, &mut verdict);
         durability::judge(self, &mut verdict);
         fence::judge(self, promises, &mut verdict);
         stops::judge(self, promises, &mut verdict);

@@ -7,12 +7,12 @@
 //!   └──► Recorder ──► history::judge
 //! ```
 
+mod degradation;
 pub mod fault;
 pub mod load;
 pub mod recorder;
 pub mod rig;
 pub mod round;
 mod tally;
-mod unfit;
 
 pub use tally::Tally;

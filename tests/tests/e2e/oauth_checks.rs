@@ -149,7 +149,7 @@ async fn introspection_reports_a_transaction_token_as_inactive() {
     };
     let access = client.mint(wanted()).await.unwrap().token;
     assert_eq!(introspect(&access).await["active"], true);
-    let for_one = one_request::token_for(&client, one_request::transfer()).await;
+    let for_one = transaction_tokens::token_for(&client, transaction_tokens::transfer()).await;
     assert_eq!(introspect(&for_one).await, object!({ "active": false }));
 }
 

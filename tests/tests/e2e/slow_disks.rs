@@ -8,7 +8,7 @@ use chancery_tests::{
     cluster::Cluster,
 };
 
-use crate::unfit_leaders::{FOREVER, with_slow_disks};
+use crate::stalled_leaders::{FOREVER, with_slow_disks};
 
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 

@@ -4,7 +4,7 @@
 
 mod commands;
 mod mints;
-mod questions;
+mod reads;
 mod verifiers;
 
 use std::{

@@ -6,8 +6,8 @@ use chancery_testing::{Dev, Process};
 use chancery_tests::until::until;
 
 use super::{
+    quickstart::{AUDIENCE, begin, chancery, file, is_accepted, run, succeed},
     shell::stderr,
-    short_way::{AUDIENCE, begin, chancery, file, is_accepted, run, succeed},
 };
 
 /// Starts a long-running program that uses the agent key in `directory`.

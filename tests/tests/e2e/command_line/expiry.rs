@@ -6,7 +6,7 @@ use chancery_testing::Dev;
 use chancery_tests::{preload, until::until};
 
 use super::{
-    short_way::{AUDIENCE, begin, file, is_accepted, run, succeed},
+    quickstart::{AUDIENCE, begin, file, is_accepted, run, succeed},
     wrapped_program::Running,
 };
 

@@ -7,7 +7,7 @@ use std::{
 
 use chancery_tests::until::until;
 
-use super::short_way::{AUDIENCE, begin, chancery, file, succeed};
+use super::quickstart::{AUDIENCE, begin, chancery, file, succeed};
 use crate::workload_agent::WorkloadAgent;
 
 /// A workload agent's socket and credential files.

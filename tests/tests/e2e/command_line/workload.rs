@@ -12,7 +12,7 @@ use chancery_tests::until::until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use super::short_way::{AUDIENCE, begin, chancery, file, is_accepted, run, succeed};
+use super::quickstart::{AUDIENCE, begin, chancery, file, is_accepted, run, succeed};
 
 /// A workload agent process, which is killed when dropped.
 struct Endpoint(Process);

@@ -13,8 +13,8 @@ use chancery_tests::{chancery::binary, until::until};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{
+    quickstart::{AUDIENCE, begin, chancery, run, succeed},
     shell::stderr,
-    short_way::{AUDIENCE, begin, chancery, run, succeed},
 };
 
 const WRAPPERS: [&str; 2] = ["agent run billing", "workload --agent billing"];

@@ -16,7 +16,7 @@ use chancery_tests::{
     cluster::{Cluster, TRUST_DOMAIN},
     network::Network,
     node::Node,
-    past::{DAY_S, known, now, remember},
+    seeded_activity::{DAY_S, known, now, remember},
     until::until,
 };
 use chancery_wire::peer::ThingUsed;

@@ -17,7 +17,7 @@ use chancery_tests::{
     agent::Agent,
     gateway::{Answer, Caller, Deployment, read_to_end},
     nemesis::recorder::revision,
-    past::{DAY_S, now},
+    seeded_activity::{DAY_S, now},
     until::until,
 };
 use futures::FutureExt;

@@ -14,7 +14,7 @@ use chancery_tests::{
 };
 use futures::future::join_all;
 
-use super::narrator::with_profile;
+use super::transcript::with_profile;
 
 /// Runs an operator's command, and returns its exit code and all of its output.
 fn operate(cluster: &Cluster, line: &str) -> (i32, String) {

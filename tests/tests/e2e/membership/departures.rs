@@ -14,7 +14,7 @@ use chancery_tests::{
 };
 use rustls::{AlertDescription, Error as TlsError};
 
-use super::narrator::with_profile;
+use super::transcript::with_profile;
 
 /// Runs a command that must be refused, and returns its error output.
 fn refused(cluster: &Cluster, arguments: &[&str]) -> String {

@@ -13,7 +13,7 @@ use std::{
 use chancery_client::v1;
 use chancery_tests::{chancery::binary, cluster::Cluster, load::Load, until::until};
 
-use super::narrator::Narrator;
+use super::transcript::Narrator;
 
 /// The cluster, its load, and the transcript.
 struct Scenario {

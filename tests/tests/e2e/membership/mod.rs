@@ -1,11 +1,11 @@
 //! Operators add, replace and remove nodes of clusters of real processes.
 
-mod admissions;
 mod clients;
 mod copies;
 mod departures;
 mod growth;
 mod handover;
+mod join_bundles;
 mod join_tokens;
-mod narrator;
-mod seats;
+mod roles;
+mod transcript;

@@ -6,7 +6,7 @@ use chancery_tests::{
     agent::{Agent, OWNER},
     cluster::Cluster,
     gateway::{Caller, Deployment, SECRET},
-    past::now,
+    seeded_activity::now,
     until::until,
 };
 use http::Request;

@@ -15,7 +15,7 @@ use crate::{
     flood::{KINDS, Kind, Plan},
     load::{Load, revocations::revoke},
     nodes::Metrics,
-    payers::{Connection, Latency, RegularCallers},
+    regular_callers::{Connection, Latency, RegularCallers},
     report,
     rig::Rig,
     samples::Sampler,

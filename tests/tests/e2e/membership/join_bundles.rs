@@ -5,7 +5,7 @@ use chancery_tests::{
     cluster::Cluster,
 };
 
-use super::narrator::with_profile;
+use super::transcript::with_profile;
 
 /// The arguments of `node add` for the node at `position`, with the request file `request`.
 fn add(cluster: &Cluster, position: usize, request: &str, admission: &str) -> Vec<String> {

@@ -4,8 +4,8 @@ use chancery_client::{Client, Error};
 use chancery_tests::{
     agent::Agent,
     cluster::{Cluster, impatient},
-    one_request::{redeem, redemption, token_for, transfer, wanted_for},
     service::Service,
+    transaction_tokens::{redeem, redemption, token_for, transfer, wanted_for},
     until::until,
 };
 use rustix::process::Signal;

@@ -16,7 +16,7 @@ use chancery_tests::{
     cluster::Cluster,
     network::Network,
     node::Node,
-    past,
+    seeded_activity,
     until::until,
 };
 
@@ -26,10 +26,10 @@ const NEIGHBOURS: usize = 5;
 fn remember(node: &mut Node) {
     let neighbours = (0..NEIGHBOURS).map(|number| format!("neighbour-{number}"));
     let names = neighbours.chain(["wild".to_owned()]);
-    past::remember(
+    seeded_activity::remember(
         node,
         &names
-            .map(|name| past::known(&name, 600))
+            .map(|name| seeded_activity::known(&name, 600))
             .collect::<Vec<_>>(),
         0,
     );

@@ -7,7 +7,7 @@ use chancery_tests::{
     chancery::{json, run, succeed},
     cluster::Cluster,
     network::Network,
-    past::{DAY_S, known, remember},
+    seeded_activity::{DAY_S, known, remember},
     until::until,
 };
 use serde_json::Value;

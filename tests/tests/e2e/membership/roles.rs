@@ -11,7 +11,7 @@ use chancery_tests::{
 };
 use v1::token_service_client::TokenServiceClient;
 
-use super::narrator::with_profile;
+use super::transcript::with_profile;
 
 /// Runs a command that must succeed, and returns its JSON output.
 fn succeed(cluster: &Cluster, arguments: &[&str]) -> serde_json::Value {
