@@ -27,8 +27,10 @@ where
 {
     let run = async |span| {
         let end = Instant::now() + span;
-        let callers = (connections.iter()).flat_map(|it| vec![it.clone(); in_flight]);
-        let callers = callers.map(|it| tokio::spawn(repeat(end, move || call(it.clone()))));
+        let callers =
+            (connections.iter()).flat_map(|connection| vec![connection.clone(); in_flight]);
+        let callers =
+            callers.map(|connection| tokio::spawn(repeat(end, move || call(connection.clone()))));
         let latencies = join_all(callers).await;
         latencies.into_iter().flat_map(Result::unwrap).collect()
     };

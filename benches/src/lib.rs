@@ -51,7 +51,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// The `iss` of every token.
 pub const ISSUER: &str = "https://chancery.bench.example";
 /// How long a verifier may take until it is ready.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The fixed time of all benchmarks, seconds since the Unix epoch.
 pub const TIME: u64 = 1_800_000_000;
 

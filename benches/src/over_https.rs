@@ -7,11 +7,11 @@ use std::{
 
 use chancery_client::{Client, v1::token_service_client::TokenServiceClient};
 use chancery_tests::{
-    agent::{AUDIENCE, Agent, OWNER, add_owner, register, wanted},
+    agent::{AUDIENCE, Agent, OWNER, add_owner, mint_request, register},
     chancery::succeed,
     cluster::{Cluster, ISSUER},
-    https::Kept,
-    oauth::{BY_ASSERTION, WANTED, assertion, keep_public_key},
+    https::KeepAlive,
+    oauth::{BY_ASSERTION, TOKEN_FORM, assertion, keep_public_key},
 };
 use futures::future::join_all;
 
@@ -55,7 +55,7 @@ impl OverHttps {
             let channel = client.channel().unwrap();
             let mut service = TokenServiceClient::new(channel);
             for _ in 0..REQUESTS {
-                service.mint(wanted()).await.unwrap();
+                service.mint(mint_request()).await.unwrap();
             }
         };
         self.cost_us(join_all(clients.iter().map(call))).await
@@ -67,7 +67,7 @@ impl OverHttps {
     /// When a token is refused.
     pub async fn certificate_us(&self) -> f64 {
         let identity = self.agent.identity();
-        let forms = vec![vec![WANTED.to_owned(); REQUESTS]; CONNECTIONS];
+        let forms = vec![vec![TOKEN_FORM.to_owned(); REQUESTS]; CONNECTIONS];
         self.forms_us(Some(&identity), forms).await
     }
 
@@ -82,7 +82,7 @@ impl OverHttps {
         let issued = now.as_secs() + 1;
         let form = || {
             let assertion = assertion(&identity, &self.agent.id, ISSUER, issued);
-            format!("{WANTED}{BY_ASSERTION}{assertion}")
+            format!("{TOKEN_FORM}{BY_ASSERTION}{assertion}")
         };
         let connection = || (0..REQUESTS).map(|_| form()).collect();
         let forms = (0..CONNECTIONS).map(|_| connection()).collect();
@@ -95,9 +95,9 @@ impl OverHttps {
         forms: Vec<Vec<String>>,
     ) -> f64 {
         let (api, root) = (self.cluster.nodes[0].api(), self.cluster.root());
-        let connections = (0..CONNECTIONS).map(|_| Kept::open(&api, &root, identity));
+        let connections = (0..CONNECTIONS).map(|_| KeepAlive::open(&api, &root, identity));
         let connections = join_all(connections).await;
-        let post = async |(mut connection, forms): (Kept, Vec<String>)| {
+        let post = async |(mut connection, forms): (KeepAlive, Vec<String>)| {
             for form in forms {
                 let (status, body) = connection.post("/oauth/token", &form).await;
                 assert_eq!(status, 200, "{body}");

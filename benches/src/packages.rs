@@ -62,7 +62,7 @@ async fn by_package(tools: &Path, language: &str, names: [&'static str; 4]) -> V
     let requests = async |count: usize| {
         let mut requests = Vec::new();
         while requests.len() < count {
-            requests.extend(tokens(&callers).await.iter().map(|it| get(it)));
+            requests.extend(tokens(&callers).await.iter().map(|token| get(token)));
         }
         requests.truncate(count);
         requests

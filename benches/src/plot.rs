@@ -76,7 +76,7 @@ pub fn comparison(results: &Comparison, ours: &str, path: &Path) {
     };
     let title = "Operations per second per core (each load has its own scale)";
     write(title, (12, 14), 22);
-    let per_core = |series: &Series| 1e6 / series.median(|it| it.cpu_us);
+    let per_core = |series: &Series| 1e6 / series.median(|sample| sample.cpu_us);
     let mut top = 54;
     for group in groups {
         let longest = group.iter().map(per_core).fold(0.0, f64::max);
@@ -162,7 +162,7 @@ mod tests {
     use crate::ratio::Bound;
 
     #[test]
-    fn plots_label_every_value() {
+    fn plots_label_every_series() {
         let home = tempfile::tempdir().unwrap();
         let picture = home.path().join("bounds.svg");
         let ratios = [

@@ -134,7 +134,7 @@ pub fn ed25519_signature_us() -> f64 {
 /// # Panics
 /// When the token is not valid.
 #[must_use]
-pub fn judgement_us() -> f64 {
+pub fn validation_us() -> f64 {
     let (claims, view) = (claims(), view(10_000));
     let token = key().token(&claims).unwrap();
     let expected = expected();

@@ -13,7 +13,7 @@ use std::{
 use chancery_client::{CallReporting, Client, Protect, Verifier, VerifierConfig, v1};
 use chancery_testing::Process;
 use chancery_tests::{
-    agent::{AUDIENCE, Agent, add_owner, register_fleet, wanted},
+    agent::{AUDIENCE, Agent, add_owner, mint_request, register_fleet},
     chancery::{binary, succeed},
     cluster::Cluster,
     until::until,
@@ -52,7 +52,7 @@ pub async fn by_enforcement_points() -> Vec<Ratio> {
     let protect = MODES.map(|(name, mode)| Point::protect(&home, name, mode));
     let in_process = rounds(
         &protect,
-        &tokens.iter().map(|it| get(it)).collect::<Vec<_>>(),
+        &tokens.iter().map(|token| get(token)).collect::<Vec<_>>(),
     )
     .await;
     let workload = MODES.map(|(name, _)| Point::workload(&home, name));
@@ -122,7 +122,7 @@ pub(crate) async fn tokens(callers: &[Client]) -> Vec<String> {
         for _ in 0..100 {
             let request = v1::MintRequest {
                 bearer: true,
-                ..wanted()
+                ..mint_request()
             };
             tokens.push(client.mint(request).await.unwrap().token);
         }

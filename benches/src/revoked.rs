@@ -144,7 +144,7 @@ impl Revoked {
     pub fn batch_ns(&self) -> f64 {
         let (mut tokens, began) = (self.in_force(0), Instant::now());
         for _ in 0..TOKENS / BATCH {
-            assert!(tokens.next_are_in_force());
+            assert!(tokens.next_are_valid());
         }
         each(began)
     }
@@ -163,7 +163,7 @@ impl<'a> TokenCycle<'a> {
     fn each_ns(mut self) -> f64 {
         let began = Instant::now();
         for _ in 0..TOKENS {
-            assert!(self.next_is_in_force());
+            assert!(self.next_is_valid());
         }
         each(began)
     }
@@ -177,7 +177,7 @@ impl<'a> TokenCycle<'a> {
     }
 
     /// Validates the next token.
-    pub fn next_is_in_force(&mut self) -> bool {
+    pub fn next_is_valid(&mut self) -> bool {
         let (token, ancestors) = self.take(1 + self.ancestors).split_first().unwrap();
         let facts = black_box(self.facts(token, ancestors));
         let verdict = judge_facts(&facts, Revoked::LIMITS, &self.of.view, &now());
@@ -185,7 +185,7 @@ impl<'a> TokenCycle<'a> {
     }
 
     /// Validates the next 16 tokens together.
-    pub fn next_are_in_force(&mut self) -> bool {
+    pub fn next_are_valid(&mut self) -> bool {
         let together = self.take(BATCH).iter();
         let facts: Vec<_> = together.map(|id| self.facts(id, &[])).collect();
         let view = &self.of.view;

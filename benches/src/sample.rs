@@ -47,7 +47,7 @@ impl Meter {
     pub fn start(servers: &[u32]) -> Self {
         let servers: Vec<_> = servers.iter().map(u32::to_string).collect();
         Self {
-            cpu: servers.iter().map(|it| cpu_time(it)).sum(),
+            cpu: servers.iter().map(|pid| cpu_time(pid)).sum(),
             servers,
             began: Instant::now(),
         }
@@ -59,9 +59,9 @@ impl Meter {
     /// If `latencies` is empty.
     #[must_use]
     pub fn finish(self, mut latencies: Vec<Duration>) -> Sample {
-        let cpu: Duration = self.servers.iter().map(|it| cpu_time(it)).sum();
+        let cpu: Duration = self.servers.iter().map(|pid| cpu_time(pid)).sum();
         let (calls, seconds) = (latencies.len(), self.began.elapsed().as_secs_f64());
-        let memory = self.servers.iter().map(|it| resident_bytes(it));
+        let memory = self.servers.iter().map(|pid| resident_bytes(pid));
         latencies.sort_unstable();
         let percentile = |rank: usize| latencies[calls * rank / 100].as_secs_f64() * 1e3;
         Sample {

@@ -2,7 +2,7 @@
 
 use chancery_client::{Client, Error, Identity, Minted, meta, v1};
 
-use crate::cluster::{Cluster, TRUST_DOMAIN, patient};
+use crate::cluster::{Cluster, TRUST_DOMAIN, long_retries};
 
 /// The audience of all tokens of the tests.
 pub const AUDIENCE: &str = "https://ledger.example/v1";
@@ -71,13 +71,13 @@ impl Agent {
     /// Its SDK client for the nodes at `positions`.
     #[must_use]
     pub fn at(&self, cluster: &Cluster, positions: &[usize]) -> Client {
-        cluster.client(positions, Some(self.identity()), patient())
+        cluster.client(positions, Some(self.identity()), long_retries())
     }
 }
 
 /// The mint request that the agents of the tests send.
 #[must_use]
-pub fn wanted() -> v1::MintRequest {
+pub fn mint_request() -> v1::MintRequest {
     v1::MintRequest {
         audience: AUDIENCE.to_owned(),
         scopes: vec!["ledger:read".to_owned()],
@@ -85,12 +85,12 @@ pub fn wanted() -> v1::MintRequest {
     }
 }
 
-/// Mints the token that [`wanted`] describes.
+/// Mints the token that [`mint_request`] describes.
 ///
 /// # Errors
 /// Returns the SDK's error if the call fails.
 pub async fn mint(client: &Client) -> Result<Minted, Error> {
-    client.mint(wanted()).await
+    client.mint(mint_request()).await
 }
 
 /// Adds an owner, unless it exists already.

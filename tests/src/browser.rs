@@ -59,7 +59,7 @@ impl Browser {
             address: format!("127.0.0.1:{}", port.expect("the driver listens")),
             session: String::new(),
         };
-        let wanted = json!({
+        let mint_request = json!({
             "browserName": "chrome",
             "goog:loggingPrefs": { "performance": "ALL" },
             "goog:chromeOptions": { "args": [
@@ -71,7 +71,7 @@ impl Browser {
         });
         let begun = browser.ask(
             "POST /session",
-            &json!({ "capabilities": { "alwaysMatch": wanted } }),
+            &json!({ "capabilities": { "alwaysMatch": mint_request } }),
         );
         browser.session = begun["sessionId"].as_str().unwrap().to_owned();
         browser
@@ -123,7 +123,7 @@ impl Browser {
     /// # Panics
     /// When the driver sends none.
     #[must_use]
-    pub fn picture(&self) -> Vec<u8> {
+    pub fn screenshot(&self) -> Vec<u8> {
         let path = format!("GET /session/{}/screenshot", self.session);
         let text = self.ask(&path, &Value::Null);
         BASE64_STANDARD.decode(text.as_str().unwrap()).unwrap()

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use crate::{
     chancery::Build,
     network::Network,
-    node::{Node, Place},
+    node::{LaunchOptions, Node},
     until::until,
 };
 
@@ -33,22 +33,22 @@ pub struct Cluster {
 impl Cluster {
     /// Creates a cluster of one node and waits until it serves. `settings` are further flags of
     /// `init`.
-    pub async fn found(settings: &[&str]) -> Self {
-        Self::found_on(Network::loopback(), settings, |_| {}).await
+    pub async fn create(settings: &[&str]) -> Self {
+        Self::create_on(Network::loopback(), settings, |_| {}).await
     }
 
-    /// Like [`Self::found`], on the given network. `prepare` is called with the first node before
+    /// Like [`Self::create`], on the given network. `prepare` is called with the first node before
     /// its process starts.
-    pub async fn found_on(
+    pub async fn create_on(
         network: Network,
         settings: &[&str],
         prepare: impl FnOnce(&mut Node),
     ) -> Self {
-        Self::found_with(Build::this(), network, settings, prepare).await
+        Self::create_with(Build::this(), network, settings, prepare).await
     }
 
-    /// Like [`Self::found_on`], with another build for the operator and the nodes.
-    pub async fn found_with(
+    /// Like [`Self::create_on`], with another build for the operator and the nodes.
+    pub async fn create_with(
         build: Build,
         mut network: Network,
         settings: &[&str],
@@ -108,7 +108,7 @@ impl Cluster {
     /// Like [`Self::of`], with another build.
     pub async fn of_build(build: Build, size: usize) -> Self {
         let settings = ["--jwks-max-age", "1s"];
-        let mut cluster = Self::found_with(build, Network::loopback(), &settings, |_| {}).await;
+        let mut cluster = Self::create_with(build, Network::loopback(), &settings, |_| {}).await;
         for _ in 1..size {
             let joined = cluster.join().await;
             cluster.promote(joined).await;
@@ -121,8 +121,8 @@ impl Cluster {
     /// process starts.
     pub async fn on_three_hosts(mut prepare: impl FnMut(&mut Node)) -> Self {
         let settings = ["--jwks-max-age", "1s"];
-        let network = Network::that_can_be_cut();
-        let mut cluster = Self::found_on(network, &settings, &mut prepare).await;
+        let network = Network::partitionable();
+        let mut cluster = Self::create_on(network, &settings, &mut prepare).await;
         for _ in 1..3 {
             let joined = cluster.join_as(&mut prepare).await;
             cluster.promote(joined).await;
@@ -196,7 +196,7 @@ impl Cluster {
             panic!("{name} needs a network connection: use `join_as`");
         };
         let address = subnet.address(u8::try_from(number).unwrap());
-        let place = (address, Place::default());
+        let place = (address, LaunchOptions::default());
         let node = Node::request_at(&self.path(), &name, place, self.build.clone());
         self.nodes.push(node);
         number - 1
@@ -280,7 +280,7 @@ impl Cluster {
     /// # Errors
     /// When a member does not know the next version.
     pub async fn raise_version(&self, position: usize) -> Result<u32, Error> {
-        let client = self.client(&[position], Some(self.operator_identity()), patient());
+        let client = self.client(&[position], Some(self.operator_identity()), long_retries());
         let upgraded = client
             .upgrade_cluster(v1::UpgradeRequest::default())
             .await?;
@@ -291,13 +291,13 @@ impl Cluster {
     #[must_use]
     pub fn operator(&self) -> Client {
         let all: Vec<usize> = (0..self.nodes.len()).collect();
-        self.client(&all, Some(self.operator_identity()), patient())
+        self.client(&all, Some(self.operator_identity()), long_retries())
     }
 
     /// A client of the first operator at one node, which does not retry for long.
     #[must_use]
     pub fn operator_at(&self, position: usize) -> Client {
-        self.client(&[position], Some(self.operator_identity()), impatient())
+        self.client(&[position], Some(self.operator_identity()), short_retries())
     }
 
     /// A client of only the nodes at `positions`, in that order.
@@ -346,7 +346,7 @@ impl Cluster {
 
 /// The SDK's default policy, with a longer deadline for busy machines.
 #[must_use]
-pub fn patient() -> RetryPolicy {
+pub fn long_retries() -> RetryPolicy {
     RetryPolicy {
         deadline: Duration::from_secs(30),
         ..RetryPolicy::default()
@@ -355,7 +355,7 @@ pub fn patient() -> RetryPolicy {
 
 /// A short deadline, for a single response.
 #[must_use]
-pub fn impatient() -> RetryPolicy {
+pub fn short_retries() -> RetryPolicy {
     RetryPolicy {
         deadline: Duration::from_millis(1500),
         try_timeout: Duration::from_millis(1500),

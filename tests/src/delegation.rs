@@ -6,10 +6,10 @@ use chancery_client::{Client, Error, Minted, v1};
 use serde_json::json;
 
 use crate::{
-    agent::{AUDIENCE, wanted},
+    agent::{AUDIENCE, mint_request},
     chancery::succeed,
     cluster::Cluster,
-    platform::{Platform, now_s},
+    platform::{IdentityProvider, now_s},
 };
 
 /// The application at which people sign in: the audience of their tokens.
@@ -17,24 +17,24 @@ pub const APPLICATION: &str = "assistant-app";
 
 /// A request for a token that `agent` may exchange.
 #[must_use]
-pub fn wanted_for(agent: &str) -> v1::MintRequest {
+pub fn mint_request_for(agent: &str) -> v1::MintRequest {
     v1::MintRequest {
         may_act: agent.to_owned(),
-        ..wanted()
+        ..mint_request()
     }
 }
 
-/// Exchanges `token` for one with the audience and scopes of [`wanted`].
+/// Exchanges `token` for one with the audience and scopes of [`mint_request`].
 ///
 /// # Errors
 /// Returns the SDK's error if the call fails.
 pub async fn exchange(client: &Client, token: &str) -> Result<Minted, Error> {
-    client.exchange(token, wanted()).await
+    client.exchange(token, mint_request()).await
 }
 
 /// Registers an identity provider for people. `agent` may act for them within the grant set
 /// `staff`, which allows `ledger:read`.
-pub fn trust_people(cluster: &Cluster, platform: &Platform, agent: &str) {
+pub fn trust_people(cluster: &Cluster, platform: &IdentityProvider, agent: &str) {
     let home = cluster.path();
     fs::write(home.join("people.jwks"), platform.jwks()).unwrap();
     let grant = format!("{AUDIENCE} ledger:read");
@@ -61,7 +61,7 @@ pub fn trust_people(cluster: &Cluster, platform: &Platform, agent: &str) {
 
 /// The token that the identity provider issues when `subject` signs in.
 #[must_use]
-pub fn signed_in(platform: &Platform, subject: &str) -> String {
+pub fn signed_in(platform: &IdentityProvider, subject: &str) -> String {
     let now = now_s();
     platform.sign(&json!({
         "iss": platform.url,

@@ -126,7 +126,7 @@ pub async fn post_all(
 }
 
 /// Streams a chunked POST body of `bytes`, or until the node closes the connection.
-pub async fn pour(api: &str, root: &str, path: &str, bytes: usize) {
+pub async fn post_chunked(api: &str, root: &str, path: &str, bytes: usize) {
     const CHUNK: usize = 64 << 10;
     let mut stream = connect(api, root, None).await;
     let head = format!(
@@ -144,12 +144,12 @@ pub async fn pour(api: &str, root: &str, path: &str, bytes: usize) {
 }
 
 /// An HTTP/1.1 keep-alive connection for sequential requests.
-pub struct Kept {
+pub struct KeepAlive {
     api: String,
     stream: BufReader<TlsStream<TcpStream>>,
 }
 
-impl Kept {
+impl KeepAlive {
     /// Connects to a node.
     pub async fn open(api: &str, root: &str, identity: Option<&Identity>) -> Self {
         Self {

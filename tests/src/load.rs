@@ -15,8 +15,8 @@ use chancery_load::offer;
 use tokio::{sync::watch, task::JoinHandle};
 
 use crate::{
-    agent::{AUDIENCE, Agent, OWNER, register, wanted},
-    cluster::{Cluster, TRUST_DOMAIN, patient},
+    agent::{AUDIENCE, Agent, OWNER, mint_request, register},
+    cluster::{Cluster, TRUST_DOMAIN, long_retries},
 };
 
 /// Mints per second that are offered to each serving node, unless [`RATE`] is set.
@@ -115,7 +115,7 @@ impl Load {
             )));
         }
         let operator = |positions: &[usize]| {
-            cluster.client(positions, Some(cluster.operator_identity()), patient())
+            cluster.client(positions, Some(cluster.operator_identity()), long_retries())
         };
         let verifiers = serving
             .iter()
@@ -192,7 +192,7 @@ async fn mint_on(
 ) {
     let mint = |_| {
         let client = client.clone();
-        async move { client.mint(wanted()).await }
+        async move { client.mint(mint_request()).await }
     };
     let answered = |minted| match minted {
         Ok(minted) => {

@@ -29,13 +29,13 @@ pub struct Node {
     /// The build that creates the node's files and that its next processes run.
     pub build: Build,
     home: PathBuf,
-    place: Place,
+    place: LaunchOptions,
     running: Option<Process>,
 }
 
 /// The network namespace, environment and peer address with which a node's process runs.
 #[derive(Debug, Clone, Default)]
-pub struct Place {
+pub struct LaunchOptions {
     /// A command prefix, such as `ip netns exec NAME`, for the node's process.
     pub enter: Vec<String>,
     /// Environment variables in addition to the test's own.
@@ -50,7 +50,12 @@ impl Node {
     /// Creates the node's keys and its request file, as its administrator does.
     #[must_use]
     pub fn request(home: &Path, name: &str, address: Ipv4Addr) -> Self {
-        Self::request_at(home, name, (address, Place::default()), Build::this())
+        Self::request_at(
+            home,
+            name,
+            (address, LaunchOptions::default()),
+            Build::this(),
+        )
     }
 
     /// Like [`Self::request`], for a node that runs in another place or with another build.
@@ -58,7 +63,7 @@ impl Node {
     pub fn request_at(
         home: &Path,
         name: &str,
-        (address, place): (Ipv4Addr, Place),
+        (address, place): (Ipv4Addr, LaunchOptions),
         build: Build,
     ) -> Self {
         let node = Self {
@@ -138,7 +143,7 @@ impl Node {
     }
 
     /// The launch settings that apply from the node's next start.
-    pub const fn place(&mut self) -> &mut Place {
+    pub const fn place(&mut self) -> &mut LaunchOptions {
         &mut self.place
     }
 

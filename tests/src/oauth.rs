@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// A token request form for the audience and scope that test agents are granted.
-pub const WANTED: &str =
+pub const TOKEN_FORM: &str =
     "grant_type=client_credentials&resource=https://ledger.example/v1&scope=ledger:read";
 /// The form parameters for a client assertion; append the JWT.
 pub const BY_ASSERTION: &str = "&client_assertion_type=urn:ietf:params:oauth:client-assertion-type:jwt-bearer\

@@ -17,7 +17,7 @@ use crate::https_server::HttpsServer;
 pub const KEY_ID: &str = "platform-key-1";
 
 /// The identity provider. Its server runs until it is dropped.
-pub struct Platform {
+pub struct IdentityProvider {
     /// `https://127.0.0.1:port`.
     pub url: String,
     /// The certificate that the server is trusted by, in PEM.
@@ -27,7 +27,7 @@ pub struct Platform {
     server: tokio::task::JoinHandle<()>,
 }
 
-impl Platform {
+impl IdentityProvider {
     /// Starts the server.
     pub async fn start() -> Self {
         let https = HttpsServer::bind().await;
@@ -75,7 +75,7 @@ impl Platform {
     }
 }
 
-impl Drop for Platform {
+impl Drop for IdentityProvider {
     fn drop(&mut self) {
         self.server.abort();
     }

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use crate::node::Place;
+use crate::node::LaunchOptions;
 
 /// Compiles `tests/preload/<name>.c` to a library in `directory`.
 ///
@@ -43,7 +43,7 @@ pub struct WallClock(File);
 impl WallClock {
     /// Gives a node's next processes their own wall clock.
     #[must_use]
-    pub fn of(place: &mut Place, library: &Path, file: &Path) -> Self {
+    pub fn of(place: &mut LaunchOptions, library: &Path, file: &Path) -> Self {
         add_library(place, library);
         let environment = &mut place.environment;
         environment.insert("CHANCERY_TEST_CLOCK", file.into());
@@ -65,7 +65,7 @@ pub struct SlowDisk(File);
 impl SlowDisk {
     /// Gives a node's next processes their own disk, without a delay at first.
     #[must_use]
-    pub fn of(place: &mut Place, library: &Path, file: &Path) -> Self {
+    pub fn of(place: &mut LaunchOptions, library: &Path, file: &Path) -> Self {
         add_library(place, library);
         let environment = &mut place.environment;
         environment.insert("CHANCERY_TEST_SYNC", file.into());
@@ -80,7 +80,7 @@ impl SlowDisk {
 }
 
 /// Adds a library to those that are loaded before a node's own.
-fn add_library(place: &mut Place, library: &Path) {
+fn add_library(place: &mut LaunchOptions, library: &Path) {
     let libraries = place.environment.entry("LD_PRELOAD").or_default();
     if !libraries.is_empty() {
         libraries.push(":");
@@ -102,7 +102,7 @@ fn nanoseconds_in(path: &Path) -> File {
 }
 
 /// Records in `journal` what a node's next processes do to its directory.
-pub fn follow_disk(place: &mut Place, library: &Path, directory: &Path, journal: &Path) {
+pub fn follow_disk(place: &mut LaunchOptions, library: &Path, directory: &Path, journal: &Path) {
     let _ = fs::remove_file(journal);
     let environment = &mut place.environment;
     environment.insert("LD_PRELOAD", library.into());
@@ -111,6 +111,6 @@ pub fn follow_disk(place: &mut Place, library: &Path, directory: &Path, journal:
 }
 
 /// Undoes [`follow_disk`] and all other libraries.
-pub fn leave(place: &mut Place) {
+pub fn leave(place: &mut LaunchOptions) {
     place.environment.clear();
 }

@@ -65,7 +65,7 @@ impl SmallDisk {
     }
 
     /// Frees the space that [`Self::fill`] or [`Self::leave`] used.
-    pub fn make_room(&self) {
+    pub fn free_space(&self) {
         let _ = fs::remove_file(self.ballast());
     }
 

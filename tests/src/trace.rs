@@ -108,7 +108,7 @@ impl Search {
 
     /// The secrets that are missing from one of their own files.
     #[must_use]
-    pub fn away_from_home(&self) -> Vec<&Secret> {
+    pub fn missing_from_own_files(&self) -> Vec<&Secret> {
         let in_its_files = |secret: &Secret| {
             secret.homes.iter().all(|home| {
                 let found = self.at("home", None, &fs::read(home).unwrap());

@@ -3,7 +3,7 @@
 use chancery_client::{Client, Error, v1};
 use chancery_credential::{CertificateThumbprint, Transaction};
 
-use crate::agent::{AUDIENCE, wanted};
+use crate::agent::{AUDIENCE, mint_request};
 
 /// The URL of the sample transfer request.
 pub const TARGET: &str = "https://ledger.example/v1/transfers";
@@ -27,16 +27,20 @@ pub fn message(transaction: Transaction) -> v1::Transaction {
 
 /// Mints a transaction token with the maximum lifetime of a single-use token.
 pub async fn token_for(client: &Client, transaction: Transaction) -> String {
-    client.mint(wanted_for(transaction)).await.unwrap().token
+    client
+        .mint(mint_request_for(transaction))
+        .await
+        .unwrap()
+        .token
 }
 
 /// What [`token_for`] requests.
 #[must_use]
-pub fn wanted_for(transaction: Transaction) -> v1::MintRequest {
+pub fn mint_request_for(transaction: Transaction) -> v1::MintRequest {
     v1::MintRequest {
         transaction: Some(message(transaction)),
         ttl_seconds: 30,
-        ..wanted()
+        ..mint_request()
     }
 }
 

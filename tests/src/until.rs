@@ -5,7 +5,7 @@ use std::{future::Future, time::Duration};
 use tokio::time::Instant;
 
 /// How long a condition may take on a busy machine before the test gives up.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 
@@ -50,7 +50,7 @@ where
             tokio::time::sleep(pause.clamp(SHORTEST_PAUSE, longest_pause)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, polling)
+    tokio::time::timeout(WAIT_TIMEOUT, polling)
         .await
-        .unwrap_or_else(|_| panic!("within {PATIENCE:?} it was never so that {what}"))
+        .unwrap_or_else(|_| panic!("within {WAIT_TIMEOUT:?} it was never so that {what}"))
 }

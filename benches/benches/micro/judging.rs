@@ -56,19 +56,19 @@ fn judge_facts(criterion: &mut Criterion, revoked: &Revoked, name: &str) {
         criterion.bench_function(
             &format!("judge, {name} revoked, in force, {depth}"),
             |bencher| {
-                bencher.iter(|| tokens.next_is_in_force());
+                bencher.iter(|| tokens.next_is_valid());
             },
         );
     }
     let mut tokens = revoked.in_force(0);
     criterion.bench_function(&format!("judge 16 together, {name} revoked"), |bencher| {
-        bencher.iter(|| tokens.next_are_in_force());
+        bencher.iter(|| tokens.next_are_valid());
     });
     if let Some(mut tokens) = revoked.revoked() {
         criterion.bench_function(
             &format!("judge, {name} revoked, revoked itself"),
             |bencher| {
-                bencher.iter(|| tokens.next_is_in_force());
+                bencher.iter(|| tokens.next_is_valid());
             },
         );
     }

@@ -146,7 +146,10 @@ async fn watchers() -> Growth {
             }
             let client = service.at(&cluster, &[0]);
             let verifier = Verifier::follow(&client, VerifierConfig::default());
-            verifier.ready(chancery_benches::PATIENCE).await.unwrap();
+            verifier
+                .ready(chancery_benches::WAIT_TIMEOUT)
+                .await
+                .unwrap();
             following.push(verifier);
         }
         let home = cluster.path();

@@ -236,7 +236,7 @@ impl Client {
                 match attempt(begin()).await {
                     // The SDK, not the caller, added a consistency token from another cluster.
                     // Retry without it.
-                    Err(status) if names_state && endpoints.forget_other_lineage(&status) => {
+                    Err(status) if names_state && endpoints.forget_other_cluster(&status) => {
                         attempt(begin()).await
                     }
                     answer => answer,

@@ -245,7 +245,7 @@ impl Endpoints {
         try_timeout: Duration,
     ) -> Result<v1::MintResponse, Status> {
         if !request.min_revision.is_empty() {
-            return node.lane.mint_alone(request, trace).await;
+            return node.lane.mint_unary(request, trace).await;
         }
         // A mint on a stream costs an overloaded node less than a unary call.
         let needs_stream = self.mint_limit.is_lowered();
@@ -257,7 +257,7 @@ impl Endpoints {
         match mint(with_state).await {
             // The SDK, not the caller, added a consistency token from another cluster. Retry
             // without it.
-            Err(status) if is_added && self.forget_other_lineage(&status) => mint(request).await,
+            Err(status) if is_added && self.forget_other_cluster(&status) => mint(request).await,
             answer => answer,
         }
     }
@@ -282,7 +282,7 @@ impl Endpoints {
 
     /// Discards the stored consistency token if a call was refused because the token is from
     /// another cluster, as after a restore. Returns true if the call can be retried without it.
-    pub(crate) fn forget_other_lineage(&self, status: &Status) -> bool {
+    pub(crate) fn forget_other_cluster(&self, status: &Status) -> bool {
         let other = reason_of(status).is_some_and(|reason| is_other_lineage(&reason));
         other && self.seen.forget()
     }

@@ -22,7 +22,7 @@ use crate::{
 
 /// How long to retry an enrolment with an unknown outcome. The cluster remembers request ids for a
 /// minute.
-const UNKNOWN_FOR: Duration = Duration::from_secs(50);
+const RETRY_UNKNOWN_FOR: Duration = Duration::from_secs(50);
 
 /// The contents of an enrolment file: the cluster's addresses and a single-use secret. An operator
 /// writes this TOML file with `chancery agent secret`, and gives it to a process. The process uses
@@ -162,7 +162,7 @@ impl Client {
         let (began, deadline) = (SystemClock::boot(), self.retry().deadline);
         let waits = |error: &Error| {
             let limit = match error {
-                Error::Unknown { .. } => deadline.max(UNKNOWN_FOR),
+                Error::Unknown { .. } => deadline.max(RETRY_UNKNOWN_FOR),
                 _ => deadline,
             };
             if SystemClock::boot().since(began).unwrap_or_default() < limit {

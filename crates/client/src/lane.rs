@@ -70,12 +70,12 @@ impl Lane {
                 Answer::NotSent => {}
             }
         }
-        self.mint_alone(request, trace).await
+        self.mint_unary(request, trace).await
     }
 
     /// Mints once without a stream: for a request that may have to wait at the node, and would
     /// delay the responses to those behind it.
-    pub(crate) async fn mint_alone(
+    pub(crate) async fn mint_unary(
         &self,
         request: MintRequest,
         trace: Traceparent,

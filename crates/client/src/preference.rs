@@ -48,8 +48,10 @@ impl Preference {
     pub(crate) fn rearrange(&mut self, previous: &[Option<usize>], now: BootTime) {
         let problem = |position: &Option<usize>| *self.problems.get((*position)?)?;
         self.problems = previous.iter().map(problem).collect();
-        let kept = previous.iter().position(|it| *it == Some(self.preferred));
-        let best = || (0..previous.len()).min_by_key(|it| self.problem(*it, now));
+        let kept = previous
+            .iter()
+            .position(|old_position| *old_position == Some(self.preferred));
+        let best = || (0..previous.len()).min_by_key(|candidate| self.problem(*candidate, now));
         self.preferred = kept.or_else(best).unwrap_or_default();
     }
 
@@ -79,7 +81,7 @@ impl Preference {
         };
         let next = (first..first + count)
             .map(|step| (position + step) % count)
-            .min_by_key(|it| self.problem(*it, now));
+            .min_by_key(|candidate| self.problem(*candidate, now));
         if let Some(next) = next {
             self.preferred = next;
         }

@@ -33,7 +33,7 @@ impl Metrics {
         let own = self.0.iter();
         let own = own.filter(|(key, _)| *key == name || key.starts_with(&labelled));
         own.map(|(_, value)| value)
-            .filter(|it| it.is_finite())
+            .filter(|value| value.is_finite())
             .sum()
     }
 

@@ -44,7 +44,11 @@ impl NewestState {
 
     /// Whether the client may call nodes of this cluster.
     pub(crate) fn allows(&self, cluster: ClusterId) -> bool {
-        !self.is_pinned() || self.state.lock().is_some_and(|it| it.lineage == cluster.0)
+        !self.is_pinned()
+            || self
+                .state
+                .lock()
+                .is_some_and(|state| state.lineage == cluster.0)
     }
 
     fn is_pinned(&self) -> bool {

@@ -18,7 +18,7 @@ use crate::{
 
 pub const TRUST_DOMAIN: &str = "demo.internal";
 /// How long a node may take to become ready or to get its vote.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// One node.
@@ -241,7 +241,7 @@ impl Cluster {
         number: u64,
         condition: impl Fn(&v1::StatusResponse) -> bool,
     ) -> Outcome<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let last = match status(&self.node(number)?.operator).await {
                 Ok(status) if condition(&status) => return Ok(()),
@@ -279,7 +279,7 @@ async fn promote(chancery: &Chancery, node: &Node) -> Outcome<()> {
     let number = node.number.to_string();
     let words = ["node", "promote", &number];
     say::command(&words);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         match chancery.try_run(&words).await? {
             Answer::Done(_) => return Ok(()),

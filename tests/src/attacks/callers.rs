@@ -2,15 +2,15 @@
 
 use chancery_client::{Client, meta, v1};
 
-use super::{Report, Scene};
+use super::{Fixture, Report};
 use crate::{
-    agent::{Agent, OWNER, mint, wanted},
-    cluster::impatient,
+    agent::{Agent, OWNER, mint, mint_request},
+    cluster::short_retries,
 };
 
 const NOT_PERMITTED: &str = "METHOD_NOT_PERMITTED";
 
-pub(super) async fn run(scene: &Scene, report: &mut Report) {
+pub(super) async fn run(scene: &Fixture, report: &mut Report) {
     let alice = scene.caller(scene.alice.identity());
     mint(&scene.patient(&scene.alice)).await.unwrap();
     report.refused(
@@ -18,7 +18,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
         "UNKNOWN_KEY",
         &mint(&scene.process()).await,
     );
-    let nobody = scene.cluster.client(&[0], None, impatient());
+    let nobody = scene.cluster.client(&[0], None, short_retries());
     report.refused(
         "somebody without a key mints",
         "NO_CERTIFICATE",
@@ -26,7 +26,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     );
     let wider = v1::MintRequest {
         scopes: vec!["admin:write".to_owned()],
-        ..wanted()
+        ..mint_request()
     };
     report.refused(
         "an agent mints what was not granted",
@@ -35,7 +35,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     );
     let bearer = v1::MintRequest {
         bearer: true,
-        ..wanted()
+        ..mint_request()
     };
     report.refused(
         "an agent mints a token that anybody can use",
@@ -48,14 +48,14 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     for node in 0..3 {
         let client = scene
             .cluster
-            .client(&[node], Some(scene.mallory.identity()), impatient());
+            .client(&[node], Some(scene.mallory.identity()), short_retries());
         let what = format!("a suspended agent mints at node {}", node + 1);
         report.refused(&what, "AGENT_SUSPENDED", &mint(&client).await);
     }
 }
 
 /// Tries operator-only methods as an agent.
-async fn as_agent(scene: &Scene, report: &mut Report, alice: &Client) {
+async fn as_agent(scene: &Fixture, report: &mut Report, alice: &Client) {
     let meta = || meta("a test").unwrap();
     let mallory = v1::Subject {
         subject: Some(v1::subject::Subject::Agent(scene.mallory.id.clone())),

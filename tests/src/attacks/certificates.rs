@@ -16,10 +16,10 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use v1::{certificate_service_client::CertificateServiceClient, subject::Subject};
 
-use super::{Report, Scene};
+use super::{Fixture, Report};
 use crate::{agent::mint, enrolment::try_secret, stop::suspend};
 
-pub(super) async fn run(scene: &Scene, report: &mut Report) {
+pub(super) async fn run(scene: &Fixture, report: &mut Report) {
     let mallory = scene.patient(&scene.mallory);
     let certified = mallory.certify(&[]).await.unwrap();
     requests(scene, report, &mallory).await;
@@ -46,7 +46,7 @@ async fn issue(
 }
 
 /// Sends certificate requests that must be refused.
-async fn requests(scene: &Scene, report: &mut Report, mallory: &Client) {
+async fn requests(scene: &Fixture, report: &mut Report, mallory: &Client) {
     let key = KeyPair::generate().unwrap();
     let request = |params: CertificateParams, key: &KeyPair| {
         params.serialize_request(key).unwrap().der().to_vec()
@@ -120,7 +120,7 @@ async fn requests(scene: &Scene, report: &mut Report, mallory: &Client) {
 }
 
 /// Tries to gain access to nodes by presenting issued and forged certificates.
-async fn as_evidence(scene: &Scene, report: &mut Report, certified: &CertifiedKey) {
+async fn as_evidence(scene: &Fixture, report: &mut Report, certified: &CertifiedKey) {
     let holder =
         |chain: &str| scene.caller(Identity::from_pem(&certified.key, Some(chain)).unwrap());
     // An attacker with the first node's CA key also forges the certificate's embedded claims.
@@ -173,7 +173,7 @@ async fn as_evidence(scene: &Scene, report: &mut Report, certified: &CertifiedKe
 }
 
 /// Tries to change the trusted issuing CAs without authorization.
-async fn authorities(scene: &Scene, report: &mut Report, mallory: &Client) {
+async fn authorities(scene: &Fixture, report: &mut Report, mallory: &Client) {
     let operator = scene.cluster.operator();
     let request = v1::AuthoritiesRequest::default();
     let known = operator.authorities(request).await.unwrap();
@@ -205,7 +205,7 @@ async fn authorities(scene: &Scene, report: &mut Report, mallory: &Client) {
 }
 
 /// Presents certificates forged with the first node's CA key to the SDK's verifier.
-async fn verified(scene: &Scene, report: &mut Report, certified: &CertifiedKey) {
+async fn verified(scene: &Fixture, report: &mut Report, certified: &CertifiedKey) {
     let verifier = Verifier::follow(&scene.cluster.operator(), VerifierConfig::default());
     verifier.ready(Duration::from_secs(30)).await.unwrap();
     let roots = WorkloadRoots::from_pem(&certified.root).unwrap();

@@ -4,23 +4,23 @@ use chancery_client::{Client, Error, Minted, v1};
 use futures::future::join_all;
 use v1::subject::Subject;
 
-use super::{Report, Scene};
+use super::{Fixture, Report};
 use crate::{
-    agent::{AUDIENCE, Agent, wanted},
-    cluster::patient,
-    delegation::{exchange, wanted_for},
+    agent::{AUDIENCE, Agent, mint_request},
+    cluster::long_retries,
+    delegation::{exchange, mint_request_for},
     stop::suspend,
     until::until,
     verify::verdict,
 };
 
-pub(super) async fn run(scene: &Scene, report: &mut Report) {
+pub(super) async fn run(scene: &Fixture, report: &mut Report) {
     let cluster = &scene.cluster;
     let planner = Agent::register(cluster, "planner").await;
     let searcher = Agent::register(cluster, "searcher").await;
     let (for_planner, for_searcher) = (scene.patient(&planner), scene.patient(&searcher));
     let lent = for_planner
-        .mint(wanted_for(&searcher.id))
+        .mint(mint_request_for(&searcher.id))
         .await
         .unwrap()
         .token;
@@ -41,26 +41,26 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     ended(scene, report, (&planner, &searcher), &acting).await;
 }
 
-/// Exchanges a token with another request than [`wanted`].
+/// Exchanges a token with another request than [`mint_request`].
 async fn exchange_for(
     client: &Client,
     token: &str,
     change: impl FnOnce(&mut v1::MintRequest),
 ) -> Result<Minted, Error> {
-    let mut request = wanted();
+    let mut request = mint_request();
     change(&mut request);
     client.exchange(token, request).await
 }
 
 /// An agent tries to exchange a token that was delegated to another agent.
 async fn stolen(
-    scene: &Scene,
+    scene: &Fixture,
     report: &mut Report,
     (planner, lent): (&Client, &str),
     mallory: &Agent,
 ) {
     let thief = scene.patient(mallory);
-    let plain = planner.mint(wanted()).await.unwrap().token;
+    let plain = planner.mint(mint_request()).await.unwrap().token;
     let one_request = v1::MintRequest {
         transaction: Some(v1::Transaction {
             method: "POST".to_owned(),
@@ -68,7 +68,7 @@ async fn stolen(
             body_sha256: vec![0; 32],
             single_use: false,
         }),
-        ..wanted_for(&mallory.id)
+        ..mint_request_for(&mallory.id)
     };
     let one_request = planner.mint(one_request).await.unwrap().token;
     let (input, _) = lent.rsplit_once('.').unwrap();
@@ -102,8 +102,8 @@ async fn stolen(
         "UNKNOWN_KEY",
         &exchange(&scene.process(), lent).await,
     );
-    let for_planner = exchange_for(&thief, lent, |it| {
-        it.agent = "spiffe://test.example/planner".to_owned()
+    let for_planner = exchange_for(&thief, lent, |request| {
+        request.agent = "spiffe://test.example/planner".to_owned()
     });
     report.refused(
         "an agent exchanges a token in the name of another",
@@ -112,7 +112,7 @@ async fn stolen(
     );
 }
 
-async fn more_than_lent(scene: &Scene, report: &mut Report, (searcher, lent): (&Client, &str)) {
+async fn more_than_lent(scene: &Fixture, report: &mut Report, (searcher, lent): (&Client, &str)) {
     let tools = |tool: &str, most: u64| v1::ToolCalls {
         tool: tool.to_owned(),
         arguments: vec![v1::ArgumentLimit {
@@ -125,7 +125,7 @@ async fn more_than_lent(scene: &Scene, report: &mut Report, (searcher, lent): (&
     let planner = scene.patient(&Agent::register(&scene.cluster, "payer").await);
     let limited = v1::MintRequest {
         tool_calls: vec![tools("pay", 100)],
-        ..wanted_for("spiffe://test.example/searcher")
+        ..mint_request_for("spiffe://test.example/searcher")
     };
     let limited = planner.mint(limited).await.unwrap().token;
     let write = |it: &mut v1::MintRequest| it.scopes = vec!["ledger:write".to_owned()];
@@ -154,7 +154,10 @@ async fn more_than_lent(scene: &Scene, report: &mut Report, (searcher, lent): (&
             },
         ),
     ] {
-        let answer = exchange_for(searcher, &limited, |it| it.tool_calls = vec![wider]).await;
+        let answer = exchange_for(searcher, &limited, |request| {
+            request.tool_calls = vec![wider]
+        })
+        .await;
         report.refused(what, "TOOL_CALLS_NOT_DELEGATED", &answer);
     }
     scene.operate(&[
@@ -162,7 +165,7 @@ async fn more_than_lent(scene: &Scene, report: &mut Report, (searcher, lent): (&
         "searcher",
         "https://ledger.example/* ledger:* bearer",
     ]);
-    let bearer = exchange_for(searcher, lent, |it| it.bearer = true).await;
+    let bearer = exchange_for(searcher, lent, |request| request.bearer = true).await;
     report.refused(
         "a bound token becomes one that anybody can use",
         "BEARER_NOT_DELEGATED",
@@ -170,20 +173,20 @@ async fn more_than_lent(scene: &Scene, report: &mut Report, (searcher, lent): (&
     );
     let short = v1::MintRequest {
         ttl_seconds: 20,
-        ..wanted_for("spiffe://test.example/searcher")
+        ..mint_request_for("spiffe://test.example/searcher")
     };
     let short = planner.mint(short).await.unwrap();
-    let longer = exchange_for(searcher, &short.token, |it| it.ttl_seconds = 300).await;
+    let longer = exchange_for(searcher, &short.token, |request| request.ttl_seconds = 300).await;
     report.holds(
         "a token lasts longer than the one that it came from",
         longer
             .as_ref()
-            .is_ok_and(|it| it.expires_at <= short.expires_at),
+            .is_ok_and(|minted| minted.expires_at <= short.expires_at),
         &|| format!("{longer:?}"),
     );
     let brief = v1::MintRequest {
         ttl_seconds: 1,
-        ..wanted_for("spiffe://test.example/searcher")
+        ..mint_request_for("spiffe://test.example/searcher")
     };
     let brief = planner.mint(brief).await.unwrap().token;
     let expired = until("the token had expired", || async {
@@ -202,7 +205,11 @@ async fn more_than_lent(scene: &Scene, report: &mut Report, (searcher, lent): (&
         "--grant",
         "https://other.example other:read",
     ]);
-    let for_weak = planner.mint(wanted_for(&weak.id)).await.unwrap().token;
+    let for_weak = planner
+        .mint(mint_request_for(&weak.id))
+        .await
+        .unwrap()
+        .token;
     report.refused(
         "an agent gets by another what it was never granted",
         "NOT_GRANTED",
@@ -211,7 +218,7 @@ async fn more_than_lent(scene: &Scene, report: &mut Report, (searcher, lent): (&
 }
 
 /// Tries to exceed the maximum delegation depth.
-async fn too_far(scene: &Scene, report: &mut Report, planner: &Agent) {
+async fn too_far(scene: &Fixture, report: &mut Report, planner: &Agent) {
     let cluster = &scene.cluster;
     let mut chain = Vec::new();
     for number in 0..10 {
@@ -220,10 +227,14 @@ async fn too_far(scene: &Scene, report: &mut Report, planner: &Agent) {
     let clients: Vec<_> = chain.iter().map(|agent| scene.patient(agent)).collect();
     let first = scene.patient(planner);
 
-    let mut token = first.mint(wanted_for(&chain[0].id)).await.unwrap().token;
+    let mut token = first
+        .mint(mint_request_for(&chain[0].id))
+        .await
+        .unwrap()
+        .token;
     let mut longest = None;
     for (client, next) in clients.iter().zip(chain.iter().skip(1)) {
-        match client.exchange(&token, wanted_for(&next.id)).await {
+        match client.exchange(&token, mint_request_for(&next.id)).await {
             Ok(minted) => token = minted.token,
             refused => {
                 longest = Some(refused);
@@ -238,8 +249,14 @@ async fn too_far(scene: &Scene, report: &mut Report, planner: &Agent) {
         &refused,
     );
 
-    let back = first.mint(wanted_for(&chain[0].id)).await.unwrap().token;
-    let back = clients[0].exchange(&back, wanted_for(&planner.id)).await;
+    let back = first
+        .mint(mint_request_for(&chain[0].id))
+        .await
+        .unwrap()
+        .token;
+    let back = clients[0]
+        .exchange(&back, mint_request_for(&planner.id))
+        .await;
     report.refused(
         "two agents delegate to each other",
         "AGENT_IN_CHAIN",
@@ -254,10 +271,10 @@ async fn too_far(scene: &Scene, report: &mut Report, planner: &Agent) {
     report.refused(
         "an agent delegates, and its grant says that it may not",
         "DELEGATION_NOT_GRANTED",
-        &clients[8].mint(wanted_for(&chain[0].id)).await,
+        &clients[8].mint(mint_request_for(&chain[0].id)).await,
     );
     let token = clients[9]
-        .mint(wanted_for(&chain[0].id))
+        .mint(mint_request_for(&chain[0].id))
         .await
         .unwrap()
         .token;
@@ -265,13 +282,15 @@ async fn too_far(scene: &Scene, report: &mut Report, planner: &Agent) {
     report.refused(
         "an agent hands on what was lent to it alone",
         "DELEGATION_TOO_DEEP",
-        &clients[0].exchange(&token, wanted_for(&chain[1].id)).await,
+        &clients[0]
+            .exchange(&token, mint_request_for(&chain[1].id))
+            .await,
     );
 }
 
 /// Tries to use a delegation chain after one of its links was revoked or suspended.
 async fn ended(
-    scene: &Scene,
+    scene: &Fixture,
     report: &mut Report,
     (planner, searcher): (&Agent, &Agent),
     acting: &str,
@@ -282,7 +301,7 @@ async fn ended(
     };
     let lent = scene
         .patient(planner)
-        .mint(wanted_for(&searcher.id))
+        .mint(mint_request_for(&searcher.id))
         .await
         .unwrap();
     let derived = exchange(&scene.patient(searcher), &lent.token)
@@ -311,7 +330,7 @@ async fn ended(
 
     let lent = scene
         .patient(planner)
-        .mint(wanted_for(&searcher.id))
+        .mint(mint_request_for(&searcher.id))
         .await
         .unwrap();
     suspend(&operator, Subject::Agent(planner.id.clone())).await;
@@ -319,7 +338,7 @@ async fn ended(
         let what = format!("an agent acts for a suspended one at node {}", node + 1);
         let is_right = refused.as_deref() == Some("AGENT_REVOKED");
         report.holds(&what, is_right, &|| format!("{refused:?}"));
-        let client = cluster.client(&[node], Some(searcher.identity()), patient());
+        let client = cluster.client(&[node], Some(searcher.identity()), long_retries());
         let what = format!(
             "an agent begins to act for a suspended one at node {}",
             node + 1
@@ -329,7 +348,7 @@ async fn ended(
     }
     suspend(&operator, Subject::Agent(searcher.id.clone())).await;
     let other = scene.patient(&scene.alice);
-    let lent = other.mint(wanted_for(&searcher.id)).await.unwrap();
+    let lent = other.mint(mint_request_for(&searcher.id)).await.unwrap();
     report.refused(
         "a suspended agent acts for another",
         "AGENT_SUSPENDED",

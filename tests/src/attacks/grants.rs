@@ -2,10 +2,10 @@
 
 use chancery_client::v1;
 
-use super::{Report, Scene};
-use crate::agent::{AUDIENCE, Agent, wanted};
+use super::{Fixture, Report};
+use crate::agent::{AUDIENCE, Agent, mint_request};
 
-pub(super) async fn run(scene: &Scene, report: &mut Report) {
+pub(super) async fn run(scene: &Fixture, report: &mut Report) {
     let agent = Agent::register(&scene.cluster, "limited").await;
     let client = scene.patient(&agent);
     let tool = |name: &str, most: Option<u64>| v1::ToolCalls {
@@ -22,20 +22,20 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     };
     let only = |calls: Vec<v1::ToolCalls>| v1::MintRequest {
         tool_calls: calls,
-        ..wanted()
+        ..mint_request()
     };
     for (what, reason, conditions, request) in [
         (
             "an agent mints before its grant begins",
             "GRANT_NOT_IN_FORCE",
             "from=1h",
-            wanted(),
+            mint_request(),
         ),
         (
             "an agent mints after its grant has ended",
             "GRANT_NOT_IN_FORCE",
             "until=2025-01-31T00:00:00Z",
-            wanted(),
+            mint_request(),
         ),
         (
             "an agent uses a tool that its grant does not name",
@@ -61,7 +61,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
         report.refused(what, reason, &client.mint(request).await);
     }
     // A request without restrictions inherits those of the grant.
-    let token = client.mint(wanted()).await.unwrap().token;
+    let token = client.mint(mint_request()).await.unwrap().token;
     let claims: serde_json::Value =
         jsonwebtoken::dangerous::insecure_decode_claims(&token).unwrap();
     let limits = claims["authorization_details"].to_string();
@@ -72,7 +72,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     );
     let ending = format!("{AUDIENCE} ledger:read until=30s");
     scene.operate(&["agent", "update", "limited", "--grant", &ending]);
-    let minted = client.mint(wanted()).await.unwrap();
+    let minted = client.mint(mint_request()).await.unwrap();
     let latest = crate::platform::now_s() + 31;
     report.holds(
         "a token outlives the grant that it was minted under",

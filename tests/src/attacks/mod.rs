@@ -17,7 +17,7 @@ use std::fmt::Debug;
 
 use chancery_client::Error;
 
-use scene::Scene;
+use scene::Fixture;
 
 /// The outcomes.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ pub struct Report {
 /// Runs all attacks. Legitimate requests run as controls, so that a cluster that refuses everything
 /// does not pass.
 pub async fn run() -> Report {
-    let scene = Scene::set().await;
+    let scene = Fixture::set().await;
     let mut report = Report::default();
     secrets::run(&scene, &mut report).await;
     platforms::run(&scene, &mut report).await;

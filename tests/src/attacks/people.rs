@@ -4,19 +4,19 @@ use chancery_client::v1;
 use serde_json::{Value, json};
 use v1::subject::Subject;
 
-use super::{Report, Scene};
+use super::{Fixture, Report};
 use crate::{
-    agent::{AUDIENCE, Agent, wanted},
-    cluster::patient,
+    agent::{AUDIENCE, Agent, mint_request},
+    cluster::long_retries,
     delegation::{exchange, signed_in, trust_people},
-    platform::{Platform, now_s},
+    platform::{IdentityProvider, now_s},
     stop::suspend,
     verify::verdict,
 };
 
-pub(super) async fn run(scene: &Scene, report: &mut Report) {
+pub(super) async fn run(scene: &Fixture, report: &mut Report) {
     let cluster = &scene.cluster;
-    let company = Platform::start().await;
+    let company = IdentityProvider::start().await;
     let assistant = Agent::register(cluster, "assistant").await;
     trust_people(cluster, &company, "assistant");
     let client = scene.patient(&assistant);
@@ -30,34 +30,34 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
         "MAY_NOT_ACT",
         &exchange(&stranger, &ann).await,
     );
-    let changed = |platform: &Platform, change: &dyn Fn(&mut Value)| {
+    let changed = |platform: &IdentityProvider, change: &dyn Fn(&mut Value)| {
         let mut claims: Value = jsonwebtoken::dangerous::insecure_decode_claims(&ann).unwrap();
         change(&mut claims);
         platform.sign(&claims)
     };
-    let other = Platform::start().await;
+    let other = IdentityProvider::start().await;
     let invalid = "PLATFORM_TOKEN_INVALID";
     for (what, reason, token) in [
         (
             "an agent signs in somebody itself",
             invalid,
-            changed(&other, &|it| it["sub"] = "root".into()),
+            changed(&other, &|claims| claims["sub"] = "root".into()),
         ),
         (
             "an agent uses what a person got at another application",
             invalid,
-            changed(&company, &|it| it["aud"] = "another-app".into()),
+            changed(&company, &|claims| claims["aud"] = "another-app".into()),
         ),
         (
             "an agent acts for a person who signed in long ago",
             invalid,
-            changed(&company, &|it| it["exp"] = (now_s() - 120).into()),
+            changed(&company, &|claims| claims["exp"] = (now_s() - 120).into()),
         ),
         (
             "an agent acts for nobody",
             "PLATFORM_AGENT",
-            changed(&company, &|it| {
-                it.as_object_mut().unwrap().remove("sub");
+            changed(&company, &|claims| {
+                claims.as_object_mut().unwrap().remove("sub");
             }),
         ),
         (
@@ -69,8 +69,8 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
         report.refused(what, reason, &exchange(&client, &token).await);
     }
     // `may_act` of one agent does not help another.
-    let named = changed(&company, &|it| {
-        it["may_act"] = json!({ "sub": scene.mallory.id })
+    let named = changed(&company, &|claims| {
+        claims["may_act"] = json!({ "sub": scene.mallory.id })
     });
     report.refused(
         "an agent uses a token that names another as its actor",
@@ -86,7 +86,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
 
     let write = v1::MintRequest {
         scopes: vec!["ledger:write".to_owned()],
-        ..wanted()
+        ..mint_request()
     };
     report.refused(
         "an agent does for a person what the person may not do",
@@ -97,7 +97,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     scene.operate(&["grant-set", "put", "staff", "--grant", &grant]);
     let admin = v1::MintRequest {
         scopes: vec!["admin:all".to_owned()],
-        ..wanted()
+        ..mint_request()
     };
     report.refused(
         "an agent does for a person what it may not do itself",
@@ -116,7 +116,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
         );
         let is_right = refused.as_deref() == Some("AGENT_REVOKED");
         report.holds(&what, is_right, &|| format!("{refused:?}"));
-        let client = cluster.client(&[node], Some(assistant.identity()), patient());
+        let client = cluster.client(&[node], Some(assistant.identity()), long_retries());
         let what = format!(
             "an agent begins to act for a suspended person at node {}",
             node + 1
@@ -126,7 +126,12 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
 }
 
 /// Tries impersonation with a person's name that resembles another principal's.
-async fn named_like_others(scene: &Scene, report: &mut Report, company: &Platform, agent: &Agent) {
+async fn named_like_others(
+    scene: &Fixture,
+    report: &mut Report,
+    company: &IdentityProvider,
+    agent: &Agent,
+) {
     let client = scene.patient(agent);
     for (what, subject) in [
         ("a person is called like a path to another", "../people/bob"),

@@ -7,11 +7,11 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
 use v1::subject::Subject;
 
-use super::{Report, Scene};
+use super::{Fixture, Report};
 use crate::{
     agent::mint,
     cluster::ISSUER,
-    platform::{KEY_ID, Platform, now_s},
+    platform::{IdentityProvider, KEY_ID, now_s},
     stop::suspend,
 };
 
@@ -30,7 +30,7 @@ fn altered(token: &str, alter: impl FnOnce(&mut Value)) -> String {
     format!("{}.{payload}.{}", parts[0], parts[2])
 }
 
-pub(super) async fn run(scene: &Scene, report: &mut Report) {
+pub(super) async fn run(scene: &Fixture, report: &mut Report) {
     let token = scene.pod_token("p1");
     let process = scene.process();
     let instance = process.enrol_by_platform(&token, "").await.unwrap();
@@ -79,7 +79,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
 }
 
 /// Tries tokens without a valid signature from the identity provider.
-async fn forged(scene: &Scene, report: &mut Report) {
+async fn forged(scene: &Fixture, report: &mut Report) {
     let token = scene.token_of("forged", "dev", "intern");
     let become_billing = |claims: &mut Value| {
         claims["kubernetes.io"]["namespace"] = "prod".into();
@@ -87,7 +87,7 @@ async fn forged(scene: &Scene, report: &mut Report) {
     };
     let mut claims = claims_of(&token);
     become_billing(&mut claims);
-    let stranger = Platform::start().await;
+    let stranger = IdentityProvider::start().await;
     let by_hash = |secret: &[u8]| {
         let header = Header {
             kid: Some(KEY_ID.to_owned()),
@@ -146,7 +146,7 @@ async fn forged(scene: &Scene, report: &mut Report) {
 
 /// Tokens that the identity provider signed, and that are not for this cluster, this agent or this
 /// time.
-async fn made_for_others(scene: &Scene, report: &mut Report) {
+async fn made_for_others(scene: &Fixture, report: &mut Report) {
     let platform = &scene.platform;
     let now = now_s();
     let changed = |change: &dyn Fn(&mut Value)| {
@@ -158,44 +158,44 @@ async fn made_for_others(scene: &Scene, report: &mut Report) {
         (
             "a token for another service enrols",
             INVALID,
-            changed(&|it| it["aud"] = "https://vault.example".into()),
+            changed(&|claims| claims["aud"] = "https://vault.example".into()),
         ),
         (
             "a token that others accept too enrols",
             INVALID,
-            changed(&|it| it["aud"] = json!([ISSUER, "https://vault.example"])),
+            changed(&|claims| claims["aud"] = json!([ISSUER, "https://vault.example"])),
         ),
         (
             "a token for nobody enrols",
             INVALID,
-            changed(&|it| it["aud"] = Value::Null),
+            changed(&|claims| claims["aud"] = Value::Null),
         ),
         (
             "an expired token enrols",
             INVALID,
-            changed(&|it| it["exp"] = (now - 120).into()),
+            changed(&|claims| claims["exp"] = (now - 120).into()),
         ),
         (
             "a token of tomorrow enrols",
             INVALID,
-            changed(&|it| it["nbf"] = (now + 86_400).into()),
+            changed(&|claims| claims["nbf"] = (now + 86_400).into()),
         ),
         (
             "a token that never expires enrols",
             INVALID,
-            changed(&|it| {
-                it.as_object_mut().unwrap().remove("exp");
+            changed(&|claims| {
+                claims.as_object_mut().unwrap().remove("exp");
             }),
         ),
         (
             "a token of ten years enrols",
             INVALID,
-            changed(&|it| it["exp"] = (now + 315_360_000).into()),
+            changed(&|claims| claims["exp"] = (now + 315_360_000).into()),
         ),
         (
             "a token of another issuer enrols",
             "PLATFORM_UNKNOWN",
-            changed(&|it| it["iss"] = "https://other.example".into()),
+            changed(&|claims| claims["iss"] = "https://other.example".into()),
         ),
         (
             "another service account enrols",
@@ -205,21 +205,21 @@ async fn made_for_others(scene: &Scene, report: &mut Report) {
         (
             "a claim beside the right one counts",
             "PLATFORM_NO_RULE",
-            changed(&|it| {
-                it["kubernetes.io"]["namespace"] = "dev".into();
-                it["/kubernetes.io/namespace"] = "prod".into();
-                it["namespace"] = "prod".into();
+            changed(&|claims| {
+                claims["kubernetes.io"]["namespace"] = "dev".into();
+                claims["/kubernetes.io/namespace"] = "prod".into();
+                claims["namespace"] = "prod".into();
             }),
         ),
         (
             "a list with the right value counts",
             "PLATFORM_NO_RULE",
-            changed(&|it| it["kubernetes.io"]["namespace"] = json!(["prod"])),
+            changed(&|claims| claims["kubernetes.io"]["namespace"] = json!(["prod"])),
         ),
         (
             "the right name in other letters counts",
             "PLATFORM_NO_RULE",
-            changed(&|it| it["kubernetes.io"]["namespace"] = "Prod".into()),
+            changed(&|claims| claims["kubernetes.io"]["namespace"] = "Prod".into()),
         ),
     ] {
         let answer = scene.process().enrol_by_platform(&token, "").await;

@@ -9,10 +9,10 @@ use chancery_client::{
 use chancery_credential::P256SigningKey;
 use serde_json::{Value, json};
 
-use super::{Report, Scene};
+use super::{Fixture, Report};
 use crate::{
-    agent::{AUDIENCE, wanted},
-    delegation::wanted_for,
+    agent::{AUDIENCE, mint_request},
+    delegation::mint_request_for,
     platform::now_s,
     service::Service,
     transaction_tokens::redeem,
@@ -21,11 +21,15 @@ use crate::{
 const URL: &str = "https://ledger.example/v1/accounts";
 const INVALID: &str = "INVALID_DPOP_PROOF";
 
-pub(super) async fn run(scene: &Scene, report: &mut Report) {
+pub(super) async fn run(scene: &Fixture, report: &mut Report) {
     let alice = scene.patient(&scene.alice);
     let service = scene.cluster.operator();
     let (key, other) = (DpopKey::generate().unwrap(), DpopKey::generate().unwrap());
-    let token = alice.mint_bound_to(&key, wanted()).await.unwrap().token;
+    let token = alice
+        .mint_bound_to(&key, mint_request())
+        .await
+        .unwrap()
+        .token;
     let with = async |proof: Option<String>| {
         let request = v1::RedeemRequest {
             token: token.clone(),
@@ -104,24 +108,24 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
             "a proof is changed after it was signed",
             format!(
                 "{header}.{}.{signature}",
-                changed(claims, &|it| it["iat"] = (now_s() - 20).into())
+                changed(claims, &|claims| claims["iat"] = (now_s() - 20).into())
             ),
         ),
         (
             "a proof needs no signature",
-            header_with(&|it| it["alg"] = "none".into()),
+            header_with(&|header| header["alg"] = "none".into()),
         ),
         (
             "a proof is signed with a secret",
-            header_with(&|it| it["alg"] = "HS256".into()),
+            header_with(&|header| header["alg"] = "HS256".into()),
         ),
         (
             "a proof is of another type",
-            header_with(&|it| it["typ"] = "JWT".into()),
+            header_with(&|header| header["typ"] = "JWT".into()),
         ),
         (
             "a proof brings a private key along",
-            header_with(&|it| it["jwk"]["d"] = json!("AA")),
+            header_with(&|header| header["jwk"]["d"] = json!("AA")),
         ),
         ("a token is its own proof", token.clone()),
     ] {
@@ -132,7 +136,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
 }
 
 /// Replays an intercepted request with its DPoP proof.
-async fn replayed(scene: &Scene, report: &mut Report, token: &str, proof: &str) {
+async fn replayed(scene: &Fixture, report: &mut Report, token: &str, proof: &str) {
     let service = Service::register(&scene.cluster, "accounts").await;
     let service = service.at(&scene.cluster, &[0, 1, 2]);
     let verifier = Verifier::follow(&service, VerifierConfig::default());
@@ -159,7 +163,7 @@ async fn replayed(scene: &Scene, report: &mut Report, token: &str, proof: &str) 
 
 /// Sends invalid DPoP proofs with mint requests.
 async fn to_the_cluster(
-    scene: &Scene,
+    scene: &Fixture,
     report: &mut Report,
     alice: &Client,
     (key, token): (&DpopKey, &str),
@@ -167,7 +171,7 @@ async fn to_the_cluster(
     let mint = async |proof: String| -> Result<_, Error> {
         let request = v1::MintRequest {
             dpop_proof: proof,
-            ..wanted()
+            ..mint_request()
         };
         alice.mint(request).await
     };
@@ -177,7 +181,7 @@ async fn to_the_cluster(
     for node in 0..3 {
         let request = v1::MintRequest {
             dpop_proof: proof(&nonce.url, Some(&nonce.nonce)),
-            ..wanted()
+            ..mint_request()
         };
         let client = scene.alice.at(&scene.cluster, &[node]);
         client.mint(request).await.unwrap();
@@ -213,14 +217,14 @@ async fn to_the_cluster(
     // Token exchange must not let others bypass a token's key binding.
     let lent = v1::MintRequest {
         dpop_proof: proof(&nonce.url, Some(&nonce.nonce)),
-        ..wanted_for(&scene.mallory.id)
+        ..mint_request_for(&scene.mallory.id)
     };
     let lent = alice.mint(lent).await.unwrap().token;
     let thief = DpopKey::generate().unwrap();
     let stranger = scene.process();
     let request = v1::ExchangeRequest {
         subject_token: lent,
-        request: Some(wanted()),
+        request: Some(mint_request()),
         subject_proof: thief.proof("POST", &nonce.url, None, Some(&nonce.nonce)),
     };
     report.refused(

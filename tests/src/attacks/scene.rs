@@ -7,24 +7,24 @@ use chancery_client::{Client, Identity};
 use crate::{
     agent::Agent,
     chancery::{json, succeed},
-    cluster::{Cluster, ISSUER, impatient, patient},
-    platform::{Platform, now_s},
+    cluster::{Cluster, ISSUER, long_retries, short_retries},
+    platform::{IdentityProvider, now_s},
     until::until,
 };
 
 /// Three nodes that trust an identity provider and certify agents.
-pub(super) struct Scene {
+pub(super) struct Fixture {
     pub(super) cluster: Cluster,
-    pub(super) platform: Platform,
+    pub(super) platform: IdentityProvider,
     /// A registered agent, whose key was stolen or who misbehaves.
     pub(super) mallory: Agent,
     /// A legitimate agent, the victim.
     pub(super) alice: Agent,
 }
 
-impl Scene {
+impl Fixture {
     pub(super) async fn set() -> Self {
-        let platform = Platform::start().await;
+        let platform = IdentityProvider::start().await;
         let cluster = Cluster::of(3).await;
         let scene = Self {
             mallory: Agent::register(&cluster, "mallory").await,
@@ -44,11 +44,12 @@ impl Scene {
 
     /// A client with this identity, which retries transient refusals only briefly.
     pub(super) fn caller(&self, identity: Identity) -> Client {
-        self.cluster.client(&[0, 1, 2], Some(identity), impatient())
+        self.cluster
+            .client(&[0, 1, 2], Some(identity), short_retries())
     }
 
     pub(super) fn patient(&self, agent: &Agent) -> Client {
-        (self.cluster).client(&[0, 1, 2], Some(agent.identity()), patient())
+        (self.cluster).client(&[0, 1, 2], Some(agent.identity()), long_retries())
     }
 
     /// Runs a CLI command as the operator.

@@ -5,7 +5,7 @@ use chancery_credential::SecretHash;
 use futures::future::join_all;
 use v1::subject::Subject;
 
-use super::{Report, Scene};
+use super::{Fixture, Report};
 use crate::{
     agent::mint,
     chancery::json,
@@ -14,7 +14,7 @@ use crate::{
     until::until,
 };
 
-pub(super) async fn run(scene: &Scene, report: &mut Report) {
+pub(super) async fn run(scene: &Fixture, report: &mut Report) {
     let cluster = &scene.cluster;
     let worker = keyless_agent(cluster, "worker").await;
     let used = secret(cluster, &worker).await;
@@ -32,7 +32,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
         let thief = cluster.client(
             &[node],
             Some(Identity::generate().unwrap()),
-            crate::cluster::impatient(),
+            crate::cluster::short_retries(),
         );
         let answer = thief.enrol(&used, "").await;
         let what = format!("a used secret enrols at node {}", node + 1);
@@ -44,7 +44,11 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
         let (thief, raced) = (scene.process(), raced.clone());
         async move { thief.enrol(&raced, "").await.is_ok() }
     });
-    let enrolled = join_all(thieves).await.into_iter().filter(|it| *it).count();
+    let enrolled = join_all(thieves)
+        .await
+        .into_iter()
+        .filter(|succeeded| *succeeded)
+        .count();
     report.holds(
         "three processes enrol at once with one secret",
         enrolled == 1,
@@ -137,7 +141,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
 }
 
 /// An attacker uses a stolen exclusive key, which is reserved for one run of a program.
-async fn key_of_one_run(scene: &Scene, report: &mut Report, agent: &str) {
+async fn key_of_one_run(scene: &Fixture, report: &mut Report, agent: &str) {
     let key = Identity::generate().unwrap();
     let again =
         || Identity::from_pem(&key.private_key_pem(), Some(&key.certificate_pem())).unwrap();
@@ -196,7 +200,7 @@ async fn begin_run(client: &Client, former: u64, number: u64) -> Result<(), Erro
 }
 
 /// An attacker uses a copy of the directory in which a program stores its key.
-async fn copied_key(scene: &Scene, report: &mut Report, agent: &str) {
+async fn copied_key(scene: &Fixture, report: &mut Report, agent: &str) {
     let program = scene.process();
     let enrolled = secret(&scene.cluster, agent).await;
     program.enrol(&enrolled, "").await.unwrap();

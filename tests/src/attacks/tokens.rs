@@ -4,14 +4,19 @@ use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use chancery_client::{Client, v1};
 use serde_json::{Value, json};
 
-use super::{Report, Scene};
+use super::{Fixture, Report};
 use crate::{
-    agent::{AUDIENCE, Agent, mint, wanted},
+    agent::{AUDIENCE, Agent, mint, mint_request},
     cluster::Cluster,
 };
 
 /// Why a node refuses a token; `None` when it is valid.
-async fn verdict(scene: &Scene, token: &str, audience: &str, presenter: &Agent) -> Option<String> {
+async fn verdict(
+    scene: &Fixture,
+    token: &str,
+    audience: &str,
+    presenter: &Agent,
+) -> Option<String> {
     let request = v1::VerifyRequest {
         token: token.to_owned(),
         audience: audience.to_owned(),
@@ -59,14 +64,14 @@ fn with_header(token: &str, change: impl FnOnce(&mut Value)) -> String {
     )
 }
 
-pub(super) async fn run(scene: &Scene, report: &mut Report) {
+pub(super) async fn run(scene: &Fixture, report: &mut Report) {
     let alice = scene.patient(&scene.alice);
     let ecdsa = "https://ledger.example/ecdsa";
     scene.operate(&["audience", "put", ecdsa, "--algorithm", "ES256"]);
     let eddsa = mint(&alice).await.unwrap().token;
     let request = v1::MintRequest {
         audience: ecdsa.to_owned(),
-        ..wanted()
+        ..mint_request()
     };
     let es256 = crate::until::until("a token was signed by ES256", || async {
         let minted = alice.mint(request.clone()).await.ok()?.token;
@@ -86,7 +91,10 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     // Each issuer has a key for either algorithm.
     let other_kid = |token: &str| {
         let own = kid(token).unwrap();
-        let pairs = keys.issuers.iter().map(|it| (&it.key_id, &it.p256_key_id));
+        let pairs = keys
+            .issuers
+            .iter()
+            .map(|issuer| (&issuer.key_id, &issuer.p256_key_id));
         let mut pairs = pairs.flat_map(|(eddsa, es256)| [(eddsa, es256), (es256, eddsa)]);
         let (_, other) = pairs.find(|(kid, _)| **kid == own).unwrap();
         other.clone()
@@ -104,37 +112,37 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
         (
             "a token says that another algorithm signed it",
             "BAD_SIGNATURE",
-            with_header(&eddsa, |it| it["alg"] = "ES256".into()),
+            with_header(&eddsa, |header| header["alg"] = "ES256".into()),
             AUDIENCE,
         ),
         (
             "a token names the other key of its issuer",
             "BAD_SIGNATURE",
-            with_header(&eddsa, |it| it["kid"] = json!(other_kid(&eddsa))),
+            with_header(&eddsa, |header| header["kid"] = json!(other_kid(&eddsa))),
             AUDIENCE,
         ),
         (
             "an ES256 token names the other key of its issuer",
             "BAD_SIGNATURE",
-            with_header(&es256, |it| it["kid"] = json!(other_kid(&es256))),
+            with_header(&es256, |header| header["kid"] = json!(other_kid(&es256))),
             ecdsa,
         ),
         (
             "a token names a key that nobody has",
             "WRONG_TOKEN_ID",
-            with_header(&eddsa, |it| it["kid"] = json!(unknown_kid)),
+            with_header(&eddsa, |header| header["kid"] = json!(unknown_kid)),
             AUDIENCE,
         ),
         (
             "an ES256 token needs no signature",
             "MALFORMED",
-            with_header(&es256, |it| it["alg"] = "none".into()),
+            with_header(&es256, |header| header["alg"] = "none".into()),
             ecdsa,
         ),
         (
             "a token brings its own key along",
             "MALFORMED",
-            with_header(&eddsa, |it| it["jwk"] = json!({ "kty": "OKP" })),
+            with_header(&eddsa, |header| header["jwk"] = json!({ "kty": "OKP" })),
             AUDIENCE,
         ),
         (
@@ -146,32 +154,32 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
         (
             "an agent writes itself into a token as its actor",
             "BAD_SIGNATURE",
-            with_claims(&eddsa, |it| {
-                it["act"] = json!({ "sub": me });
-                it["client_id"] = json!(me);
+            with_claims(&eddsa, |claims| {
+                claims["act"] = json!({ "sub": me });
+                claims["client_id"] = json!(me);
             }),
             AUDIENCE,
         ),
         (
             "an agent acts for itself, who acts for itself",
             "BAD_SIGNATURE",
-            with_claims(&eddsa, |it| {
-                it["act"] = json!({ "sub": me, "act": { "sub": me, "act": { "sub": me } } });
-                it["client_id"] = json!(me);
+            with_claims(&eddsa, |claims| {
+                claims["act"] = json!({ "sub": me, "act": { "sub": me, "act": { "sub": me } } });
+                claims["client_id"] = json!(me);
             }),
             AUDIENCE,
         ),
         (
             "a token is bound to two things, and one is proved",
             "MALFORMED",
-            with_claims(&eddsa, |it| it["cnf"]["jkt"] = json!(unknown_kid)),
+            with_claims(&eddsa, |claims| claims["cnf"]["jkt"] = json!(unknown_kid)),
             AUDIENCE,
         ),
         (
             "a token is bound to nothing any more",
             "BAD_SIGNATURE",
-            with_claims(&eddsa, |it| {
-                it.as_object_mut().unwrap().remove("cnf");
+            with_claims(&eddsa, |claims| {
+                claims.as_object_mut().unwrap().remove("cnf");
             }),
             AUDIENCE,
         ),
@@ -202,7 +210,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
 }
 
 /// A cluster with the same issuer URL, and an agent with the same name.
-async fn another_cluster(scene: &Scene, report: &mut Report) {
+async fn another_cluster(scene: &Fixture, report: &mut Report) {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "alice").await;
     let token = mint(&agent.at(&cluster, &[0])).await.unwrap().token;

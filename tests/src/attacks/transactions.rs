@@ -4,15 +4,15 @@ use chancery_client::{Client, v1};
 use chancery_credential::Transaction;
 use futures::future::join_all;
 
-use super::{Report, Scene};
+use super::{Fixture, Report};
 use crate::{
-    agent::wanted,
+    agent::mint_request,
     service::Service,
     transaction_tokens::{TARGET, message, redeem, redemption, token_for, transfer},
     verify::verdict,
 };
 
-pub(super) async fn run(scene: &Scene, report: &mut Report) {
+pub(super) async fn run(scene: &Fixture, report: &mut Report) {
     let cluster = &scene.cluster;
     let alice = scene.patient(&scene.alice);
     let ledger = Service::register(cluster, "ledger").await;
@@ -27,7 +27,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
             .unwrap(),
         None
     );
-    let plain = alice.mint(wanted()).await.unwrap().token;
+    let plain = alice.mint(mint_request()).await.unwrap().token;
     for (what, reason, token, transaction) in [
         (
             "a token for one request is used with another method",
@@ -89,7 +89,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     let long = v1::MintRequest {
         transaction: Some(message(transfer().once())),
         ttl_seconds: 300,
-        ..wanted()
+        ..mint_request()
     };
     report.refused(
         "a token that counts once waits for minutes",
@@ -114,7 +114,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
 }
 
 /// Tries to redeem a single-use token more than once.
-async fn twice(scene: &Scene, report: &mut Report, alice: &Client, nodes: &[Client]) {
+async fn twice(scene: &Fixture, report: &mut Report, alice: &Client, nodes: &[Client]) {
     let alices = scene.alice.identity().certificate_thumbprint();
     let request = |token: &str, transaction| redemption(token, transaction, alices);
     let once = token_for(alice, transfer().once()).await;
@@ -170,7 +170,7 @@ async fn twice(scene: &Scene, report: &mut Report, alice: &Client, nodes: &[Clie
 
     let revoked = alice.mint(v1::MintRequest {
         transaction: Some(message(transfer().once())),
-        ..wanted()
+        ..mint_request()
     });
     let revoked = revoked.await.unwrap();
     let id = &revoked.token_id;

@@ -303,7 +303,10 @@ impl State {
     /// Records the head of a request, and returns its position in `requests`.
     pub fn record(&self, label: &str, request: &Request<Body>) -> usize {
         self.count(label, |seen| seen.requests += 1);
-        let host = request.headers().get("host").map(|it| it.to_str().unwrap());
+        let host = request
+            .headers()
+            .get("host")
+            .map(|value| value.to_str().unwrap());
         let authority = request.uri().authority().map(|it| it.as_str());
         let mut requests = self.requests.lock();
         requests.push(Received {

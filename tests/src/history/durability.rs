@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Complaint, Deed, History, Moment, Operation, Subject, Verb, Verdict};
+use super::{History, Moment, Operation, OperationKind, Subject, Verb, Verdict, ViolationKind};
 
 pub(super) fn judge(history: &History, verdict: &mut Verdict) {
     revisions(history, verdict);
@@ -18,7 +18,7 @@ fn revisions(history: &History, verdict: &mut Verdict) {
         };
         if let Some(other) = given.insert(revision, operation) {
             verdict.complain(
-                Complaint::RevisionTwice,
+                ViolationKind::RevisionTwice,
                 format!(
                     "revision {revision} is {:?} and {:?}",
                     other.deed, operation.deed
@@ -49,13 +49,13 @@ fn changes(history: &History) -> BTreeMap<&str, Changes> {
     let mut all: BTreeMap<&str, Changes> = BTreeMap::new();
     for operation in &history.operations {
         let (agent, outcome, suspends) = match &operation.deed {
-            Deed::Registered { agent, outcome } => (agent, outcome, None),
-            Deed::Ended {
+            OperationKind::Registered { agent, outcome } => (agent, outcome, None),
+            OperationKind::Ended {
                 subject: Subject::Agent(agent),
                 verb: Verb::Suspend,
                 outcome,
             } => (agent, outcome, Some(true)),
-            Deed::Ended {
+            OperationKind::Ended {
                 subject: Subject::Agent(agent),
                 verb: Verb::Remove,
                 outcome,
@@ -65,7 +65,7 @@ fn changes(history: &History) -> BTreeMap<&str, Changes> {
                 }
                 continue;
             }
-            Deed::Resumed {
+            OperationKind::Resumed {
                 subject: Subject::Agent(agent),
                 outcome,
             } => (agent, outcome, Some(false)),
@@ -92,7 +92,7 @@ fn changes(history: &History) -> BTreeMap<&str, Changes> {
 fn registrations(history: &History, verdict: &mut Verdict) {
     let changes = changes(history);
     for operation in &history.operations {
-        let (Deed::Read { agent, found }, Some(seen), Some(ended)) =
+        let (OperationKind::Read { agent, found }, Some(seen), Some(ended)) =
             (&operation.deed, operation.seen, operation.ended)
         else {
             continue;
@@ -120,7 +120,7 @@ fn registrations(history: &History, verdict: &mut Verdict) {
         };
         if lost {
             verdict.complain(
-                Complaint::LostWrite,
+                ViolationKind::LostWrite,
                 format!(
                     "{:?} found {found:?} of {agent} in revision {}: registered at {:?}, \
                      suspended: {expected}",

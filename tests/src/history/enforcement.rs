@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
-    Complaint, Deed, History, Moment, Operation, Outcome, Place, Promises, Subject, Verb, Verdict,
-    horizon::Horizon,
+    Guarantees, History, Moment, Operation, OperationKind, Outcome, Responder, Subject, Verb,
+    Verdict, ViolationKind, horizon::Horizon,
 };
 
 /// The subjects that cover a token, and the revision at which it was minted.
@@ -17,9 +17,9 @@ struct Facts<'a> {
 /// For each subject, the revisions that revoked its tokens, and the time from which each must be
 /// observed.
 #[derive(Default)]
-struct Ends(BTreeMap<Subject, Horizon>);
+struct Revocations(BTreeMap<Subject, Horizon>);
 
-impl Ends {
+impl Revocations {
     /// Collects the revocations whose verb is `relevant` and for which `when` returns a time.
     fn of(
         history: &History,
@@ -28,7 +28,7 @@ impl Ends {
     ) -> Self {
         let mut known: BTreeMap<Subject, Vec<(Moment, u64)>> = BTreeMap::new();
         for operation in &history.operations {
-            let Deed::Ended {
+            let OperationKind::Ended {
                 subject,
                 verb,
                 outcome,
@@ -72,15 +72,15 @@ fn later_by(span: Duration) -> impl Fn(Outcome, Moment) -> Option<Moment> {
     move |_, ended| Some(ended.after(span))
 }
 
-pub(super) fn judge(history: &History, promises: &Promises, verdict: &mut Verdict) {
+pub(super) fn judge(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {
     let facts = facts(history);
-    accepted(history, promises, &facts, verdict);
-    minted(history, promises, verdict);
+    accepted(history, guarantees, &facts, verdict);
+    minted(history, guarantees, verdict);
 }
 
 fn facts(history: &History) -> BTreeMap<&str, Facts<'_>> {
     let minted = history.operations.iter().filter_map(|operation| {
-        let Deed::Minted {
+        let OperationKind::Minted {
             token,
             agent,
             owner,
@@ -106,36 +106,36 @@ fn facts(history: &History) -> BTreeMap<&str, Facts<'_>> {
 
 fn accepted(
     history: &History,
-    promises: &Promises,
+    guarantees: &Guarantees,
     facts: &BTreeMap<&str, Facts<'_>>,
     verdict: &mut Verdict,
 ) {
     let any = |_: Verb| true;
     let nodes = [
         (
-            Complaint::AcceptedAfterEnforced,
-            Ends::of(history, any, enforced),
+            ViolationKind::AcceptedAfterEnforced,
+            Revocations::of(history, any, enforced),
         ),
         (
-            Complaint::AcceptedBeyondF,
-            Ends::of(history, any, later_by(promises.w())),
+            ViolationKind::AcceptedBeyondF,
+            Revocations::of(history, any, later_by(guarantees.w())),
         ),
     ];
-    let v = promises.v.mul_f64(promises.kappa);
+    let v = guarantees.v.mul_f64(guarantees.kappa);
     let verifiers = [
         (
-            Complaint::AcceptedAfterEnforced,
-            Ends::of(history, any, in_verifiers),
+            ViolationKind::AcceptedAfterEnforced,
+            Revocations::of(history, any, in_verifiers),
         ),
         (
-            Complaint::AcceptedBeyondV,
-            Ends::of(history, any, later_by(v)),
+            ViolationKind::AcceptedBeyondV,
+            Revocations::of(history, any, later_by(v)),
         ),
     ];
     // The same index of revocations, keyed by revision instead of by time.
     let by_state = by_revision(history);
     for operation in &history.operations {
-        let Deed::Accepted { token } = &operation.deed else {
+        let OperationKind::Accepted { token } = &operation.deed else {
             continue;
         };
         // Nothing is known about a token that is not of this history.
@@ -143,8 +143,8 @@ fn accepted(
             continue;
         };
         let laws = match operation.place {
-            Place::Verifier(_) => &verifiers,
-            Place::Node(_) | Place::Cluster => &nodes,
+            Responder::Verifier(_) => &verifiers,
+            Responder::Node(_) | Responder::Cluster => &nodes,
         };
         for (complaint, ends) in laws {
             if let Some((subject, revision)) = ends.revoked_by(facts, operation.begun) {
@@ -158,15 +158,15 @@ fn accepted(
         if let Some((subject, revision)) = state.and_then(|state| by_state.revoked_by(facts, state))
         {
             let description = description(operation, token, facts, subject, revision);
-            verdict.complain(Complaint::AcceptedAgainstState, description);
+            verdict.complain(ViolationKind::AcceptedAgainstState, description);
         }
     }
 }
 
-fn by_revision(history: &History) -> Ends {
+fn by_revision(history: &History) -> Revocations {
     let mut known: BTreeMap<Subject, Vec<(Moment, u64)>> = BTreeMap::new();
     for operation in &history.operations {
-        if let (Deed::Ended { subject, .. }, Some((revision, _))) =
+        if let (OperationKind::Ended { subject, .. }, Some((revision, _))) =
             (&operation.deed, operation.acknowledged())
         {
             let of_subject = known.entry(subject.clone()).or_default();
@@ -176,7 +176,7 @@ fn by_revision(history: &History) -> Ends {
     let horizons = known
         .into_iter()
         .map(|(subject, known)| (subject, Horizon::of(known)));
-    Ends(horizons.collect())
+    Revocations(horizons.collect())
 }
 
 fn description(
@@ -218,7 +218,7 @@ impl Resumes {
 fn resumes(history: &History) -> BTreeMap<&Subject, Resumes> {
     let mut all: BTreeMap<&Subject, Resumes> = BTreeMap::new();
     for operation in &history.operations {
-        let Deed::Resumed { subject, outcome } = &operation.deed else {
+        let OperationKind::Resumed { subject, outcome } = &operation.deed else {
             continue;
         };
         let resumes = all.entry(subject).or_default();
@@ -242,20 +242,20 @@ fn resumes(history: &History) -> BTreeMap<&Subject, Resumes> {
     all
 }
 
-fn minted(history: &History, promises: &Promises, verdict: &mut Verdict) {
+fn minted(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {
     let resumes = resumes(history);
     let laws = [
         (
-            Complaint::MintedAfterEnforced,
-            Ends::of(history, Verb::ends_minting, enforced),
+            ViolationKind::MintedAfterEnforced,
+            Revocations::of(history, Verb::ends_minting, enforced),
         ),
         (
-            Complaint::MintedBeyondF,
-            Ends::of(history, Verb::ends_minting, later_by(promises.w())),
+            ViolationKind::MintedBeyondF,
+            Revocations::of(history, Verb::ends_minting, later_by(guarantees.w())),
         ),
     ];
     for operation in &history.operations {
-        let Deed::Minted {
+        let OperationKind::Minted {
             token,
             agent,
             owner,

@@ -6,9 +6,11 @@
 //! first response said so of it or of a later one. A node that answers late because it was cut off
 //! from the leader does not count as late enforcement.
 
-use super::{Complaint, Deed, History, Moment, Operation, Outcome, Promises, Verdict};
+use super::{
+    Guarantees, History, Moment, Operation, OperationKind, Outcome, Verdict, ViolationKind,
+};
 
-pub(super) fn judge(history: &History, promises: &Promises, verdict: &mut Verdict) {
+pub(super) fn judge(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {
     let commits = Commits::of(history);
     let leaders = Leaders::of(history);
     let in_nodes = Commits::of_those(history, Outcome::is_enforced);
@@ -16,16 +18,16 @@ pub(super) fn judge(history: &History, promises: &Promises, verdict: &mut Verdic
         matches!(outcome, Outcome::EnforcedInVerifiers(_))
     });
     for operation in &history.operations {
-        let Deed::Ended {
+        let OperationKind::Ended {
             outcome, subject, ..
         } = &operation.deed
         else {
             continue;
         };
         let (revision, enforced, promised) = match outcome {
-            Outcome::Enforced(revision) => (revision, &in_nodes, promises.w()),
+            Outcome::Enforced(revision) => (revision, &in_nodes, guarantees.w()),
             Outcome::EnforcedInVerifiers(revision) => {
-                (revision, &in_verifiers, promises.w_in_verifiers())
+                (revision, &in_verifiers, guarantees.w_in_verifiers())
             }
             _ => continue,
         };
@@ -33,12 +35,12 @@ pub(super) fn judge(history: &History, promises: &Promises, verdict: &mut Verdic
             // No other command shows when this one was committed.
             continue;
         };
-        let led = leaders.latest(ended.after(promises.slack));
+        let led = leaders.latest(ended.after(guarantees.slack));
         let from = committed.max(led).max(operation.asked);
-        let by = from.after(promised).after(promises.slack);
+        let by = from.after(promised).after(guarantees.slack);
         if ended > by {
             verdict.complain(
-                Complaint::FenceLate,
+                ViolationKind::FenceLate,
                 format!(
                     "{subject:?}, revision {revision}: enforced {:?} after {from:?}, the later of \
                      its commit ({committed:?}), the latest leader ({led:?}) and its last try \
@@ -46,7 +48,7 @@ pub(super) fn judge(history: &History, promises: &Promises, verdict: &mut Verdic
                     ended.since(from),
                     operation.asked,
                     promised,
-                    promises.slack
+                    guarantees.slack
                 ),
             );
         }

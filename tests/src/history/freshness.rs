@@ -4,20 +4,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{
-    Complaint, Deed, History, Moment, Operation, Place, Promises, Verdict, horizon::Horizon,
+    Guarantees, History, Moment, Operation, OperationKind, Responder, Verdict, ViolationKind,
+    horizon::Horizon,
 };
 
 /// Ages are reported in whole milliseconds.
 const ROUNDED: Duration = Duration::from_millis(1);
 
-pub(super) fn judge(history: &History, promises: &Promises, verdict: &mut Verdict) {
-    ages(history, promises, verdict);
+pub(super) fn judge(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {
+    ages(history, guarantees, verdict);
     sessions(history, verdict);
 }
 
 /// A response to a request that began at `t` reports revision `r` and age `a`. Then everything that
 /// was acknowledged before `t - a·κ` is at or below `r`.
-fn ages(history: &History, promises: &Promises, verdict: &mut Verdict) {
+fn ages(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {
     let acknowledged = history
         .operations
         .iter()
@@ -30,10 +31,10 @@ fn ages(history: &History, promises: &Promises, verdict: &mut Verdict) {
         };
         let reaches = operation
             .asked
-            .before((age + ROUNDED).mul_f64(promises.kappa));
+            .before((age + ROUNDED).mul_f64(guarantees.kappa));
         if let Some(expected) = known.at(reaches).filter(|least| seen.revision < *least) {
             verdict.complain(
-                Complaint::OlderThanSaid,
+                ViolationKind::OlderThanSaid,
                 format!(
                     "{:?} reported revision {} and {age:?} for a request at {:?}: revision \
                      {expected} was acknowledged before",
@@ -42,13 +43,16 @@ fn ages(history: &History, promises: &Promises, verdict: &mut Verdict) {
             );
         }
         let bound = match operation.place {
-            Place::Verifier(_) => promises.v,
-            Place::Node(_) | Place::Cluster => promises.f,
+            Responder::Verifier(_) => guarantees.v,
+            Responder::Node(_) | Responder::Cluster => guarantees.f,
         };
-        let served = matches!(operation.deed, Deed::Accepted { .. } | Deed::Read { .. });
+        let served = matches!(
+            operation.deed,
+            OperationKind::Accepted { .. } | OperationKind::Read { .. }
+        );
         if served && age > bound + ROUNDED {
             verdict.complain(
-                Complaint::ServedStale,
+                ViolationKind::ServedStale,
                 format!(
                     "{:?} answered, {age:?} old, more than {bound:?}",
                     operation.place
@@ -78,7 +82,7 @@ fn sessions(history: &History, verdict: &mut Verdict) {
         for (begun, _, revision) in seen {
             if let Some(former) = known.at(begun).filter(|former| revision < *former) {
                 verdict.complain(
-                    Complaint::SessionWentBack,
+                    ViolationKind::SessionWentBack,
                     format!(
                         "session {session} saw revision {former}, and then revision {revision} in \
                          an operation that began later, at {begun:?}"

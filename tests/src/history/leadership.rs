@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Complaint, History, Moment, Report, Verdict};
+use super::{History, Moment, Report, Verdict, ViolationKind};
 
 pub(super) fn judge(history: &History, verdict: &mut Verdict) {
     leaders_go_forward(history, verdict);
@@ -19,7 +19,7 @@ fn leaders_go_forward(history: &History, verdict: &mut Verdict) {
         let (term, leader) = (report.term, report.leader);
         if (term, leader) < before && term == before.0 {
             verdict.complain(
-                Complaint::LeaderWentBack,
+                ViolationKind::LeaderWentBack,
                 format!(
                     "node {node} followed {} in term {term}, and then {leader}",
                     before.1
@@ -33,7 +33,7 @@ fn terms_go_forward(history: &History, verdict: &mut Verdict) {
     for (node, before, report) in later_than(history, |report| Some(report.term)) {
         if report.term < before {
             verdict.complain(
-                Complaint::TermWentBack,
+                ViolationKind::TermWentBack,
                 format!(
                     "node {node} was in term {before}, and then in {}",
                     report.term
@@ -67,7 +67,10 @@ fn later_than<'h, T: Ord + Copy + 'h>(
         reports.sort_unstable_by_key(|report| report.asked);
         let (mut before, mut greatest) = (0, None);
         for report in reports {
-            while let Some((_, said)) = answered.get(before).filter(|it| it.0 < report.asked) {
+            while let Some((_, said)) = answered
+                .get(before)
+                .filter(|earlier| earlier.0 < report.asked)
+            {
                 greatest = greatest.max(Some(*said));
                 before += 1;
             }
@@ -83,7 +86,7 @@ fn equal_states(history: &History, verdict: &mut Verdict) {
         let first = digests.entry(report.revision).or_insert(report);
         if first.digest != report.digest {
             verdict.complain(
-                Complaint::StatesDiffer,
+                ViolationKind::StatesDiffer,
                 format!(
                     "revision {}: {} on node {}, {} on node {}",
                     report.revision, first.digest, first.node, report.digest, report.node

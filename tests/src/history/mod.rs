@@ -67,7 +67,7 @@ fn nanoseconds(span: Duration) -> u64 {
 
 /// The node or verifier that handled an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Place {
+pub enum Responder {
     /// A node, by its number.
     Node(u64),
     /// A verifier of the SDK that follows `Watch`.
@@ -148,7 +148,7 @@ impl Outcome {
 
 /// What an operation did.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Deed {
+pub enum OperationKind {
     /// An agent was registered.
     Registered {
         /// The agent's id.
@@ -204,7 +204,7 @@ pub enum Deed {
     Asked,
 }
 
-impl Deed {
+impl OperationKind {
     const fn outcome(&self) -> Option<Outcome> {
         match self {
             Self::Registered { outcome, .. }
@@ -238,7 +238,7 @@ pub struct Operation {
     /// consistency token.
     pub session: u32,
     /// What answered.
-    pub place: Place,
+    pub place: Responder,
     /// When the client began it.
     pub begun: Moment,
     /// When the answered attempt was sent.
@@ -248,7 +248,7 @@ pub struct Operation {
     /// The state that the response is based on, when it names one.
     pub seen: Option<Seen>,
     /// What was done.
-    pub deed: Deed,
+    pub deed: OperationKind,
 }
 
 impl Operation {
@@ -290,7 +290,7 @@ pub struct History {
 
 /// The timing guarantees that a history is checked against.
 #[derive(Debug, Clone, Copy)]
-pub struct Promises {
+pub struct Guarantees {
     /// Freshness (F): how old a node's state may be.
     pub f: Duration,
     /// Verifier max age (V): how old a verifier's view may be.
@@ -304,7 +304,7 @@ pub struct Promises {
     pub slack: Duration,
 }
 
-impl Promises {
+impl Guarantees {
     /// W: the longest time until a committed revocation is enforced on every node.
     #[must_use]
     pub fn w(&self) -> Duration {
@@ -321,7 +321,7 @@ impl Promises {
 
 /// The rule that was broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Complaint {
+pub enum ViolationKind {
     /// A token was accepted by an operation that began after its revocation was enforced.
     AcceptedAfterEnforced,
     /// A node accepted a token more than `F·κ` after its revocation was acknowledged.
@@ -363,7 +363,7 @@ pub enum Complaint {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// The rule.
-    pub complaint: Complaint,
+    pub complaint: ViolationKind,
     /// A human-readable description.
     pub by: String,
 }
@@ -379,7 +379,7 @@ impl fmt::Display for Violation {
 struct Verdict(Vec<Violation>);
 
 impl Verdict {
-    fn complain(&mut self, complaint: Complaint, by: impl Into<String>) {
+    fn complain(&mut self, complaint: ViolationKind, by: impl Into<String>) {
         self.0.push(Violation {
             complaint,
             by: by.into(),
@@ -390,13 +390,13 @@ impl Verdict {
 impl History {
     /// All violations, in the order of the rules.
     #[must_use]
-    pub fn judge(&self, promises: &Promises) -> Vec<Violation> {
+    pub fn judge(&self, guarantees: &Guarantees) -> Vec<Violation> {
         let mut verdict = Verdict::default();
-        enforcement::judge(self, promises, &mut verdict);
-        freshness::judge(self, promises, &mut verdict);
+        enforcement::judge(self, guarantees, &mut verdict);
+        freshness::judge(self, guarantees, &mut verdict);
         durability::judge(self, &mut verdict);
-        fence::judge(self, promises, &mut verdict);
-        stops::judge(self, promises, &mut verdict);
+        fence::judge(self, guarantees, &mut verdict);
+        stops::judge(self, guarantees, &mut verdict);
         leadership::judge(self, &mut verdict);
         verdict.0
     }

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use super::{Complaint, Deed, History, Moment, Outcome, Promises, Subject, Verb, Verdict};
+use super::{
+    Guarantees, History, Moment, OperationKind, Outcome, Subject, Verb, Verdict, ViolationKind,
+};
 
-pub(super) fn judge(history: &History, promises: &Promises, verdict: &mut Verdict) {
+pub(super) fn judge(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {
     let (issued, resumed) = (issued(history), resumed(history));
     let mut disturbances = history.disturbances.clone();
     disturbances.sort_unstable();
     for operation in &history.operations {
-        let Deed::Ended {
+        let OperationKind::Ended {
             subject,
             verb: Verb::Suspend,
             outcome,
@@ -20,7 +22,7 @@ pub(super) fn judge(history: &History, promises: &Promises, verdict: &mut Verdic
         let begun = operation.begun;
         if *outcome == Outcome::Refused && operation.ended.is_some() {
             let description = format!("{subject:?}, requested at {begun:?}");
-            verdict.complain(Complaint::StopRefused, description);
+            verdict.complain(ViolationKind::StopRefused, description);
             continue;
         }
         // A suspension whose outcome the operator does not know counts until the subject is
@@ -29,20 +31,20 @@ pub(super) fn judge(history: &History, promises: &Promises, verdict: &mut Verdic
             Some(ended) => ended,
             None => first_after(resumed.get(subject), begun).unwrap_or(Moment(u64::MAX)),
         };
-        let due = due(begun, &disturbances, promises);
-        if let Some(issued) = first_after(issued.get(subject), due).filter(|it| *it < until) {
+        let due = due(begun, &disturbances, guarantees);
+        if let Some(issued) = first_after(issued.get(subject), due).filter(|time| *time < until) {
             let description = format!(
                 "{subject:?} was to be suspended from {begun:?} on, and by {due:?} at the latest; \
                  a mint that began at {issued:?} succeeded"
             );
-            verdict.complain(Complaint::IssuedBeforeLateStop, description);
+            verdict.complain(ViolationKind::IssuedBeforeLateStop, description);
         }
     }
 }
 
 /// When a suspension has to be enforced. Each disturbance before that restarts the time.
-fn due(begun: Moment, disturbances: &[Moment], promises: &Promises) -> Moment {
-    let bound = promises.stop + promises.slack;
+fn due(begun: Moment, disturbances: &[Moment], guarantees: &Guarantees) -> Moment {
+    let bound = guarantees.stop + guarantees.slack;
     let first = disturbances.partition_point(|moment| *moment <= begun);
     disturbances[first..]
         .iter()
@@ -59,7 +61,7 @@ fn due(begun: Moment, disturbances: &[Moment], promises: &Promises) -> Moment {
 fn issued(history: &History) -> BTreeMap<Subject, Vec<Moment>> {
     let mut issued: BTreeMap<Subject, Vec<Moment>> = BTreeMap::new();
     for operation in &history.operations {
-        if let Deed::Minted { agent, owner, .. } = &operation.deed {
+        if let OperationKind::Minted { agent, owner, .. } = &operation.deed {
             for subject in [
                 Subject::Agent(agent.clone()),
                 Subject::Owner(owner.clone()),
@@ -76,7 +78,7 @@ fn issued(history: &History) -> BTreeMap<Subject, Vec<Moment>> {
 fn resumed(history: &History) -> BTreeMap<Subject, Vec<Moment>> {
     let mut resumed: BTreeMap<Subject, Vec<Moment>> = BTreeMap::new();
     for operation in &history.operations {
-        if let Deed::Resumed { subject, .. } = &operation.deed {
+        if let OperationKind::Resumed { subject, .. } = &operation.deed {
             let of_subject = resumed.entry(subject.clone()).or_default();
             of_subject.push(operation.begun);
         }
@@ -93,6 +95,6 @@ fn sorted(mut moments: BTreeMap<Subject, Vec<Moment>>) -> BTreeMap<Subject, Vec<
 
 fn first_after(sorted: Option<&Vec<Moment>>, moment: Moment) -> Option<Moment> {
     let sorted = sorted?;
-    let next = sorted.partition_point(|it| *it <= moment);
+    let next = sorted.partition_point(|time| *time <= moment);
     sorted.get(next).copied()
 }

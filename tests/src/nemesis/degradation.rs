@@ -49,7 +49,7 @@ impl Rig {
         }
         disks.iter().for_each(|disk| disk.leave(LEFT_MIB));
         tokio::time::sleep(hold).await;
-        disks.iter().for_each(|disk| disk.make_room());
+        disks.iter().for_each(|disk| disk.free_space());
         for node in &mut self.cluster.nodes {
             assert_eq!(node.ended(), None, "{} runs", node.name);
         }

@@ -96,7 +96,7 @@ const SHORT: [Fault; 10] = [
 impl Fault {
     /// Whether the fault degrades nodes without stopping them. Such a fault lasts longer than the
     /// time limit for a suspension.
-    const fn is_unfit(self) -> bool {
+    const fn is_degradation(self) -> bool {
         matches!(
             self,
             Self::LeaderLosesLargePackets
@@ -167,7 +167,7 @@ pub fn plan(round: u64, steps: usize) -> Vec<Step> {
             fault,
             // A pause must outlast the read lease.
             hold: Duration::from_millis(rng.u64(2_500..5_000))
-                + if fault.is_unfit() {
+                + if fault.is_degradation() {
                     LONG
                 } else {
                     Duration::ZERO

@@ -12,7 +12,7 @@ use chancery_client::{Attempt, Client, Error, Idempotence, v1};
 use chancery_credential::ConsistencyToken;
 use tonic::{Response, Status};
 
-use crate::history::{Deed, History, Moment, Operation, Outcome, Place, Report, Seen};
+use crate::history::{History, Moment, Operation, OperationKind, Outcome, Report, Responder, Seen};
 
 /// A history that is being recorded, and whether the load should continue.
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ impl Recorder {
             .filter(|operation| {
                 matches!(
                     operation.deed,
-                    Deed::Registered { outcome, .. } | Deed::Ended { outcome, .. }
+                    OperationKind::Registered { outcome, .. } | OperationKind::Ended { outcome, .. }
                         if outcome.revision().is_some()
                 )
             })
@@ -89,7 +89,7 @@ pub struct Session {
     /// The session's number.
     pub number: u32,
     /// The node or nodes that it calls.
-    pub place: Place,
+    pub place: Responder,
     client: Client,
 }
 
@@ -139,7 +139,7 @@ impl AttemptTimes {
 impl Session {
     /// A session over a client of its own.
     #[must_use]
-    pub fn new(recorder: &Recorder, place: Place, client: Client) -> Self {
+    pub fn new(recorder: &Recorder, place: Responder, client: Client) -> Self {
         Self {
             number: recorder.session(),
             place,
@@ -188,10 +188,17 @@ impl Session {
     /// The operation for a call of this session. A command begins with its first attempt, any other
     /// request with its last.
     #[must_use]
-    pub fn operation<T>(&self, tried: &TimedCall<T>, seen: Option<Seen>, deed: Deed) -> Operation {
+    pub fn operation<T>(
+        &self,
+        tried: &TimedCall<T>,
+        seen: Option<Seen>,
+        deed: OperationKind,
+    ) -> Operation {
         let is_command = matches!(
             deed,
-            Deed::Registered { .. } | Deed::Ended { .. } | Deed::Resumed { .. }
+            OperationKind::Registered { .. }
+                | OperationKind::Ended { .. }
+                | OperationKind::Resumed { .. }
         );
         let begun = if is_command { tried.begun } else { tried.asked };
         let ended = match &tried.answer {
@@ -225,7 +232,7 @@ pub fn outcome<T>(
     committed: impl FnOnce(&T) -> Option<v1::Committed>,
 ) -> Outcome {
     match answer {
-        Ok(answer) => committed(answer).map_or(Outcome::Unknown, |it| enforcement(&it)),
+        Ok(answer) => committed(answer).map_or(Outcome::Unknown, |commit| enforcement(&commit)),
         Err(Error::Refused(_) | Error::Unavailable { .. }) => Outcome::Refused,
         Err(_) => Outcome::Unknown,
     }
@@ -241,7 +248,7 @@ fn enforcement(committed: &v1::Committed) -> Outcome {
             let verifiers = committed
                 .enforcement
                 .as_ref()
-                .is_some_and(|it| it.verifiers);
+                .is_some_and(|enforcement| enforcement.verifiers);
             if verifiers {
                 Outcome::EnforcedInVerifiers(revision)
             } else {

@@ -77,7 +77,7 @@ impl Rig {
             disks.push(disk.flatten());
         };
         let settings = ["--jwks-max-age", "1s"];
-        let mut cluster = Cluster::found_on(network, &settings, &mut prepare).await;
+        let mut cluster = Cluster::create_on(network, &settings, &mut prepare).await;
         for number in 1..=voters {
             let joined = cluster.join_as(&mut prepare).await;
             if number < voters {
@@ -167,7 +167,7 @@ impl Rig {
             clock.set(Duration::ZERO, true);
         }
         for disk in self.disks.iter().flatten() {
-            disk.make_room();
+            disk.free_space();
         }
         for sync in &self.syncs {
             sync.sync_takes(Duration::ZERO);
@@ -270,7 +270,7 @@ impl Rig {
         disk.fill();
         self.disk_was_full = true;
         tokio::time::sleep(hold).await;
-        disk.make_room();
+        disk.free_space();
         let node = &mut self.cluster.nodes[position];
         let ended = node.ended();
         let description = format!("{}, ended: {ended:?}", node.name);

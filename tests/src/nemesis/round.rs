@@ -12,19 +12,21 @@ use futures::future::join_all;
 use super::{
     Tally,
     fault::{Step, plan},
-    load::{Load, Pace},
+    load::{Intervals, Load},
     recorder::Recorder,
     rig::Rig,
 };
 use crate::{
     cluster::Cluster,
-    history::{Complaint, Deed, History, Moment, Outcome, Place, Promises, Violation},
+    history::{
+        Guarantees, History, Moment, OperationKind, Outcome, Responder, Violation, ViolationKind,
+    },
     network::Network,
     until::until,
 };
 
 /// The promises of every node with the default settings.
-pub const PROMISES: Promises = Promises {
+pub const GUARANTEES: Guarantees = Guarantees {
     f: Duration::from_secs(2),
     v: Duration::from_secs(5),
     kappa: 1.1 / 0.9,
@@ -42,7 +44,7 @@ pub struct Setup {
     /// The number of voters. There is one learner as well.
     pub voters: usize,
     /// How much load there is.
-    pub pace: Pace,
+    pub intervals: Intervals,
     /// The directory in which a failing round saves what was observed.
     pub out: PathBuf,
 }
@@ -65,7 +67,7 @@ pub async fn run(round: u64, setup: &Setup, network: Network) -> Outcomes {
     let steps = plan(round, setup.steps);
     let recorder = Arc::new(Recorder::default());
     let mut rig = Rig::set_up(setup.voters, network, &steps, recorder.clone()).await;
-    let load = Load::set_up(&rig.cluster, recorder.clone(), setup.pace).await;
+    let load = Load::set_up(&rig.cluster, recorder.clone(), setup.intervals).await;
     let lateness = tokio::spawn(lateness(recorder.clone()));
     let mut tasks = load.begin(round);
 
@@ -85,11 +87,11 @@ pub async fn run(round: u64, setup: &Setup, network: Network) -> Outcomes {
     converge(&rig.cluster).await;
     let history = read_back(&rig.cluster, &load, recorder.take()).await;
 
-    let promises = Promises {
-        slack: PROMISES.slack + late,
-        ..PROMISES
+    let guarantees = Guarantees {
+        slack: GUARANTEES.slack + late,
+        ..GUARANTEES
     };
-    let mut violations = history.judge(&promises);
+    let mut violations = history.judge(&guarantees);
     violations.extend(never_enforced(&rig.cluster, &load).await);
     let mut tally = count(&history);
     tally.rounds = 1;
@@ -143,7 +145,7 @@ async fn never_enforced(cluster: &Cluster, load: &Load) -> Vec<Violation> {
     let asking = (0..cluster.nodes.len()).map(|position| load.newest_is_enforced(position));
     let results = join_all(asking).await.into_iter();
     let late = results.filter_map(Result::err).map(|by| Violation {
-        complaint: Complaint::FenceLate,
+        complaint: ViolationKind::FenceLate,
         by,
     });
     late.collect()
@@ -151,7 +153,7 @@ async fn never_enforced(cluster: &Cluster, load: &Load) -> Vec<Violation> {
 
 async fn read_back(cluster: &Cluster, load: &Load, mut history: History) -> History {
     let registered = history.operations.iter().filter_map(|operation| {
-        let Deed::Registered { agent, outcome } = &operation.deed else {
+        let OperationKind::Registered { agent, outcome } = &operation.deed else {
             return None;
         };
         outcome.revision().map(|_| agent.clone())
@@ -170,23 +172,23 @@ fn count(history: &History) -> Tally {
     };
     for operation in &history.operations {
         match &operation.deed {
-            Deed::Accepted { .. } if matches!(operation.place, Place::Verifier(_)) => {
+            OperationKind::Accepted { .. } if matches!(operation.place, Responder::Verifier(_)) => {
                 tally.accepted_in_verifiers += 1;
             }
-            Deed::Accepted { .. } => tally.accepted += 1,
-            Deed::Rejected { .. } => tally.rejected += 1,
-            Deed::Minted { .. } => tally.minted += 1,
-            Deed::Read { .. } => tally.read += 1,
-            Deed::Registered { outcome, .. }
-            | Deed::Ended { outcome, .. }
-            | Deed::Resumed { outcome, .. } => {
+            OperationKind::Accepted { .. } => tally.accepted += 1,
+            OperationKind::Rejected { .. } => tally.rejected += 1,
+            OperationKind::Minted { .. } => tally.minted += 1,
+            OperationKind::Read { .. } => tally.read += 1,
+            OperationKind::Registered { outcome, .. }
+            | OperationKind::Ended { outcome, .. }
+            | OperationKind::Resumed { outcome, .. } => {
                 tally.acknowledged += u64::from(outcome.revision().is_some());
                 tally.unknown += u64::from(*outcome == Outcome::Unknown);
                 tally.enforced += u64::from(outcome.is_enforced());
                 let in_verifiers = matches!(outcome, Outcome::EnforcedInVerifiers(_));
                 tally.enforced_in_verifiers += u64::from(in_verifiers);
             }
-            Deed::Asked => {}
+            OperationKind::Asked => {}
         }
     }
     tally

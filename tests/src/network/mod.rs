@@ -10,7 +10,7 @@ pub use namespaces::{HARNESS, Namespaces};
 pub use proxy::Proxies;
 pub use subnet::Subnet;
 
-use crate::node::{PEER_PORT, PROXY_PORT, Place};
+use crate::node::{LaunchOptions, PEER_PORT, PROXY_PORT};
 
 /// The network between the nodes.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Network {
     /// A network whose links can be cut: of namespaces, or of proxies where namespaces are not
     /// permitted.
     #[must_use]
-    pub fn that_can_be_cut() -> Self {
+    pub fn partitionable() -> Self {
         match Namespaces::set_up() {
             Some(namespaces) => Self::Namespaces(namespaces),
             None => {
@@ -76,8 +76,8 @@ impl Network {
     }
 
     /// Connects a node. Returns its address, and where its processes have to run.
-    pub(crate) async fn connect(&mut self, number: u8) -> (Ipv4Addr, Place) {
-        let mut place = Place::default();
+    pub(crate) async fn connect(&mut self, number: u8) -> (Ipv4Addr, LaunchOptions) {
+        let mut place = LaunchOptions::default();
         match self {
             Self::Loopback(subnet) => (subnet.address(number), place),
             Self::Names(subnet) => {

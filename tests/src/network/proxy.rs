@@ -136,9 +136,9 @@ impl Links {
 /// The inode of the socket that is connected from `local` to `remote` (proc(5), `/proc/net/tcp`).
 /// Connections to other addresses can have the same local one, those that ended a minute ago too.
 fn inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
-    let wanted = format!(" {} {} ", in_table(local)?, in_table(remote)?);
+    let mint_request = format!(" {} {} ", in_table(local)?, in_table(remote)?);
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    let (_, after) = table.split_once(&wanted)?;
+    let (_, after) = table.split_once(&mint_request)?;
     after.split_whitespace().nth(6)?.parse().ok()
 }
 
@@ -152,11 +152,12 @@ fn in_table(address: SocketAddr) -> Option<String> {
 }
 
 fn has_socket(pid: u32, inode: u64) -> bool {
-    let wanted = format!("socket:[{inode}]");
+    let mint_request = format!("socket:[{inode}]");
     let open = fs::read_dir(format!("/proc/{pid}/fd"));
     open.is_ok_and(|open| {
         open.filter_map(Result::ok).any(|entry| {
-            fs::read_link(entry.path()).is_ok_and(|target| target.as_os_str() == wanted.as_str())
+            fs::read_link(entry.path())
+                .is_ok_and(|target| target.as_os_str() == mint_request.as_str())
         })
     })
 }

@@ -21,11 +21,11 @@ use super::{Disk, Lost, journal};
 use crate::{
     chancery::run,
     cluster::Cluster,
-    history::{Deed, History, Moment, Place, Violation},
+    history::{History, Moment, OperationKind, Responder, Violation},
     nemesis::{
-        load::{Load, Pace},
+        load::{Intervals, Load},
         recorder::Recorder,
-        round::{PROMISES, converge},
+        round::{GUARANTEES, converge},
     },
     preload,
 };
@@ -36,7 +36,7 @@ const NODES: usize = 3;
 const CONFIGURATION: &str = "snapshot_every = 150\nhistory_mib = 1\n\n[records]\n\
                              segment_bytes = 1048576\nkeep_bytes = 16777216\n";
 /// Many writes, few reads.
-const PACE: Pace = Pace {
+const INTERVALS: Intervals = Intervals {
     check: Duration::from_millis(100),
     mint: Duration::from_millis(15),
     register: Duration::from_millis(12),
@@ -200,7 +200,7 @@ impl Rig {
         let before = self.history.operations.len();
         let recorder = Arc::new(Recorder::beginning_at(first));
         let name = format!("round-{round}/");
-        let load = Load::set_up_named(&self.cluster, recorder.clone(), PACE, &name).await;
+        let load = Load::set_up_named(&self.cluster, recorder.clone(), INTERVALS, &name).await;
         let mut tasks = load.begin(round);
         tokio::time::sleep(Duration::from_millis(rng.u64(1_500..5_000))).await;
 
@@ -229,7 +229,7 @@ impl Rig {
         converge(&self.cluster).await;
         self.read_back(&load).await;
 
-        let mut violations = self.history.judge(&PROMISES);
+        let mut violations = self.history.judge(&GUARANTEES);
         let mut counts = self.count(before, &lost, cut.len());
         for position in &cut {
             let (minted, in_gaps) = self.records(*position, &mut violations);
@@ -277,7 +277,7 @@ impl Rig {
     async fn read_back(&mut self, load: &Load) {
         let seen = load.recorder.take();
         for operation in &seen.operations {
-            if let Deed::Registered { agent, outcome } = &operation.deed
+            if let OperationKind::Registered { agent, outcome } = &operation.deed
                 && outcome.revision().is_some()
             {
                 self.registered.push(agent.clone());
@@ -295,9 +295,9 @@ impl Rig {
             .filter(|operation| {
                 matches!(
                     &operation.deed,
-                    Deed::Registered { outcome, .. }
-                        | Deed::Ended { outcome, .. }
-                        | Deed::Resumed { outcome, .. } if outcome.revision().is_some()
+                    OperationKind::Registered { outcome, .. }
+                        | OperationKind::Ended { outcome, .. }
+                        | OperationKind::Resumed { outcome, .. } if outcome.revision().is_some()
                 )
             });
         Counts {
@@ -316,7 +316,7 @@ impl Rig {
     /// Checks that every token minted by a node is in its records, or that a gap names its signing
     /// key. Returns the number of tokens, and how many of them are in gaps.
     fn records(&self, position: usize, violations: &mut Vec<Violation>) -> (u64, u64) {
-        use crate::history::Complaint::LostWrite;
+        use crate::history::ViolationKind::LostWrite;
         let node = &self.cluster.nodes[position];
         let mut complain = |by: String| {
             violations.push(Violation {
@@ -365,10 +365,10 @@ impl Rig {
         let (mut given, mut in_gaps) = (0, 0);
         let mut missing: HashMap<u64, u64> = HashMap::new();
         for operation in &self.history.operations {
-            let Deed::Minted { token, .. } = &operation.deed else {
+            let OperationKind::Minted { token, .. } = &operation.deed else {
                 continue;
             };
-            if operation.place != Place::Node(position as u64 + 1) {
+            if operation.place != Responder::Node(position as u64 + 1) {
                 continue;
             }
             given += 1;

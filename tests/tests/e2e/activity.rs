@@ -14,13 +14,13 @@ use std::{
 use axum::{Router, extract::State, routing::post};
 use chancery_client::Identity;
 use chancery_tests::{
-    agent::{Agent, OWNER, mint, wanted},
+    agent::{Agent, OWNER, mint, mint_request},
     chancery::{binary, json, succeed},
     cluster::{Cluster, TRUST_DOMAIN},
     enrolment::{keyless_agent, secret},
     https,
     https_server::HttpsServer,
-    oauth::WANTED,
+    oauth::TOKEN_FORM,
     until::until,
 };
 use http::{HeaderMap, StatusCode};
@@ -47,7 +47,7 @@ async fn every_node_reports_an_agents_cluster_wide_activity() {
         for _ in 0..5 {
             mint(&client).await.unwrap();
         }
-        let mut too_much = wanted();
+        let mut too_much = mint_request();
         too_much.scopes = vec!["mail:send".to_owned()];
         client.mint(too_much).await.unwrap_err();
     }
@@ -89,7 +89,7 @@ async fn token_from(cluster: &Cluster, from: &str, position: usize, key: &Identi
         from.parse::<IpAddr>().unwrap(),
         cluster.nodes[position].api(),
     );
-    let request = ("/oauth/token", WANTED);
+    let request = ("/oauth/token", TOKEN_FORM);
     let answer = https::post_from(from, &api, &cluster.root(), Some(key), request).await;
     answer.status
 }
@@ -160,11 +160,11 @@ async fn use_of_a_removed_agent_key_raises_a_finding() {
 }
 
 /// Passes each webhook delivery's headers and body to the test.
-type Got = UnboundedSender<(HeaderMap, String)>;
+type Deliveries = UnboundedSender<(HeaderMap, String)>;
 
 /// A webhook receiver that fails the first delivery.
 async fn receive(
-    State((got, taken)): State<(Got, Arc<AtomicBool>)>,
+    State((got, taken)): State<(Deliveries, Arc<AtomicBool>)>,
     headers: HeaderMap,
     body: String,
 ) -> StatusCode {

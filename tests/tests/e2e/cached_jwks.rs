@@ -28,9 +28,9 @@ use chancery_tests::{
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, jwk::JwkSet};
 
 /// A JWKS that was fetched once and is never refreshed.
-struct ReadOnce(JwkSet);
+struct CachedJwks(JwkSet);
 
-impl ReadOnce {
+impl CachedJwks {
     async fn at(cluster: &Cluster) -> Self {
         let (_, body) = jwks::fetch(&cluster.nodes[0].api(), &cluster.root()).await;
         Self(serde_json::from_str(&body).unwrap())
@@ -73,7 +73,7 @@ async fn kept(cluster: &Cluster, keepers: usize) {
     until("each node had a lasting issuer", || async {
         let issuers = json(&cluster.path(), &["epoch", "show", "--profile", "profile"]);
         let issuers = issuers.as_array().unwrap().iter();
-        let open = issuers.filter(|it| it["lasting"] == true && it["state"] == "open");
+        let open = issuers.filter(|issuer| issuer["lasting"] == true && issuer["state"] == "open");
         (open.count() == cluster.nodes.len()).then_some(())
     })
     .await;
@@ -83,7 +83,7 @@ async fn kept(cluster: &Cluster, keepers: usize) {
 async fn the_file_of_a_persistent_signing_key_is_renamed_durably() {
     let files = tempfile::tempdir().unwrap();
     let (library, log) = (compile("disk", files.path()), files.path().join("journal"));
-    let mut cluster = Cluster::found_on(Network::loopback(), &[], |node| {
+    let mut cluster = Cluster::create_on(Network::loopback(), &[], |node| {
         let directory = node.directory();
         follow_disk(node.place(), &library, &directory, &log);
     })
@@ -107,7 +107,7 @@ async fn the_file_of_a_persistent_signing_key_is_renamed_durably() {
 /// Mints 100 tokens per second, and counts them. `keys` has to accept each one.
 async fn mint_on(
     client: Client,
-    keys: Arc<ReadOnce>,
+    keys: Arc<CachedJwks>,
     stop: Arc<AtomicBool>,
     minted: Arc<AtomicU64>,
 ) {
@@ -125,7 +125,7 @@ async fn a_cached_jwks_verifies_every_token_through_a_rolling_restart_and_a_cras
     let mut cluster = Cluster::of(3).await;
     let agent = es256(&cluster).await;
     kept(&cluster, 2).await;
-    let keys = Arc::new(ReadOnce::at(&cluster).await);
+    let keys = Arc::new(CachedJwks::at(&cluster).await);
     let (stop, minted) = (
         Arc::new(AtomicBool::new(false)),
         Arc::new(AtomicU64::new(0)),
@@ -170,7 +170,7 @@ async fn a_node_that_missed_an_emergency_rotation_discards_its_signing_key() {
     let mut cluster = Cluster::of(3).await;
     let agent = es256(&cluster).await;
     kept(&cluster, 2).await;
-    let keys = ReadOnce::at(&cluster).await;
+    let keys = CachedJwks::at(&cluster).await;
     cluster.nodes[2].kill();
     let rotate = ["epoch", "rotate", "--profile", "profile"];
     succeed(&cluster.path(), &[&rotate[..], &["--emergency"]].concat());
@@ -193,7 +193,7 @@ async fn an_external_sealing_key_can_be_added_and_changed_without_losing_the_sig
     let mut cluster = Cluster::of(2).await;
     let agent = es256(&cluster).await;
     kept(&cluster, 1).await;
-    let keys = ReadOnce::at(&cluster).await;
+    let keys = CachedJwks::at(&cluster).await;
     for (round, letter) in ["a", "b"].into_iter().enumerate() {
         write_private(&secret, &letter.repeat(32));
         assert_eq!(cluster.nodes[1].stop(), Some(0));
@@ -218,10 +218,10 @@ async fn an_external_sealing_key_preserves_a_single_nodes_signing_key_across_a_c
     let secret = elsewhere.path().join("sealing-key");
     write_private(&secret, "0123456789abcdef0123456789abcdef\n");
     let prepare = |node: &mut Node| set_sealing_key(node, &secret);
-    let mut cluster = Cluster::found_on(Network::loopback(), &[], prepare).await;
+    let mut cluster = Cluster::create_on(Network::loopback(), &[], prepare).await;
     let agent = es256(&cluster).await;
     kept(&cluster, 0).await;
-    let keys = ReadOnce::at(&cluster).await;
+    let keys = CachedJwks::at(&cluster).await;
     cluster.nodes[0].kill();
     cluster.nodes[0].start();
     cluster.serving(0).await;

@@ -14,7 +14,7 @@ use chancery_tests::{
     agent::{AUDIENCE, Agent, mint},
     calls::{batch, entry, list, report},
     chancery::{binary, json, run, succeed},
-    cluster::{Cluster, patient},
+    cluster::{Cluster, long_retries},
     network::Network,
     node::Node,
     service::Service,
@@ -53,7 +53,7 @@ fn configure(node: &Node, text: &str) {
 async fn calls_are_listed_once_after_retries_and_the_loss_of_a_node() {
     let mut cluster = Cluster::of(3).await;
     let service = Service::register(&cluster, "ledger").await;
-    let at = |position| cluster.client(&[position], Some(service.identity()), patient());
+    let at = |position| cluster.client(&[position], Some(service.identity()), long_retries());
     let nodes = [at(0), at(1), at(2)];
     let batches = Vec::from_iter(
         (1..=4).map(|sequence| batch(sequence, vec![entry(BILLING, TOKEN, "pay.send"); 250])),
@@ -77,7 +77,11 @@ async fn calls_are_listed_once_after_retries_and_the_loss_of_a_node() {
     with_two_copies(0, &batches[3]).await;
 
     let pages_at = async |position, page_size| {
-        let client = cluster.client(&[position], Some(cluster.operator_identity()), patient());
+        let client = cluster.client(
+            &[position],
+            Some(cluster.operator_identity()),
+            long_retries(),
+        );
         let request = v1::ListCallsRequest {
             principal: BILLING.to_owned(),
             page_size,
@@ -140,7 +144,7 @@ async fn reports_are_checked_searched_followed_and_archived() {
         ..v1::AddOperatorRequest::default()
     };
     cluster.operator().add_operator(request).await.unwrap();
-    let auditor = cluster.client(&[0], Some(auditor), patient());
+    let auditor = cluster.client(&[0], Some(auditor), long_retries());
     let answer = report(&auditor, &first).await.unwrap();
     assert_eq!((answer.copies, answer.refused_audiences.len()), (0, 2));
     let escape = batch(2, vec![entry(BILLING, TOKEN, "\u{1b}[2J")]);
@@ -232,7 +236,7 @@ async fn a_flood_of_call_reports_is_recorded_as_gaps_and_fails_no_mint() {
     const CONFIGURATION: &str =
         "[calls]\nkeep_bytes = 1048576\nreporter_bytes_per_second = 262144\n";
     let mut disk = None;
-    let cluster = Cluster::found_on(Network::loopback(), &[], |node| {
+    let cluster = Cluster::create_on(Network::loopback(), &[], |node| {
         configure(node, CONFIGURATION);
         fs::create_dir(node.directory().join("calls")).unwrap();
         disk = SmallDisk::under(&node.directory().join("calls"), 16);
@@ -294,7 +298,7 @@ async fn a_flood_of_call_reports_is_recorded_as_gaps_and_fails_no_mint() {
     let no_room = batch(2, other.tokens);
     assert_eq!(report(&operator, &no_room).await.unwrap().copies, 0);
     assert_eq!(of_cause(&everything(&operator).await.gaps, "disk"), Some(1));
-    disk.make_room();
+    disk.free_space();
     let room = batch(3, no_room.tokens);
     assert_eq!(report(&operator, &room).await.unwrap().copies, 1);
 }

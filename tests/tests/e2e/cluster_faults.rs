@@ -11,8 +11,8 @@ use std::{
 
 use chancery_client::{Client, Error, Identity, v1};
 use chancery_tests::{
-    agent::{Agent, OWNER, add_owner, mint, register, wanted},
-    cluster::{Cluster, TRUST_DOMAIN, impatient},
+    agent::{Agent, OWNER, add_owner, mint, mint_request, register},
+    cluster::{Cluster, TRUST_DOMAIN, short_retries},
     method::reason,
     until::until,
 };
@@ -96,7 +96,7 @@ async fn acknowledged_writes_survive_the_loss_of_each_node_in_turn() {
 async fn an_isolated_node_refuses_requests_until_it_is_connected_again() {
     let cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "patient").await;
-    let isolated = cluster.client(&[2], Some(agent.identity()), impatient());
+    let isolated = cluster.client(&[2], Some(agent.identity()), short_retries());
     // Another node handled the registration; this one applies it within the read lease `F`.
     let token = until("the node knew the agent", || async {
         mint(&isolated).await.ok()
@@ -149,7 +149,10 @@ async fn an_isolated_node_refuses_requests_until_it_is_connected_again() {
 /// Sends one request, without retries.
 async fn mint_once(agent: &Client) -> Result<v1::MintResponse, tonic::Status> {
     let mut tokens = TokenServiceClient::new(agent.channel().unwrap());
-    tokens.mint(wanted()).await.map(tonic::Response::into_inner)
+    tokens
+        .mint(mint_request())
+        .await
+        .map(tonic::Response::into_inner)
 }
 
 /// A member whose disk is empty has lost its votes, so it refuses to start.
@@ -257,7 +260,7 @@ async fn mint_until(agent: Client, stop: Arc<AtomicBool>) -> usize {
     while !stop.load(Ordering::Relaxed) {
         pace.tick().await;
         agent
-            .mint(wanted())
+            .mint(mint_request())
             .await
             .expect("one node of three is lost at a time");
         minted += 1;

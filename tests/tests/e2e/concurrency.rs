@@ -12,8 +12,8 @@ use std::{
 
 use chancery_client::{Client, MintStream, TokenPolicy, TokenSource, meta, v1};
 use chancery_tests::{
-    agent::{Agent, OWNER, add_owner, wanted},
-    cluster::{Cluster, patient},
+    agent::{Agent, OWNER, add_owner, mint_request},
+    cluster::{Cluster, long_retries},
     until::until,
 };
 use futures::future::join_all;
@@ -23,7 +23,7 @@ use v1::{Subject, subject::Subject as Of};
 async fn mint_in_turn(client: Client, count: usize, minted: Arc<AtomicUsize>) -> Vec<String> {
     let mut ids = Vec::new();
     for _ in 0..count {
-        ids.push(client.mint(wanted()).await.unwrap().token_id);
+        ids.push(client.mint(mint_request()).await.unwrap().token_id);
         minted.fetch_add(1, Ordering::Relaxed);
     }
     ids
@@ -65,7 +65,7 @@ async fn flood(mut stream: MintStream, count: usize, answered: Arc<AtomicUsize>)
     const AHEAD: usize = 100;
     for sent in 0..count + AHEAD {
         if sent < count {
-            stream.send(wanted()).await.unwrap();
+            stream.send(mint_request()).await.unwrap();
         }
         if sent >= AHEAD {
             let (_, outcome) = stream.receive().await.unwrap();
@@ -100,7 +100,7 @@ async fn a_flood_of_one_agent_does_not_keep_another_waiting() {
 
     let single = modest.at(&cluster, &[0]);
     for _ in 0..10 {
-        single.mint(wanted()).await.unwrap();
+        single.mint(mint_request()).await.unwrap();
     }
     assert!(
         so_far() < STREAMS * EACH,
@@ -126,8 +126,8 @@ async fn a_token_source_reports_a_suspension_and_recovers_after_it() {
         longest_pause: Duration::from_millis(400),
         ..TokenPolicy::default()
     };
-    let client = cluster.client(&[0], Some(agent.identity()), patient());
-    let source = TokenSource::new(client.clone(), wanted(), policy);
+    let client = cluster.client(&[0], Some(agent.identity()), long_retries());
+    let source = TokenSource::new(client.clone(), mint_request(), policy);
     let all = join_all((0..50).map(|_| source.token())).await;
     let first = all[0].as_ref().unwrap().clone();
     assert!(
@@ -168,7 +168,7 @@ async fn a_token_source_reports_a_suspension_and_recovers_after_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fleet_that_is_registered_in_one_message_mints_at_any_node() {
     let cluster = Cluster::of(3).await;
-    let operator = cluster.client(&[1], Some(cluster.operator_identity()), patient());
+    let operator = cluster.client(&[1], Some(cluster.operator_identity()), long_retries());
     add_owner(&operator, OWNER).await;
     let agent = |number| Agent::unregistered(&format!("fleet/{number}"), OWNER);
     let fleet: Vec<Agent> = (0..100).map(agent).collect();
@@ -185,14 +185,14 @@ async fn a_fleet_that_is_registered_in_one_message_mints_at_any_node() {
     let refused = register(specs.clone()).await.unwrap_err();
     assert_eq!(refused.reason(), Some("OWNER_UNKNOWN"));
     assert!(refused.to_string().contains("fleet/70"), "{refused}");
-    let unregistered = fleet[0].at(&cluster, &[0]).mint(wanted()).await;
+    let unregistered = fleet[0].at(&cluster, &[0]).mint(mint_request()).await;
     assert_eq!(unregistered.unwrap_err().reason(), Some("UNKNOWN_KEY"));
 
     specs[70].owners = vec![OWNER.to_owned()];
     register(specs).await.unwrap();
     for (agent, node) in fleet.iter().zip([0, 1, 2].into_iter().cycle()).take(9) {
         until("the node knew the agent", || async {
-            agent.at(&cluster, &[node]).mint(wanted()).await.ok()
+            agent.at(&cluster, &[node]).mint(mint_request()).await.ok()
         })
         .await;
     }

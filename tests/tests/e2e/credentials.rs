@@ -3,7 +3,7 @@
 use chancery_client::{Identity, Minted, meta, v1};
 use chancery_credential::{CertificateThumbprint, ConsistencyToken, Revision};
 use chancery_tests::{
-    agent::{AUDIENCE, Agent, OWNER, add_owner, mint, register, wanted},
+    agent::{AUDIENCE, Agent, OWNER, add_owner, mint, mint_request, register},
     cluster::Cluster,
     http,
     until::until,
@@ -127,7 +127,7 @@ async fn tokens_verify_everywhere_before_during_and_after_a_rotation_and_a_resta
 /// Readiness matters because load balancers and Kubernetes route no traffic to an unready node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_signing_key_delays_readiness_only_while_peers_have_older_keys() {
-    let mut cluster = Cluster::found(&["--jwks-max-age", "8s"]).await;
+    let mut cluster = Cluster::create(&["--jwks-max-age", "8s"]).await;
     for _ in 1..3 {
         let joined = cluster.join().await;
         cluster.promote(joined).await;
@@ -221,7 +221,7 @@ async fn removing_a_key_also_stops_the_mints_that_are_waiting() {
             };
             let request = v1::MintRequest {
                 min_revision: min_revision.to_string(),
-                ..wanted()
+                ..mint_request()
             };
             tokio::spawn(async move { client.mint(request).await })
         })
@@ -263,7 +263,7 @@ async fn a_token_expires_with_its_agents_registration() {
     assert_eq!(mint(&client).await.unwrap().expires_at, now + 120);
     let longer = v1::MintRequest {
         ttl_seconds: 300,
-        ..wanted()
+        ..mint_request()
     };
     let refused = client.mint(longer).await.unwrap_err();
     assert_eq!(refused.reason(), Some("TTL_OVER_CAP"), "{refused}");

@@ -11,7 +11,7 @@ use chancery_tests::{
     chancery::{json, run, succeed},
     cluster::Cluster,
     delegation::{signed_in, trust_people},
-    platform::Platform,
+    platform::IdentityProvider,
     service::Service,
     until::until,
     verify::{by_jose, verdict_for},
@@ -21,17 +21,17 @@ use serde_json::json;
 /// The agents, from the first that acts for the person to the one that calls the service.
 const AGENTS: [&str; 3] = ["orchestrator", "researcher", "tool"];
 
-struct Story {
+struct Scenario {
     cluster: Cluster,
     /// The identity provider at which people sign in.
-    company: Platform,
+    company: IdentityProvider,
     verifier: Verifier,
 }
 
 /// The tokens of [`AGENTS`].
 struct Chain([String; 3]);
 
-impl Story {
+impl Scenario {
     async fn begin() -> Self {
         let cluster = Cluster::of(3).await;
         let home = cluster.path();
@@ -52,7 +52,7 @@ impl Story {
             let register = [&register[..], &["--grant", &grant, "--profile", "profile"]].concat();
             succeed(&home, &register);
         }
-        let company = Platform::start().await;
+        let company = IdentityProvider::start().await;
         trust_people(&cluster, &company, "orchestrator");
         let ledger = Service::register(&cluster, "ledger").await;
         let verifier =
@@ -129,7 +129,7 @@ fn identity(home: &Path, agent: &str) -> Identity {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn suspending_a_member_of_a_delegation_chain_revokes_all_derived_tokens() {
-    let story = Story::begin().await;
+    let story = Scenario::begin().await;
     let chain = story.delegate("first");
     let accepted = story.verify(&chain.0[2]).await.unwrap();
     let person = "spiffe://test.example/people/ann";
@@ -191,7 +191,7 @@ async fn suspending_a_member_of_a_delegation_chain_revokes_all_derived_tokens() 
 }
 
 /// Checks that `chancery token tree` reconstructs the chain from the issuance logs.
-async fn shows_the_chain(story: &Story, first: &str) {
+async fn shows_the_chain(story: &Scenario, first: &str) {
     let nodes: Vec<_> = (story.cluster.nodes.iter())
         .map(|node| node.directory().display().to_string())
         .collect();

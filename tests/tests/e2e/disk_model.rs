@@ -125,7 +125,7 @@ fn an_unsynced_tail_is_kept_lost_or_zeroed() {
     assert!(
         found
             .iter()
-            .all(|it| it.as_ref().unwrap().starts_with(b"kept"))
+            .all(|content| content.as_ref().unwrap().starts_with(b"kept"))
     );
     assert!(
         !found.contains(&some(b"kept\0B")),
@@ -177,7 +177,7 @@ fn writes_during_a_sync_are_not_covered_by_it() {
     assert!(
         found
             .iter()
-            .all(|it| it.as_ref().unwrap().starts_with(b"kept"))
+            .all(|content| content.as_ref().unwrap().starts_with(b"kept"))
     );
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use chancery_client::{Client, Error, Minted, meta, v1};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, mint},
-    cluster::{Cluster, impatient, patient},
+    cluster::{Cluster, long_retries, short_retries},
     until::until,
 };
 use rustix::process::Signal;
@@ -15,7 +15,11 @@ use v1::{EnforcementState, Wait, subject::Subject, token_service_client::TokenSe
 
 /// The operator's client of one node, which may be slow.
 fn operator_of(cluster: &Cluster, position: usize) -> Client {
-    cluster.client(&[position], Some(cluster.operator_identity()), patient())
+    cluster.client(
+        &[position],
+        Some(cluster.operator_identity()),
+        long_retries(),
+    )
 }
 
 /// Suspends the agent, and waits for `wait`, at most this long.
@@ -66,7 +70,11 @@ async fn verify_at(
     agent: &Agent,
     minted: &Minted,
 ) -> Result<v1::VerifyResponse, Status> {
-    let node = cluster.client(&[position], Some(cluster.operator_identity()), impatient());
+    let node = cluster.client(
+        &[position],
+        Some(cluster.operator_identity()),
+        short_retries(),
+    );
     let certificate = agent.identity().certificate_thumbprint();
     let mut tokens = TokenServiceClient::new(node.channel().unwrap());
     let request = v1::VerifyRequest {
@@ -96,7 +104,7 @@ fn assert_refused(position: usize, verdict: &Result<v1::VerifyResponse, Status>)
 
 /// Asserts that the node mints no token for the agent.
 async fn assert_mints_nothing(cluster: &Cluster, position: usize, agent: &Agent) {
-    let node = cluster.client(&[position], Some(agent.identity()), impatient());
+    let node = cluster.client(&[position], Some(agent.identity()), short_retries());
     let refused = mint(&node).await.unwrap_err();
     match refused {
         Error::Refused(refusal) => assert_eq!(refusal.reason, "AGENT_SUSPENDED"),
@@ -151,7 +159,7 @@ async fn a_node_that_was_paused_during_a_suspension_refuses_afterwards() {
     );
     // This request is sent before the node can know of the suspension.
     let early = tokio::spawn({
-        let node = cluster.client(&[paused], Some(agent.identity()), impatient());
+        let node = cluster.client(&[paused], Some(agent.identity()), short_retries());
         async move { mint(&node).await }
     });
     cluster.nodes[paused].signal(Signal::CONT);

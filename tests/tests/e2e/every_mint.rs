@@ -12,7 +12,7 @@ use std::{
 use chancery_client::Client;
 use chancery_credential::TokenId;
 use chancery_tests::{
-    agent::{Agent, wanted},
+    agent::{Agent, mint_request},
     chancery::{binary, json, run},
     cluster::Cluster,
     node::Node,
@@ -44,7 +44,7 @@ async fn mint_over_stream(client: Client, most: usize, received: UnboundedSender
     while left > 0 {
         let batch = left.min(BATCH);
         for _ in 0..batch {
-            if stream.send(wanted()).await.is_err() {
+            if stream.send(mint_request()).await.is_err() {
                 return;
             }
         }

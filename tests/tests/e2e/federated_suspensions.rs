@@ -13,7 +13,7 @@ fn operate(cluster: &Cluster, arguments: &[&str]) -> Value {
 /// A cluster that others reach by its issuer URL.
 async fn found(trust_domain: &str) -> Cluster {
     let settings = ["--trust-domain", trust_domain, "--jwks-max-age", "1s"];
-    let cluster = Cluster::found(&settings).await;
+    let cluster = Cluster::create(&settings).await;
     let url = url(&cluster);
     operate(&cluster, &["settings", "set", "--issuer-url", &url]);
     cluster

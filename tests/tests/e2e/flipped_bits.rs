@@ -22,7 +22,7 @@ use fastrand::Rng;
 use serde_json::Value;
 
 /// How long a process may take to refuse or to serve, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const AGENTS: usize = 700;
 /// Small segments and frequent snapshots, so that there is a file of each kind.
 const CONFIGURATION: &str = "snapshot_every = 200\n\n[records]\nsegment_bytes = 1048576\n\
@@ -152,7 +152,7 @@ impl Rig {
                 self.read_back(below).await;
                 break Reaction::Unharmed;
             }
-            if Moment::now().since(began) > PATIENCE {
+            if Moment::now().since(began) > WAIT_TIMEOUT {
                 break Reaction::Silent;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;

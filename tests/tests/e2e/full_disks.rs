@@ -56,7 +56,7 @@ async fn suspensions_succeed_when_all_disks_are_full() {
         assert_eq!(node.ended(), None, "{} runs", node.name);
     }
 
-    disks.iter().for_each(SmallDisk::make_room);
+    disks.iter().for_each(SmallDisk::free_space);
     until("registrations succeeded again", || async {
         let agent = Agent::unregistered("afterwards", "payments");
         register(&operator, agent.spec()).await.ok()

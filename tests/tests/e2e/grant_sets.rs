@@ -4,7 +4,7 @@
 use chancery_client::{Minted, v1};
 use chancery_credential::UnverifiedToken;
 use chancery_tests::{
-    agent::{Agent, OWNER, add_owner, mint, register, wanted},
+    agent::{Agent, OWNER, add_owner, mint, mint_request, register},
     chancery::{json, run, succeed},
     cluster::Cluster,
     verify::verdict,
@@ -84,7 +84,7 @@ impl World {
         let request = v1::MintRequest {
             scopes: vec![scope.to_owned()],
             min_revision: self.newest_revision().await,
-            ..wanted()
+            ..mint_request()
         };
         self.agent.at(&self.cluster, &[node]).mint(request).await
     }

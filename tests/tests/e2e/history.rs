@@ -2,7 +2,7 @@
 
 use chancery_client::v1;
 use chancery_tests::{
-    agent::{Agent, mint, wanted},
+    agent::{Agent, mint, mint_request},
     chancery::{json, run, succeed},
     cluster::Cluster,
 };
@@ -51,7 +51,7 @@ async fn settings_are_described_validated_with_a_calculation_and_changed() {
     let client = agent.at(&cluster, &[0]);
     let long = v1::MintRequest {
         ttl_seconds: 900,
-        ..wanted()
+        ..mint_request()
     };
     let token = client.mint(long.clone()).await.unwrap();
     let set = ["settings", "set", "--ttl-cap", "10m", "--reason", "shorter"];

@@ -11,15 +11,15 @@ use chancery_client::{Client, Error, Identity};
 use chancery_tests::{
     agent::{AUDIENCE, mint},
     chancery::{binary, json, succeed},
-    cluster::{Cluster, ISSUER, TRUST_DOMAIN, patient},
+    cluster::{Cluster, ISSUER, TRUST_DOMAIN, long_retries},
     https,
-    platform::{Platform, now_s},
+    platform::{IdentityProvider, now_s},
 };
 use serde_json::{Value, json as object};
 
 /// One node with two agents, and the files that identify the provider.
-async fn cluster_on(platform: &Platform) -> Cluster {
-    let cluster = Cluster::found(&[]).await;
+async fn cluster_on(platform: &IdentityProvider) -> Cluster {
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     fs::write(home.join("platform.pem"), &platform.root).unwrap();
     fs::write(home.join("jwks.json"), platform.jwks()).unwrap();
@@ -36,7 +36,7 @@ fn operate(cluster: &Cluster, arguments: &[&str]) -> Value {
 }
 
 /// Trusts the provider with one rule. The node finds the JWKS by discovery.
-fn trust(cluster: &Cluster, platform: &Platform, rule: &str) {
+fn trust(cluster: &Cluster, platform: &IdentityProvider, rule: &str) {
     let put = ["platform", "put", "jobs", "--issuer", &platform.url];
     operate(
         cluster,
@@ -45,14 +45,14 @@ fn trust(cluster: &Cluster, platform: &Platform, rule: &str) {
 }
 
 /// A token of the workload `billing`.
-fn workload_token(platform: &Platform, expires_at: u64) -> String {
+fn workload_token(platform: &IdentityProvider, expires_at: u64) -> String {
     platform.sign(&object!({
         "iss": platform.url, "aud": ISSUER, "sub": "billing", "exp": expires_at,
     }))
 }
 
 fn process(cluster: &Cluster) -> Client {
-    cluster.client(&[0], Some(Identity::generate().unwrap()), patient())
+    cluster.client(&[0], Some(Identity::generate().unwrap()), long_retries())
 }
 
 async fn refused(cluster: &Cluster, token: &str) -> (String, String) {
@@ -91,7 +91,7 @@ fn job(subject: &str, repository_id: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ci_job_maps_to_its_repositorys_agent_with_any_subject_format() {
-    let github = Platform::start().await;
+    let github = IdentityProvider::start().await;
     let cluster = cluster_on(&github).await;
     operate(
         &cluster,
@@ -149,7 +149,7 @@ fn run_agent(directory: &Path, script: &str) -> Output {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_workload_enrols_with_a_provider_token_and_a_non_secret_access_file() {
-    let platform = Platform::start().await;
+    let platform = IdentityProvider::start().await;
     let cluster = cluster_on(&platform).await;
     trust(&cluster, &platform, "billing sub=billing");
     operate(&cluster, &["workload-root", "renew", "--ca", "ca"]);
@@ -203,7 +203,7 @@ async fn ask_by_platform(cluster: &Cluster, at: usize, token: &str) -> (u16, Val
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_provider_token_used_for_enrolment_cannot_be_reused_at_any_node() {
-    let issuer = Platform::start().await;
+    let issuer = IdentityProvider::start().await;
     let cluster = Cluster::of(3).await;
     fs::write(cluster.path().join("jwks.json"), issuer.jwks()).unwrap();
     let grant = format!("{AUDIENCE} ledger:read bearer");
@@ -228,7 +228,11 @@ async fn a_provider_token_used_for_enrolment_cannot_be_reused_at_any_node() {
             "iss": issuer.url, "aud": ISSUER, "client_id": "nightly", "jti": number,
             "iat": now, "exp": now + 300,
         }));
-        let program = cluster.client(&[leader], Some(Identity::generate().unwrap()), patient());
+        let program = cluster.client(
+            &[leader],
+            Some(Identity::generate().unwrap()),
+            long_retries(),
+        );
         program.enrol_by_platform(&token, "a job").await.unwrap();
         let (cluster, token) = (&cluster, &token);
         let asked = [0, 1, 2].map(|at| ask_by_platform(cluster, at, token));
@@ -241,7 +245,7 @@ async fn a_provider_token_used_for_enrolment_cannot_be_reused_at_any_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_access_token_outlives_neither_the_providers_token_nor_the_rule() {
-    let platform = Platform::start().await;
+    let platform = IdentityProvider::start().await;
     let cluster = cluster_on(&platform).await;
     let grant = format!("{AUDIENCE} ledger:read bearer");
     operate(&cluster, &["allow", "billing", &grant]);
@@ -271,7 +275,7 @@ mod interop {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs third-party programs: make test-extended"]
     async fn any_oidc_issuer_can_be_an_identity_provider() {
-        let cluster = cluster_on(&Platform::start().await).await;
+        let cluster = cluster_on(&IdentityProvider::start().await).await;
         let issuer = Issuer::start(&cluster.path());
         operate(
             &cluster,

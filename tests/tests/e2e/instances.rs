@@ -10,8 +10,8 @@ use std::{
 
 use chancery_client::{Client, Enrolment, Error, Identity, Instance, v1};
 use chancery_tests::{
-    agent::{Agent, mint, wanted},
-    cluster::{Cluster, patient},
+    agent::{Agent, mint, mint_request},
+    cluster::{Cluster, long_retries},
     enrolment::{keyless_agent, secret},
     stop::suspend,
 };
@@ -28,7 +28,7 @@ async fn secrets(cluster: &Cluster, agent: &str, count: usize) -> Vec<Enrolment>
 /// A process with a new key, which calls the node at `position` first.
 fn process(cluster: &Cluster, position: usize) -> Client {
     let nodes = [position % 3, (position + 1) % 3, (position + 2) % 3];
-    cluster.client(&nodes, Some(Identity::generate().unwrap()), patient())
+    cluster.client(&nodes, Some(Identity::generate().unwrap()), long_retries())
 }
 
 /// Enrols and mints, and says how long that took.
@@ -38,12 +38,12 @@ async fn begin(
 ) -> Result<(Instance, String, Duration), Error> {
     let began = Instant::now();
     let instance = client.enrol(&enrolment, "a pod").await?;
-    let token = client.mint(wanted()).await?.token;
+    let token = client.mint(mint_request()).await?.token;
     Ok((instance, token, began.elapsed()))
 }
 
 /// Whether a node says that a token is valid.
-async fn is_in_force(cluster: &Cluster, position: usize, token: &str) -> bool {
+async fn is_valid(cluster: &Cluster, position: usize, token: &str) -> bool {
     let request = v1::CheckRequest {
         credential: Some(Credential::Token(token.to_owned())),
         ..v1::CheckRequest::default()
@@ -67,7 +67,7 @@ async fn one_suspension_stops_all_instances_during_a_mass_enrolment() {
         let (is_over, minted) = (is_over.clone(), minted.clone());
         async move {
             while !is_over.load(Ordering::Relaxed) {
-                neighbour.mint(wanted()).await.unwrap();
+                neighbour.mint(mint_request()).await.unwrap();
                 minted.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -94,7 +94,7 @@ async fn one_suspension_stops_all_instances_during_a_mass_enrolment() {
     let stop = Subject::Agent(agent.clone());
     suspend(&cluster.operator(), stop).await;
     for (at, (_, token, _)) in began.iter().enumerate().step_by(10) {
-        assert!(!is_in_force(&cluster, at % 3, token).await, "pod {at}");
+        assert!(!is_valid(&cluster, at % 3, token).await, "pod {at}");
     }
     let refused = pods.map(|(client, enrolment)| begin(client, enrolment));
     let refused = join_all(refused).await;
@@ -143,8 +143,8 @@ async fn suspending_or_ending_one_instance_does_not_affect_the_others() {
     let name = format!("instance@{}", instance.number);
     suspend(&cluster.operator(), Subject::GrantSet(name)).await;
     for node in 0..3 {
-        assert!(!is_in_force(&cluster, node, &stopped).await);
-        assert!(is_in_force(&cluster, node, &kept).await);
+        assert!(!is_valid(&cluster, node, &stopped).await);
+        assert!(is_valid(&cluster, node, &kept).await);
     }
     let refused = mint(&bad).await.unwrap_err();
     assert_eq!(refused.reason(), Some("INSTANCE_SUSPENDED"), "{refused}");
@@ -152,6 +152,6 @@ async fn suspending_or_ending_one_instance_does_not_affect_the_others() {
     assert_eq!(refused.reason(), Some("NOT_YOUR_INSTANCE"), "{refused}");
 
     good.end_instance(other.number, "done").await.unwrap();
-    assert!(!is_in_force(&cluster, 2, &kept).await);
+    assert!(!is_valid(&cluster, 2, &kept).await);
     assert_eq!(mint(&good).await.unwrap_err().reason(), Some("UNKNOWN_KEY"));
 }

@@ -11,7 +11,7 @@ use chancery_tests::{
 use serde_json::{Value, json as object};
 
 /// What `records verify --log` says of a node's files, and why it fails.
-fn held_against_the_log(cluster: &Cluster, node: &Node) -> (Value, String) {
+fn verify_against_log(cluster: &Cluster, node: &Node) -> (Value, String) {
     let directory = node.directory();
     let directory = directory.to_str().unwrap();
     let verify = ["records", "verify", "--data-dir", directory, "--log"];
@@ -38,7 +38,7 @@ async fn a_rewritten_issuance_log_is_detected_against_the_replicated_log() {
     }
     assert_eq!(cluster.nodes[2].stop(), Some(0));
     let node = &cluster.nodes[2];
-    let (report, said) = held_against_the_log(&cluster, node);
+    let (report, said) = verify_against_log(&cluster, node);
     assert_eq!(report["intact"], true, "{said}");
     assert!(report["heads_found"].as_u64() >= Some(1), "{report}");
 
@@ -50,7 +50,7 @@ async fn a_rewritten_issuance_log_is_detected_against_the_replicated_log() {
     let length = u32::from_be_bytes([0, sound[1], sound[2], sound[3]]) as usize;
     fs::write(&last, &sound[..length + 40]).unwrap();
     assert!(is_intact(&directory));
-    let (report, said) = held_against_the_log(&cluster, node);
+    let (report, said) = verify_against_log(&cluster, node);
     assert_eq!(report["intact"], false, "{report}");
     assert!(
         said.contains("[CHAIN_BROKEN]") || said.contains("CHAIN_BROKEN"),
@@ -67,7 +67,7 @@ async fn a_rewritten_issuance_log_is_detected_against_the_replicated_log() {
     }
     assert_eq!(cluster.nodes[2].stop(), Some(0));
     assert!(is_intact(&directory));
-    let (report, _) = held_against_the_log(&cluster, &cluster.nodes[2]);
+    let (report, _) = verify_against_log(&cluster, &cluster.nodes[2]);
     let what = report["damage"][0]["what"].to_string();
     assert!(what.contains("the cluster"), "{report}");
 }
@@ -80,7 +80,7 @@ async fn an_auditor_can_read_granted_and_refused_mint_requests() {
     let agent = Agent::register(&cluster, "billing").await;
     let client = agent.at(&cluster, &[0]);
     mint(&client).await.unwrap();
-    let mut too_much = chancery_tests::agent::wanted();
+    let mut too_much = chancery_tests::agent::mint_request();
     too_much.scopes = vec!["mail:send".to_owned()];
     for _ in 0..3 {
         client.mint(too_much.clone()).await.unwrap_err();

@@ -14,7 +14,7 @@ use chancery_client::Client;
 use chancery_credential::TokenId;
 use chancery_testing::skip;
 use chancery_tests::{
-    agent::{AUDIENCE, Agent, mint, wanted},
+    agent::{AUDIENCE, Agent, mint, mint_request},
     chancery::{json, run},
     cluster::Cluster,
     node::Node,
@@ -64,7 +64,7 @@ async fn mint_over_stream(client: &Client, count: u64) -> (Vec<String>, Option<S
     let mut stream = client.mint_stream().await.unwrap();
     let mut minted = Vec::new();
     for _ in 0..count {
-        stream.send(wanted()).await.unwrap();
+        stream.send(mint_request()).await.unwrap();
         match stream.receive().await.unwrap().1 {
             Ok(token) => minted.push(token.token_id),
             Err(refusal) => return (minted, Some(refusal.reason)),
@@ -189,7 +189,7 @@ async fn after_a_kill_a_gap_covers_the_missing_records_and_names_their_signing_k
             loop {
                 // So that several mints are pending when the process is killed.
                 for _ in 0..8 {
-                    if stream.send(wanted()).await.is_err() {
+                    if stream.send(mint_request()).await.is_err() {
                         return;
                     }
                 }
@@ -270,7 +270,7 @@ impl SmallDisk {
         mounted.then_some(Self(at))
     }
 
-    fn make_room(&self) {
+    fn free_space(&self) {
         let options = ["-o", "remount,size=64m", path(&self.0)];
         let remounted = Command::new("mount").args(options).status().unwrap();
         assert!(remounted.success());
@@ -320,7 +320,7 @@ fn contents(directory: &Path) -> Vec<(OsString, Vec<u8>)> {
 /// of `--records-when-behind`.
 async fn on_a_small_disk(setting: &str) -> Option<(Cluster, SmallDisk, Client)> {
     let flags = ["--jwks-max-age", "1s", "--records-when-behind", setting];
-    let mut cluster = Cluster::found(&flags).await;
+    let mut cluster = Cluster::create(&flags).await;
     let agent = Agent::register(&cluster, "busy").await;
     assert_eq!(cluster.nodes[0].stop(), Some(0));
     let records = cluster.nodes[0].directory().join("records");
@@ -369,7 +369,7 @@ async fn a_full_disk_refuses_mints_until_space_is_freed() {
     })
     .await;
     assert_reports_records_behind(&cluster.nodes[0]);
-    disk.make_room();
+    disk.free_space();
     until_ready(&cluster.nodes[0]).await;
     let (again, refused) = mint_over_stream(&client, 100).await;
     assert_eq!(refused, None, "without a restart");
@@ -399,7 +399,7 @@ async fn a_full_disk_drops_and_counts_issuance_records_if_so_configured() {
     })
     .await;
     assert_reports_records_behind(&cluster.nodes[0]);
-    disk.make_room();
+    disk.free_space();
     until_ready(&cluster.nodes[0]).await;
     let dropped = metric(&cluster.nodes[0], "chancery_records_dropped_total");
     let (again, refused) = mint_over_stream(&client, 100).await;

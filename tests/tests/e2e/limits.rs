@@ -10,11 +10,11 @@ use std::{
 
 use chancery_client::{Identity, MintStream, Refusal, meta, v1};
 use chancery_tests::{
-    agent::{Agent, OWNER, add_owner, mint, register, wanted},
-    cluster::{Cluster, ISSUER, impatient},
+    agent::{Agent, OWNER, add_owner, mint, mint_request, register},
+    cluster::{Cluster, ISSUER, short_retries},
     https,
     method::{self, Method, reason},
-    oauth::{BY_ASSERTION, WANTED, assertion, keep_public_key, token},
+    oauth::{BY_ASSERTION, TOKEN_FORM, assertion, keep_public_key, token},
     platform::now_s,
     until::until,
 };
@@ -56,7 +56,7 @@ async fn burst(stream: &mut MintStream, min_revision: &str) -> (usize, Vec<Refus
     for _ in 0..BURST {
         let request = v1::MintRequest {
             min_revision: min_revision.to_owned(),
-            ..wanted()
+            ..mint_request()
         };
         stream.send(request).await.unwrap();
     }
@@ -89,7 +89,7 @@ async fn each_node_applies_an_agents_rate_and_refusals_end_no_stream() {
     let stream = tokio::sync::Mutex::new(&mut streams[0]);
     until("the stream minted again", || async {
         let mut stream = stream.lock().await;
-        stream.send(wanted()).await.unwrap();
+        stream.send(mint_request()).await.unwrap();
         let (_, outcome) = stream.receive().await.unwrap();
         outcome.ok()
     })
@@ -155,7 +155,7 @@ async fn a_caller_with_too_many_rejected_commands_is_refused_and_others_are_not(
     for _ in 0..3 {
         // Other callers succeed at once, without the SDK's retries.
         let mut other = TokenServiceClient::new(minting.clone());
-        let (reasons, minted) = tokio::join!(flood(&channel), other.mint(wanted()));
+        let (reasons, minted) = tokio::join!(flood(&channel), other.mint(mint_request()));
         minted.unwrap();
         all.extend(reasons);
     }
@@ -199,7 +199,7 @@ async fn throttling_an_often_refused_oauth_client_does_not_affect_others() {
     let cluster = Cluster::of(1).await;
     let (api, root) = (cluster.nodes[0].api(), cluster.root());
     let agent = Agent::register(&cluster, "careless").await;
-    let lacked = vec![WANTED.replace("ledger:read", "admin:all"); FLOOD];
+    let lacked = vec![TOKEN_FORM.replace("ledger:read", "admin:all"); FLOOD];
     let client = agent.identity();
     let refused = https::post_all(&api, &root, Some(&client), "/oauth/token", &lacked).await;
     assert_eq!(refused.len(), FLOOD);
@@ -211,7 +211,7 @@ async fn throttling_an_often_refused_oauth_client_does_not_affect_others() {
     // These requests are refused: the grant requires key-bound tokens, and they present no key.
     let signed = |_| {
         format!(
-            "{WANTED}{BY_ASSERTION}{}",
+            "{TOKEN_FORM}{BY_ASSERTION}{}",
             assertion(&key, &agent.id, ISSUER, now_s())
         )
     };
@@ -221,7 +221,7 @@ async fn throttling_an_often_refused_oauth_client_does_not_affect_others() {
     .await;
     let signed: Vec<_> = (0..FLOOD).map(signed).collect();
     let stranger = Identity::generate().unwrap();
-    let stranger = cluster.client(&[0], Some(stranger), impatient());
+    let stranger = cluster.client(&[0], Some(stranger), short_retries());
     let stranger = stranger.channel().unwrap();
     assert!(!is_refused_for_others(&stranger).await);
     let mut flood = Box::pin(https::post_all(&api, &root, None, "/oauth/token", &signed));
@@ -262,7 +262,7 @@ async fn unfinished_anonymous_posts_delay_other_clients_by_seconds_at_most() {
     let slow: Vec<_> = slow.collect();
     let ask = async || {
         let form = format!(
-            "{WANTED}{BY_ASSERTION}{}",
+            "{TOKEN_FORM}{BY_ASSERTION}{}",
             assertion(&key, &agent.id, ISSUER, now_s())
         );
         token(&cluster, None, &form).await.0
@@ -275,7 +275,7 @@ async fn unfinished_anonymous_posts_delay_other_clients_by_seconds_at_most() {
     // Other kinds of request, and clients with a registered key, have separate concurrency limits.
     let keys = https::get(&api, &root, None, "/.well-known/jwks.json").await;
     assert_eq!(keys.status, 200, "{}", keys.body);
-    assert_eq!(token(&cluster, Some(&key), WANTED).await.0, 200);
+    assert_eq!(token(&cluster, Some(&key), TOKEN_FORM).await.0, 200);
     until("the signing client was heard again", || async {
         (ask().await == 400).then_some(())
     })

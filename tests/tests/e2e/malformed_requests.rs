@@ -5,8 +5,8 @@ use chancery_tests::{
     cluster::Cluster,
     delegation::{APPLICATION, trust_people},
     https,
-    oauth::{WANTED, body},
-    platform::{Platform, now_s},
+    oauth::{TOKEN_FORM, body},
+    platform::{IdentityProvider, now_s},
 };
 use serde_json::json as object;
 
@@ -14,7 +14,7 @@ use serde_json::json as object;
 async fn a_malformed_oauth_request_gets_a_specific_error() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
-    let company = Platform::start().await;
+    let company = IdentityProvider::start().await;
     trust_people(&cluster, &company, "billing");
     let (client, api, root) = (agent.identity(), cluster.nodes[0].api(), cluster.root());
 
@@ -26,7 +26,7 @@ async fn a_malformed_oauth_request_gets_a_specific_error() {
         "grant_type=urn:ietf:params:oauth:grant-type:token-exchange&subject_token={expired}\
          &subject_token_type=urn:ietf:params:oauth:token-type:id_token&resource={AUDIENCE}&scope=ledger:read"
     );
-    let twice = format!("{WANTED}&scope=ledger:read");
+    let twice = format!("{TOKEN_FORM}&scope=ledger:read");
     let form = "application/x-www-form-urlencoded";
     for (content_type, sent, error, says) in [
         (
@@ -77,7 +77,7 @@ async fn forms_of_ten_megabytes_are_refused_before_they_fill_the_memory() {
 
     let peak_kib = || cluster.nodes[0].memory_kib("VmHWM");
     let before = peak_kib();
-    let forms = (0..20).map(|_| https::pour(&api, &root, "/oauth/token", 10 << 20));
+    let forms = (0..20).map(|_| https::post_chunked(&api, &root, "/oauth/token", 10 << 20));
     futures::future::join_all(forms).await;
     let grown = peak_kib() - before;
     assert!(grown < 50 << 10, "200 MB of forms took {grown} KiB");

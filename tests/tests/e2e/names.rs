@@ -77,7 +77,7 @@ async fn connecting_by_dns_name_succeeds_when_one_address_is_unresponsive() {
         node.place().enter.clone_from(&enter);
     };
     let settings = ["--jwks-max-age", "1s", "--san", "n1.clients.test"];
-    let mut cluster = Cluster::found_on(Network::of_names(), &settings, &mut prepare).await;
+    let mut cluster = Cluster::create_on(Network::of_names(), &settings, &mut prepare).await;
     // The second node joins, catches up and becomes a voter, using only names.
     let joined = cluster.join_as(&mut prepare).await;
     cluster.promote(joined).await;

@@ -6,12 +6,12 @@ use std::{collections::HashMap, fs, process::Command};
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use chancery_client::{Identity, v1};
 use chancery_tests::{
-    agent::{AUDIENCE, wanted},
+    agent::{AUDIENCE, mint_request},
     chancery::{binary, run, succeed},
-    cluster::{Cluster, ISSUER, patient},
+    cluster::{Cluster, ISSUER, long_retries},
     delegation::{signed_in, trust_people},
     oauth::{ask, body},
-    platform::{Platform, now_s},
+    platform::{IdentityProvider, now_s},
     until::until,
 };
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ const GRANT_TYPES: &[Issuing] = &[
 const SOCKET: &[Issuing] = &[SocketForm, SocketQuery, SocketQueryOfPost, SocketFormOfGet];
 
 /// One node, at which everybody may have `ledger:read` and `ledger:write`.
-struct Scene {
+struct Fixture {
     workload: WorkloadAgent,
     cluster: Cluster,
     billing: Identity,
@@ -60,10 +60,13 @@ struct Scene {
     of_workload: String,
 }
 
-impl Scene {
+impl Fixture {
     async fn start() -> Self {
         let cluster = Cluster::of(1).await;
-        let (company, jobs) = (Platform::start().await, Platform::start().await);
+        let (company, jobs) = (
+            IdentityProvider::start().await,
+            IdentityProvider::start().await,
+        );
         let home = cluster.path();
         let operate = |words: &str, last: &str| {
             let mut arguments: Vec<_> = words.split(' ').collect();
@@ -178,14 +181,14 @@ fn claims(answer: &Value) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_interface_honours_or_refuses_each_token_restriction() {
-    let scene = Scene::start().await;
+    let scene = Fixture::start().await;
     oauth_parameters(&scene).await;
     requirements(&scene).await;
     grpc_fields(&scene).await;
     command_line_options(&scene);
 }
 
-async fn oauth_parameters(scene: &Scene) {
+async fn oauth_parameters(scene: &Fixture) {
     let all = [GRANT_TYPES, SOCKET, &[NodeQuery]].concat();
     let forms = [GRANT_TYPES, SOCKET].concat();
     let subject_token = format!("subject_token={}", scene.of_agent);
@@ -259,7 +262,7 @@ async fn oauth_parameters(scene: &Scene) {
 }
 
 /// A token with `ledger:read` passes only the first of these requirements.
-async fn requirements(scene: &Scene) {
+async fn requirements(scene: &Fixture) {
     let (_, answer) = scene.request(SocketForm, "scope=ledger:read").await;
     let (token, workload) = (answer["access_token"].as_str().unwrap(), &scene.workload);
     let verify = |query: &str, body: &Value| {
@@ -301,13 +304,13 @@ async fn requirements(scene: &Scene) {
     assert_eq!(verify("?scope=ledger:write", &plain), 422);
 }
 
-async fn grpc_fields(scene: &Scene) {
+async fn grpc_fields(scene: &Fixture) {
     let key = scene.cluster.path().join("billing/identity.key");
     let identity = Identity::from_file(&key).unwrap();
-    let client = scene.cluster.client(&[0], Some(identity), patient());
+    let client = scene.cluster.client(&[0], Some(identity), long_retries());
     let two_audiences = v1::MintRequest {
         limited_audience: "https://ledger.example/v2".to_owned(),
-        ..wanted()
+        ..mint_request()
     };
     let values_and_range = v1::MintRequest {
         tool_calls: vec![v1::ToolCalls {
@@ -320,10 +323,10 @@ async fn grpc_fields(scene: &Scene) {
             }],
             ..v1::ToolCalls::default()
         }],
-        ..wanted()
+        ..mint_request()
     };
     let rows = [
-        (wanted(), true),
+        (mint_request(), true),
         (two_audiences, false),
         (values_and_range, false),
     ];
@@ -344,7 +347,7 @@ async fn grpc_fields(scene: &Scene) {
     }
 }
 
-fn command_line_options(scene: &Scene) {
+fn command_line_options(scene: &Fixture) {
     let mint = format!("token mint --profile billing --audience {AUDIENCE} --scope ledger:read");
     let exchange = "token exchange token --profile billing";
     let redeem = format!("token redeem token --profile ledger --audience {AUDIENCE}");

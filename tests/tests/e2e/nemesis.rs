@@ -10,7 +10,7 @@ use chancery_tests::{
     ledger::Ledger,
     nemesis::{
         fault::{FAULTS, Fault, plan},
-        load::Pace,
+        load::Intervals,
         round::{Outcomes, Setup, run},
     },
     network::Network,
@@ -21,7 +21,7 @@ async fn round(round: u64, network: Network) -> Outcomes {
     let setup = Setup {
         steps: 2,
         voters: 3,
-        pace: Pace::MODEST,
+        intervals: Intervals::MODEST,
         out: PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("nemesis"),
     };
     let outcomes = run(round, &setup, network).await;
@@ -32,7 +32,7 @@ async fn round(round: u64, network: Network) -> Outcomes {
 /// The rounds follow one another, because two cores are too slow for two clusters.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_under_faults_violates_no_invariant() {
-    let tally = round(1166, Network::that_can_be_cut()).await.tally;
+    let tally = round(1166, Network::partitionable()).await.tally;
     // Without any of these operations the round would show nothing.
     assert!(tally.accepted > 0 && tally.rejected > 0, "{tally}");
     assert!(tally.minted > 0 && tally.acknowledged > 0, "{tally}");

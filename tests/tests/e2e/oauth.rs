@@ -4,11 +4,11 @@ use chancery_client::{DpopKey, Identity, meta, v1};
 use chancery_tests::{
     agent::{AUDIENCE, Agent},
     chancery::succeed,
-    cluster::{Cluster, ISSUER, patient},
-    delegation::{APPLICATION, signed_in, trust_people, wanted_for},
+    cluster::{Cluster, ISSUER, long_retries},
+    delegation::{APPLICATION, mint_request_for, signed_in, trust_people},
     enrolment::{keyless_agent, secret},
-    oauth::{BY_ASSERTION, WANTED, ask, ask_bound, assertion, body, keep_public_key, token},
-    platform::{KEY_ID, Platform, now_s},
+    oauth::{BY_ASSERTION, TOKEN_FORM, ask, ask_bound, assertion, body, keep_public_key, token},
+    platform::{IdentityProvider, KEY_ID, now_s},
     stop::suspend,
     until::until,
 };
@@ -24,7 +24,7 @@ async fn a_client_assertion_is_single_use_and_valid_only_for_this_cluster() {
     let identity = agent.identity();
     let assertion = |audience: &str| assertion(&identity, &agent.id, audience, now_s());
     let post = async |assertion: &str| {
-        let form = format!("{WANTED}{BY_ASSERTION}{assertion}");
+        let form = format!("{TOKEN_FORM}{BY_ASSERTION}{assertion}");
         token(&cluster, None, &form).await
     };
     let (status, said) = post(&assertion(ISSUER)).await;
@@ -58,7 +58,7 @@ async fn a_client_assertion_is_single_use_and_valid_only_for_this_cluster() {
 async fn an_id_jag_limits_the_token_under_both_grant_types() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "assistant").await;
-    let company = Platform::start().await;
+    let company = IdentityProvider::start().await;
     trust_people(&cluster, &company, "assistant");
     let client = agent.identity();
     let id_jag = |client_id: &str, resource: &str| {
@@ -125,7 +125,7 @@ async fn a_lagging_node_recognizes_a_newly_registered_key() {
         operator.update_agent(request).await.unwrap();
         keep_public_key(&operator, &next).await;
         let form = format!(
-            "{WANTED}{BY_ASSERTION}{}",
+            "{TOKEN_FORM}{BY_ASSERTION}{}",
             assertion(&next, &agent.id, ISSUER, now_s())
         );
         let asked = [0, 1, 2].map(|at| ask(&cluster, at, None, "/oauth/token", &form));
@@ -149,7 +149,7 @@ async fn a_request_that_needs_a_nonce_is_repeated_with_the_same_assertion() {
     let proof = key.proof("POST", &url, None, None);
     let form = || {
         let signed = assertion(&identity, &agent.id, ISSUER, now_s());
-        format!("{WANTED}{BY_ASSERTION}{signed}")
+        format!("{TOKEN_FORM}{BY_ASSERTION}{signed}")
     };
     // A newly started node refuses assertions that may predate its start.
     until("the node took assertions", || async {
@@ -196,7 +196,7 @@ async fn a_check_only_node_answers_a_dpop_token_request_with_503() {
     let key = DpopKey::generate().unwrap();
     let proof = key.proof("POST", &format!("{ISSUER}/oauth/token"), None, None);
     let client = agent.identity();
-    let answer = ask_bound(&cluster, (position, Some(&client)), &proof, WANTED).await;
+    let answer = ask_bound(&cluster, (position, Some(&client)), &proof, TOKEN_FORM).await;
     assert_eq!(answer.status, 503, "{}", answer.body);
 }
 
@@ -205,7 +205,10 @@ async fn a_failed_token_exchange_names_the_invalid_parameter() {
     let cluster = Cluster::of(1).await;
     let planner = Agent::register(&cluster, "planner").await;
     let tool = Agent::register(&cluster, "tool").await;
-    let held = planner.at(&cluster, &[0]).mint(wanted_for(&tool.id)).await;
+    let held = planner
+        .at(&cluster, &[0])
+        .mint(mint_request_for(&tool.id))
+        .await;
     let held = held.unwrap().token;
     let exchange =
         "grant_type=urn:ietf:params:oauth:grant-type:token-exchange&subject_token_type=x";
@@ -225,7 +228,7 @@ async fn a_failed_token_exchange_names_the_invalid_parameter() {
         );
     }
 
-    let company = Platform::start().await;
+    let company = IdentityProvider::start().await;
     trust_people(&cluster, &company, "tool");
     let ann = signed_in(&company, "ann");
     let form = format!("{exchange}&subject_token={ann}&resource={AUDIENCE}&scope=ledger:read");
@@ -246,7 +249,7 @@ async fn an_instance_key_cannot_be_stored_for_client_assertions() {
         public_key: pod.public_key().to_vec(),
         ..v1::KeepPublicKeyRequest::default()
     };
-    let process = cluster.client(&[0], Some(pod), patient());
+    let process = cluster.client(&[0], Some(pod), long_retries());
     process.enrol(&enrolment, "a pod").await.unwrap();
     let operator = cluster.operator();
     let refused = operator.keep_public_key(request).await.unwrap_err();
@@ -300,7 +303,7 @@ async fn a_client_assertion_cannot_be_replayed_after_a_restart() {
     keep_public_key(&cluster.operator(), &identity).await;
     let form = || {
         let signed = assertion(&identity, &agent.id, ISSUER, now_s());
-        format!("{WANTED}{BY_ASSERTION}{signed}")
+        format!("{TOKEN_FORM}{BY_ASSERTION}{signed}")
     };
     // The grant binds tokens to a key, and this client has no certificate.
     let before = until("an assertion counted", || async {

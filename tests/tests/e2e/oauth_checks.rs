@@ -3,13 +3,13 @@
 
 use chancery_client::v1;
 use chancery_tests::{
-    agent::{Agent, wanted},
+    agent::{Agent, mint_request},
     chancery::{json, succeed},
     cluster::{Cluster, ISSUER},
     https, jwks,
-    oauth::{WANTED, ask, body, token},
-    one_request,
+    oauth::{TOKEN_FORM, ask, body, token},
     service::Service,
+    transaction_tokens,
 };
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde_json::json as object;
@@ -21,7 +21,7 @@ async fn a_token_from_one_node_is_active_at_all_until_its_agent_is_stopped() {
     let service = Service::register(&cluster, "ledger").await;
     cluster.settled().await;
     let (client, server) = (agent.identity(), service.identity());
-    let minted = ask(&cluster, 0, Some(&client), "/oauth/token", WANTED).await;
+    let minted = ask(&cluster, 0, Some(&client), "/oauth/token", TOKEN_FORM).await;
     assert_eq!(minted.status, 200, "{}", minted.body);
     let token = body(&minted)["access_token"].as_str().unwrap().to_owned();
 
@@ -54,7 +54,7 @@ async fn a_token_from_one_node_is_active_at_all_until_its_agent_is_stopped() {
             object!({ "active": false }),
             "node {at}"
         );
-        let again = ask(&cluster, at, Some(&client), "/oauth/token", WANTED).await;
+        let again = ask(&cluster, at, Some(&client), "/oauth/token", TOKEN_FORM).await;
         assert_eq!(
             body(&again)["error"],
             "unauthorized_client",
@@ -91,7 +91,7 @@ async fn revocation_accepts_a_token_with_copy_and_paste_artifacts() {
         ("", "", "%3D"),
         ("%7B%22access_token%22:%22", "", "%22%7D"),
     ] {
-        let (_, minted) = token(&cluster, Some(&client), WANTED).await;
+        let (_, minted) = token(&cluster, Some(&client), TOKEN_FORM).await;
         let minted = minted["access_token"].as_str().unwrap();
         assert!(is_active(minted).await);
         let (first, rest) = minted.split_at(76);
@@ -114,7 +114,7 @@ async fn a_partitioned_node_fails_introspection_instead_of_reporting_inactive() 
     cluster.settled().await;
     let request = v1::MintRequest {
         audience: "https://ledger.example/v2".to_owned(),
-        ..wanted()
+        ..mint_request()
     };
     let token = agent.at(&cluster, &[0]).mint(request).await.unwrap().token;
     let form = format!("token={token}");
@@ -147,7 +147,7 @@ async fn introspection_reports_a_transaction_token_as_inactive() {
         let form = format!("token={token}");
         body(&ask(&cluster, 0, Some(&service), "/oauth/introspect", &form).await)
     };
-    let access = client.mint(wanted()).await.unwrap().token;
+    let access = client.mint(mint_request()).await.unwrap().token;
     assert_eq!(introspect(&access).await["active"], true);
     let for_one = transaction_tokens::token_for(&client, transaction_tokens::transfer()).await;
     assert_eq!(introspect(&for_one).await, object!({ "active": false }));
@@ -159,7 +159,12 @@ async fn introspection_can_return_a_signed_jwt_response() {
     let agent = Agent::register(&cluster, "billing").await;
     let service = Service::register(&cluster, "ledger").await;
     cluster.settled().await;
-    let minted = agent.at(&cluster, &[0]).mint(wanted()).await.unwrap().token;
+    let minted = agent
+        .at(&cluster, &[0])
+        .mint(mint_request())
+        .await
+        .unwrap()
+        .token;
     let form = format!("token={minted}");
     let (api, identity) = (cluster.nodes[0].api(), service.identity());
     let accept = "accept: application/token-introspection+jwt\r\n";

@@ -8,7 +8,7 @@ use chancery_client::{Client, Identity, meta, v1};
 use chancery_credential::UnverifiedToken;
 use chancery_tests::{
     agent::{AUDIENCE, Agent, mint},
-    cluster::{Cluster, impatient},
+    cluster::{Cluster, short_retries},
     https,
     method::reason,
     until::until,
@@ -98,7 +98,7 @@ impl Service {
         let (key, certificate) = (identity.private_key_pem(), identity.certificate_pem());
         let again = || Identity::from_pem(&key, Some(&certificate)).unwrap();
         let all: Vec<usize> = (0..cluster.nodes.len()).collect();
-        let client = cluster.client(&all, Some(again()), impatient());
+        let client = cluster.client(&all, Some(again()), short_retries());
         // Wait until every node knows the service.
         for node in all {
             await_revision(cluster, node, &seen).await;
@@ -177,7 +177,7 @@ async fn a_poller_gets_everything_once_and_then_only_changes() {
             service.identity.certificate_pem(),
         );
         let identity = Identity::from_pem(&key, Some(&certificate)).unwrap();
-        let client = cluster.client(&[node], Some(identity), impatient());
+        let client = cluster.client(&[node], Some(identity), short_retries());
         let mut known = Known {
             next: known.next.clone(),
             ..Known::default()

@@ -46,7 +46,7 @@ async fn an_encrypted_root_key_signs_only_with_its_passphrase() {
     let build = Build::this().with(PASSPHRASE_FILE, &right);
     let settings = ["--key-passphrase"];
     let mut cluster =
-        Cluster::found_with(build.clone(), Network::loopback(), &settings, |_| {}).await;
+        Cluster::create_with(build.clone(), Network::loopback(), &settings, |_| {}).await;
     cluster.join().await;
     let root = cluster.path().join("ca/root.key");
     assert!(read(&root).starts_with("-----BEGIN ENCRYPTED PRIVATE KEY-----"));
@@ -119,7 +119,7 @@ mod interop {
             &token.uri("operators"),
         ];
         let mut cluster =
-            Cluster::found_with(build.clone(), Network::loopback(), &settings, |_| {}).await;
+            Cluster::create_with(build.clone(), Network::loopback(), &settings, |_| {}).await;
         let second = cluster.join().await;
         cluster.promote(second).await;
         certify_nodes(&cluster, &build).await;
@@ -197,7 +197,7 @@ mod interop {
         let token = SoftToken::new("rack 7");
         let uri = token.uri("rack%207");
         let build = token.connected(Build::this());
-        let mut cluster = Cluster::found_with(
+        let mut cluster = Cluster::create_with(
             build.clone(),
             Network::loopback(),
             &["--jwks-max-age", "1s"],

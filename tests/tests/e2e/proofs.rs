@@ -37,22 +37,22 @@ fn judge(proof: &str, keys: &str) -> Result<Value, String> {
     let hashes = |texts: &[&str]| -> Result<Vec<Hash>, String> {
         (texts.iter().map(|text| Hash::parse_hash(text)))
             .collect::<Result<_, _>>()
-            .map_err(|it| error(&it))
+            .map_err(|cause| error(&cause))
     };
 
     let keys = keys.lines().filter_map(|line| line.strip_prefix("log "));
     let verifiers =
         keys.map(|key| Box::new(StandardVerifier::new(key).unwrap()) as Box<dyn Verifier>);
-    let note = Note::from_bytes(note.as_bytes()).map_err(|it| error(&it))?;
+    let note = Note::from_bytes(note.as_bytes()).map_err(|cause| error(&cause))?;
     let (signed, _) = note
         .verify(&VerifierList::new(verifiers.collect()))
-        .map_err(|it| error(&it))?;
+        .map_err(|cause| error(&cause))?;
     assert_eq!(signed.len(), 3, "each node signs");
-    let log = Checkpoint::from_bytes(note.text()).map_err(|it| error(&it))?;
+    let log = Checkpoint::from_bytes(note.text()).map_err(|cause| error(&cause))?;
 
     let extra = extra.strip_prefix("extra ").ok_or("no extra data")?;
-    let extra = STANDARD.decode(extra).map_err(|it| error(&it))?;
-    let extra: Value = serde_json::from_slice(&extra).map_err(|it| error(&it))?;
+    let extra = STANDARD.decode(extra).map_err(|cause| error(&cause))?;
+    let extra: Value = serde_json::from_slice(&extra).map_err(|cause| error(&cause))?;
     let index = index.strip_prefix("index ").and_then(|it| it.parse().ok());
     let text = |name: &str| extra[name].as_str().unwrap_or_default();
     check_record(
@@ -62,9 +62,9 @@ fn judge(proof: &str, keys: &str) -> Result<Value, String> {
         index.ok_or("no index")?,
         record_hash(text("head").as_bytes()),
     )
-    .map_err(|it| error(&it))?;
+    .map_err(|cause| error(&cause))?;
 
-    let head: Value = serde_json::from_str(text("head")).map_err(|it| error(&it))?;
+    let head: Value = serde_json::from_str(text("head")).map_err(|cause| error(&cause))?;
     let (tree, records) = (&head["tree"], head["records"].as_u64());
     let path: Vec<&str> = (extra["path"].as_array().into_iter().flatten())
         .filter_map(Value::as_str)
@@ -75,12 +75,12 @@ fn judge(proof: &str, keys: &str) -> Result<Value, String> {
         records
             .zip(tree["first"].as_u64())
             .map_or(0, |(all, first)| all - first),
-        Hash::parse_hash(root).map_err(|it| error(&it))?,
+        Hash::parse_hash(root).map_err(|cause| error(&cause))?,
         extra["index"].as_u64().ok_or("no index")?,
         record_hash(text("mint").as_bytes()),
     )
-    .map_err(|it| error(&it))?;
-    serde_json::from_str(text("mint")).map_err(|it| error(&it))
+    .map_err(|cause| error(&cause))?;
+    serde_json::from_str(text("mint")).map_err(|cause| error(&cause))
 }
 
 /// Three nodes mint. A proof is made while they run, and checked when they are gone.

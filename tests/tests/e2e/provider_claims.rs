@@ -7,20 +7,20 @@ use chancery_client::{Error, Identity, v1};
 use chancery_tests::{
     agent::AUDIENCE,
     chancery::{json as json_of, run, write_secret},
-    cluster::{Cluster, patient},
-    platform::{Platform, now_s},
+    cluster::{Cluster, long_retries},
+    platform::{IdentityProvider, now_s},
 };
 use serde_json::{Value, json};
 
 /// One node, and an identity provider whose client is `app`.
 struct Setup {
     cluster: Cluster,
-    provider: Platform,
+    provider: IdentityProvider,
 }
 
 impl Setup {
     async fn start() -> Self {
-        let (cluster, provider) = (Cluster::found(&[]).await, Platform::start().await);
+        let (cluster, provider) = (Cluster::create(&[]).await, IdentityProvider::start().await);
         fs::write(cluster.path().join("jwks.json"), provider.jwks()).unwrap();
         Self { cluster, provider }
     }
@@ -74,7 +74,8 @@ impl Setup {
     }
 
     async fn enrol(&self, claims: Value) -> Result<(), Error> {
-        let workload = (self.cluster).client(&[0], Some(Identity::generate().unwrap()), patient());
+        let workload =
+            (self.cluster).client(&[0], Some(Identity::generate().unwrap()), long_retries());
         workload
             .enrol_by_platform(&self.token(claims), "")
             .await
@@ -95,7 +96,7 @@ impl Setup {
             token,
             ..Default::default()
         };
-        let client = self.cluster.client(&[0], Some(identity), patient());
+        let client = self.cluster.client(&[0], Some(identity), long_retries());
         Ok(client.sign_in(request).await?.operator.unwrap())
     }
 }

@@ -43,7 +43,8 @@ async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
     let apis: Vec<String> = cluster.nodes.iter().map(|node| node.api()).collect();
     let agent = Agent::register(&cluster, "billing").await;
     let former = agent.at(&cluster, &[0, 1]);
-    let [old, both, new] = ["old.pem", "profile/root.pem", "ca/root.pem"].map(|it| home.join(it));
+    let [old, both, new] =
+        ["old.pem", "profile/root.pem", "ca/root.pem"].map(|name| home.join(name));
     fs::copy(&both, &old).unwrap();
     // Each row: the roots that a client has, and whether it trusts a node.
     let expect = |step: &'static str, trust: [(&Path, bool); 3]| {

@@ -3,7 +3,7 @@
 
 use chancery_client::{Minted, meta, v1};
 use chancery_tests::{
-    agent::{Agent, OWNER, wanted},
+    agent::{Agent, OWNER, mint_request},
     cluster::Cluster,
     verify::{by_jose, verdict},
 };
@@ -51,7 +51,7 @@ impl World {
     ) -> Result<Minted, chancery_client::Error> {
         let request = v1::MintRequest {
             min_revision: min_revision.to_owned(),
-            ..wanted()
+            ..mint_request()
         };
         let client = self.agents[agent].at(&self.cluster, &[node]);
         client.mint(request).await
@@ -357,9 +357,9 @@ async fn signing_keys_are_revoked_by_number_by_epoch_and_by_node() {
     let client = world.cluster.client(
         &[STOLEN],
         Some(world.agents[SUBJECT].identity()),
-        chancery_tests::cluster::impatient(),
+        chancery_tests::cluster::short_retries(),
     );
-    let refused = client.mint(wanted()).await.unwrap_err();
+    let refused = client.mint(mint_request()).await.unwrap_err();
     // On a busy machine one attempt may time out, which makes the outcome unknown.
     assert!(
         matches!(

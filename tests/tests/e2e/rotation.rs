@@ -15,7 +15,7 @@ use std::{
 
 use chancery_client::{Client, v1};
 use chancery_tests::{
-    agent::{AUDIENCE, Agent, wanted},
+    agent::{AUDIENCE, Agent, mint_request},
     chancery::{json, run, succeed},
     cluster::{Cluster, ISSUER},
     jwks,
@@ -260,7 +260,7 @@ async fn mint_until(
         let most = u32::try_from(left).unwrap() + 8;
         let request = v1::MintRequest {
             ttl_seconds: (*lifetime).min(most),
-            ..wanted()
+            ..mint_request()
         };
         let minted = client
             .mint(request)

@@ -11,7 +11,7 @@ use std::{
 
 use chancery_client::{Client, Error};
 use chancery_tests::{
-    agent::{Agent, mint, wanted},
+    agent::{Agent, mint, mint_request},
     chancery::{json, succeed},
     cluster::Cluster,
     network::Network,
@@ -47,7 +47,7 @@ fn keep_minting(client: Client, stop: Arc<AtomicBool>) -> (Arc<AtomicU64>, Arc<A
             let Ok(mut stream) = client.mint_stream().await else {
                 continue;
             };
-            while !stop.load(Ordering::Relaxed) && stream.send(wanted()).await.is_ok() {
+            while !stop.load(Ordering::Relaxed) && stream.send(mint_request()).await.is_ok() {
                 match stream.receive().await {
                     Ok((_, Ok(_))) => _ = minted.fetch_add(1, Ordering::Relaxed),
                     Ok((_, Err(refusal))) if refusal.reason == "RATE_LIMITED" => {
@@ -65,7 +65,7 @@ fn keep_minting(client: Client, stop: Arc<AtomicBool>) -> (Arc<AtomicU64>, Arc<A
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_runaway_agent_is_throttled_during_failover_without_affecting_others() {
     let settings = ["--jwks-max-age", "1s"];
-    let mut cluster = Cluster::found_on(Network::loopback(), &settings, remember).await;
+    let mut cluster = Cluster::create_on(Network::loopback(), &settings, remember).await;
     for _ in 1..3 {
         let joined = cluster.join_as(remember).await;
         cluster.promote(joined).await;

@@ -5,7 +5,7 @@ use chancery_client::{Client, meta, v1};
 use chancery_credential::{ConsistencyToken, Lineage, Revision};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, mint, register},
-    cluster::{Cluster, patient},
+    cluster::{Cluster, long_retries},
     method::reason,
     until::until,
 };
@@ -73,7 +73,7 @@ async fn a_client_reads_its_own_writes_after_failover() {
     let minted = mint(&suspended.at(&cluster, &[leader])).await.unwrap();
     await_revision(&cluster, behind, &minted.consistency_token).await;
     let operator = Some(cluster.operator_identity());
-    let client = cluster.client(&[leader, behind], operator, patient());
+    let client = cluster.client(&[leader, behind], operator, long_retries());
 
     cluster.nodes[behind].signal(Signal::STOP);
     until("the process stood still", || async {

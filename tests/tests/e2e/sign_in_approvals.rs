@@ -6,8 +6,8 @@ use std::fs;
 use chancery_client::{Client, Error, Identity, v1};
 use chancery_tests::{
     chancery::{json as json_of, run},
-    cluster::{Cluster, patient},
-    platform::{Platform, now_s},
+    cluster::{Cluster, long_retries},
+    platform::{IdentityProvider, now_s},
 };
 use serde_json::{Value, json};
 
@@ -18,13 +18,13 @@ const ON_CALL: &str = "{email} groups=on-call role=responder";
 
 struct Setup {
     cluster: Cluster,
-    provider: Platform,
+    provider: IdentityProvider,
 }
 
 impl Setup {
     /// One node with two teams, whose rules admit admins, `payments` and `on-call`.
     async fn start() -> Self {
-        let (cluster, provider) = (Cluster::found(&[]).await, Platform::start().await);
+        let (cluster, provider) = (Cluster::create(&[]).await, IdentityProvider::start().await);
         fs::write(cluster.path().join("jwks.json"), provider.jwks()).unwrap();
         fs::write(cluster.path().join("provider.pem"), &provider.root).unwrap();
         let setup = Self { cluster, provider };
@@ -72,7 +72,7 @@ impl Setup {
 
     fn client(&self, profile: &str) -> Client {
         self.cluster
-            .client(&[0], Some(self.identity(profile)), patient())
+            .client(&[0], Some(self.identity(profile)), long_retries())
     }
 
     /// Signs in the account `sub` as `name@acme.example`, with a new profile.

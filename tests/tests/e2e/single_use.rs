@@ -3,9 +3,9 @@
 use chancery_client::{Client, Error};
 use chancery_tests::{
     agent::Agent,
-    cluster::{Cluster, impatient},
+    cluster::{Cluster, short_retries},
     service::Service,
-    transaction_tokens::{redeem, redemption, token_for, transfer, wanted_for},
+    transaction_tokens::{mint_request_for, redeem, redemption, token_for, transfer},
     until::until,
 };
 use rustix::process::Signal;
@@ -13,13 +13,13 @@ use rustix::process::Signal;
 /// Part of the error message while the minting node is down.
 const AWAY: &str = "which minted the token, did not respond";
 
-struct Scene {
+struct Fixture {
     cluster: Cluster,
     agent: Agent,
     service: Service,
 }
 
-impl Scene {
+impl Fixture {
     async fn set() -> Self {
         let cluster = Cluster::of(3).await;
         Self {
@@ -51,10 +51,10 @@ impl Scene {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_use_token_is_void_after_its_minting_node_is_killed() {
-    let mut scene = Scene::set().await;
+    let mut scene = Fixture::set().await;
     let (used, open) = (scene.minted_at(2).await, scene.minted_at(2).await);
     let identity = scene.service.identity();
-    let service = scene.cluster.client(&[0], Some(identity), impatient());
+    let service = scene.cluster.client(&[0], Some(identity), short_retries());
     assert_eq!(scene.used(&service, &used).await, "accepted");
 
     scene.cluster.nodes[2].kill();
@@ -77,14 +77,14 @@ async fn a_single_use_token_is_void_after_its_minting_node_is_killed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_draining_node_waits_for_its_single_use_tokens() {
-    let mut scene = Scene::set().await;
+    let mut scene = Fixture::set().await;
     let open = scene.minted_at(2).await;
     scene.cluster.nodes[2].signal(Signal::TERM);
     let service = scene.service.at(&scene.cluster, &[0]);
     let identity = scene.agent.identity();
-    let agent = scene.cluster.client(&[2], Some(identity), impatient());
+    let agent = scene.cluster.client(&[2], Some(identity), short_retries());
     until("the node minted no such token any more", || async {
-        let another = agent.mint(wanted_for(transfer().once())).await;
+        let another = agent.mint(mint_request_for(transfer().once())).await;
         if let Ok(another) = &another {
             scene.used(&service, &another.token).await;
         }

@@ -8,7 +8,7 @@ use chancery_tests::{
     chancery::{binary, succeed},
     cluster::Cluster,
     delegation::{signed_in, trust_people},
-    platform::Platform,
+    platform::IdentityProvider,
     until::until,
 };
 use serde_json::{Value, json};
@@ -69,7 +69,7 @@ fn operate(home: &Path, words: &str, last: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn programs_delegate_narrow_tokens_and_see_suspensions_through_the_socket() {
-    let (cluster, company) = (Cluster::of(1).await, Platform::start().await);
+    let (cluster, company) = (Cluster::of(1).await, IdentityProvider::start().await);
     let home = &*cluster.path();
     let grant = format!("{AUDIENCE} ledger:read ledger:write bearer");
     for agent in ["orchestrator", "researcher", "tool"] {

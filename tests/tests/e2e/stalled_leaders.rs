@@ -10,7 +10,7 @@ use chancery_client::v1;
 use chancery_testing::skip;
 use chancery_tests::{
     agent::{Agent, mint, register},
-    cluster::{Cluster, impatient},
+    cluster::{Cluster, short_retries},
     flood::Flood,
     network::Network,
     preload::{SlowDisk, compile},
@@ -41,7 +41,7 @@ pub(crate) async fn with_slow_disks(files: &Path) -> (Cluster, Vec<SlowDisk>) {
 async fn assert_stopped(cluster: &Cluster, agent: &Agent) {
     for position in 0..cluster.nodes.len() {
         until("the node refused the agent", || async {
-            let client = cluster.client(&[position], Some(agent.identity()), impatient());
+            let client = cluster.client(&[position], Some(agent.identity()), short_retries());
             let refused = mint(&client).await.err()?;
             (refused.reason() == Some("EVERYTHING_SUSPENDED")).then_some(())
         })
@@ -124,7 +124,7 @@ async fn with_too_slow_disks_a_suspension_succeeds_or_no_tokens_are_minted() {
     let mut last = Duration::ZERO;
     while !suspending.is_finished() && began.elapsed() < 2 * BOUND {
         let requests = (0..cluster.nodes.len()).map(async |position| {
-            let client = cluster.client(&[position], Some(agent.identity()), impatient());
+            let client = cluster.client(&[position], Some(agent.identity()), short_retries());
             let requested = began.elapsed();
             (requested, mint(&client).await.is_ok())
         });

@@ -15,7 +15,7 @@ use chancery_credential::{TokenId, UnverifiedToken};
 use chancery_tests::{
     agent::{Agent, mint},
     chancery::{binary, json, run, succeed},
-    cluster::{Cluster, patient},
+    cluster::{Cluster, long_retries},
     until::until,
 };
 use futures::future::join_all;
@@ -64,7 +64,7 @@ async fn a_token_is_revoked_although_the_first_node_does_not_know_its_signing_ke
     }
 
     let newcomer = Agent::unregistered("newcomer", chancery_tests::agent::OWNER);
-    let operator = cluster.client(&[leader], Some(cluster.operator_identity()), patient());
+    let operator = cluster.client(&[leader], Some(cluster.operator_identity()), long_retries());
     chancery_tests::agent::register(&operator, newcomer.spec())
         .await
         .unwrap();
@@ -99,7 +99,7 @@ async fn a_token_is_revoked_although_the_first_node_does_not_know_its_signing_ke
     assert_unavailable(isolated_client.revoke_token(revoke).await);
     let others = (0..3).filter(|other| *other != isolated);
     let order: Vec<usize> = [isolated].into_iter().chain(others).collect();
-    let everywhere = cluster.client(&order, Some(cluster.operator_identity()), patient());
+    let everywhere = cluster.client(&order, Some(cluster.operator_identity()), long_retries());
     let revoked = everywhere.revoke_token(request).await.unwrap();
     assert_eq!(revoked.token_id, leaked.token_id);
 }
@@ -407,7 +407,7 @@ async fn an_interrupted_suspension_reports_how_to_send_it_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lifting_a_suspension_is_never_silent() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     Agent::register(&cluster, "billing").await;
     let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
@@ -448,7 +448,7 @@ async fn lifting_a_suspension_is_never_silent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_usual_spellings_work_and_a_misspelt_kind_suspends_nothing() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let line = |line: &'static str| as_root(&line.split(' ').collect::<Vec<_>>());
     // `agent resume everything` is about an agent of that name.

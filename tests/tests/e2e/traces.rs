@@ -35,7 +35,7 @@ impl Program {
     }
 
     /// Makes the client send this trace context with its requests.
-    fn names_itself_to(self, client: Client) -> Client {
+    fn attach_to(self, client: Client) -> Client {
         client.with_traceparent(move || Some(self.traceparent()))
     }
 
@@ -60,7 +60,7 @@ async fn traced_nodes(collector: SocketAddr) -> Cluster {
         let proxy = [("ALL_PROXY", "http://127.0.0.1:1"), ("NO_PROXY", "")];
         (node.place().environment).extend(proxy.map(|(name, value)| (name, value.into())));
     };
-    let mut cluster = Cluster::found_on(Network::loopback(), &settings, trace).await;
+    let mut cluster = Cluster::create_on(Network::loopback(), &settings, trace).await;
     for _ in 1..3 {
         let joined = cluster.join_as(trace).await;
         cluster.promote(joined).await;
@@ -91,12 +91,12 @@ async fn one_trace_shows_a_request_from_the_client_to_the_commit_of_the_leader()
 
     // Not sampled, and not traced at all.
     let unsampled = Program(0x33, 3, false);
-    let client = unsampled.names_itself_to(agent.at(&cluster, &[follower]));
+    let client = unsampled.attach_to(agent.at(&cluster, &[follower]));
     mint(&client).await.unwrap();
     mint(&agent.at(&cluster, &[follower])).await.unwrap();
 
     let program = Program(0x11, 1, true);
-    let client = program.names_itself_to(agent.at(&cluster, &[follower]));
+    let client = program.attach_to(agent.at(&cluster, &[follower]));
     mint(&client).await.unwrap();
     let minted = program.spans(&collector, 1).await;
     let [Sent { node, span }] = minted.as_slice() else {
@@ -112,7 +112,7 @@ async fn one_trace_shows_a_request_from_the_client_to_the_commit_of_the_leader()
     assert_eq!(said("chancery.caller"), Some(format!("agent:{}", agent.id)));
 
     let program = Program(0x22, 2, true);
-    let operator = program.names_itself_to(cluster.operator_at(follower));
+    let operator = program.attach_to(cluster.operator_at(follower));
     suspend_at_any_time(&operator, Subject::Agent(agent.id.clone())).await;
     let spans = program.spans(&collector, 5).await;
     let found: BTreeSet<String> = spans.iter().map(|sent| path_of(sent, &spans)).collect();
@@ -185,7 +185,7 @@ async fn a_hanging_collector_drops_spans_but_fails_no_mint() {
     let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = hanging.local_addr().unwrap();
     let trace = |node: &mut _| trace_to(node, address, 1.0);
-    let mut cluster = Cluster::found_on(Network::loopback(), &[], trace).await;
+    let mut cluster = Cluster::create_on(Network::loopback(), &[], trace).await;
     let agent = Agent::register(&cluster, "undisturbed").await;
     let client = agent.at(&cluster, &[0]);
     // Produce more spans than the export queue holds.

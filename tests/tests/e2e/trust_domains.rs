@@ -55,7 +55,7 @@ fn put(cluster: &Cluster, server: &str, name: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unusable_trust_bundle_is_reported_and_delays_no_other() {
     const PART: usize = 64 * 1024;
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let https = HttpsServer::bind().await;
     fs::write(cluster.path().join("server.pem"), &https.root).unwrap();
     let url = https.url.clone();
@@ -130,7 +130,7 @@ async fn an_unusable_trust_bundle_is_reported_and_delays_no_other() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_good_bundle_outlives_its_server_and_a_restart() {
-    let mut cluster = Cluster::found(&[]).await;
+    let mut cluster = Cluster::create(&[]).await;
     let https = HttpsServer::bind().await;
     fs::write(cluster.path().join("server.pem"), &https.root).unwrap();
     let url = https.url.clone();

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use chancery_tests::{
-    agent::{Agent, wanted},
+    agent::{Agent, mint_request},
     chancery::{json, run, succeed},
     cluster::Cluster,
     network::Network,
@@ -97,7 +97,11 @@ async fn role_changes_and_sensitive_grants_need_two_operators() {
     // Registering an agent with a sensitive grant needs approval, and so does adding a way to act
     // as that agent.
     let billing = Agent::register(&cluster, "billing").await;
-    billing.at(&cluster, &[0]).mint(wanted()).await.unwrap();
+    billing
+        .at(&cluster, &[0])
+        .mint(mint_request())
+        .await
+        .unwrap();
     let number = waits(
         &home,
         "anna",
@@ -167,7 +171,7 @@ async fn an_idle_agent_is_suspended_but_not_again_after_a_resume() {
         let agents = [known("billing", 40), known("month-end", 95 * DAY_S)];
         remember(node, &agents, 1_000_000);
     };
-    let cluster = Cluster::found_on(Network::loopback(), &["--jwks-max-age", "1s"], past).await;
+    let cluster = Cluster::create_on(Network::loopback(), &["--jwks-max-age", "1s"], past).await;
     let home = cluster.path();
     let billing = Agent::register(&cluster, "billing").await;
     let month_end = Agent::register(&cluster, "month-end").await;
@@ -181,9 +185,13 @@ async fn an_idle_agent_is_suspended_but_not_again_after_a_resume() {
         found[0].is_object().then_some(found)
     })
     .await;
-    let refused = month_end.at(&cluster, &[0]).mint(wanted()).await;
+    let refused = month_end.at(&cluster, &[0]).mint(mint_request()).await;
     assert_eq!(refused.unwrap_err().reason(), Some("AGENT_SUSPENDED"));
-    billing.at(&cluster, &[0]).mint(wanted()).await.unwrap();
+    billing
+        .at(&cluster, &[0])
+        .mint(mint_request())
+        .await
+        .unwrap();
     let told = found[0]["what"].as_str().unwrap();
     assert!(told.starts_with("has minted no token for 9"), "{told}");
 
@@ -200,5 +208,9 @@ async fn an_idle_agent_is_suspended_but_not_again_after_a_resume() {
             ],
         ),
     );
-    month_end.at(&cluster, &[0]).mint(wanted()).await.unwrap();
+    month_end
+        .at(&cluster, &[0])
+        .mint(mint_request())
+        .await
+        .unwrap();
 }

@@ -10,7 +10,7 @@ use chancery_client::v1::subject::Subject;
 use chancery_tests::{
     agent::{Agent, OWNER, mint, register},
     chancery::json,
-    cluster::{Cluster, impatient, patient},
+    cluster::{Cluster, long_retries, short_retries},
     network::Network,
     stop::{suspend, suspend_at_any_time},
     until::until,
@@ -25,7 +25,7 @@ const TO_THE_THIRD: Duration = Duration::from_millis(15);
 /// How old a node's state may be when it answers, and a little more for a busy machine.
 const REFUSES_WITHIN: Duration = Duration::from_secs(4);
 /// How long the leader must stay stable; longer than several elections.
-const CALM: Duration = Duration::from_secs(4);
+const QUIET_PERIOD: Duration = Duration::from_secs(4);
 /// The time limit for enforcing a suspension, whichever site is unreachable.
 const ENFORCED_WITHIN: Duration = Duration::from_secs(10);
 
@@ -45,7 +45,7 @@ async fn two_regions() -> Cluster {
             proxies.separate(number(region), number(THIRD), TO_THE_THIRD);
         }
     }
-    let mut cluster = Cluster::found_on(network, &["--jwks-max-age", "1s"], |_| {}).await;
+    let mut cluster = Cluster::create_on(network, &["--jwks-max-age", "1s"], |_| {}).await;
     for _ in 1..=THIRD {
         let joined = cluster.join().await;
         cluster.promote(joined).await;
@@ -66,7 +66,7 @@ fn cut_off(cluster: &Cluster, positions: &[usize]) {
 
 /// Suspends an agent through one region, and returns how long it took until no node accepted it.
 async fn stopped(cluster: &Cluster, through: &[usize], agent: &Agent) -> Duration {
-    let operator = cluster.client(through, Some(cluster.operator_identity()), impatient());
+    let operator = cluster.client(through, Some(cluster.operator_identity()), short_retries());
     let begun = Instant::now();
     suspend_at_any_time(&operator, Subject::Agent(agent.id.clone())).await;
     begun.elapsed()
@@ -74,7 +74,7 @@ async fn stopped(cluster: &Cluster, through: &[usize], agent: &Agent) -> Duratio
 
 /// Waits until the node refuses to mint, and returns the time until its last successful mint.
 async fn refuses(cluster: &Cluster, agent: &Agent, position: usize) -> Duration {
-    let client = cluster.client(&[position], Some(agent.identity()), impatient());
+    let client = cluster.client(&[position], Some(agent.identity()), short_retries());
     let (begun, last) = (Instant::now(), Cell::new(Duration::ZERO));
     until("the node refused", || async {
         let asked = begun.elapsed();
@@ -93,7 +93,7 @@ async fn stays_calm(cluster: &Cluster, position: usize) {
     let term = cluster.status(position).await.unwrap().term;
     let begun = Instant::now();
     let mut pace = tokio::time::interval(Duration::from_millis(100));
-    while begun.elapsed() < CALM {
+    while begun.elapsed() < QUIET_PERIOD {
         pace.tick().await;
         assert_eq!(cluster.status(position).await.unwrap().term, term);
     }
@@ -119,7 +119,7 @@ async fn a_partitioned_region_stops_serving_and_the_others_continue() {
     for name in ["wild-1", "wild-2", "wild-3"] {
         wild.push(Agent::register(&cluster, name).await);
     }
-    let operator = cluster.client(&[0], Some(cluster.operator_identity()), patient());
+    let operator = cluster.client(&[0], Some(cluster.operator_identity()), long_retries());
     let (mut registrations, mut stops) = (Vec::new(), Vec::new());
     for round in 0..11 {
         let one = Agent::unregistered(&format!("agent-{round}"), OWNER);

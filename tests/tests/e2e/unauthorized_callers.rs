@@ -3,8 +3,8 @@
 
 use chancery_client::{Client, Identity, v1};
 use chancery_tests::{
-    agent::{AUDIENCE, Agent, wanted},
-    cluster::{Cluster, impatient},
+    agent::{AUDIENCE, Agent, mint_request},
+    cluster::{Cluster, short_retries},
     method::{self, Method, reason, refusal},
     peer,
 };
@@ -43,7 +43,7 @@ async fn every_method_refuses_unauthorized_callers() {
     cluster.settled().await;
     let digest = cluster.status(0).await.unwrap().state_digest;
 
-    let stranger = cluster.client(&[0], Some(Identity::generate().unwrap()), impatient());
+    let stranger = cluster.client(&[0], Some(Identity::generate().unwrap()), short_retries());
     // Enrolment and sign-in accept unregistered keys, because a secret or an identity provider's
     // token authenticates them.
     let begins = |method: &Method| {
@@ -54,7 +54,7 @@ async fn every_method_refuses_unauthorized_callers() {
     expect_refusals("a stranger", &stranger, Code::Unauthenticated, either).await;
     let others = |method: &Method| !begins(method);
     expect_refusals("a stranger", &stranger, Code::PermissionDenied, others).await;
-    let anonymous = cluster.client(&[0], None, impatient());
+    let anonymous = cluster.client(&[0], None, short_retries());
     expect_refusals(
         "anonymous",
         &anonymous,
@@ -115,8 +115,8 @@ async fn refused_calls_do_not_change_the_state() {
     let agent = Agent::register(&cluster, "curious").await;
     cluster.settled().await;
     let before = cluster.status(0).await.unwrap().state_digest;
-    let stranger = cluster.client(&[0], Some(Identity::generate().unwrap()), impatient());
-    let anonymous = cluster.client(&[0], None, impatient());
+    let stranger = cluster.client(&[0], Some(Identity::generate().unwrap()), short_retries());
+    let anonymous = cluster.client(&[0], None, short_retries());
     for client in [stranger, anonymous, agent.at(&cluster, &[0])] {
         for method in method::public() {
             let _ = refusal(&client.channel().unwrap(), &method).await;
@@ -178,35 +178,35 @@ async fn an_agent_gets_no_token_beyond_its_grant() {
             "OTHER_AGENT",
             v1::MintRequest {
                 agent: "spiffe://test.example/another".into(),
-                ..wanted()
+                ..mint_request()
             },
         ),
         (
             "NOT_GRANTED",
             v1::MintRequest {
                 scopes: vec!["admin:all".into()],
-                ..wanted()
+                ..mint_request()
             },
         ),
         (
             "NOT_GRANTED",
             v1::MintRequest {
                 audience: "https://other.example/v1".into(),
-                ..wanted()
+                ..mint_request()
             },
         ),
         (
             "TTL_OVER_CAP",
             v1::MintRequest {
                 ttl_seconds: 3600,
-                ..wanted()
+                ..mint_request()
             },
         ),
         (
             "BEARER_NOT_GRANTED",
             v1::MintRequest {
                 bearer: true,
-                ..wanted()
+                ..mint_request()
             },
         ),
     ];
@@ -219,8 +219,8 @@ async fn an_agent_gets_no_token_beyond_its_grant() {
         let (_, refused) = stream.receive().await.unwrap();
         assert_eq!(refused.unwrap_err().reason, expected, "over a stream");
     }
-    assert!(client.mint(wanted()).await.is_ok());
-    stream.send(wanted()).await.unwrap();
+    assert!(client.mint(mint_request()).await.is_ok());
+    stream.send(mint_request()).await.unwrap();
     let (_, minted) = stream.receive().await.unwrap();
     assert!(minted.is_ok(), "a refusal does not end the stream");
     assert_eq!(cluster.status(0).await.unwrap().state_digest, before);
@@ -255,7 +255,7 @@ async fn a_stream_ends_when_its_agent_is_suspended() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "streaming").await;
     let mut stream = agent.at(&cluster, &[0]).mint_stream().await.unwrap();
-    stream.send(wanted()).await.unwrap();
+    stream.send(mint_request()).await.unwrap();
     let (_, minted) = stream.receive().await.unwrap();
     assert!(minted.is_ok());
 
@@ -337,7 +337,7 @@ fn service(cluster: &Cluster, name: &str) -> Client {
             "profile",
         ],
     );
-    cluster.client(&[0], Some(identity), impatient())
+    cluster.client(&[0], Some(identity), short_retries())
 }
 
 /// Operators may verify tokens for every audience, services only for their own.

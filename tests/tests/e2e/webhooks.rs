@@ -20,7 +20,7 @@ const AGENTS: [&str; 3] = ["rejected", "crashing", "accepted"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejected_webhook_event_is_reported_and_blocks_no_other() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     for agent in AGENTS {
         Agent::register(&cluster, agent).await;
@@ -61,7 +61,7 @@ async fn a_rejected_webhook_event_is_reported_and_blocks_no_other() {
     assert_eq!(output.status.code(), Some(3), "{said}");
     let lost: Vec<_> = said
         .lines()
-        .filter(|it| it.contains("was not delivered"))
+        .filter(|line| line.contains("was not delivered"))
         .collect();
     assert!(
         matches!(lost[..], [only] if only.contains("422") && only.contains("/rejected")),

@@ -17,7 +17,7 @@ use chancery_benches::{
 use chancery_load::{Turn, offer};
 use chancery_testing::free_port;
 use chancery_tests::{
-    agent::{Agent, OWNER, add_owner, register_fleet, wanted},
+    agent::{Agent, OWNER, add_owner, mint_request, register_fleet},
     cluster::Cluster,
     gateway::Process,
     tls,
@@ -45,7 +45,7 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
     let clusters = clusters(1).await;
     let count = AGENTS.min((files - 100) / (clusters.len() + 1));
     println!("a fleet of {count} agents (the limit on open files is {files})");
-    let agents = (0..count).map(|it| Agent::unregistered(&format!("a{it}"), OWNER));
+    let agents = (0..count).map(|index| Agent::unregistered(&format!("a{index}"), OWNER));
     let agents: Vec<_> = agents.collect();
     let Some((_nginx, baseline)) = Fleet::of_nginx(&clusters[0].1, count).await else {
         println!("  the fleet is skipped: `nginx` is not on the PATH");
@@ -99,7 +99,7 @@ impl Fleet {
         }
         let clients =
             (agents.iter()).map(|it| tls::config(&root, Some(&it.identity()), &[tls::HTTP2]));
-        let message = wanted().encode_to_vec();
+        let message = mint_request().encode_to_vec();
         Self::connect(node.pid().unwrap(), &node.api(), Some(message), clients).await
     }
 
@@ -169,7 +169,10 @@ impl Fleet {
             }
         };
         let is_over = || Instant::now() >= end;
-        let offered = offer(rate, connections, is_over, call, |it| latencies.push(it)).await;
+        let offered = offer(rate, connections, is_over, call, |latency| {
+            latencies.push(latency)
+        })
+        .await;
         if offered.skipped > 0 {
             println!("  overloaded: {} calls were not sent", offered.skipped);
         }

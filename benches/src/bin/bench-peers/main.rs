@@ -91,12 +91,12 @@ fn tables(results: &Comparison, ratios: &[Ratio]) -> String {
         let pairs = results.pairs(load, [system, OURS]);
         format!(
             "| {load} | {system} | {:.0} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0} |\n",
-            series.median(|it| it.per_second),
-            1e6 / series.median(|it| it.cpu_us),
+            series.median(|sample| sample.per_second),
+            1e6 / series.median(|sample| sample.cpu_us),
             median(pairs.iter().map(|(it, ours)| it.cpu_us / ours.cpu_us)),
-            series.median(|it| it.p50_ms),
-            series.median(|it| it.p99_ms),
-            series.median(|it| it.memory_mb),
+            series.median(|sample| sample.p50_ms),
+            series.median(|sample| sample.p99_ms),
+            series.median(|sample| sample.memory_mb),
         )
     });
     format!(

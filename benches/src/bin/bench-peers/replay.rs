@@ -59,7 +59,7 @@ impl Request {
     fn is_answered_by(&self, kind: u8, payload: &[u8]) -> bool {
         match self.body.is_empty() {
             true => kind == HEADERS && payload.first() == Some(&0x89),
-            false => kind == DATA && payload.windows(3).any(|it| it == b"eyJ"),
+            false => kind == DATA && payload.windows(3).any(|window| window == b"eyJ"),
         }
     }
 }

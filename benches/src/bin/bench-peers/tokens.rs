@@ -9,7 +9,7 @@ use chancery_benches::{
 };
 use chancery_client::v1::{MintRequest, token_service_client::TokenServiceClient};
 use chancery_tests::{
-    agent::{AUDIENCE, Agent, wanted},
+    agent::{AUDIENCE, Agent, mint_request},
     chancery::succeed,
     cluster::Cluster,
 };
@@ -87,7 +87,7 @@ async fn callers(cluster: &Cluster) -> (Vec<Caller>, Vec<Caller>) {
 async fn mint((connection, audience): Caller) {
     let request = MintRequest {
         audience: audience.to_owned(),
-        ..wanted()
+        ..mint_request()
     };
     let minted = TokenServiceClient::new(connection).mint(request).await;
     assert!(!minted.unwrap().into_inner().token.is_empty());

@@ -17,7 +17,7 @@ use chancery_credential::{IssuerNumber, TokenId};
 use chancery_tests::{
     agent::{Agent, mint},
     calls::{batch, entry, list, now_ms, report},
-    cluster::{Cluster, patient},
+    cluster::{Cluster, long_retries},
     network::Network,
     service::Service,
 };
@@ -142,7 +142,7 @@ async fn mint_latency(agent: Client, duration: Duration) -> f64 {
 
 /// Measures a node that has received `calls` individual records.
 pub async fn with_calls(calls: u64) -> Vec<Ratio> {
-    let cluster = Cluster::found_on(Network::loopback(), &[], |node| {
+    let cluster = Cluster::create_on(Network::loopback(), &[], |node| {
         let file = File::options().append(true).open(node.configuration());
         let unlimited = b"[calls]\nreporter_bytes_per_second = 1073741824\n";
         file.unwrap().write_all(unlimited).unwrap();
@@ -150,7 +150,7 @@ pub async fn with_calls(calls: u64) -> Vec<Ratio> {
     .await;
     let node = cluster.nodes[0].pid().unwrap().to_string();
     let service = Service::register(&cluster, "ledger").await.identity();
-    let service = cluster.client(&[0], Some(service), patient());
+    let service = cluster.client(&[0], Some(service), long_retries());
     let minter = Agent::register(&cluster, "billing")
         .await
         .at(&cluster, &[0]);
@@ -160,12 +160,16 @@ pub async fn with_calls(calls: u64) -> Vec<Ratio> {
     let batches = calls.div_ceil(AGENTS).max(1) * (AGENTS / BATCH);
     let (start_ms, before) = (now_ms() - PERIOD_MS, cpu_us());
     let at = |sequence| start_ms + sequence * PERIOD_MS / batches;
-    send(&service, (1..=batches).map(|it| interleaved(it, at(it), 1))).await;
+    send(
+        &service,
+        (1..=batches).map(|batch_number| interleaved(batch_number, at(batch_number), 1)),
+    )
+    .await;
     let calls = batches * BATCH;
     let record_us = (cpu_us() - before) / calls as f64;
     let files = fs::read_dir(cluster.nodes[0].directory().join("calls")).unwrap();
     let bytes: u64 = files
-        .filter_map(|it| Some(it.ok()?.metadata().ok()?.len()))
+        .filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len()))
         .sum();
 
     let (operator, mut searches) = (cluster.operator(), Vec::new());
@@ -182,7 +186,8 @@ pub async fn with_calls(calls: u64) -> Vec<Ratio> {
     }
 
     let (before, sequence) = (cpu_us(), batches + 1_000);
-    let counted = (batches + 1..=sequence).map(|it| interleaved(it, now_ms(), CALLS_PER_COUNT));
+    let counted = (batches + 1..=sequence)
+        .map(|batch_number| interleaved(batch_number, now_ms(), CALLS_PER_COUNT));
     send(&service, counted).await;
     let counted_us = (cpu_us() - before) / (1_000 * BATCH) as f64 / f64::from(CALLS_PER_COUNT);
 

@@ -18,7 +18,8 @@ pub async fn idle_connections() -> Ratio {
     raise_file_limit();
     let cluster = Cluster::of(1).await;
     let node = cluster.nodes[0].pid().unwrap().to_string();
-    let agents = (0..WARM_UP + COUNTED).map(|it| Agent::unregistered(&format!("a{it}"), OWNER));
+    let agents =
+        (0..WARM_UP + COUNTED).map(|index| Agent::unregistered(&format!("a{index}"), OWNER));
     let agents: Vec<_> = agents.collect();
     let operator = cluster.operator();
     add_owner(&operator, OWNER).await;

@@ -173,10 +173,14 @@ async fn per_request(deployment: &Deployment, agent: &Agent) -> Vec<Ratio> {
     program.finish();
 
     let [direct, nginx, alone, whole, other] = [0, 1, 2, 3, 4];
-    let cpu = |of: usize, per: usize| rounds.iter().map(move |it| it[of].cpu / it[per].cpu);
+    let cpu = |of: usize, per: usize| {
+        rounds
+            .iter()
+            .map(move |round| round[of].cpu / round[per].cpu)
+    };
     let added = rounds
         .iter()
-        .map(|it| (it[whole].latency - it[direct].latency) / 1e3);
+        .map(|round| (round[whole].latency - round[direct].latency) / 1e3);
     let mut ratios = vec![
         Ratio::of(
             "gateway_cpu_per_nginx",

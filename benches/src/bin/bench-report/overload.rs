@@ -138,7 +138,7 @@ async fn measure(quota: &CpuQuota, count: usize, in_flight: usize) -> (f64, Dura
 }
 
 async fn connect(cluster: &Cluster, count: usize) -> Vec<Client> {
-    let agents = (0..count).map(|it| Agent::unregistered(&format!("a{it}"), OWNER));
+    let agents = (0..count).map(|index| Agent::unregistered(&format!("a{index}"), OWNER));
     let (agents, operator) = (Vec::from_iter(agents), cluster.operator());
     add_owner(&operator, OWNER).await;
     let mut clients = Vec::new();

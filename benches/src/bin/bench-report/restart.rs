@@ -10,7 +10,7 @@ use chancery_client::RetryPolicy;
 use chancery_tests::{
     agent::{Agent, mint},
     chancery::Build,
-    cluster::{Cluster, impatient},
+    cluster::{Cluster, short_retries},
     network::Network,
     released::Release,
     until::until_promptly,
@@ -24,7 +24,7 @@ const AGENTS: u32 = 1_000_000;
 pub async fn restart() -> Option<Ratio> {
     let released = Release::BEFORE_GATEWAYS.build()?;
     println!("restarts with {AGENTS} agents");
-    let cluster = Cluster::found_with(released.clone(), Network::loopback(), &[], |_| {}).await;
+    let cluster = Cluster::create_with(released.clone(), Network::loopback(), &[], |_| {}).await;
     let mut cluster = Crowded::fill(cluster, AGENTS).await.cluster;
     let agent = Agent::register(&cluster, "first").await;
     let mut seconds = async |build: Build| {
@@ -39,7 +39,7 @@ pub async fn restart() -> Option<Ratio> {
                 Some(agent.identity()),
                 RetryPolicy {
                     deadline: Duration::from_millis(50),
-                    ..impatient()
+                    ..short_retries()
                 },
             );
             mint(&client).await.ok()

@@ -79,8 +79,10 @@ pub fn exchanged() -> Vec<Ratio> {
             "judging a token that counts once, and using it up / judging another token",
             AtMost(1.2),
             rounds().map(|_| {
-                let redeemed = each_once(&|| minter.token_for_one_use(), &|it| minter.redeem(it));
-                redeemed / each_once(&|| minter.token(), &|it| minter.check(it))
+                let redeemed = each_once(&|| minter.token_for_one_use(), &|token| {
+                    minter.redeem(token)
+                });
+                redeemed / each_once(&|| minter.token(), &|token| minter.check(token))
             }),
         ),
     ]

@@ -27,7 +27,7 @@ pub async fn in_process() -> Vec<Ratio> {
             "verify_cold_per_raw_verify",
             "judging a token that was never seen / checking its signature",
             AtMost(1.15),
-            rounds().map(|_| raw::judgement_us() / raw::verification_us()),
+            rounds().map(|_| raw::validation_us() / raw::verification_us()),
         ),
         Ratio::of(
             "check_10m_batch_per_dram_miss",

@@ -6,7 +6,7 @@ use prost::{
     encoding::{WireType, encode_key, encode_varint},
 };
 
-use super::buffer::Taken;
+use super::buffer::BufferedCalls;
 
 /// A node reads messages of up to 64 KiB. The rest is for the batch's own fields.
 const BATCH_BYTES: usize = 63 * 1024;
@@ -25,7 +25,7 @@ pub(super) struct Batch {
     pub(super) calls: u64,
 }
 
-impl Taken {
+impl BufferedCalls {
     pub(super) fn batches(&self) -> Vec<Batch> {
         let (mut full, mut batch) = (Vec::new(), Batch::default());
         // One `TokenCalls` and one `CallCount`, as they are being encoded.
@@ -77,7 +77,7 @@ fn move_field(number: u32, message: &mut Vec<u8>, out: &mut Vec<u8>) {
 }
 
 #[cfg(test)]
-impl Taken {
+impl BufferedCalls {
     /// The calls as a node reads them.
     pub(super) fn decoded(&self) -> Vec<v1::TokenCalls> {
         let decode = |batch: Batch| {

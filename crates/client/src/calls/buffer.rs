@@ -30,7 +30,7 @@ enum Key {
 
 #[derive(Debug, Default)]
 pub(super) struct Buffer {
-    taken: Taken,
+    taken: BufferedCalls,
     /// Positions in `taken.tokens`.
     index: foldhash::HashMap<Key, usize>,
     anonymous: usize,
@@ -40,7 +40,7 @@ pub(super) struct Buffer {
 
 /// The contents of the buffer. Its texts are already encoded, so a call needs no allocation.
 #[derive(Debug, Default)]
-pub(super) struct Taken {
+pub(super) struct BufferedCalls {
     /// The encoded tokens and attributes.
     pub(super) bytes: Vec<u8>,
     pub(super) tokens: Vec<Token>,
@@ -96,7 +96,7 @@ impl Buffer {
                 && taken
                     .tokens
                     .get(known)
-                    .is_some_and(|it| it.records >= MAX_KINDS)
+                    .is_some_and(|token| token.records >= MAX_KINDS)
             {
                 (entry.method, entry.tool) = ("", "");
                 taken.bytes.truncate(start);
@@ -155,12 +155,12 @@ impl Buffer {
     }
 
     /// Takes the buffered calls, and leaves an empty buffer with capacity for as many.
-    pub(super) fn take(&mut self) -> Taken {
+    pub(super) fn take(&mut self) -> BufferedCalls {
         self.taken.round += 1;
         self.anonymous = 0;
         self.index.clear();
         self.index.shrink_to(self.taken.tokens.len());
-        let next = Taken {
+        let next = BufferedCalls {
             bytes: Vec::with_capacity(self.taken.bytes.len()),
             tokens: Vec::with_capacity(self.taken.tokens.len()),
             records: Vec::with_capacity(self.taken.records.len()),
@@ -171,18 +171,18 @@ impl Buffer {
     }
 }
 
-impl Taken {
+impl BufferedCalls {
     /// A token's records, the newest first.
     pub(super) fn records_of(&self, token: &Token) -> impl Iterator<Item = &Record> {
-        successors(self.records.get(token.newest), |it| {
-            self.records.get(it.previous?)
+        successors(self.records.get(token.newest), |record| {
+            self.records.get(record.previous?)
         })
     }
 
     /// Adds the calls to a recent record of the token that has the attributes in `bytes[start..]`.
     /// Returns whether there is one.
     fn count_in(&mut self, token: usize, start: usize, entry: Entry<'_>) -> bool {
-        let mut next = self.tokens.get(token).map(|it| it.newest);
+        let mut next = self.tokens.get(token).map(|token| token.newest);
         for _ in 0..MAX_KINDS {
             let Some(record) = next.and_then(|at| self.records.get_mut(at)) else {
                 break;
@@ -231,7 +231,7 @@ fn encode_token(
         scratch.subject.push_str(token.sub.as_str());
         scratch
             .actors
-            .extend(token.act.iter().map(|it| it.as_str().to_owned()));
+            .extend(token.act.iter().map(|actor| actor.as_str().to_owned()));
         // The caller's instance comes first, before those of the tokens that this one derives from.
         let instance = token.set.iter().find_map(InstanceNumber::from_set_name);
         scratch.instance = instance.map_or(0, |instance| instance.0);
@@ -263,12 +263,12 @@ mod tests {
         Entry::at(time_ms, "POST", tool)
     }
 
-    fn records(taken: &Taken) -> impl Iterator<Item = v1::CallCount> {
+    fn records(taken: &BufferedCalls) -> impl Iterator<Item = v1::CallCount> {
         taken.decoded().into_iter().flat_map(|token| token.calls)
     }
 
-    fn total(taken: &Taken) -> u64 {
-        records(taken).map(|it| u64::from(it.count)).sum()
+    fn total(taken: &BufferedCalls) -> u64 {
+        records(taken).map(|record| u64::from(record.count)).sum()
     }
 
     #[test]
@@ -279,7 +279,7 @@ mod tests {
             buffer.add(&token.aud, Some(&token), entry, false);
         }
         let taken = buffer.take();
-        let seen = records(&taken).map(|it| (it.time_ms, it.span_ms, it.count));
+        let seen = records(&taken).map(|record| (record.time_ms, record.span_ms, record.count));
         assert!(seen.eq([(10, 25, 3), (15, 0, 1), (40, 0, 1)]));
 
         for entry in entries {
@@ -311,7 +311,7 @@ mod tests {
         }
         buffer.add(&token.aud, Some(&token), at(1, "pay"), false);
         let taken = buffer.take();
-        assert!(records(&taken).any(|it| it.tool == "pay"));
+        assert!(records(&taken).any(|record| record.tool == "pay"));
         assert_eq!(total(&taken) + taken.dropped, MAX_RECORDS as u64 + 1);
     }
 

@@ -20,8 +20,9 @@ struct Progress {
 
 impl Progress {
     fn has(&self, state: ConsistencyToken) -> bool {
-        (self.applied)
-            .is_some_and(|it| it.lineage == state.lineage && it.revision >= state.revision)
+        (self.applied).is_some_and(|applied| {
+            applied.lineage == state.lineage && applied.revision >= state.revision
+        })
     }
 
     fn is_behind(&self) -> bool {
@@ -32,12 +33,13 @@ impl Progress {
 impl PolicyGate {
     /// Sets whether the verifier waits for this policy. At first it does not.
     pub fn set_enforced(&self, is_enforced: bool) {
-        self.0.send_modify(|it| it.is_enforced = is_enforced);
+        self.0
+            .send_modify(|progress| progress.is_enforced = is_enforced);
     }
 
     /// Records the state whose policy is now in effect.
     pub fn set_applied(&self, state: Option<ConsistencyToken>) {
-        self.0.send_modify(|it| it.applied = state);
+        self.0.send_modify(|progress| progress.applied = state);
     }
 
     /// Returns once the verifier has been waiting for this long, which suggests that the policy's
@@ -45,7 +47,7 @@ impl PolicyGate {
     pub async fn overdue(&self, after: Duration) {
         loop {
             self.until(Progress::is_behind).await;
-            let caught_up = self.until(|it| !it.is_behind());
+            let caught_up = self.until(|progress| !progress.is_behind());
             if tokio::time::timeout(after, caught_up).await.is_err() {
                 return;
             }
@@ -62,16 +64,20 @@ impl PolicyGate {
     pub(crate) async fn require(&self, lineage: Lineage, revision: Revision) {
         let state = ConsistencyToken { lineage, revision };
         self.0
-            .send_if_modified(|it| it.required.replace(state) != Some(state));
+            .send_if_modified(|progress| progress.required.replace(state) != Some(state));
         if self.0.borrow().is_behind() {
-            self.until(|it| !it.is_behind()).await;
+            self.until(|progress| !progress.is_behind()).await;
         }
     }
 
     /// The revision of the policy in effect, or 0 if it is from another cluster.
     pub(crate) fn applied(&self, lineage: Lineage) -> Revision {
-        let applied = self.0.borrow().applied.filter(|it| it.lineage == lineage);
-        applied.map_or(Revision(0), |it| it.revision)
+        let applied = self
+            .0
+            .borrow()
+            .applied
+            .filter(|applied| applied.lineage == lineage);
+        applied.map_or(Revision(0), |applied| applied.revision)
     }
 
     pub(crate) fn changes(&self) -> watch::Receiver<impl Sized + use<>> {

@@ -134,7 +134,11 @@ impl Calls {
         }
         let each = reporting == CallReporting::Each as u8
             || audience.as_str().starts_with("connection:")
-            || self.sensitive.load().iter().any(|it| it.matches(audience));
+            || self
+                .sensitive
+                .load()
+                .iter()
+                .any(|pattern| pattern.matches(audience));
         if self.buffer.lock().add(audience, token, entry, each) {
             self.send_now.notify_one();
         }

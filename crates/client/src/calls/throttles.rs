@@ -49,11 +49,13 @@ impl Throttles {
         }
         let templates = next
             .keys()
-            .map(|it| (GrantSetName::of_template(it), it.clone()));
+            .map(|agent| (GrantSetName::of_template(agent), agent.clone()));
         *self.templates.lock() = templates.collect();
         let mut agents = self.agents.lock();
         for (agent, throttle) in &mut next {
-            let known = agents.get(agent).filter(|it| it.limits == throttle.limits);
+            let known = agents
+                .get(agent)
+                .filter(|bucket| bucket.limits == throttle.limits);
             throttle.full_at = known.map_or(0, |known| known.full_at);
         }
         self.any.store(!next.is_empty(), Ordering::Relaxed);
@@ -68,14 +70,14 @@ impl Throttles {
     pub(crate) fn covers(&self, claims: &Claims) -> bool {
         let mut agents = [&claims.sub].into_iter().chain(&claims.act);
         !self.is_empty()
-            && (agents.any(|it| self.agents.lock().contains_key(it))
+            && (agents.any(|agent| self.agents.lock().contains_key(agent))
                 || !self.templates_in(claims).is_empty())
     }
 
     fn templates_in(&self, claims: &Claims) -> Vec<SpiffeId> {
-        let names = claims.set.iter().filter(|it| it.is_of_template());
+        let names = claims.set.iter().filter(|name| name.is_of_template());
         names
-            .filter_map(|it| self.templates.lock().get(it).cloned())
+            .filter_map(|name| self.templates.lock().get(name).cloned())
             .collect()
     }
 
@@ -121,7 +123,10 @@ impl Throttles {
         let mut agents = self.agents.lock();
         let (mut wait, mut counted) = (0, Vec::new());
         for agent in chain {
-            match agents.get(agent).and_then(|it| it.after_calls(count, now)) {
+            match agents
+                .get(agent)
+                .and_then(|bucket| bucket.after_calls(count, now))
+            {
                 Some(Ok(full_at)) => counted.push((agent, full_at)),
                 Some(Err(own)) => wait = own.max(wait),
                 None => {}

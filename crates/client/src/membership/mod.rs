@@ -85,12 +85,12 @@ impl Membership {
     }
 
     fn advance(&self, to: Progress) {
-        self.progress.send_modify(|it| *it = to.max(*it));
+        self.progress.send_modify(|stage| *stage = to.max(*stage));
     }
 
     async fn reached(&self, wanted: Progress, within: Duration) {
         let mut progress = self.progress.subscribe();
-        let _ = tokio::time::timeout(within, progress.wait_for(|it| *it >= wanted)).await;
+        let _ = tokio::time::timeout(within, progress.wait_for(|stage| *stage >= wanted)).await;
     }
 }
 
@@ -171,6 +171,6 @@ impl Profile {
     pub fn current_endpoints(&self, directory: &Path) -> Vec<String> {
         let seeds = crate::endpoints::normalized(&self.endpoints).ok();
         let saved = seeds.and_then(|seeds| MemberList::load(directory, &seeds));
-        saved.map_or_else(|| self.endpoints.clone(), |it| it.endpoints())
+        saved.map_or_else(|| self.endpoints.clone(), |list| list.endpoints())
     }
 }

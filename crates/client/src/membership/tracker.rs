@@ -75,7 +75,7 @@ impl Tracker {
     /// Loads the saved members, so that the first call skips seeds that were removed.
     pub(super) fn new(endpoints: &Endpoints, directory: Option<PathBuf>) -> Self {
         let seeds = endpoints.membership.seeds.clone();
-        let saved = (directory.as_ref()).and_then(|it| MemberList::load(it, &seeds));
+        let saved = (directory.as_ref()).and_then(|path| MemberList::load(path, &seeds));
         let saved = saved.filter(|list| endpoints.seen.allows(list.cluster_id));
         if let Some(saved) = &saved {
             endpoints.set_addresses(&saved.endpoints());
@@ -213,7 +213,9 @@ impl Tracker {
                 let is_serving = response.serving;
                 let list = MemberList::new(&self.seeds, response);
                 let list = list.filter(|list| endpoints.seen.allows(list.cluster_id));
-                let time = self.round_trip(address).map_or(time, |it| it.min(time));
+                let time = self
+                    .round_trip(address)
+                    .map_or(time, |previous| previous.min(time));
                 match list.is_some_and(|list| self.learn(list, is_serving)) && is_serving {
                     true => Contact::Reachable(Some(time)),
                     false => Contact::Unreachable,
@@ -235,7 +237,12 @@ impl Tracker {
         match &self.list {
             Some(known) if known.cluster_id != list.cluster_id => {
                 // A restored cluster replaces the known one only when that no longer serves.
-                if !is_serving || self.contacts.keys().any(|it| self.is_confirmed(it)) {
+                if !is_serving
+                    || self
+                        .contacts
+                        .keys()
+                        .any(|address| self.is_confirmed(address))
+                {
                     return false;
                 }
                 self.contacts.clear();
@@ -256,12 +263,16 @@ impl Tracker {
     /// The addresses that calls may use: the seeds, and each member that was reachable once. A
     /// client behind a tunnel thus never waits for a member's own address.
     fn usable(&self, in_use: &[String]) -> Vec<String> {
-        let is_removed = |seed: &String| self.list.iter().any(|it| it.removed.contains(seed));
+        let is_removed = |seed: &String| self.list.iter().any(|list| list.removed.contains(seed));
         let seeds = self.seeds.iter();
         let seeds = seeds.filter(|seed| !is_removed(seed) || self.is_reachable(seed));
-        let learned = self.members().map(|member| &member.address).filter(|it| {
-            !self.seeds.contains(it) && (self.is_reachable(it) || in_use.contains(it))
-        });
+        let learned = self
+            .members()
+            .map(|member| &member.address)
+            .filter(|address| {
+                !self.seeds.contains(address)
+                    && (self.is_reachable(address) || in_use.contains(address))
+            });
         seeds.chain(learned).cloned().collect()
     }
 
@@ -276,7 +287,7 @@ impl Tracker {
 
     fn report(&self) -> v1::ListMembersRequest {
         let addresses = self.contacts.keys().cloned();
-        let (reachable, unreachable) = addresses.partition(|it| self.is_reachable(it));
+        let (reachable, unreachable) = addresses.partition(|address| self.is_reachable(address));
         v1::ListMembersRequest {
             reachable,
             unreachable,
@@ -362,7 +373,10 @@ mod tests {
             ("checker", 1),
         ];
         let choose = |_| tracker("n0 n1", "n1 n2 n3 n4 replica checker", &reached).candidates();
-        let chosen: BTreeSet<_> = (0..200).map(choose).map(|it| it[0].clone()).collect();
+        let chosen: BTreeSet<_> = (0..200)
+            .map(choose)
+            .map(|candidates| candidates[0].clone())
+            .collect();
         assert_eq!(Vec::from_iter(chosen), ["n1", "n2", "replica"]);
     }
 

@@ -5,7 +5,7 @@ use chancery_revocation::{Behind, View};
 use super::{Inner, Rejected, following::CurrentView};
 
 /// The result of checking a credential against one view.
-pub(super) enum Judgement<T> {
+pub(super) enum CheckResult<T> {
     Done(Result<T, Rejected>),
     Behind(Behind),
 }
@@ -13,11 +13,11 @@ pub(super) enum Judgement<T> {
 impl Inner {
     pub(super) fn by_present_view<T>(
         &self,
-        judge: impl Fn(&CurrentView) -> Judgement<T>,
-    ) -> Judgement<T> {
+        judge: impl Fn(&CurrentView) -> CheckResult<T>,
+    ) -> CheckResult<T> {
         match self.shared.current.load().as_ref() {
             Some(current) => judge(current),
-            None => Judgement::Done(Err(Rejected::Stale)),
+            None => CheckResult::Done(Err(Rejected::Stale)),
         }
     }
 
@@ -28,11 +28,11 @@ impl Inner {
     /// therefore refused only once the view has everything that was committed before this call.
     pub(super) async fn settle<T>(
         &self,
-        judge: impl Fn(&CurrentView) -> Judgement<T>,
+        judge: impl Fn(&CurrentView) -> CheckResult<T>,
     ) -> Result<T, Rejected> {
         let mut behind = match self.by_present_view(&judge) {
-            Judgement::Done(outcome) => return outcome,
-            Judgement::Behind(behind) => behind,
+            CheckResult::Done(outcome) => return outcome,
+            CheckResult::Behind(behind) => behind,
         };
         let _slot = self.waiting.try_acquire().map_err(|_| Rejected::Unsure)?;
         let since = self.clock.now().boot;
@@ -49,13 +49,13 @@ impl Inner {
                     continue;
                 }
                 match judge(&present) {
-                    Judgement::Done(outcome) => return outcome,
-                    Judgement::Behind(unknown) if is_complete => {
+                    CheckResult::Done(outcome) => return outcome,
+                    CheckResult::Behind(unknown) if is_complete => {
                         alarm(unknown);
                         return Err(Rejected::Refused(unknown.refused()));
                     }
                     // The view now has the token's signing key, but has not reached its revision.
-                    Judgement::Behind(still) => behind = still,
+                    CheckResult::Behind(still) => behind = still,
                 }
             }
             Err(Rejected::Unsure)

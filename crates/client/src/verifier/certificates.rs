@@ -16,7 +16,7 @@ use rustls::{
 use thiserror::Error;
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude::FromDer};
 
-use super::{Inner, Rejected, Verifier, catching_up::Judgement, following::CurrentView};
+use super::{Inner, Rejected, Verifier, catching_up::CheckResult, following::CurrentView};
 
 /// The workload root certificates that an agent's certificate must chain to.
 #[derive(Clone)]
@@ -81,7 +81,11 @@ impl Verifier {
 }
 
 impl Inner {
-    fn judge_presented(&self, current: &CurrentView, presented: &Presented) -> Judgement<Standing> {
+    fn judge_presented(
+        &self,
+        current: &CurrentView,
+        presented: &Presented,
+    ) -> CheckResult<Standing> {
         let Presented {
             statement,
             key,
@@ -89,10 +93,10 @@ impl Inner {
         } = presented;
         let (limits, view) = (current.limits, &current.view);
         match judge_certificate(statement, key, Some(*node), limits, view, &self.clock) {
-            Verdict::Valid((), standing) => Judgement::Done(Ok(standing)),
-            Verdict::Refused(reason) => Judgement::Done(Err(Rejected::Refused(reason))),
-            Verdict::Behind(behind) => Judgement::Behind(behind),
-            _ => Judgement::Done(Err(Rejected::Stale)),
+            Verdict::Valid((), standing) => CheckResult::Done(Ok(standing)),
+            Verdict::Refused(reason) => CheckResult::Done(Err(Rejected::Refused(reason))),
+            Verdict::Behind(behind) => CheckResult::Behind(behind),
+            _ => CheckResult::Done(Err(Rejected::Stale)),
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::{
     Accepted, Verifier, WhenStale,
-    followed::{Basis, Listener, is_in_force},
+    followed::{Basis, Listener, check_not_revoked},
     following::{Shared, SharedClock},
 };
 
@@ -87,7 +87,7 @@ impl Verifier {
         let Some((view, token)) = view.zip(self.signed(token, audience)) else {
             return Some(Ended::Stale);
         };
-        is_still_in_force(token.claims(), token.claims().rev, &view).err()
+        check_still_valid(token.claims(), token.claims().rev, &view).err()
     }
 }
 
@@ -105,7 +105,7 @@ impl Registration {
         accepted: &Accepted,
         listen: impl Fn() -> (Listener, T),
     ) -> Result<(Self, T), Ended> {
-        let check = |view: &View| is_still_in_force(accepted, accepted.standing.revision, view);
+        let check = |view: &View| check_still_valid(accepted, accepted.standing.revision, view);
         Self::checked(shared, &Basis::Token(accepted.token.clone()), listen, check)
     }
 
@@ -147,7 +147,7 @@ impl Drop for Registration {
 
 /// Checks an accepted token against the current view, which may have replaced the view that
 /// accepted it.
-fn is_still_in_force(claims: &Claims, accepted_at: Revision, view: &View) -> Result<(), Ended> {
+fn check_still_valid(claims: &Claims, accepted_at: Revision, view: &View) -> Result<(), Ended> {
     // Dropping a signing key also drops its revoked token IDs, which could hide a revocation since
     // the token was accepted.
     let mut ids = std::iter::once(&claims.jti).chain(&claims.anc);
@@ -155,7 +155,7 @@ fn is_still_in_force(claims: &Claims, accepted_at: Revision, view: &View) -> Res
     if view.revision() < accepted_at || !are_issuers_known {
         return Err(Ended::Stale);
     }
-    is_in_force(claims, view, accepted_at)
+    check_not_revoked(claims, view, accepted_at)
 }
 
 /// Notifies all monitored tokens whenever the view becomes stale. Runs until the future is dropped.

@@ -23,14 +23,14 @@ pub(super) enum Cause {
 
 /// The monitored tokens that a feed message may have revoked.
 #[derive(Debug)]
-pub(super) enum Touched {
+pub(super) enum Affected {
     Causes(Vec<Cause>),
     All,
     /// The view was replaced by a snapshot, which may lack some of the changes since.
     AllUnseen,
 }
 
-impl Default for Touched {
+impl Default for Affected {
     fn default() -> Self {
         Self::Causes(Vec::new())
     }
@@ -39,7 +39,7 @@ impl Default for Touched {
 /// The tokens that are monitored for revocation. Only the subscription task checks them, after each
 /// feed message.
 #[derive(Default)]
-pub(super) struct Followed {
+pub(super) struct MonitoredTokens {
     tokens: Mutex<Tokens>,
     /// Notified when the first token is added.
     pub(super) began: Notify,
@@ -96,7 +96,7 @@ pub(super) enum Listener {
     Hold(Arc<Signal>),
 }
 
-impl Touched {
+impl Affected {
     pub(super) fn by(changes: &[Change]) -> Self {
         let mut causes = Vec::new();
         for change in changes {
@@ -121,7 +121,7 @@ impl Touched {
     }
 }
 
-impl Followed {
+impl MonitoredTokens {
     /// Adds a token, and returns its number for [`Self::remove`]. The caller must check the token
     /// again afterwards, because the listener is not told about earlier changes.
     pub(super) fn add(&self, token: Basis, view: &View, listener: Listener) -> u64 {
@@ -182,7 +182,7 @@ impl Followed {
     }
 
     /// Notifies the listeners of tokens that the latest change to `view` has invalidated.
-    pub(super) fn examine(&self, view: &View, touched: &Touched) {
+    pub(super) fn examine(&self, view: &View, affected: &Affected) {
         let mut tokens = self.tokens.lock();
         let begins = tokens.lineage.replace(view.lineage()) != Some(view.lineage());
         if begins {
@@ -191,14 +191,14 @@ impl Followed {
             tokens.revision = Revision(0);
             (tokens.unreleased.values_mut()).for_each(|revision| *revision = Revision(0));
         }
-        let numbers: Vec<u64> = match touched {
-            Touched::Causes(causes) if !begins => causes
+        let numbers: Vec<u64> = match affected {
+            Affected::Causes(causes) if !begins => causes
                 .iter()
                 .flat_map(|cause| tokens.found_by(cause))
                 .collect(),
             _ => tokens.waiting.keys().copied().collect(),
         };
-        let is_gap = matches!(touched, Touched::AllUnseen);
+        let is_gap = matches!(affected, Affected::AllUnseen);
         for number in numbers {
             tokens.examine(number, view, is_gap);
         }
@@ -260,12 +260,14 @@ impl Tokens {
         let claims = waiting.token.claims();
         let issuers = ids_of(claims).map(TokenId::issuer);
         let expired = issuers.filter(|issuer| view.issuer(*issuer).is_none());
-        let expired: Vec<_> = expired.map(|it| (Cause::Issuer(it), number)).collect();
+        let expired: Vec<_> = expired
+            .map(|issuer| (Cause::Issuer(issuer), number))
+            .collect();
         // An expired signing key takes its revoked token IDs with it, which may hide a revocation
         // during the gap in the feed.
         let hides = is_gap && expired.iter().any(|cause| self.by_cause.contains(cause));
         let judged = if waiting.lineage == view.lineage() {
-            let judged = is_in_force(claims, view, self.examined);
+            let judged = check_not_revoked(claims, view, self.examined);
             judged.and(if hides { Err(Ended::Stale) } else { Ok(()) })
         } else {
             Err(Ended::Restored)
@@ -303,7 +305,11 @@ fn causes_of(claims: &Claims) -> impl Iterator<Item = Cause> {
 
 /// Checks that a token is not revoked, ignoring expiry. It is known to have been valid up to
 /// revision `examined`.
-pub(super) fn is_in_force(claims: &Claims, view: &View, examined: Revision) -> Result<(), Ended> {
+pub(super) fn check_not_revoked(
+    claims: &Claims,
+    view: &View,
+    examined: Revision,
+) -> Result<(), Ended> {
     for subject in subjects_of(claims).chain([Subject::Everything]) {
         let watermark = view.watermark(&subject);
         if watermark > claims.rev {
@@ -316,14 +322,14 @@ pub(super) fn is_in_force(claims: &Claims, view: &View, examined: Revision) -> R
         return Err(Ended::Stale);
     }
     for id in ids_of(claims) {
-        is_id_in_force(claims, view, *id)?;
+        check_id_not_revoked(claims, view, *id)?;
     }
     Ok(())
 }
 
 /// Checks that neither a token ID nor its signing key is revoked. The key's mere expiry is not a
 /// revocation.
-fn is_id_in_force(claims: &Claims, view: &View, id: TokenId) -> Result<(), Ended> {
+fn check_id_not_revoked(claims: &Claims, view: &View, id: TokenId) -> Result<(), Ended> {
     let number = id.issuer();
     let is_own = id == claims.jti;
     let is_revoked = view.is_token_revoked(&id);

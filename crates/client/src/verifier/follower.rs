@@ -19,7 +19,7 @@ use thiserror::Error;
 
 use super::{
     changes::{Unreadable, decode_changes},
-    followed::Touched,
+    followed::Affected,
     terms::Terms,
 };
 
@@ -35,7 +35,7 @@ const MAX_CHANGES: usize = 20_000_000;
 /// Why a stream is not followed any further. The view stays as it was, except where a variant says
 /// otherwise.
 #[derive(Debug, Error)]
-pub(super) enum Broken {
+pub(super) enum FeedError {
     #[error("the node sent invalid verification parameters")]
     Terms,
     #[error("the node sent a message out of order")]
@@ -108,8 +108,8 @@ pub(super) struct Follower {
     reported: Revision,
     /// See [`report_soon`](Self::report_soon).
     to_report: Revision,
-    /// See [`take_touched`](Self::take_touched).
-    touched: Touched,
+    /// See [`take_affected`](Self::take_touched).
+    affected: Affected,
 }
 
 /// The stage of the current stream.
@@ -143,7 +143,7 @@ impl Follower {
             acknowledge: Acknowledge::View,
             reported: Revision(0),
             to_report: Revision(0),
-            touched: Touched::Causes(Vec::new()),
+            affected: Affected::Causes(Vec::new()),
         }
     }
 
@@ -153,8 +153,8 @@ impl Follower {
     }
 
     /// Returns which tokens the last message may have revoked.
-    pub(super) fn take_touched(&mut self) -> Touched {
-        std::mem::take(&mut self.touched)
+    pub(super) fn take_affected(&mut self) -> Affected {
+        std::mem::take(&mut self.affected)
     }
 
     /// Sets what the following pings report.
@@ -194,8 +194,8 @@ impl Follower {
     /// Processes a message from the current stream.
     ///
     /// # Errors
-    /// [`Broken`]: the stream has ended, and another node is to be followed.
-    pub(super) fn receive(&mut self, event: Event) -> Result<Option<Answered>, Broken> {
+    /// [`FeedError`]: the stream has ended, and another node is to be followed.
+    pub(super) fn receive(&mut self, event: Event) -> Result<Option<Answered>, FeedError> {
         let result = match event {
             Event::Terms(terms) => self.receive_terms(&terms).map(|()| None),
             Event::Snapshot(part) => self.receive_part(part).map(|()| None),
@@ -204,7 +204,7 @@ impl Follower {
         };
         result.inspect_err(|broken| {
             self.end();
-            if matches!(broken, Broken::Gap | Broken::StartAgain) {
+            if matches!(broken, FeedError::Gap | FeedError::StartAgain) {
                 self.empty_view();
             }
         })
@@ -217,13 +217,13 @@ impl Follower {
         }
     }
 
-    fn receive_terms(&mut self, terms: &v1::Terms) -> Result<(), Broken> {
-        let mut terms = Terms::of(terms).ok_or(Broken::Terms)?;
+    fn receive_terms(&mut self, terms: &v1::Terms) -> Result<(), FeedError> {
+        let mut terms = Terms::of(terms).ok_or(FeedError::Terms)?;
         if self.max_age_ms > 0 {
             terms.max_age = terms.max_age.min(Duration::from_millis(self.max_age_ms));
         }
         match std::mem::replace(&mut self.stage, Stage::Closed) {
-            Stage::Closed => return Err(Broken::OutOfOrder),
+            Stage::Closed => return Err(FeedError::OutOfOrder),
             Stage::AwaitingTerms { since } => {
                 let since = self.follow_lineage(&terms)?.then_some(since).flatten();
                 let parts = Vec::new();
@@ -232,7 +232,7 @@ impl Follower {
             stage => {
                 let known = self.view.as_ref().map(|view| view.lineage());
                 if known != Some(terms.lineage) {
-                    return Err(Broken::OtherLineage);
+                    return Err(FeedError::OtherLineage);
                 }
                 self.stage = stage;
             }
@@ -244,13 +244,13 @@ impl Follower {
 
     /// Returns whether `terms` has the view's cluster ID. A newer ID, after a restore, clears the
     /// view; any other is an error.
-    fn follow_lineage(&mut self, terms: &Terms) -> Result<bool, Broken> {
+    fn follow_lineage(&mut self, terms: &Terms) -> Result<bool, FeedError> {
         let known = self.view.as_ref().map(|view| view.lineage());
         if known == Some(terms.lineage) {
             return Ok(true);
         }
         if known.is_some_and(|known| terms.lineage.generation <= known.generation) {
-            return Err(Broken::OtherLineage);
+            return Err(FeedError::OtherLineage);
         }
         self.view = Some(Arc::new(View::new(terms.lineage)));
         Ok(false)
@@ -266,23 +266,23 @@ impl Follower {
         }
     }
 
-    fn receive_part(&mut self, part: v1::ViewSnapshot) -> Result<(), Broken> {
+    fn receive_part(&mut self, part: v1::ViewSnapshot) -> Result<(), FeedError> {
         let Stage::AwaitingView { parts, .. } = &mut self.stage else {
-            return Err(Broken::OutOfOrder);
+            return Err(FeedError::OutOfOrder);
         };
-        let view = self.view.as_ref().ok_or(Broken::OutOfOrder)?;
+        let view = self.view.as_ref().ok_or(FeedError::OutOfOrder)?;
         parts.extend(decode_changes(part.changes)?);
         if parts.len() > MAX_CHANGES {
-            return Err(Broken::TooLarge);
+            return Err(FeedError::TooLarge);
         }
         if !part.last {
             return Ok(());
         }
         let state: Option<ConsistencyToken> = part.consistency_token.parse().ok();
-        let state = state.ok_or(Broken::OutOfOrder)?;
+        let state = state.ok_or(FeedError::OutOfOrder)?;
         let revision = Revision(part.revision);
         if state.revision != revision {
-            return Err(Broken::OutOfOrder);
+            return Err(FeedError::OutOfOrder);
         }
         view.install(&Snapshot {
             lineage: state.lineage,
@@ -292,60 +292,62 @@ impl Follower {
         })?;
         self.stage = Stage::Live { at: revision };
         self.has_unreported_change = true;
-        self.touched = Touched::AllUnseen;
+        self.affected = Affected::AllUnseen;
         Ok(())
     }
 
-    fn receive_delta(&mut self, delta: v1::ViewDelta) -> Result<(), Broken> {
+    fn receive_delta(&mut self, delta: v1::ViewDelta) -> Result<(), FeedError> {
         let (previous, revision) = (Revision(delta.previous), Revision(delta.revision));
         let at = match &self.stage {
             Stage::Live { at } => *at,
-            Stage::AwaitingView { since, parts } if parts.is_empty() => since.ok_or(Broken::Gap)?,
-            _ => return Err(Broken::OutOfOrder),
+            Stage::AwaitingView { since, parts } if parts.is_empty() => {
+                since.ok_or(FeedError::Gap)?
+            }
+            _ => return Err(FeedError::OutOfOrder),
         };
-        let view = self.view.as_ref().ok_or(Broken::OutOfOrder)?;
+        let view = self.view.as_ref().ok_or(FeedError::OutOfOrder)?;
         if previous != at {
             // An empty delta at the start of a stream is how a node can tell the verifier to reset
             // its view.
             let begins = matches!(self.stage, Stage::AwaitingView { .. });
             let is_empty = delta.changes.is_empty() && previous == revision;
             return Err(if begins && is_empty && previous > at {
-                Broken::StartAgain
+                FeedError::StartAgain
             } else {
-                Broken::Gap
+                FeedError::Gap
             });
         }
         if revision < previous {
-            return Err(Broken::WentBack);
+            return Err(FeedError::WentBack);
         }
         let changes = decode_changes(delta.changes)?;
         // An earlier pong claimed that all changes up to this revision had been sent, so this is a
         // gap.
         if !changes.is_empty() && revision <= view.revision() {
-            return Err(Broken::Gap);
+            return Err(FeedError::Gap);
         }
         view.publish_changes(revision, &changes);
         view.publish_revision(revision);
         self.has_unreported_change |= changes.iter().any(Change::changes_the_view);
-        self.touched = Touched::by(&changes);
+        self.affected = Affected::by(&changes);
         self.stage = Stage::Live { at: revision };
         Ok(())
     }
 
-    fn receive_pong(&mut self, pong: &v1::Pong) -> Result<Answered, Broken> {
+    fn receive_pong(&mut self, pong: &v1::Pong) -> Result<Answered, FeedError> {
         let Stage::Live { at } = self.stage else {
-            return Err(Broken::OutOfOrder);
+            return Err(FeedError::OutOfOrder);
         };
         let (Some(view), Some(terms)) = (&self.view, &self.terms) else {
-            return Err(Broken::OutOfOrder);
+            return Err(FeedError::OutOfOrder);
         };
-        let sent = self.unanswered.ok_or(Broken::UnexpectedPong)?;
+        let sent = self.unanswered.ok_or(FeedError::UnexpectedPong)?;
         if pong.sent != sent.0 {
-            return Err(Broken::UnexpectedPong);
+            return Err(FeedError::UnexpectedPong);
         }
         let revision = Revision(pong.revision);
         if revision < at || revision < view.revision() {
-            return Err(Broken::WentBack);
+            return Err(FeedError::WentBack);
         }
         self.unanswered = None;
         view.publish_revision(revision);

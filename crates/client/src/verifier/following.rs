@@ -19,8 +19,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::{
-    followed::Followed,
-    follower::{Broken, Follower, GOODBYE},
+    followed::MonitoredTokens,
+    follower::{FeedError, Follower, GOODBYE},
 };
 use crate::{
     call::jitter,
@@ -62,7 +62,7 @@ pub(super) struct Shared {
     /// How many streams ended because of something that no correct node sends.
     pub(super) broken_feeds: AtomicU64,
     /// The accepted tokens that are monitored for revocation.
-    pub(super) followed: Followed,
+    pub(super) followed: MonitoredTokens,
     pub(super) calls: Arc<Calls>,
     /// Holds the view back until connection changes have arrived. Only gateways enable it.
     pub(super) connections_gate: PolicyGate,
@@ -80,7 +80,7 @@ impl Shared {
             proof_requested: Notify::new(),
             last_error: Mutex::new("no node was asked yet".to_owned()),
             broken_feeds: AtomicU64::new(0),
-            followed: Followed::default(),
+            followed: MonitoredTokens::default(),
             calls: Arc::default(),
             connections_gate: PolicyGate::default(),
             is_closed: AtomicBool::new(false),
@@ -252,7 +252,7 @@ async fn stream(
                     Ok(answered) => {
                         shared.publish(follower);
                         if let Some(view) = shared.view() {
-                            shared.followed.examine(&view, &follower.take_touched());
+                            shared.followed.examine(&view, &follower.take_affected());
                         }
                         if let Some(answered) = answered {
                             shared.answered.send_replace(Some(answered.sent));
@@ -261,7 +261,7 @@ async fn stream(
                     }
                     Err(broken) => {
                         shared.publish(follower);
-                        if !matches!(broken, Broken::OtherLineage | Broken::StartAgain) {
+                        if !matches!(broken, FeedError::OtherLineage | FeedError::StartAgain) {
                             shared.broken_feeds.fetch_add(1, Ordering::Relaxed);
                         }
                         return broken.to_string();

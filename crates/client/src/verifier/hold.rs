@@ -14,7 +14,7 @@ use futures::task::AtomicWaker;
 use super::{
     Accepted, Ended, Verifier,
     ended::Registration,
-    followed::{Basis, Listener, is_in_force},
+    followed::{Basis, Listener, check_not_revoked},
 };
 
 /// How long [`Verifier::close`] waits for the holds to be dropped and for a node's response.
@@ -158,7 +158,7 @@ impl Hold {
     pub fn renewed(&self, claims: Claims, lineage: Lineage) -> Result<Self, Ended> {
         let basis = Basis::Renewed(Arc::new(claims));
         let check = |view: &View| match view.lineage() == lineage {
-            true => is_in_force(basis.claims(), view, basis.claims().rev),
+            true => check_not_revoked(basis.claims(), view, basis.claims().rev),
             false => Err(Ended::Restored),
         };
         let shared = &self.verifier.0.shared;
@@ -191,7 +191,7 @@ mod tests {
     use crate::verifier::{
         Expectations, Rejected, WhenStale,
         fixture::{AUDIENCE, BOUND, Fixture, claims, id, token},
-        followed::Touched,
+        followed::Affected,
         follower::Acknowledge,
     };
 
@@ -215,7 +215,7 @@ mod tests {
     #[tokio::test]
     async fn a_revocation_is_acknowledged_once_the_holds_that_it_ended_are_dropped() {
         let fixture = fixture(WhenStale::Refuse);
-        let [mut first, twin, second, untouched] = [1, 1, 2, 3].map(|it| hold(&fixture, it));
+        let [mut first, twin, second, untouched] = [1, 1, 2, 3].map(|tag| hold(&fixture, tag));
         let waiting = tokio::spawn(async move {
             let ended = poll_fn(|cx| first.poll_ended(cx)).await;
             (ended, first)
@@ -287,7 +287,7 @@ mod tests {
         let first = hold(&fixture, 1);
         fixture.take(21, &[Change::IssuerExpired(IssuerNumber(1))]);
         let renewed = first.renewed(claims(), fixture.view.lineage()).unwrap();
-        fixture.examine(&Touched::AllUnseen);
+        fixture.examine(&Affected::AllUnseen);
         assert_eq!(renewed.check(), Ok(()));
     }
 
@@ -310,7 +310,7 @@ mod tests {
 
         let (generation, random) = (2, 8);
         fixture.follow(Arc::new(View::new(Lineage { generation, random })));
-        fixture.examine(&Touched::default());
+        fixture.examine(&Affected::default());
         assert_eq!(acknowledge(&fixture), Acknowledge::UpTo(Revision(0)));
         drop(hold);
         assert_eq!(acknowledge(&fixture), Acknowledge::View);
@@ -348,7 +348,7 @@ mod tests {
         let taken = fixture.verifier.calls().take();
         let records = taken[0].calls.iter();
         let records: Vec<_> = records
-            .map(|it| (it.count, &*it.tool, &*it.reason))
+            .map(|record| (record.count, &*record.tool, &*record.reason))
             .collect();
         let allowed = (1, "/repos/*", "");
         assert_eq!(records, [allowed, allowed, (1, "/repos/*", "NO_RULE")]);

@@ -34,7 +34,7 @@ use tokio::{sync::Semaphore, task::AbortHandle};
 
 pub(crate) use admission::OpenRequest;
 pub use admission::{IncomingCall, RecordCall, RequiredToken};
-use catching_up::Judgement;
+use catching_up::CheckResult;
 pub use certificates::{CertifiedAgent, InvalidRoots, WorkloadRoots};
 #[cfg(any(test, fuzzing))]
 pub(crate) use changes::decode_changes;
@@ -246,8 +246,8 @@ impl Verifier {
     ) -> Result<Accepted, Rejected> {
         let judge = |current: &CurrentView| self.0.judge_by(current, token, expected, proof.into());
         match self.0.by_present_view(judge) {
-            Judgement::Done(outcome) => outcome,
-            Judgement::Behind(_) => Err(Rejected::Unsure),
+            CheckResult::Done(outcome) => outcome,
+            CheckResult::Behind(_) => Err(Rejected::Unsure),
         }
     }
 
@@ -337,7 +337,7 @@ impl Inner {
         token: &str,
         expected: &Expectations,
         proof: Possession<'_>,
-    ) -> Judgement<Accepted> {
+    ) -> CheckResult<Accepted> {
         let expected_by_judge = ExpectationsRef {
             issuer: &current.issuer,
             audience: Some(&expected.audience),
@@ -349,20 +349,20 @@ impl Inner {
                 .judge_signing(token, expected_by_judge, proof, view, &self.clock);
         let (standing, outside_the_promise) = match verdict {
             Verdict::Valid((), standing) => (standing, false),
-            Verdict::Refused(reason) => return Judgement::Done(Err(Rejected::Refused(reason))),
-            Verdict::Behind(behind) => return Judgement::Behind(behind),
-            _ => match self.judge_by_stale_view(token, expected_by_judge, proof, current) {
+            Verdict::Refused(reason) => return CheckResult::Done(Err(Rejected::Refused(reason))),
+            Verdict::Behind(behind) => return CheckResult::Behind(behind),
+            _ => match self.check_with_stale_view(token, expected_by_judge, proof, current) {
                 Some(standing) => (standing, true),
-                None => return Judgement::Done(Err(Rejected::Stale)),
+                None => return CheckResult::Done(Err(Rejected::Stale)),
             },
         };
         let Some(token) = signed else {
-            return Judgement::Done(Err(Rejected::Stale));
+            return CheckResult::Done(Err(Rejected::Stale));
         };
         if let Some(scope) = missing_scope(&token, expected) {
-            return Judgement::Done(Err(scope));
+            return CheckResult::Done(Err(scope));
         }
-        Judgement::Done(Ok(Accepted {
+        CheckResult::Done(Ok(Accepted {
             token,
             standing,
             outside_the_promise,
@@ -372,7 +372,7 @@ impl Inner {
 
     /// Validates a token against a stale view, if [`WhenStale`] allows that. Only the freshness
     /// check is skipped.
-    fn judge_by_stale_view(
+    fn check_with_stale_view(
         &self,
         token: &str,
         expected: ExpectationsRef<'_>,

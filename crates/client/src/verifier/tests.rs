@@ -59,7 +59,7 @@ async fn a_full_cache_keeps_new_tokens_until_their_calls_are_reported() {
     assert!(tokens.iter().all(|token| fixture.now(token).is_ok()));
     let cache = &fixture.verifier.0.signatures;
     assert!(cache.len() < tokens.len());
-    let recent = tokens.iter().rev().take(100).map(|it| cache.read(it));
+    let recent = tokens.iter().rev().take(100).map(|token| cache.read(token));
     let kept = recent.filter(|it| matches!(it, Ok(chancery_revocation::Presented::Signed(_))));
     // Tokens are spread over the cache's shards at random.
     assert!(kept.count() > 80);

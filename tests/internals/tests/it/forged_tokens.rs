@@ -5,7 +5,7 @@
 use chancery_client::{Minted, meta, v1};
 use chancery_credential::{Claims, IssuerNumber, Revision, SigningKey, TokenId, UnverifiedToken};
 use chancery_tests::{
-    agent::{Agent, wanted},
+    agent::{Agent, mint_request},
     cluster::Cluster,
     until::until,
     verify::verdict,
@@ -80,7 +80,7 @@ async fn no_token_of_a_revoked_signing_key_is_accepted_whatever_its_claims() {
     let (number, key) = stolen_issuer(&cluster, &seeds).await;
 
     // Until the signing key is revoked, forged tokens are accepted.
-    let minted = agent.at(&cluster, &[0]).mint(wanted()).await.unwrap();
+    let minted = agent.at(&cluster, &[0]).mint(mint_request()).await.unwrap();
     let before = forged(&claims(&minted), number, 1);
     let forgery = key.token(&before).unwrap();
     expect_everywhere(&cluster, &agent, &forgery, &minted.consistency_token, None).await;
@@ -106,7 +106,7 @@ async fn no_token_of_a_revoked_signing_key_is_accepted_whatever_its_claims() {
         .at(&cluster, &[0])
         .mint(v1::MintRequest {
             min_revision: min_revision.clone(),
-            ..wanted()
+            ..mint_request()
         })
         .await
         .unwrap();
@@ -138,7 +138,11 @@ async fn no_token_of_a_revoked_signing_key_is_accepted_whatever_its_claims() {
         Some(stolen_issuer(&cluster, &seeds).await)
     })
     .await;
-    let minted = agent.at(&cluster, &[STOLEN]).mint(wanted()).await.unwrap();
+    let minted = agent
+        .at(&cluster, &[STOLEN])
+        .mint(mint_request())
+        .await
+        .unwrap();
     let honest = claims(&minted);
     let alone = next_key.token(&forged(&honest, next, 3)).unwrap();
     let min_revision = minted.consistency_token;

@@ -12,7 +12,7 @@ use std::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use chancery_client::Client;
 use chancery_tests::{
-    agent::{Agent, mint, wanted},
+    agent::{Agent, mint, mint_request},
     chancery::{json, succeed},
     cluster::Cluster,
     jwks,
@@ -68,7 +68,7 @@ impl Node {
         });
         let many = futures::future::join_all(many).await;
         let mut stream = self.client.mint_stream().await.unwrap();
-        stream.send(wanted()).await.unwrap();
+        stream.send(mint_request()).await.unwrap();
         let streamed = stream.receive().await.unwrap().1.unwrap();
         let mut tokens = many.concat();
         tokens.push(streamed.token.to_string());
@@ -220,7 +220,7 @@ async fn a_node_writes_no_core_dump_and_hides_its_memory() {
     }
     let enter = unprivileged.clone();
     let cluster =
-        Cluster::found_on(Network::loopback(), &[], |node| node.place().enter = enter).await;
+        Cluster::create_on(Network::loopback(), &[], |node| node.place().enter = enter).await;
     let pid = cluster.nodes[0].pid().unwrap();
     let limits = fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();
     let core = limits

@@ -14,9 +14,9 @@ use std::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use chancery_client::{Client, Identity, v1};
 use chancery_tests::{
-    agent::{AUDIENCE, OWNER, wanted},
+    agent::{AUDIENCE, OWNER, mint_request},
     chancery::binary,
-    cluster::{Cluster, TRUST_DOMAIN, patient},
+    cluster::{Cluster, TRUST_DOMAIN, long_retries},
     collector::{Collector, trace_to},
     node::Node,
     trace::{Search, Secret, Trace},
@@ -297,15 +297,18 @@ fn by_command_line(printed: &Printed, home: &Path) -> Vec<Secret> {
 async fn by_sdk(cluster: &Cluster, identity: impl Fn() -> Identity) -> Vec<Secret> {
     let mut tokens = Vec::new();
     for node in 0..cluster.nodes.len() {
-        let client: Client = cluster.client(&[node], Some(identity()), patient());
+        let client: Client = cluster.client(&[node], Some(identity()), long_retries());
         for bearer in [false, true] {
-            let request = v1::MintRequest { bearer, ..wanted() };
+            let request = v1::MintRequest {
+                bearer,
+                ..mint_request()
+            };
             let minted = client.mint(request).await.unwrap();
             let name = format!("a token of node {node}, bearer: {bearer}");
             tokens.extend(token(&name, &minted.token, Vec::new()));
         }
         let mut stream = client.mint_stream().await.unwrap();
-        stream.send(wanted()).await.unwrap();
+        stream.send(mint_request()).await.unwrap();
         let (_, minted) = stream.receive().await.unwrap();
         let name = format!("a streamed token of node {node}");
         tokens.extend(token(&name, &minted.unwrap().token, Vec::new()));
@@ -376,10 +379,10 @@ async fn keys_and_tokens_are_only_in_the_files_of_their_holders() {
     }
     let search = Search::of(secrets);
     assert_eq!(
-        search.away_from_home().len(),
+        search.missing_from_own_files().len(),
         0,
         "the search finds each secret where it is: {:?}",
-        search.away_from_home()
+        search.missing_from_own_files()
     );
     let mut traces = search.in_tree(&home);
     traces.extend(search.in_bytes("the output of the commands", &printed.0.lock().unwrap()));

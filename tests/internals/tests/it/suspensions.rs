@@ -10,10 +10,10 @@ use chancery_credential::InstanceNumber;
 use chancery_tests::{
     agent::{AUDIENCE, Agent, add_owner, register},
     chancery::{run, succeed},
-    cluster::{Cluster, ISSUER, TRUST_DOMAIN, patient},
+    cluster::{Cluster, ISSUER, TRUST_DOMAIN, long_retries},
     delegation::{signed_in, trust_people},
     enrolment::secret,
-    platform::{Platform, now_s},
+    platform::{IdentityProvider, now_s},
     stop::suspend,
     until::until,
     verify::verdict_for,
@@ -170,7 +170,7 @@ fn spec(path: &str, public_keys: Vec<Vec<u8>>) -> v1::AgentSpec {
     }
 }
 
-fn wanted(may_act: &str) -> v1::MintRequest {
+fn mint_request(may_act: &str) -> v1::MintRequest {
     v1::MintRequest {
         audience: AUDIENCE.to_owned(),
         scopes: vec!["ledger:read".to_owned()],
@@ -189,7 +189,7 @@ fn wanted(may_act: &str) -> v1::MintRequest {
 
 struct World {
     cluster: Cluster,
-    provider: Platform,
+    provider: IdentityProvider,
     key: Agent,
     outsider: Agent,
     numbers: Cell<u32>,
@@ -217,7 +217,7 @@ fn new_key() -> Agent {
 
 impl World {
     async fn new() -> Self {
-        let (cluster, provider) = (Cluster::found(&[]).await, Platform::start().await);
+        let (cluster, provider) = (Cluster::create(&[]).await, IdentityProvider::start().await);
         let (home, operator) = (cluster.path(), cluster.operator());
         let operate = |words: &[&str]| succeed(&home, &[words, &["--profile", "profile"]].concat());
         add_owner(&operator, "team").await;
@@ -292,7 +292,7 @@ impl World {
 
     fn client(&self, holder: &Agent) -> Client {
         self.cluster
-            .client(&[0], Some(holder.identity()), patient())
+            .client(&[0], Some(holder.identity()), long_retries())
     }
 
     fn next(&self) -> u32 {
@@ -328,7 +328,7 @@ impl World {
     async fn prepare(&self, job: &Job) -> Prepared {
         let delegated = self
             .client(&job.holder)
-            .mint(wanted(&self.outsider.id))
+            .mint(mint_request(&self.outsider.id))
             .await;
         Prepared {
             secret: secret(&self.cluster, &id("ci/0")).await,
@@ -337,12 +337,15 @@ impl World {
     }
 
     async fn mint(&self, holder: &Agent) -> Result<Option<Token>, Error> {
-        let minted = self.client(holder).mint(wanted("")).await?;
+        let minted = self.client(holder).mint(mint_request("")).await?;
         Ok(Some((minted.token, holder.identity())))
     }
 
     async fn exchange(&self, holder: &Agent, token: &str) -> Result<Option<Token>, Error> {
-        let minted = self.client(holder).exchange(token, wanted("")).await?;
+        let minted = self
+            .client(holder)
+            .exchange(token, mint_request(""))
+            .await?;
         Ok(Some((minted.token, holder.identity())))
     }
 
@@ -474,7 +477,7 @@ async fn a_templates_throttle_limits_the_mints_of_its_agents_together() {
     for repository in 1..=3 {
         let job = world.enrol(repository, world.next()).await.unwrap();
         let client = (world.cluster).client(&[0], Some(job.holder.identity()), Default::default());
-        outcomes.push(client.mint(wanted("")).await.err());
+        outcomes.push(client.mint(mint_request("")).await.err());
     }
     assert!(outcomes[0].is_none());
     assert!(

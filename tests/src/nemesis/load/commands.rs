@@ -9,10 +9,10 @@ use v1::{
     agent_service_client::AgentServiceClient, revocation_service_client::RevocationServiceClient,
 };
 
-use super::{FICKLE_OWNER, Load, MintedToken, push_bounded};
+use super::{CHURNING_OWNER, Load, MintedToken, push_bounded};
 use crate::{
     agent::{Agent, OWNER},
-    history::{Deed, Operation, Outcome, Subject, Verb},
+    history::{Operation, OperationKind, Outcome, Subject, Verb},
     nemesis::recorder::{Session, TimedCall, outcome},
 };
 
@@ -26,9 +26,9 @@ const BETWEEN_TRIES: Duration = Duration::from_millis(50);
 impl Load {
     pub(super) async fn register_on(self: Arc<Self>) {
         let session = self.operator_over_all(0);
-        let mut pace = Self::pace(self.pace.register);
+        let mut intervals = Self::intervals(self.intervals.register);
         for turn in 0.. {
-            pace.tick().await;
+            intervals.tick().await;
             if self.recorder.is_over() {
                 return;
             }
@@ -43,14 +43,18 @@ impl Load {
                     async move { AgentServiceClient::new(channel).register(request).await }
                 })
                 .await;
-            if let Ok(Some(committed)) = tried.answer.as_ref().map(|it| it.committed.as_ref()) {
+            if let Ok(Some(committed)) = tried
+                .answer
+                .as_ref()
+                .map(|response| response.committed.as_ref())
+            {
                 self.newest
                     .lock()
                     .unwrap()
                     .clone_from(&committed.consistency_token);
             }
             let outcome = outcome(&tried.answer, |answer| answer.committed.clone());
-            let deed = Deed::Registered {
+            let deed = OperationKind::Registered {
                 agent: agent.id.clone(),
                 outcome,
             };
@@ -62,9 +66,9 @@ impl Load {
     pub(super) async fn revoke_on(self: Arc<Self>, seed: u64) {
         let mut rng = Rng::with_seed(seed);
         let session = self.operator_over_all(rng.usize(..self.apis.len()));
-        let mut pace = Self::pace(self.pace.revoke * 2);
+        let mut intervals = Self::intervals(self.intervals.revoke * 2);
         while !self.recorder.is_over() {
-            pace.tick().await;
+            intervals.tick().await;
             let token = self.in_force.lock().unwrap().pop_back();
             let Some(token) = token else { continue };
             match rng.u64(..6) {
@@ -75,7 +79,7 @@ impl Load {
                 }
                 1 => {
                     self.add_revoked(token);
-                    self.revoke_held(&session, Subject::Owner(FICKLE_OWNER.to_owned()))
+                    self.revoke_held(&session, Subject::Owner(CHURNING_OWNER.to_owned()))
                         .await;
                 }
                 2 | 3 => self.revoke(&session, token, v1::Wait::Verifiers).await,
@@ -137,7 +141,7 @@ impl Load {
         (subject, verb, outcome): (Subject, Verb, Outcome),
         wait: v1::Wait,
     ) {
-        let deed = |outcome| Deed::Ended {
+        let deed = |outcome| OperationKind::Ended {
             subject: subject.clone(),
             verb,
             outcome,
@@ -252,7 +256,7 @@ impl Load {
                     async move { AgentServiceClient::new(channel).resume(request).await }
                 })
                 .await;
-            let deed = Deed::Resumed {
+            let deed = OperationKind::Resumed {
                 subject: subject.clone(),
                 outcome: outcome(&tried.answer, |answer| answer.committed.clone()),
             };

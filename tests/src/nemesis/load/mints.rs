@@ -7,15 +7,15 @@ use chancery_client::v1::token_service_client::TokenServiceClient;
 
 use super::{Caller, IMPATIENT, Load, MintedToken, push_bounded};
 use crate::{
-    agent::wanted,
-    history::{Deed, Place},
+    agent::mint_request,
+    history::{OperationKind, Responder},
     nemesis::recorder::Session,
 };
 
 impl Load {
     /// Mints for all agents in turn, including suspended ones.
     pub(super) async fn mint_on(self: Arc<Self>, position: usize) {
-        let place = Place::Node(position as u64 + 1);
+        let place = Responder::Node(position as u64 + 1);
         let callers: Vec<_> = self.steady.iter().chain(&self.fickle).cloned().collect();
         let sessions: Vec<Session> = callers
             .iter()
@@ -24,9 +24,9 @@ impl Load {
                 Session::new(&self.recorder, place, client)
             })
             .collect();
-        let mut pace = Self::pace(self.pace.mint);
+        let mut intervals = Self::intervals(self.intervals.mint);
         for turn in 0.. {
-            pace.tick().await;
+            intervals.tick().await;
             if self.recorder.is_over() {
                 return;
             }
@@ -36,11 +36,14 @@ impl Load {
     }
 
     async fn mint(&self, session: &Session, caller: &Caller) -> Option<MintedToken> {
-        let tried = session
-            .call(|channel| async move { TokenServiceClient::new(channel).mint(wanted()).await })
-            .await;
+        let tried =
+            session
+                .call(|channel| async move {
+                    TokenServiceClient::new(channel).mint(mint_request()).await
+                })
+                .await;
         let minted = tried.answer.as_ref().ok()?;
-        let deed = Deed::Minted {
+        let deed = OperationKind::Minted {
             token: minted.token_id.clone(),
             agent: caller.agent.id.clone(),
             owner: caller.owner.to_owned(),

@@ -21,13 +21,13 @@ use super::recorder::{Recorder, Session};
 use crate::{
     agent::{Agent, OWNER, add_owner, register},
     cluster::Cluster,
-    history::Place,
+    history::Responder,
 };
 
 /// An owner whose tokens are all revoked now and then.
-const FICKLE_OWNER: &str = "travel";
+const CHURNING_OWNER: &str = "travel";
 /// The number of agents that are suspended and resumed all the time.
-const FICKLE: usize = 4;
+const CHURNING_AGENTS: usize = 4;
 /// The number of verifiers that follow the cluster.
 const VERIFIERS: u32 = 2;
 /// The number of agents that are never suspended.
@@ -43,7 +43,7 @@ const PATIENT: Duration = Duration::from_secs(15);
 
 /// The intervals between requests.
 #[derive(Debug, Clone, Copy)]
-pub struct Pace {
+pub struct Intervals {
     /// Checks at each node.
     pub check: Duration,
     /// Mints at each node.
@@ -54,7 +54,7 @@ pub struct Pace {
     pub revoke: Duration,
 }
 
-impl Pace {
+impl Intervals {
     /// A load that two cores can sustain while also running four nodes.
     pub const MODEST: Self = Self {
         check: Duration::from_millis(12),
@@ -89,7 +89,7 @@ struct Caller {
 pub struct Load {
     /// Where operations are recorded.
     pub recorder: Arc<Recorder>,
-    pace: Pace,
+    intervals: Intervals,
     name: String,
     steady: Vec<Arc<Caller>>,
     fickle: Vec<Arc<Caller>>,
@@ -105,8 +105,12 @@ pub struct Load {
 
 impl Load {
     /// Registers the agents and owners, and returns the load.
-    pub async fn set_up(cluster: &Cluster, recorder: Arc<Recorder>, pace: Pace) -> Arc<Self> {
-        Self::set_up_named(cluster, recorder, pace, "").await
+    pub async fn set_up(
+        cluster: &Cluster,
+        recorder: Arc<Recorder>,
+        intervals: Intervals,
+    ) -> Arc<Self> {
+        Self::set_up_named(cluster, recorder, intervals, "").await
     }
 
     /// Like [`Self::set_up`], with a prefix for the names of all agents, which must be different
@@ -114,17 +118,17 @@ impl Load {
     pub async fn set_up_named(
         cluster: &Cluster,
         recorder: Arc<Recorder>,
-        pace: Pace,
+        intervals: Intervals,
         name: &str,
     ) -> Arc<Self> {
         let operator = cluster.operator();
-        for owner in [OWNER, FICKLE_OWNER] {
+        for owner in [OWNER, CHURNING_OWNER] {
             add_owner(&operator, owner).await;
         }
         let identity = cluster.operator_identity();
         let mut load = Self {
             recorder,
-            pace,
+            intervals,
             name: name.to_owned(),
             steady: Vec::new(),
             fickle: Vec::new(),
@@ -140,8 +144,12 @@ impl Load {
             let path = format!("{name}steady/{number}");
             load.steady.push(enrol(&operator, &path, OWNER).await);
         }
-        for number in 0..FICKLE {
-            let owner = if number % 2 == 0 { OWNER } else { FICKLE_OWNER };
+        for number in 0..CHURNING_AGENTS {
+            let owner = if number % 2 == 0 {
+                OWNER
+            } else {
+                CHURNING_OWNER
+            };
             let path = format!("{name}fickle/{number}");
             load.fickle.push(enrol(&operator, &path, owner).await);
         }
@@ -193,13 +201,13 @@ impl Load {
     /// The operator at one node, with a short deadline.
     fn operator_at(&self, position: usize) -> Session {
         let client = self.client(&[position], self.operator(), IMPATIENT);
-        Session::new(&self.recorder, Place::Node(position as u64 + 1), client)
+        Session::new(&self.recorder, Responder::Node(position as u64 + 1), client)
     }
 
     /// The operator at one node, with a deadline that allows for enforcement.
     fn waiting_at(&self, position: usize) -> Session {
         let client = self.client(&[position], self.operator(), WAITING);
-        Session::new(&self.recorder, Place::Node(position as u64 + 1), client)
+        Session::new(&self.recorder, Responder::Node(position as u64 + 1), client)
     }
 
     /// The operator at any node, beginning with `first`.
@@ -207,13 +215,13 @@ impl Load {
         let count = self.apis.len();
         let positions: Vec<usize> = (0..count).map(|at| (first + at) % count).collect();
         let client = self.client(&positions, self.operator(), PATIENT);
-        Session::new(&self.recorder, Place::Cluster, client)
+        Session::new(&self.recorder, Responder::Cluster, client)
     }
 
-    fn pace(every: Duration) -> tokio::time::Interval {
-        let mut pace = tokio::time::interval(every);
-        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        pace
+    fn intervals(every: Duration) -> tokio::time::Interval {
+        let mut intervals = tokio::time::interval(every);
+        intervals.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        intervals
     }
 }
 

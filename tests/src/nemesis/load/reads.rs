@@ -13,7 +13,7 @@ use v1::{
 use super::{Load, MintedToken, PATIENT};
 use crate::{
     agent::AUDIENCE,
-    history::{Deed, Registration, Report, Seen},
+    history::{OperationKind, Registration, Report, Seen},
     nemesis::recorder::{Session, revision},
 };
 
@@ -21,9 +21,9 @@ impl Load {
     pub(super) async fn check_on(self: Arc<Self>, position: usize, seed: u64) {
         let session = self.operator_at(position);
         let mut rng = Rng::with_seed(seed);
-        let mut pace = Self::pace(self.pace.check);
+        let mut intervals = Self::intervals(self.intervals.check);
         while !self.recorder.is_over() {
-            pace.tick().await;
+            intervals.tick().await;
             if let Some(token) = self.choose(&mut rng) {
                 self.check(&session, token, rng.bool()).await;
             }
@@ -42,10 +42,10 @@ impl Load {
 
     /// Checks a token, with `Verify` or with `Check`.
     async fn check(&self, session: &Session, token: MintedToken, by_verify: bool) {
-        let accepted = Deed::Accepted {
+        let accepted = OperationKind::Accepted {
             token: token.id.clone(),
         };
-        let rejected = Deed::Rejected {
+        let rejected = OperationKind::Rejected {
             token: token.id.clone(),
         };
         let note = |accepts: bool, token: &str, age_ms: u64| {
@@ -94,9 +94,9 @@ impl Load {
     /// Records a node's status, often enough to notice every leader.
     pub(super) async fn observe(self: Arc<Self>, position: usize) {
         let session = self.operator_at(position);
-        let mut pace = Self::pace(Duration::from_millis(100));
+        let mut intervals = Self::intervals(Duration::from_millis(100));
         while !self.recorder.is_over() {
-            pace.tick().await;
+            intervals.tick().await;
             self.record_status(&session).await;
         }
     }
@@ -178,7 +178,7 @@ impl Load {
             revision,
             age: None,
         });
-        let deed = Deed::Read {
+        let deed = OperationKind::Read {
             agent: agent.to_owned(),
             found,
         };

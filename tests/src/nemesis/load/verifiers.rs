@@ -9,7 +9,7 @@ use fastrand::Rng;
 use super::{IMPATIENT, Load};
 use crate::{
     agent::AUDIENCE,
-    history::{Deed, Moment, Operation, Place, Seen},
+    history::{Moment, Operation, OperationKind, Responder, Seen},
 };
 
 impl Load {
@@ -28,9 +28,9 @@ impl Load {
         let expected = Expectations::of(AUDIENCE.parse().unwrap());
         let session = self.recorder.session();
         let mut rng = Rng::with_seed(seed);
-        let mut pace = Self::pace(self.pace.check);
+        let mut intervals = Self::intervals(self.intervals.check);
         while !self.recorder.is_over() {
-            pace.tick().await;
+            intervals.tick().await;
             let Some(token) = self.choose(&mut rng) else {
                 continue;
             };
@@ -46,14 +46,14 @@ impl Load {
                         revision: standing.revision.0,
                         age: Some(standing.age),
                     };
-                    (Deed::Accepted { token: token.id }, Some(seen))
+                    (OperationKind::Accepted { token: token.id }, Some(seen))
                 }
-                Err(Rejected::Refused(_)) => (Deed::Rejected { token: token.id }, None),
+                Err(Rejected::Refused(_)) => (OperationKind::Rejected { token: token.id }, None),
                 Err(_) => continue,
             };
             self.recorder.note(Operation {
                 session,
-                place: Place::Verifier(number),
+                place: Responder::Verifier(number),
                 begun,
                 asked: begun,
                 ended: Some(Moment::now()),

@@ -158,7 +158,7 @@ async fn a_restored_cluster_has_every_write_acknowledged_before_the_backup() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_backup_is_refused_and_leaves_no_files() {
-    let mut cluster = Cluster::found(&[]).await;
+    let mut cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     make_key(&home);
     back_up(&home, "whole.age");
@@ -289,7 +289,7 @@ fn copy_profile(home: &Path, to: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_for_the_original_cluster_never_reach_a_restored_copy() {
-    let mut cluster = Cluster::found(&[]).await;
+    let mut cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     make_key(&home);
     let agent = Agent::register(&cluster, "billing").await;

@@ -21,7 +21,7 @@ use super::{PROFILE, make_key};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_s3_backup_round_trips_and_needs_valid_credentials() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     make_key(&home);
     // More than one part of an upload.
@@ -111,7 +111,7 @@ async fn occupied_store(head: u16, conditional: u16) -> (String, Arc<AtomicBool>
         let has_upload = request
             .uri
             .query()
-            .is_some_and(|it| it.contains("uploadId"));
+            .is_some_and(|query| query.contains("uploadId"));
         let completes = request.method == "POST" && has_upload;
         let status = match request.method.as_str() {
             "HEAD" => head,
@@ -136,7 +136,7 @@ async fn occupied_store(head: u16, conditional: u16) -> (String, Arc<AtomicBool>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_existing_backup_is_never_overwritten_in_any_kind_of_object_store() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     make_key(&home);
     for (store, head, conditional, why) in [

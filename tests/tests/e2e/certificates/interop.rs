@@ -34,7 +34,7 @@ async fn third_party_tls_peers_accept_an_agent_certificate_until_the_crl_lists_i
 }
 
 /// Expected lint findings: pkilint rejects URI schemes such as `spiffe`.
-const MEANT: [&str; 1] = ["pkix.invalid_uri_syntax"];
+const EXPECTED_FINDINGS: [&str; 1] = ["pkix.invalid_uri_syntax"];
 
 fn lint(command: &mut Command) -> Vec<String> {
     let output = command.output().unwrap();
@@ -50,7 +50,7 @@ fn lint(command: &mut Command) -> Vec<String> {
         is_finding.iter().any(|word| line.contains(word))
     });
     findings
-        .filter(|line| !MEANT.iter().any(|meant| line.contains(meant)))
+        .filter(|line| !EXPECTED_FINDINGS.iter().any(|meant| line.contains(meant)))
         .map(str::to_owned)
         .collect()
 }

@@ -12,7 +12,7 @@ use chancery_client::{CertifiedKey, Identity, Verifier, VerifierConfig, Workload
 use chancery_tests::{
     agent::{Agent, OWNER, add_owner, mint, register},
     chancery::succeed,
-    cluster::{Cluster, impatient},
+    cluster::{Cluster, short_retries},
     https,
     stop::suspend,
     until::until,
@@ -175,13 +175,13 @@ async fn an_agent_can_mint_with_its_issued_certificate_until_it_is_revoked() {
     let certified = certify(&cluster, &agent, 0).await;
     let identity = || Identity::from_pem(&certified.key, Some(&certified.chain)).unwrap();
     for node in [0, 1] {
-        let holder = cluster.client(&[node], Some(identity()), impatient());
+        let holder = cluster.client(&[node], Some(identity()), short_retries());
         let minted = mint(&holder).await.unwrap();
         let why = verdict_for(&cluster, 0, &identity(), &minted.token, "").await;
         assert_eq!(why, None);
     }
     // Revocation applies to the open connection, but the agent's registered key keeps working.
-    let holder = cluster.client(&[0], Some(identity()), impatient());
+    let holder = cluster.client(&[0], Some(identity()), short_retries());
     mint(&holder).await.unwrap();
     let arguments = ["revoke", "agent", &agent.id, "--reason", "a test"];
     succeed(
@@ -194,7 +194,7 @@ async fn an_agent_can_mint_with_its_issued_certificate_until_it_is_revoked() {
 
     let next = certify(&cluster, &agent, 0).await;
     let next = Identity::from_pem(&next.key, Some(&next.chain)).unwrap();
-    let holder = cluster.client(&[0], Some(next), impatient());
+    let holder = cluster.client(&[0], Some(next), short_retries());
     mint(&holder).await.unwrap();
     suspend(&cluster.operator(), Subject::Agent(agent.id.clone())).await;
     let refused = mint(&holder).await.unwrap_err();

@@ -26,7 +26,7 @@ mod interop {
     /// A program of Debian's PostgreSQL, or one on the `PATH`.
     fn program(name: &str) -> PathBuf {
         let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
-        let paths = versions.map(|it| it.unwrap().path().join("bin").join(name));
+        let paths = versions.map(|entry| entry.unwrap().path().join("bin").join(name));
         paths.filter(|it| it.exists()).max().unwrap_or(name.into())
     }
 

@@ -39,7 +39,7 @@ agents-of = ["payments"]
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apply_makes_the_registry_match_the_files_and_leaves_the_rest_alone() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let team = home.join("registry/payments");
     fs::create_dir_all(&team).unwrap();
@@ -101,7 +101,7 @@ async fn apply_makes_the_registry_match_the_files_and_leaves_the_rest_alone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apply_cannot_move_an_agent_away_from_a_suspended_owner() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let file = home.join("registry.toml");
     let text = |owner| format!("[owner.a]\n[owner.b]\n[agent.one]\nowners=['{owner}']\n");
@@ -128,7 +128,7 @@ async fn apply_cannot_move_an_agent_away_from_a_suspended_owner() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_apply_of_several_agents_names_only_the_refused_one() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let text = "[owner.team]\n[agent.innocent]\nowners=['team']\n\
                 [agent.thief]\nowners=['team']\npublic-keys=['service/identity.pub']\n";
@@ -151,7 +151,7 @@ async fn a_failed_apply_of_several_agents_names_only_the_refused_one() {
 /// Some editors show `b.toml` for a file that they have named `b.toml.txt`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apply_does_not_remove_agents_whose_file_is_omitted_or_misnamed() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let file = |name: &str| home.join("registry").join(name);
     fs::create_dir(home.join("registry")).unwrap();
@@ -178,7 +178,7 @@ async fn apply_does_not_remove_agents_whose_file_is_omitted_or_misnamed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apply_needs_confirmation_to_restore_a_key_removed_during_a_suspension() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let line = |line: &'static str| command(&line.split(' ').collect::<Vec<_>>());
     let key = |name| json(&home, &["agent", "key", name])["key_thumbprint"].clone();
@@ -226,7 +226,7 @@ async fn apply_needs_confirmation_to_restore_a_key_removed_during_a_suspension()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn diff_refuses_what_apply_would_refuse_and_changes_nothing() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let try_file = |verb: &str, profile: &str, text: &str| {
         fs::write(home.join("r.toml"), text).unwrap();
@@ -252,7 +252,7 @@ async fn diff_refuses_what_apply_would_refuse_and_changes_nothing() {
         succeed(&home, &line.split(' ').collect::<Vec<_>>());
     }
     let with_grants = |count| {
-        let grants = Vec::from_iter((0..count).map(|it| format!("https://l{it}.example r")));
+        let grants = Vec::from_iter((0..count).map(|index| format!("https://l{index}.example r")));
         format!("[agent.many]\nowners=['a']\ngrants={grants:?}")
     };
     let takes_key = "[agent.two]\nowners=['a']\npublic-keys=['k/identity.pub']\n";
@@ -281,7 +281,8 @@ async fn diff_refuses_what_apply_would_refuse_and_changes_nothing() {
     // Earlier changes make later ones possible, also in a plan that takes several requests.
     let chain =
         format!("[owner.b]\n[agent.one]\nowners=['b']\npublic-keys=[]\n{takes_key}{removes_set}");
-    let fleet = Vec::from_iter((0..10_001).map(|it| format!("[agent.f{it}]\nowners=['b']\n")));
+    let fleet =
+        Vec::from_iter((0..10_001).map(|index| format!("[agent.f{index}]\nowners=['b']\n")));
     let fleet = chain.clone() + &fleet.concat();
     let (_, told) = try_file("diff", "audit", &(fleet + &with_grants(65)));
     assert!(told.contains("/many: "), "{told}");

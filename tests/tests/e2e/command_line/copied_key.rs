@@ -35,8 +35,8 @@ fn copy(home: &Path) {
 /// Mints a token with the key of a directory.
 fn token(home: &Path, directory: &str) {
     let mint = ["token", "mint", "--profile", directory, "--bearer"];
-    let wanted = ["--audience", AUDIENCE, "--scope", "tools:call"];
-    let minted = succeed(home, &[&mint[..], &wanted].concat());
+    let mint_request = ["--audience", AUDIENCE, "--scope", "tools:call"];
+    let minted = succeed(home, &[&mint[..], &mint_request].concat());
     fs::write(home.join("token"), minted).unwrap();
 }
 

@@ -7,7 +7,7 @@ use chancery_tests::{
     chancery::run,
     cluster::Cluster,
     delegation::trust_people,
-    platform::Platform,
+    platform::IdentityProvider,
     until::until,
 };
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ fn first_json(text: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unregistered_name_causes_a_warning_and_a_case_mismatch_an_error() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let billing = Agent::register(&cluster, "biLLing").await;
     // More than a page of agents lies between the first possible spelling and the registered one.
@@ -37,7 +37,7 @@ async fn an_unregistered_name_causes_a_warning_and_a_case_mismatch_an_error() {
     register_fleet(&cluster.operator(), fleet.collect())
         .await
         .unwrap();
-    trust_people(&cluster, &Platform::start().await, "biLLing");
+    trust_people(&cluster, &IdentityProvider::start().await, "biLLing");
     let verb = |line: &str| typed(&home, line, &["--reason", "a test"]);
 
     for (subject, meant) in [
@@ -102,16 +102,16 @@ async fn an_unregistered_name_causes_a_warning_and_a_case_mismatch_an_error() {
     curl(&["--header", &origin, "--data", form, &console.page("/order")]);
     let page = until("the console showed the outcome", async || {
         Some(curl(&[&console.page("/ordered?number=1")]))
-            .filter(|it| it.contains("is suspended") || it.contains("The suspension"))
+            .filter(|line| line.contains("is suspended") || line.contains("The suspension"))
     });
     assert!(page.await.contains("No agent is registered as"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn updating_an_identity_provider_never_drops_a_rule_silently() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
-    fs::write(home.join("keys"), Platform::start().await.jwks()).unwrap();
+    fs::write(home.join("keys"), IdentityProvider::start().await.jwks()).unwrap();
     for agent in ["billing", "helper"] {
         Agent::register(&cluster, agent).await;
     }
@@ -153,7 +153,7 @@ async fn updating_an_identity_provider_never_drops_a_rule_silently() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stop_resent_after_a_resume_reports_the_resume() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     Agent::register(&cluster, "billing").await;
     let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
@@ -170,7 +170,7 @@ async fn a_stop_resent_after_a_resume_reports_the_resume() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_that_has_just_expired_can_be_stopped() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     for line in ["owner add a", "agent register temp --owner a --expires 5s"] {
         assert_eq!(typed(&home, line, &[]).0, 0, "{line}");

@@ -409,7 +409,7 @@ async fn a_node_added_with_duplicate_addresses_can_be_removed_safely() {
     let cluster = Cluster::of(2).await;
     let home = cluster.path();
     let first = &json(&home, &with_profile(&["node", "list"]))[0];
-    let [api, peer] = ["api_address", "peer_address"].map(|it| first[it].as_str().unwrap());
+    let [api, peer] = ["api_address", "peer_address"].map(|name| first[name].as_str().unwrap());
     let (host, _) = api.split_once(':').unwrap();
     let request = ["node", "request", "--dir", "n9", "--name", "n9"];
     succeed(

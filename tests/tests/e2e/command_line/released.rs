@@ -139,7 +139,7 @@ async fn goes_on(commit: &str) {
 /// Starts this build on a released build's data. The clocks of the node and of the returned build
 /// are set to when that data was written.
 async fn open(home: &Path) -> (Dev, Build) {
-    let mut place = chancery_tests::node::Place::default();
+    let mut place = chancery_tests::node::LaunchOptions::default();
     let clock = WallClock::of(&mut place, &compile("clock", home), &home.join("clock"));
     let (now, stored_at) = (SystemTime::now(), stored_at(home));
     let off = now.duration_since(stored_at);

@@ -5,7 +5,7 @@ use std::{fs, sync::Arc, time::Duration};
 use chancery_tests::{
     chancery::{Build, json, run, succeed},
     cluster::Cluster,
-    node::{Node, Place},
+    node::{LaunchOptions, Node},
     peer::handshake,
     preload::{WallClock, compile},
     until::until,
@@ -139,7 +139,7 @@ async fn expiring_certificates_of_all_nodes_are_renewed_over_the_network() {
     cluster.join().await;
     let (home, root) = (cluster.path(), cluster.root());
     // The second node's certificate was signed forty days ago.
-    let mut place = Place::default();
+    let mut place = LaunchOptions::default();
     let clock = WallClock::of(&mut place, &compile("clock", &home), &home.join("clock"));
     clock.set(Duration::from_secs(40 * 86_400), false);
     let san = cluster.nodes[1].address.to_string();
@@ -197,7 +197,7 @@ async fn an_expired_certificate_is_found_and_renewed_through_another_node() {
     let mut cluster = Cluster::of(1).await;
     cluster.join().await;
     let home = cluster.path();
-    let mut place = Place::default();
+    let mut place = LaunchOptions::default();
     let clock = WallClock::of(&mut place, &compile("clock", &home), &home.join("clock"));
     clock.set(Duration::from_secs(100 * 86_400), false);
     let san = cluster.nodes[1].address.to_string();

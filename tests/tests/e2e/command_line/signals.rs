@@ -18,7 +18,7 @@ const WITH_DEFAULT_SIGHUP: [&str; 2] = ["env", "--default-signal=HUP"];
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_a_terminal_keeps_serving_after_sighup() {
     let settings = ["--jwks-max-age", "1s"];
-    let mut cluster = Cluster::found_on(Network::loopback(), &settings, |node| {
+    let mut cluster = Cluster::create_on(Network::loopback(), &settings, |node| {
         node.place().enter = WITH_DEFAULT_SIGHUP.map(str::to_owned).to_vec();
     })
     .await;

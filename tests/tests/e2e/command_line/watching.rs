@@ -15,7 +15,7 @@ use tokio::{
 };
 
 /// How long a line may take on a busy machine before the test gives up.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A `watch` that runs until it is dropped.
 struct Watch {
@@ -51,8 +51,8 @@ impl Watch {
                 }
             }
         };
-        let read = timeout(PATIENCE, reading).await;
-        read.unwrap_or_else(|_| panic!("within {PATIENCE:?} it never showed {what}"))
+        let read = timeout(WAIT_TIMEOUT, reading).await;
+        read.unwrap_or_else(|_| panic!("within {WAIT_TIMEOUT:?} it never showed {what}"))
     }
 }
 

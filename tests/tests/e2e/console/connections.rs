@@ -11,8 +11,8 @@ use chancery_tests::{
 
 use super::{
     pages::follow_every_link,
-    picture,
     roles::add_operator,
+    screenshot,
     served::{Console, press, rows, sees},
 };
 
@@ -114,7 +114,7 @@ async fn an_operator_sees_who_uses_a_connection_and_stops_an_agent_at_the_gatewa
         assert!(page.contains(text), "no `{text}` in {page}");
     }
     assert!(!page.contains(SECRET), "{page}");
-    picture(&browser, "console-connections.png");
+    screenshot(&browser, "console-connections.png");
     see_a_provider_and_budgets(&deployment, &browser, &triage.id).await;
     follow_every_link(&browser, &console);
 

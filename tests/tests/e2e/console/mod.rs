@@ -10,7 +10,7 @@ use std::{fs, path::Path};
 
 use chancery_client::v1;
 use chancery_tests::{
-    agent::{Agent, OWNER, add_owner, register, register_fleet, wanted},
+    agent::{Agent, OWNER, add_owner, mint_request, register, register_fleet},
     browser::{Browser, ENTER},
     chancery::{json, succeed},
     cluster::{Cluster, TRUST_DOMAIN},
@@ -54,7 +54,7 @@ fn weeks_ago(node: &mut Node) {
 
 async fn three_nodes() -> Cluster {
     let settings = ["--jwks-max-age", "1s"];
-    let mut cluster = Cluster::found_on(Network::loopback(), &settings, weeks_ago).await;
+    let mut cluster = Cluster::create_on(Network::loopback(), &settings, weeks_ago).await;
     for _ in 1..3 {
         let joined = cluster.join_as(weeks_ago).await;
         cluster.promote(joined).await;
@@ -77,11 +77,11 @@ async fn register_agents(cluster: &Cluster) -> Agent {
 }
 
 /// Mints far above the agent's usual rate, until anomaly detection raises a finding.
-async fn run_wild(cluster: &Cluster, agent: &Agent) {
+async fn mint_until_detected(cluster: &Cluster, agent: &Agent) {
     let client = agent.at(cluster, &[0]);
     let mut stream = client.mint_stream().await.unwrap();
     for _ in 0..400 {
-        stream.send(wanted()).await.unwrap();
+        stream.send(mint_request()).await.unwrap();
         stream.receive().await.unwrap().1.unwrap();
     }
     until("it was found", || async {
@@ -92,8 +92,8 @@ async fn run_wild(cluster: &Cluster, agent: &Agent) {
 }
 
 /// Saves a screenshot for the docs, if `CHANCERY_PICTURES` names a directory.
-fn picture(browser: &Browser, name: &str) {
-    let png = browser.picture();
+fn screenshot(browser: &Browser, name: &str) {
+    let png = browser.screenshot();
     assert!(png.len() < 150_000, "{name} has {} bytes", png.len());
     let directory = std::env::var_os("CHANCERY_PICTURES").filter(|directory| !directory.is_empty());
     if let Some(directory) = directory {
@@ -109,7 +109,7 @@ async fn an_operator_finds_and_suspends_a_runaway_agent_using_only_the_keyboard(
     }
     let mut cluster = three_nodes().await;
     let billing = register_agents(&cluster).await;
-    run_wild(&cluster, &billing).await;
+    mint_until_detected(&cluster, &billing).await;
     traffic::report_an_hour(&cluster, 0).await;
     let console = Console::start(&cluster.path(), "profile");
     let browser = Browser::start();
@@ -126,7 +126,7 @@ async fn an_operator_finds_and_suspends_a_runaway_agent_using_only_the_keyboard(
     })
     .await;
     sees(&browser, "2,160 accepted").await;
-    picture(&browser, "console-on-call.png");
+    screenshot(&browser, "console-on-call.png");
 
     // The page says first what it will do, and asks for a reason.
     press(&browser, "Suspend billing");
@@ -135,7 +135,11 @@ async fn an_operator_finds_and_suspends_a_runaway_agent_using_only_the_keyboard(
     browser.types(MARKUP);
     press(&browser, "Suspend billing");
     sees(&browser, "No node accepts its tokens any more.").await;
-    let refused = billing.at(&cluster, &[1]).mint(wanted()).await.unwrap_err();
+    let refused = billing
+        .at(&cluster, &[1])
+        .mint(mint_request())
+        .await
+        .unwrap_err();
     assert_eq!(refused.reason(), Some("AGENT_SUSPENDED"));
 
     // The agent's page shows its delegation tree, and the reason verbatim.
@@ -153,7 +157,7 @@ async fn an_operator_finds_and_suspends_a_runaway_agent_using_only_the_keyboard(
     browser.prefers("dark");
     let brightness = "getComputedStyle(document.body).backgroundColor.match(/\\d+/)[0] < 60";
     assert_eq!(browser.value(brightness), true);
-    picture(&browser, "console-agent.png");
+    screenshot(&browser, "console-agent.png");
     browser.prefers("light");
     assert_eq!(browser.value(brightness), false);
 
@@ -169,7 +173,7 @@ async fn an_operator_finds_and_suspends_a_runaway_agent_using_only_the_keyboard(
     ] {
         assert!(page.contains(text), "no `{text}` in {page}");
     }
-    picture(&browser, "console-owner.png");
+    screenshot(&browser, "console-owner.png");
 
     // A search from the field that is on each page.
     let _ = browser.value("document.getElementById('find').focus()");

@@ -9,14 +9,14 @@ use chancery_tests::{
     cluster::Cluster,
     delegation::{exchange, signed_in, trust_people},
     network::Network,
-    platform::Platform,
+    platform::IdentityProvider,
     released::Release,
     until::until,
 };
 use serde_json::json;
 
 use super::{
-    picture,
+    screenshot,
     served::{Console, cli, press, rows, sees, text},
     traffic::{MARKUP_TOOL, id, report_an_hour},
 };
@@ -68,7 +68,7 @@ async fn populated() -> Cluster {
         Agent::register(&cluster, name).await;
     }
     Agent::register_for(&cluster, "helpdesk", "support").await;
-    let provider = Platform::start().await;
+    let provider = IdentityProvider::start().await;
     trust_people(&cluster, &provider, "billing");
     let grant = format!("https://pay.example {LIMITED}");
     let shared = "https://files.example read tool=files.read";
@@ -134,7 +134,7 @@ async fn pages_show_states_and_past_calls_and_every_link_leads_to_a_page() {
         (rows(&browser, 2) == by_state).then_some(())
     })
     .await;
-    picture(&browser, "console-agents.png");
+    screenshot(&browser, "console-agents.png");
 
     press(&browser, "payer");
     let page = sees(&browser, "No such calls were reported").await;
@@ -219,7 +219,7 @@ async fn pages_work_with_a_release_that_has_no_call_log_and_no_gateways() {
     else {
         return;
     };
-    let cluster = Cluster::found_with(released, Network::loopback(), &[], |_| {}).await;
+    let cluster = Cluster::create_with(released, Network::loopback(), &[], |_| {}).await;
     let billing = Agent::register(&cluster, "billing").await;
     let console = Console::start(&cluster.path(), "profile");
     let browser = Browser::start();

@@ -9,7 +9,7 @@ use chancery_tests::{
 
 use super::{
     pages::follow_every_link,
-    picture,
+    screenshot,
     served::{Console, cli, press, sees, text},
 };
 
@@ -63,7 +63,7 @@ async fn a_second_operator_sees_the_access_that_a_change_grants_and_approves_it(
     }
     let approvable = "document.querySelectorAll('[href*=\"action=approve\"]').length";
     assert_eq!(browser.value(approvable), 1);
-    picture(&browser, "console-approvals.png");
+    screenshot(&browser, "console-approvals.png");
     for (action, outcome) in [
         (format!("Approve change {others}"), "is approved"),
         (format!("Decline change {own}"), "is declined"),

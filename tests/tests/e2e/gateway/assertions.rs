@@ -47,7 +47,10 @@ async fn trade(client: &Client, token: &str) -> Result<String, Error> {
     let request = v1::MintAssertionRequest {
         token: token.to_owned(),
     };
-    client.mint_assertion(request).await.map(|it| it.assertion)
+    client
+        .mint_assertion(request)
+        .await
+        .map(|response| response.assertion)
 }
 
 /// The claims, verified as a provider does: with a JWT library and the JWKS.

@@ -135,7 +135,10 @@ async fn a_gateway_leases_slices_and_a_raise_needs_approval() {
             reports,
             consistency_token: token.clone(),
         };
-        client.lease_budgets(request).await.map(|it| it.leases)
+        client
+            .lease_budgets(request)
+            .await
+            .map(|response| response.leases)
     };
     // The largest request, in which only the first budget exists.
     let leases = lease(&edge, (id..id + 4_096).map(report).collect()).await;

@@ -468,7 +468,7 @@ mod upgrades {
         let Some(released) = Release::BEFORE_GATEWAYS.build() else {
             return;
         };
-        let cluster = Cluster::found_with(released, Network::loopback(), &[], |_| {}).await;
+        let cluster = Cluster::create_with(released, Network::loopback(), &[], |_| {}).await;
         let home = cluster.path();
         let file =
             "[grant-set.s]\ngrants = ['connection:x read']\n[complete]\nconnections = ['*']\n";

@@ -5,7 +5,7 @@ use std::time::Duration;
 use chancery_client::v1;
 use chancery_tests::{
     agent::Agent,
-    cluster::{Cluster, patient},
+    cluster::{Cluster, long_retries},
     gateway::{Caller, Deployment},
     until::until,
 };
@@ -23,7 +23,10 @@ async fn forwarded_of_ten(caller: &Caller) -> usize {
 
 /// Uses the API, because the CLI also asks the gateways themselves.
 async fn enforce_budget(deployment: &Deployment, node: usize, agent: &Agent, limit: u64) {
-    let operator = deployment.cluster.operator_at(node).with_retry(patient());
+    let operator = deployment
+        .cluster
+        .operator_at(node)
+        .with_retry(long_retries());
     let key = Some(v1::BudgetKey {
         connection: "api".to_owned(),
         subject: Some(v1::budget_key::Subject::Agent(agent.id.clone())),

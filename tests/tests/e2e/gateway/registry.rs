@@ -7,7 +7,7 @@ use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, add_owner, register},
     calls::{batch, entry, report},
     chancery::succeed,
-    cluster::{Cluster, TRUST_DOMAIN, patient},
+    cluster::{Cluster, TRUST_DOMAIN, long_retries},
     service::Service,
     until::until,
 };
@@ -71,7 +71,7 @@ pub(super) fn gateway(identity: &Identity) -> v1::PutGatewayRequest {
 pub(super) fn client_of(cluster: &Cluster, position: usize, identity: &Identity) -> Client {
     let certificate = identity.certificate_pem();
     let copy = Identity::from_pem(&identity.private_key_pem(), Some(&certificate)).unwrap();
-    cluster.client(&[position], Some(copy), patient())
+    cluster.client(&[position], Some(copy), long_retries())
 }
 
 /// An agent with one rule at `audience`.
@@ -107,7 +107,10 @@ async fn verify(client: &Client, token: &str, audience: &str) -> Result<String, 
         audience: audience.to_owned(),
         ..Default::default()
     };
-    client.verify_token(request).await.map(|it| it.reason)
+    client
+        .verify_token(request)
+        .await
+        .map(|response| response.reason)
 }
 
 async fn list(client: &Client) -> v1::ListConnectionsResponse {
@@ -284,7 +287,8 @@ async fn admins_manage_connections_gateways_get_their_secrets_and_exact_grants_o
     {
         let mut spec = spec(&format!("c{number}"));
         host.clone_into(&mut spec.upstreams[0].host);
-        let is_canonical = Authority::of(&spec.upstreams[0]).is_ok_and(|it| it.host() == host);
+        let is_canonical =
+            Authority::of(&spec.upstreams[0]).is_ok_and(|authority| authority.host() == host);
         let outcome = admin.put_connection(sealed(&key, spec)).await;
         assert_eq!(outcome.is_ok(), is_canonical, "{host}: {outcome:?}");
     }
@@ -342,7 +346,7 @@ mod upgrades {
         let Some(released) = Release::BEFORE_GATEWAYS.build() else {
             return;
         };
-        let mut cluster = Cluster::found_with(released, Network::loopback(), &[], |_| {}).await;
+        let mut cluster = Cluster::create_with(released, Network::loopback(), &[], |_| {}).await;
         assert_eq!(cluster.nodes[0].stop(), Some(0));
         cluster.nodes[0].build = Build::this();
         cluster.start(0);

@@ -269,7 +269,7 @@ async fn round(
     let began = Instant::now();
     let stopped = deployment.json(&["stop", &lead.id, "--endpoint", &endpoint]);
     let took = began.elapsed();
-    let arrived = [0, 1].map(|it| deployment.upstream.unread_bytes(&traffic[it].label));
+    let arrived = [0, 1].map(|index| deployment.upstream.unread_bytes(&traffic[index].label));
     assert_eq!(stopped["committed"]["state"], "enforced", "{stopped}");
     assert_eq!(stopped["committed"]["gateways"], true, "{stopped}");
 
@@ -292,7 +292,7 @@ async fn round(
 }
 
 fn setting(name: &str) -> Option<usize> {
-    std::env::var(name).ok().map(|it| it.parse().unwrap())
+    std::env::var(name).ok().map(|value| value.parse().unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,16 +1,18 @@
 //! Histories that violate an invariant, each with the violations that the checker must report.
 
 use chancery_tests::history::{
-    Complaint::{self, *},
-    Deed, Outcome, Place, Subject, Verb,
+    OperationKind, Outcome, Responder, Subject, Verb,
+    ViolationKind::{self, *},
 };
 
-use super::story::{NODE, Story, VERIFIER, agent, owner, token};
+use super::story::{HistoryBuilder, NODE, VERIFIER, agent, owner, token};
 
-pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
-    let revoked =
-        |subject, verb| Story::minted().end((200, 300), subject, verb, Outcome::Enforced(20));
-    let suspended = |outcome| Story::default().end((200, 300), agent(), Verb::Suspend, outcome);
+pub fn bad() -> Vec<(&'static str, HistoryBuilder, &'static [ViolationKind])> {
+    let revoked = |subject, verb| {
+        HistoryBuilder::minted().end((200, 300), subject, verb, Outcome::Enforced(20))
+    };
+    let suspended =
+        |outcome| HistoryBuilder::default().end((200, 300), agent(), Verb::Suspend, outcome);
     vec![
         (
             "a revoked token is accepted a millisecond after",
@@ -19,7 +21,7 @@ pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
         ),
         (
             "also one that was minted later than it was revoked by its id",
-            Story::default()
+            HistoryBuilder::default()
                 .mint(0, (100, 110), "t", 30)
                 .end((200, 300), token(), Verb::Revoke, Outcome::Enforced(20))
                 .accept(NODE, (301, 310)),
@@ -61,7 +63,7 @@ pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
         ),
         (
             "a node accepts a token longer than F·κ after its revocation was committed",
-            Story::minted()
+            HistoryBuilder::minted()
                 .end((200, 300), token(), Verb::Revoke, Outcome::Committed(20))
                 .accept(NODE, (300 + 2_501, 2_900)),
             &[AcceptedBeyondF],
@@ -73,7 +75,7 @@ pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
         ),
         (
             "a verifier accepts a token whose revocation was enforced in verifiers",
-            Story::minted()
+            HistoryBuilder::minted()
                 .end(
                     (200, 300),
                     token(),
@@ -85,7 +87,7 @@ pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
         ),
         (
             "a token is accepted from a state that holds its revocation",
-            Story::minted()
+            HistoryBuilder::minted()
                 .end((200, 300), token(), Verb::Revoke, Outcome::Committed(20))
                 .accept(NODE, (250, 260))
                 .seeing(20, None),
@@ -98,7 +100,7 @@ pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
         ),
         (
             "a removed agent mints after it was resumed",
-            Story::default()
+            HistoryBuilder::default()
                 .end((200, 300), owner(), Verb::Remove, Outcome::Enforced(20))
                 .resume((310, 320), Outcome::Committed(21))
                 .mint(0, (330, 340), "u", 20),
@@ -106,7 +108,7 @@ pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
         ),
         (
             "a suspended agent mints that was resumed before the suspension",
-            Story::default()
+            HistoryBuilder::default()
                 .resume((100, 110), Outcome::Committed(15))
                 .end((200, 300), agent(), Verb::Suspend, Outcome::Enforced(20))
                 .mint(0, (301, 310), "u", 20),
@@ -133,46 +135,46 @@ pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
         ),
         (
             "a node reports a lower age than its state has",
-            Story::default()
+            HistoryBuilder::default()
                 .register(0, (100, 200), "b", Outcome::Committed(20))
-                .with(1, NODE, (1_000, 1_010), Deed::Asked)
+                .with(1, NODE, (1_000, 1_010), OperationKind::Asked)
                 .seeing(19, Some(600)),
             &[OlderThanSaid],
         ),
         (
             "a node answers from a state whose reported age exceeds F",
-            Story::minted()
+            HistoryBuilder::minted()
                 .accept(NODE, (200, 210))
                 .seeing(9, Some(2_002)),
             &[ServedStale],
         ),
         (
             "a session goes back",
-            Story::default()
-                .with(1, NODE, (100, 110), Deed::Asked)
+            HistoryBuilder::default()
+                .with(1, NODE, (100, 110), OperationKind::Asked)
                 .seeing(20, None)
-                .with(1, Place::Node(2), (120, 130), Deed::Asked)
+                .with(1, Responder::Node(2), (120, 130), OperationKind::Asked)
                 .seeing(19, None),
             &[SessionWentBack],
         ),
         (
             "a session does not see its own write",
-            Story::default()
+            HistoryBuilder::default()
                 .register(1, (100, 110), "b", Outcome::Committed(20))
-                .with(1, Place::Node(2), (120, 130), Deed::Asked)
+                .with(1, Responder::Node(2), (120, 130), OperationKind::Asked)
                 .seeing(19, None),
             &[SessionWentBack],
         ),
         (
             "a registration is lost",
-            Story::default()
+            HistoryBuilder::default()
                 .register(0, (100, 110), "a", Outcome::Committed(20))
                 .read((120, 130), None, 20),
             &[LostWrite],
         ),
         (
             "a suspension is lost",
-            Story::default()
+            HistoryBuilder::default()
                 .register(0, (100, 110), "a", Outcome::Committed(20))
                 .end((120, 130), agent(), Verb::Suspend, Outcome::Committed(21))
                 .read((140, 150), Some(false), 21),
@@ -180,7 +182,7 @@ pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
         ),
         (
             "a resumption is lost",
-            Story::default()
+            HistoryBuilder::default()
                 .register(0, (100, 110), "a", Outcome::Committed(20))
                 .end((120, 130), agent(), Verb::Suspend, Outcome::Committed(21))
                 .resume((140, 150), Outcome::Committed(22))
@@ -189,21 +191,21 @@ pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
         ),
         (
             "two commands have one revision",
-            Story::default()
+            HistoryBuilder::default()
                 .register(0, (100, 110), "a", Outcome::Committed(20))
                 .register(1, (100, 110), "b", Outcome::Committed(20)),
             &[RevisionTwice],
         ),
         (
             "enforcement takes longer than W after the commit",
-            Story::default()
+            HistoryBuilder::default()
                 .end((100, 2_901), token(), Verb::Revoke, Outcome::Enforced(20))
                 .register(0, (150, 300), "b", Outcome::Committed(21)),
             &[FenceLate],
         ),
         (
             "enforcement in verifiers takes longer than V·κ",
-            Story::default()
+            HistoryBuilder::default()
                 .end(
                     (100, 6_651),
                     token(),
@@ -215,7 +217,7 @@ pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
         ),
         (
             "enforcement in verifiers is late, although it was in time on nodes",
-            Story::default()
+            HistoryBuilder::default()
                 .end(
                     (100, 6_651),
                     token(),
@@ -233,7 +235,7 @@ pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
         ),
         (
             "enforcement is late, and no leader was elected during it",
-            Story::default()
+            HistoryBuilder::default()
                 .report(1, (10, 20), 7, 1)
                 .end((100, 2_901), token(), Verb::Revoke, Outcome::Enforced(20))
                 .report(1, (3_100, 3_101), 8, 2)
@@ -242,7 +244,7 @@ pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
         ),
         (
             "enforcement is late, although that of an earlier revision was in time",
-            Story::default()
+            HistoryBuilder::default()
                 .end((100, 4_000), token(), Verb::Revoke, Outcome::Enforced(20))
                 .register(0, (150, 300), "b", Outcome::Committed(21))
                 .end(
@@ -260,14 +262,14 @@ pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
         ),
         (
             "an agent mints long after its suspension was requested, and before it is answered",
-            Story::default()
+            HistoryBuilder::default()
                 .end((200, 12_000), agent(), Verb::Suspend, Outcome::Enforced(20))
                 .mint(0, (10_301, 10_310), "t", 10),
             &[IssuedBeforeLateStop],
         ),
         (
             "an agent mints although its owner's suspension was never answered, long after the last fault",
-            Story::default()
+            HistoryBuilder::default()
                 .disturbed(5_000)
                 .end((200, 300), owner(), Verb::Suspend, Outcome::Unknown)
                 .unanswered()
@@ -276,21 +278,21 @@ pub fn bad() -> Vec<(&'static str, Story, &'static [Complaint])> {
         ),
         (
             "a node forgets the second leader of a term",
-            Story::default()
+            HistoryBuilder::default()
                 .report(1, (10, 20), 7, 2)
                 .report(1, (21, 30), 7, 1),
             &[LeaderWentBack],
         ),
         (
             "a node goes back to an earlier term",
-            Story::default()
+            HistoryBuilder::default()
                 .report(1, (10, 20), 7, 1)
                 .report(1, (21, 30), 6, 2),
             &[TermWentBack],
         ),
         (
             "two nodes have different states at one revision",
-            Story::default()
+            HistoryBuilder::default()
                 .report(1, (10, 20), 7, 1)
                 .digest(20, "x")
                 .report(2, (10, 20), 7, 1)

@@ -1,23 +1,24 @@
 //! Valid histories that come close to violating an invariant.
 
-use chancery_tests::history::{Deed, Outcome, Verb};
+use chancery_tests::history::{OperationKind, Outcome, Verb};
 
-use super::story::{NODE, Story, VERIFIER, agent, token};
+use super::story::{HistoryBuilder, NODE, VERIFIER, agent, token};
 
-pub fn good() -> Vec<(&'static str, Story)> {
-    let revoked = |outcome| Story::minted().end((200, 300), token(), Verb::Revoke, outcome);
+pub fn good() -> Vec<(&'static str, HistoryBuilder)> {
+    let revoked =
+        |outcome| HistoryBuilder::minted().end((200, 300), token(), Verb::Revoke, outcome);
     vec![
-        ("nothing happened", Story::default()),
+        ("nothing happened", HistoryBuilder::default()),
         (
             "a suspension that takes long, during a fault or while nothing is minted",
-            Story::default()
+            HistoryBuilder::default()
                 .disturbed(9_000)
                 .end((200, 30_000), agent(), Verb::Suspend, Outcome::Enforced(20))
                 .mint(0, (19_099, 19_110), "t", 10),
         ),
         (
             "a suspension that was never answered, and was then undone",
-            Story::default()
+            HistoryBuilder::default()
                 .end((200, 300), agent(), Verb::Suspend, Outcome::Unknown)
                 .unanswered()
                 .resume((400, 500), Outcome::Committed(21))
@@ -49,7 +50,7 @@ pub fn good() -> Vec<(&'static str, Story)> {
         ),
         (
             "a token that was minted after its agent's tokens were revoked",
-            Story::default()
+            HistoryBuilder::default()
                 .end(
                     (200, 300),
                     agent(),
@@ -67,7 +68,7 @@ pub fn good() -> Vec<(&'static str, Story)> {
         ),
         (
             "a mint after a resumption, and one during it",
-            Story::default()
+            HistoryBuilder::default()
                 .end((200, 300), agent(), Verb::Suspend, Outcome::Enforced(20))
                 .resume((310, 400), Outcome::Committed(21))
                 .mint(0, (305, 320), "u", 20)
@@ -75,7 +76,7 @@ pub fn good() -> Vec<(&'static str, Story)> {
         ),
         (
             "a mint long after a resumption with an unknown outcome",
-            Story::default()
+            HistoryBuilder::default()
                 .end((200, 300), agent(), Verb::Suspend, Outcome::Enforced(20))
                 .resume((310, 400), Outcome::Unknown)
                 .unanswered()
@@ -83,58 +84,58 @@ pub fn good() -> Vec<(&'static str, Story)> {
         ),
         (
             "a resumption that was requested before the suspension, and committed after it",
-            Story::default()
+            HistoryBuilder::default()
                 .end((200, 300), agent(), Verb::Suspend, Outcome::Enforced(20))
                 .resume((190, 400), Outcome::Committed(25))
                 .mint(0, (301, 310), "u", 20),
         ),
         (
             "a reported age that reaches back exactly to the write",
-            Story::default()
+            HistoryBuilder::default()
                 .register(0, (100, 200), "b", Outcome::Committed(20))
-                .with(1, NODE, (1_000, 1_010), Deed::Asked)
+                .with(1, NODE, (1_000, 1_010), OperationKind::Asked)
                 .seeing(19, Some(640)),
         ),
         (
             "an operation whose first attempt was not answered, but a later one was",
-            Story::default()
+            HistoryBuilder::default()
                 .register(0, (100, 200), "b", Outcome::Committed(20))
-                .with(1, NODE, (150, 1_010), Deed::Asked)
+                .with(1, NODE, (150, 1_010), OperationKind::Asked)
                 .asked(150)
                 .seeing(19, Some(10)),
         ),
         (
             "two sessions with different revisions",
-            Story::default()
-                .with(1, NODE, (100, 110), Deed::Asked)
+            HistoryBuilder::default()
+                .with(1, NODE, (100, 110), OperationKind::Asked)
                 .seeing(20, None)
-                .with(2, NODE, (120, 130), Deed::Asked)
+                .with(2, NODE, (120, 130), OperationKind::Asked)
                 .seeing(19, None),
         ),
         (
             "two operations of one session at the same time",
-            Story::default()
-                .with(1, NODE, (100, 150), Deed::Asked)
+            HistoryBuilder::default()
+                .with(1, NODE, (100, 150), OperationKind::Asked)
                 .seeing(20, None)
-                .with(1, NODE, (120, 130), Deed::Asked)
+                .with(1, NODE, (120, 130), OperationKind::Asked)
                 .seeing(19, None),
         ),
         (
             "a read from a state before the registration",
-            Story::default()
+            HistoryBuilder::default()
                 .register(0, (100, 110), "a", Outcome::Committed(20))
                 .read((120, 130), None, 19),
         ),
         (
             "a registration whose removal has an unknown outcome",
-            Story::default()
+            HistoryBuilder::default()
                 .register(0, (100, 110), "a", Outcome::Committed(20))
                 .end((111, 112), agent(), Verb::Remove, Outcome::Unknown)
                 .read((120, 130), None, 25),
         ),
         (
             "a suspension that a concurrent resumption may have ended",
-            Story::default()
+            HistoryBuilder::default()
                 .register(0, (100, 110), "a", Outcome::Committed(20))
                 .end((120, 130), agent(), Verb::Suspend, Outcome::Committed(21))
                 .resume((140, 200), Outcome::Committed(22))
@@ -142,20 +143,20 @@ pub fn good() -> Vec<(&'static str, Story)> {
         ),
         (
             "two leaders in one term, of which the one with the greater number is later",
-            Story::default()
+            HistoryBuilder::default()
                 .report(1, (10, 20), 7, 1)
                 .report(2, (10, 20), 7, 2)
                 .report(1, (21, 30), 7, 2),
         ),
         (
             "enforcement that takes as long as it may",
-            Story::default()
+            HistoryBuilder::default()
                 .end((100, 2_900), token(), Verb::Revoke, Outcome::Enforced(20))
                 .register(0, (150, 300), "b", Outcome::Committed(21)),
         ),
         (
             "enforcement in verifiers that takes as long as it may",
-            Story::default()
+            HistoryBuilder::default()
                 .end(
                     (100, 6_650),
                     token(),
@@ -166,7 +167,7 @@ pub fn good() -> Vec<(&'static str, Story)> {
         ),
         (
             "a late answer about an enforcement that another answer shows was in time",
-            Story::default()
+            HistoryBuilder::default()
                 .end((100, 4_000), token(), Verb::Revoke, Outcome::Enforced(20))
                 .register(0, (150, 300), "b", Outcome::Committed(21))
                 .end(
@@ -178,21 +179,21 @@ pub fn good() -> Vec<(&'static str, Story)> {
         ),
         (
             "enforcement that began again under a new leader",
-            Story::default()
+            HistoryBuilder::default()
                 .end((100, 3_500), token(), Verb::Revoke, Outcome::Enforced(20))
                 .register(0, (150, 300), "b", Outcome::Committed(21))
                 .report(2, (890, 900), 8, 2),
         ),
         (
             "enforcement that was requested again",
-            Story::default()
+            HistoryBuilder::default()
                 .end((100, 4_000), token(), Verb::Revoke, Outcome::Enforced(20))
                 .asked(1_400)
                 .register(0, (150, 300), "b", Outcome::Committed(21)),
         ),
         (
             "a term without a known leader, and two answers that arrived in another order",
-            Story::default()
+            HistoryBuilder::default()
                 .report(1, (10, 30), 7, 0)
                 .report(1, (20, 25), 8, 2)
                 .report(1, (12, 40), 7, 1),

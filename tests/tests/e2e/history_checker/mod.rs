@@ -9,23 +9,23 @@ use std::collections::BTreeSet;
 
 use bad::bad;
 use chancery_tests::history::{
-    Complaint::{self, *},
     Outcome,
+    ViolationKind::{self, *},
 };
 use good::good;
-use story::{PROMISES, Story};
+use story::{GUARANTEES, HistoryBuilder};
 
 #[test]
 fn each_invalid_history_has_exactly_the_expected_violations() {
     for (what, story, expected) in bad() {
-        let expected: BTreeSet<Complaint> = expected.iter().copied().collect();
+        let expected: BTreeSet<ViolationKind> = expected.iter().copied().collect();
         assert_eq!(story.complaints(), expected, "{what}");
     }
 }
 
 #[test]
 fn every_kind_of_violation_has_an_example_history() {
-    let covered: BTreeSet<Complaint> = bad()
+    let covered: BTreeSet<ViolationKind> = bad()
         .iter()
         .flat_map(|(.., it)| it.iter().copied())
         .collect();
@@ -54,7 +54,7 @@ fn every_kind_of_violation_has_an_example_history() {
 #[test]
 fn valid_histories_have_no_violations() {
     for (what, story) in good() {
-        assert_eq!(story.0.judge(&PROMISES), [], "{what}");
+        assert_eq!(story.0.judge(&GUARANTEES), [], "{what}");
     }
 }
 
@@ -62,7 +62,7 @@ fn valid_histories_have_no_violations() {
 #[test]
 fn a_violation_is_found_among_many_valid_operations() {
     for (what, story, expected) in bad() {
-        let mut all = Story::default();
+        let mut all = HistoryBuilder::default();
         for number in 0..20_000_u64 {
             let (session, begun) = (100 + u32::try_from(number % 50).unwrap(), 20_000 + number);
             let name = format!("other-{number}");

@@ -3,11 +3,11 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use chancery_tests::history::{
-    Complaint, Deed, History, Moment, Operation, Outcome, Place, Promises, Registration, Report,
-    Seen, Subject, Verb,
+    Guarantees, History, Moment, Operation, OperationKind, Outcome, Registration, Report,
+    Responder, Seen, Subject, Verb, ViolationKind,
 };
 
-pub const PROMISES: Promises = Promises {
+pub const GUARANTEES: Guarantees = Guarantees {
     f: Duration::from_secs(2),
     v: Duration::from_secs(5),
     kappa: 1.25,
@@ -17,14 +17,20 @@ pub const PROMISES: Promises = Promises {
 
 /// Builds a history. All times are in milliseconds.
 #[derive(Default, Clone)]
-pub struct Story(pub History);
+pub struct HistoryBuilder(pub History);
 
 pub const fn at(ms: u64) -> Moment {
     Moment(ms * 1_000_000)
 }
 
-impl Story {
-    pub fn with(mut self, session: u32, place: Place, span: (u64, u64), deed: Deed) -> Self {
+impl HistoryBuilder {
+    pub fn with(
+        mut self,
+        session: u32,
+        place: Responder,
+        span: (u64, u64),
+        deed: OperationKind,
+    ) -> Self {
         self.0.operations.push(Operation {
             session,
             place,
@@ -63,53 +69,53 @@ impl Story {
     }
 
     pub fn mint(self, session: u32, span: (u64, u64), token: &str, rev: u64) -> Self {
-        let deed = Deed::Minted {
+        let deed = OperationKind::Minted {
             token: token.to_owned(),
             agent: "a".to_owned(),
             owner: "o".to_owned(),
             rev,
         };
-        self.with(session, Place::Node(1), span, deed)
+        self.with(session, Responder::Node(1), span, deed)
     }
 
-    pub fn accept(self, place: Place, span: (u64, u64)) -> Self {
-        let deed = Deed::Accepted {
+    pub fn accept(self, place: Responder, span: (u64, u64)) -> Self {
+        let deed = OperationKind::Accepted {
             token: "t".to_owned(),
         };
         self.with(1, place, span, deed)
     }
 
     pub fn end(self, span: (u64, u64), subject: Subject, verb: Verb, outcome: Outcome) -> Self {
-        let deed = Deed::Ended {
+        let deed = OperationKind::Ended {
             subject,
             verb,
             outcome,
         };
-        self.with(2, Place::Cluster, span, deed)
+        self.with(2, Responder::Cluster, span, deed)
     }
 
     pub fn resume(self, span: (u64, u64), outcome: Outcome) -> Self {
-        let deed = Deed::Resumed {
+        let deed = OperationKind::Resumed {
             subject: agent(),
             outcome,
         };
-        self.with(2, Place::Cluster, span, deed)
+        self.with(2, Responder::Cluster, span, deed)
     }
 
     pub fn register(self, session: u32, span: (u64, u64), name: &str, outcome: Outcome) -> Self {
-        let deed = Deed::Registered {
+        let deed = OperationKind::Registered {
             agent: name.to_owned(),
             outcome,
         };
-        self.with(session, Place::Cluster, span, deed)
+        self.with(session, Responder::Cluster, span, deed)
     }
 
     pub fn read(self, span: (u64, u64), found: Option<bool>, revision: u64) -> Self {
-        let deed = Deed::Read {
+        let deed = OperationKind::Read {
             agent: "a".to_owned(),
             found: found.map(|suspended| Registration { suspended }),
         };
-        self.with(3, Place::Node(2), span, deed)
+        self.with(3, Responder::Node(2), span, deed)
             .seeing(revision, None)
     }
 
@@ -139,8 +145,8 @@ impl Story {
         self
     }
 
-    pub fn complaints(&self) -> BTreeSet<Complaint> {
-        let broken = self.0.judge(&PROMISES).into_iter();
+    pub fn complaints(&self) -> BTreeSet<ViolationKind> {
+        let broken = self.0.judge(&GUARANTEES).into_iter();
         broken.map(|violation| violation.complaint).collect()
     }
 }
@@ -157,5 +163,5 @@ pub fn owner() -> Subject {
     Subject::Owner("o".to_owned())
 }
 
-pub const NODE: Place = Place::Node(3);
-pub const VERIFIER: Place = Place::Verifier(1);
+pub const NODE: Responder = Responder::Node(3);
+pub const VERIFIER: Responder = Responder::Verifier(1);

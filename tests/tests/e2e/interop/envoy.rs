@@ -11,9 +11,9 @@ use std::{
 use chancery_client::{Client, v1};
 use chancery_testing::{Process, free_port};
 use chancery_tests::{
-    agent::{AUDIENCE, Agent, OWNER, add_owner, register, wanted},
+    agent::{AUDIENCE, Agent, OWNER, add_owner, mint_request, register},
     chancery::{binary, json, run, succeed},
-    cluster::{Cluster, ISSUER, patient},
+    cluster::{Cluster, ISSUER, long_retries},
     http,
     interop::tool,
     jwks,
@@ -40,7 +40,7 @@ async fn status(port: u16, token: &str) -> Option<u16> {
 fn bearer() -> v1::MintRequest {
     v1::MintRequest {
         bearer: true,
-        ..wanted()
+        ..mint_request()
     }
 }
 
@@ -83,7 +83,7 @@ async fn kept(cluster: &Cluster) {
     until("each node had a lasting issuer", || async {
         let issuers = json(&cluster.path(), &["epoch", "show", "--profile", "profile"]);
         let issuers = issuers.as_array().unwrap().iter();
-        let open = issuers.filter(|it| it["lasting"] == true && it["state"] == "open");
+        let open = issuers.filter(|issuer| issuer["lasting"] == true && issuer["state"] == "open");
         (open.count() == cluster.nodes.len()).then_some(())
     })
     .await;
@@ -148,7 +148,7 @@ async fn envoy_accepts_valid_tokens_during_node_failures_and_none_after_a_suspen
         .spawn()
         .map(Process);
     let _envoy = envoy.unwrap();
-    let any = cluster.client(&[0, 1, 2], Some(agent.identity()), patient());
+    let any = cluster.client(&[0, 1, 2], Some(agent.identity()), long_retries());
     until("both let a token pass", || async {
         let token = any.mint(bearer()).await.ok()?.token;
         for port in [by_key_set, by_endpoint] {

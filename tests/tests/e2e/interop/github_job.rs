@@ -15,7 +15,7 @@ use chancery_tests::{
     chancery::{binary, run, succeed},
     cluster::{Cluster, ISSUER},
     https_server::HttpsServer,
-    platform::{Platform, now_s},
+    platform::{IdentityProvider, now_s},
 };
 use serde_json::json;
 
@@ -24,7 +24,7 @@ const GUIDE: &str = include_str!("../../../../docs/guides/workload-identity.md")
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
 async fn the_documented_step_runs_a_program_as_the_agent() {
-    let (github, cluster) = (Platform::start().await, Cluster::found(&[]).await);
+    let (github, cluster) = (IdentityProvider::start().await, Cluster::create(&[]).await);
     let home = cluster.path();
     fs::write(home.join("jwks.json"), github.jwks()).unwrap();
     let grant = format!("{AUDIENCE} deploy");

@@ -7,11 +7,11 @@ use chancery_client::{Client, Error, Identity};
 use chancery_tests::{
     agent::{AUDIENCE, mint},
     chancery::succeed,
-    cluster::{Cluster, ISSUER, TRUST_DOMAIN, patient},
+    cluster::{Cluster, ISSUER, TRUST_DOMAIN, long_retries},
     https,
     kube_apiserver::KubeApiServer,
     network::Network,
-    platform::Platform,
+    platform::IdentityProvider,
     until::until,
 };
 
@@ -23,7 +23,7 @@ struct Setup {
 
 impl Setup {
     async fn start(kubernetes: KubeApiServer) -> Self {
-        let cluster = Cluster::found_on(Network::loopback(), &[], |node| {
+        let cluster = Cluster::create_on(Network::loopback(), &[], |node| {
             let token = node.directory().join("token");
             fs::write(&token, kubernetes.reviewer_token()).unwrap();
             let rest = fs::read_to_string(node.configuration()).unwrap();
@@ -63,7 +63,7 @@ impl Setup {
     /// Enrols a process with a new key.
     async fn enrol(&self, token: &str) -> Result<Client, Error> {
         let identity = Identity::generate().unwrap();
-        let process = self.cluster.client(&[0], Some(identity), patient());
+        let process = self.cluster.client(&[0], Some(identity), long_retries());
         let instance = process.enrol_by_platform(token, "a pod").await?;
         assert_eq!(instance.agent, format!("spiffe://{TRUST_DOMAIN}/billing"));
         Ok(process)
@@ -139,7 +139,7 @@ async fn a_refusal_names_the_wrong_claim(setup: &Setup) {
         .assert_refused(&token, "PLATFORM_TOKEN_INVALID", &parts)
         .await;
 
-    let stranger = Platform::start().await;
+    let stranger = IdentityProvider::start().await;
     let token = stranger.sign(&serde_json::json!({ "iss": stranger.url }));
     setup
         .assert_refused(&token, "PLATFORM_UNKNOWN", &[&stranger.url])
@@ -147,7 +147,8 @@ async fn a_refusal_names_the_wrong_claim(setup: &Setup) {
 }
 
 async fn deletion_ends_a_token_and_key_rotation_does_not(setup: &mut Setup) {
-    let [used, unused, oauth, kept] = ["used", "unused", "oauth", "kept"].map(|it| setup.pod(it));
+    let [used, unused, oauth, kept] =
+        ["used", "unused", "oauth", "kept"].map(|name| setup.pod(name));
     let running = setup.enrol(&used).await.unwrap();
     for token in [&oauth, &kept] {
         let answer = setup.exchange(token).await;

@@ -108,7 +108,7 @@ async fn all_outbound_connections_work_through_a_mandatory_proxy() {
     };
     let address = SocketAddr::from((namespaces.address(HARNESS), free_port()));
     let enter = namespaces.enter(1);
-    let cluster = Cluster::found_on(Network::Namespaces(namespaces), &[], |node| {
+    let cluster = Cluster::create_on(Network::Namespaces(namespaces), &[], |node| {
         let empty = PROXY_VARIABLES.map(|name| (name, "".into()));
         node.place().environment.extend(empty);
     })

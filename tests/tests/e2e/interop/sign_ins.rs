@@ -182,7 +182,7 @@ async fn an_on_call_operator_signs_in_with_a_device_code_and_signs_out() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
 async fn keycloak_signs_in_operators_and_identifies_people() {
-    let cluster = Cluster::found(&[]).await;
+    let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let keycloak = Issuer::keycloak(&home);
     trust(&home, &keycloak, &[ON_CALL]);

@@ -9,7 +9,7 @@ use chancery_tests::{
     agent::{AUDIENCE, Agent, mint},
     chancery::{json, succeed},
     cluster::{Cluster, ISSUER},
-    delegation::{exchange, wanted_for},
+    delegation::{exchange, mint_request_for},
     https::{self, Answer},
     interop::tool,
     jwks,
@@ -98,8 +98,8 @@ async fn every_kind_of_revocation_shows_in_the_status_list_at_every_node() {
     let of_suspended = minted(&suspended.0).await;
     let lost = minted(&careless.0).await;
     // A delegated token, which another agent obtains by token exchange.
-    let wanted = wanted_for(&assistant.1.id);
-    let former = careless.0.mint(wanted).await.unwrap().token;
+    let mint_request = mint_request_for(&assistant.1.id);
+    let former = careless.0.mint(mint_request).await.unwrap().token;
     let derived = exchange(&assistant.0, &former).await.unwrap().token;
     for token in [&fine, &of_suspended, &lost, &derived] {
         assert_eq!(status(&cluster, 1, token).await, "valid");

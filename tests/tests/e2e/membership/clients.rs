@@ -8,7 +8,7 @@ use chancery_client::{Client, Identity, MEMBERS_FILE, Verifier, VerifierConfig, 
 use chancery_tests::{
     agent::{Agent, mint},
     chancery::run,
-    cluster::{Cluster, impatient, patient},
+    cluster::{Cluster, long_retries, short_retries},
     service::Service,
     until::until,
 };
@@ -113,7 +113,7 @@ async fn clients_survive_removal_of_their_only_seed_node_even_while_suspended_or
     .await;
     let restarted = Client::from_profile(&profile)
         .unwrap()
-        .with_retry(patient());
+        .with_retry(long_retries());
     assert_eq!(node_of(&restarted).await, 2);
     saved(format!("removed = [{:?}]", cluster.nodes[0].api())).await;
 
@@ -130,7 +130,7 @@ async fn clients_survive_removal_of_their_only_seed_node_even_while_suspended_or
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_spread_over_the_nodes_unless_their_endpoints_are_fixed() {
     let cluster = Cluster::of(2).await;
-    let client = || cluster.client(&[0], Some(cluster.operator_identity()), patient());
+    let client = || cluster.client(&[0], Some(cluster.operator_identity()), long_retries());
     let fixed = client();
     let following: Vec<_> = (0..40)
         .map(|_| client().following_membership(None))
@@ -143,7 +143,7 @@ async fn clients_spread_over_the_nodes_unless_their_endpoints_are_fixed() {
     .await;
 
     for identity in [None, Some(Identity::generate().unwrap())] {
-        let stranger = cluster.client(&[0], identity, patient());
+        let stranger = cluster.client(&[0], identity, long_retries());
         let listed = stranger.list_members(v1::ListMembersRequest::default());
         assert_eq!(listed.await.unwrap().members, []);
     }
@@ -215,5 +215,5 @@ async fn doctor_and_node_remove_name_the_clients_that_would_be_stranded() {
     let text = succeed(&cluster, "node remove 1");
     assert!(text.contains(stranded), "{text}");
     mint(&late).await.unwrap();
-    mint(&early.with_retry(impatient())).await.unwrap_err();
+    mint(&early.with_retry(short_retries())).await.unwrap_err();
 }

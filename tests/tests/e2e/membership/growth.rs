@@ -13,13 +13,13 @@ use std::{
 use chancery_client::v1;
 use chancery_tests::{chancery::binary, cluster::Cluster, load::Load, until::until};
 
-use super::transcript::Narrator;
+use super::transcript::Transcript;
 
 /// The cluster, its load, and the transcript.
 struct Scenario {
     cluster: Cluster,
     load: Load,
-    narrator: Narrator,
+    narrator: Transcript,
     /// The positions of the nodes that serve.
     serving: Vec<usize>,
 }
@@ -53,7 +53,7 @@ impl Scenario {
     async fn begin() -> Self {
         let cluster = Cluster::of(1).await;
         let load = Load::begin(&cluster).await;
-        let mut narrator = Narrator::default();
+        let mut narrator = Transcript::default();
         narrator.say("# A new cluster of one node");
         narrator.members(&cluster, &[0]).await;
         narrator.refused(&cluster, &["node", "remove", "1"]);

@@ -13,7 +13,7 @@ use chancery_tests::{
     agent::{Agent, mint},
     calls::{batch, entry, list, report},
     chancery::{Build, json, run},
-    cluster::{Cluster, impatient},
+    cluster::{Cluster, short_retries},
     network::Network,
     node::Node,
     small_disk::SmallDisk,
@@ -38,7 +38,7 @@ fn recorded(cluster: &Cluster, positions: Range<usize>) -> BTreeSet<String> {
         let line = format!("records find --output json --data-dir {}", node.name);
         let output = Build::this().succeed(&cluster.path(), &words(&line));
         let found = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
-        ids.extend(found.map(|it| it.unwrap()["token_id"].as_str().unwrap().to_owned()));
+        ids.extend(found.map(|record| record.unwrap()["token_id"].as_str().unwrap().to_owned()));
     }
     ids
 }
@@ -64,7 +64,7 @@ async fn every_mint_and_call_is_found_after_all_nodes_were_replaced_twice() {
             .write_all(b"[records]\nsegment_bytes = 65536\n")
             .unwrap();
     };
-    let mut cluster = Cluster::found_on(Network::loopback(), &[], small_segments).await;
+    let mut cluster = Cluster::create_on(Network::loopback(), &[], small_segments).await;
     let agent = Agent::register(&cluster, "billing").await;
     let first = agent.at(&cluster, &[0]);
     let mints = stream::iter(0..1_500).map(|_| async { mint(&first).await.unwrap().token_id });
@@ -86,7 +86,7 @@ async fn every_mint_and_call_is_found_after_all_nodes_were_replaced_twice() {
     for old in 0..4 {
         add_voter(&mut cluster).await;
         tokens.push(mint(&agent.at(&cluster, &[old])).await.unwrap().token_id);
-        let minter = cluster.client(&[old], Some(agent.identity()), impatient());
+        let minter = cluster.client(&[old], Some(agent.identity()), short_retries());
         let (home, reporter) = (cluster.path(), cluster.operator());
         // The minter deliberately stays at this node.
         let line = format!("node remove {} --force --profile profile", old + 1);
@@ -94,7 +94,7 @@ async fn every_mint_and_call_is_found_after_all_nodes_were_replaced_twice() {
         let minting = async {
             let mut rate = tokio::time::interval(Duration::from_millis(10));
             while !removal.is_finished() {
-                tokens.extend(mint(&minter).await.map(|it| it.token_id));
+                tokens.extend(mint(&minter).await.map(|minted| minted.token_id));
                 rate.tick().await;
             }
         };
@@ -135,7 +135,7 @@ async fn every_mint_and_call_is_found_after_all_nodes_were_replaced_twice() {
         &cluster,
         "records verify --data-dir n6 --log --profile profile",
     );
-    for log in (0..4).map(|it| &verified["inherited"][it]) {
+    for log in (0..4).map(|index| &verified["inherited"][index]) {
         assert!(log["complete"] == true && log["heads_found"] != 0, "{log}");
     }
 
@@ -201,7 +201,7 @@ async fn a_lost_node_leaves_a_gap_and_its_calls_are_copied_again() {
             found
                 .records
                 .iter()
-                .any(|it| it.calls.as_ref().unwrap().tool == tool)
+                .any(|record| record.calls.as_ref().unwrap().tool == tool)
         );
         let copy = cluster
             .path()
@@ -236,7 +236,7 @@ async fn a_removal_is_refused_until_the_voters_have_space_and_resumes_after_a_re
     assert!(refusal.contains("node 1: its disk would have"), "{refusal}");
 
     cluster.nodes[1].kill();
-    disk.make_room();
+    disk.free_space();
     cluster.start(1);
     until("the node was removed", async || {
         run(&cluster.path(), &remove).status.success().then_some(())

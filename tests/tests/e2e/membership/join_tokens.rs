@@ -13,7 +13,7 @@ use chancery_tests::{
     chancery::{Build, json, run, succeed},
     cluster::Cluster,
     network::{HARNESS, Namespaces, Subnet},
-    node::Place,
+    node::LaunchOptions,
     preload::{WallClock, compile},
     until::until,
 };
@@ -26,7 +26,7 @@ struct Running {
 }
 
 impl Running {
-    fn start(home: &Path, place: &Place, line: &str) -> Self {
+    fn start(home: &Path, place: &LaunchOptions, line: &str) -> Self {
         let (file, log) = (tempfile::NamedTempFile::new_in(home).unwrap().keep()).unwrap();
         let child = Command::new("env")
             .args(&place.enter)
@@ -45,7 +45,7 @@ impl Running {
     }
 
     /// Starts an operator's command, and returns the token that it prints.
-    fn inviting(home: &Path, place: &Place, line: &str) -> (Self, String) {
+    fn inviting(home: &Path, place: &LaunchOptions, line: &str) -> (Self, String) {
         let mut running = Self::start(home, place, line);
         let mut token = String::new();
         let mut stdout = BufReader::new(running.child.stdout.as_mut().unwrap());
@@ -55,7 +55,7 @@ impl Running {
     }
 
     /// Starts `join`. Its standard input stays open, like a terminal or a pipe from `invite`.
-    fn joining(home: &Path, place: &Place, options: &str, token: &str) -> Self {
+    fn joining(home: &Path, place: &LaunchOptions, options: &str, token: &str) -> Self {
         let mut running = Self::start(home, place, &format!("join --token - {options}"));
         let stdin = running.child.stdin.as_mut().unwrap();
         stdin.write_all(token.as_bytes()).unwrap();
@@ -115,10 +115,10 @@ async fn three_hosts_become_three_voters_in_six_commands() {
             network.cut(HARNESS, number);
             format!("node invite --name n{number} --host {host} --profile profile")
         };
-        let (mut operator, token) = Running::inviting(home, &Place::default(), &line);
-        let place = Place {
+        let (mut operator, token) = Running::inviting(home, &LaunchOptions::default(), &line);
+        let place = LaunchOptions {
             enter: network.enter(number),
-            ..Place::default()
+            ..LaunchOptions::default()
         };
         let own = directories[usize::from(number)].path();
         nodes.push(Running::joining(own, &place, "--dir node --serve", &token));
@@ -152,11 +152,11 @@ async fn three_hosts_become_three_voters_in_six_commands() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reused_expired_or_altered_token_admits_nobody() {
     let cluster = Cluster::of(1).await;
-    let (home, here, subnet) = (cluster.path(), Place::default(), Subnet::lease());
+    let (home, here, subnet) = (cluster.path(), LaunchOptions::default(), Subnet::lease());
     let host = subnet.address(1);
     let invite =
         |name: &str| format!("node invite --name {name} --host {host} --learner --profile profile");
-    let join = |place: &Place, directory: &str, token: &str| {
+    let join = |place: &LaunchOptions, directory: &str, token: &str| {
         let options = format!("--dir {directory} --serve --admin-listen {host}:7413");
         Running::joining(&home, place, &options, token)
     };
@@ -177,7 +177,7 @@ async fn a_reused_expired_or_altered_token_admits_nobody() {
     drop(restarted);
 
     // The used token is presented at its own address, while the operator expects another node there.
-    let mut place = Place::default();
+    let mut place = LaunchOptions::default();
     let clock = WallClock::of(&mut place, &compile("clock", &home), &home.join("clock"));
     let (mut operator, late) = Running::inviting(&home, &place, &invite("n3"));
     let copy = join(&here, "copy", &used);
@@ -196,7 +196,7 @@ async fn a_reused_expired_or_altered_token_admits_nobody() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_invitation_waits_for_two_person_approval() {
     let cluster = Cluster::of(1).await;
-    let (home, here, subnet) = (cluster.path(), Place::default(), Subnet::lease());
+    let (home, here, subnet) = (cluster.path(), LaunchOptions::default(), Subnet::lease());
     let as_operator = |line: &str| succeed(&home, &words(&format!("{line} --profile profile")));
     for (name, role) in [("anna", "admin"), ("ben", "admin"), ("eve", "auditor")] {
         as_operator(&format!("operator key {name}"));

@@ -2,7 +2,7 @@
 
 use chancery_client::{Client, v1};
 use chancery_tests::{
-    agent::{Agent, mint, wanted},
+    agent::{Agent, mint, mint_request},
     chancery::{json, run},
     cluster::Cluster,
     method::reason,
@@ -48,7 +48,7 @@ async fn leadership_is_transferred_and_nodes_are_demoted_and_promoted() {
 /// Sends one request to mint, which must be refused, without retries.
 async fn refusal(agent: &Client) -> tonic::Status {
     let mut tokens = TokenServiceClient::new(agent.channel().unwrap());
-    tokens.mint(wanted()).await.unwrap_err()
+    tokens.mint(mint_request()).await.unwrap_err()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -13,11 +13,11 @@ const REWRITE: &str = "REWRITE";
 
 /// The transcript so far.
 #[derive(Default)]
-pub struct Narrator {
+pub struct Transcript {
     text: String,
 }
 
-impl Narrator {
+impl Transcript {
     /// Adds a line.
     pub fn say(&mut self, line: &str) {
         writeln!(self.text, "{line}").unwrap();

@@ -79,7 +79,11 @@ pub fn of_node(directory: &Path) -> BTreeMap<PathBuf, (&'static str, FirstReleas
     let (mut found, mut left) = (BTreeMap::new(), vec![directory.to_owned()]);
     while let Some(path) = left.pop() {
         if path.is_dir() {
-            left.extend(fs::read_dir(path).unwrap().map(|it| it.unwrap().path()));
+            left.extend(
+                fs::read_dir(path)
+                    .unwrap()
+                    .map(|entry| entry.unwrap().path()),
+            );
             continue;
         }
         let kind = kind_of(path.strip_prefix(directory).unwrap().to_str().unwrap());
@@ -95,7 +99,13 @@ pub fn of_node(directory: &Path) -> BTreeMap<PathBuf, (&'static str, FirstReleas
 
 fn kind_of(path: &str) -> String {
     let mut kind: Vec<char> = (path.chars())
-        .map(|it| if it.is_ascii_digit() { '#' } else { it })
+        .map(|character| {
+            if character.is_ascii_digit() {
+                '#'
+            } else {
+                character
+            }
+        })
         .collect();
     kind.dedup_by(|one, other| *one == '#' && *other == '#');
     let kind = String::from_iter(kind);

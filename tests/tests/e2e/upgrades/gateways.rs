@@ -35,7 +35,7 @@ async fn nodes_and_gateways_are_upgraded_while_agents_of_the_latest_release_keep
     let Some(released) = Release::LATEST.build() else {
         return;
     };
-    let mut cluster = Cluster::found_with(released, Network::loopback(), &SETTINGS, |_| {}).await;
+    let mut cluster = Cluster::create_with(released, Network::loopback(), &SETTINGS, |_| {}).await;
     for _ in 1..VOTERS.len() {
         let joined = cluster.join().await;
         cluster.promote(joined).await;

@@ -4,7 +4,7 @@ use chancery_tests::{
     agent::{Agent, mint},
     calls::{batch, entry, list, now_ms, report},
     chancery::Build,
-    cluster::{Cluster, patient},
+    cluster::{Cluster, long_retries},
     released::Release,
     until::until,
 };
@@ -31,7 +31,7 @@ async fn remove_and_roll_back(released: &Build) {
     cluster.promote(2).await;
     let token = mint(&agent.at(&cluster, &[3])).await.unwrap().token_id;
     let call = batch(1, vec![entry(&agent.id, &token, "pay.send")]);
-    let reporter = cluster.client(&[3], Some(cluster.operator_identity()), patient());
+    let reporter = cluster.client(&[3], Some(cluster.operator_identity()), long_retries());
     report(&reporter, &call).await.unwrap();
 
     let (home, heir) = (cluster.path(), cluster.nodes[2].api());
@@ -57,7 +57,7 @@ async fn remove_and_roll_back(released: &Build) {
     }
     let found = this.succeed(&home, &["records", "find", "--data-dir", "n3"]);
     assert!(String::from_utf8(found.stdout).unwrap().contains(&token));
-    let operator = cluster.client(&[2], Some(cluster.operator_identity()), patient());
+    let operator = cluster.client(&[2], Some(cluster.operator_identity()), long_retries());
     let calls = list(&operator, Default::default()).await;
     assert_eq!(calls.records.len(), 1);
     assert_eq!(

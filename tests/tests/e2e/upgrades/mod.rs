@@ -36,7 +36,7 @@ impl Upgrade {
     /// Creates the cluster with the released build, and starts the load.
     async fn begin(released: Build) -> Self {
         let network = Network::loopback();
-        let mut cluster = Cluster::found_with(released, network, &SETTINGS, |_| {}).await;
+        let mut cluster = Cluster::create_with(released, network, &SETTINGS, |_| {}).await;
         for _ in 1..VOTERS.len() {
             let joined = cluster.join().await;
             cluster.promote(joined).await;
@@ -193,7 +193,7 @@ async fn replay_both_ways(release: Release) {
         (Build::this(), released.clone()),
     ] {
         let network = Network::loopback();
-        let mut cluster = Cluster::found_with(released.clone(), network, &SETTINGS, |_| {}).await;
+        let mut cluster = Cluster::create_with(released.clone(), network, &SETTINGS, |_| {}).await;
         assert_eq!(cluster.nodes[0].stop(), Some(0));
         cluster.nodes[0].build = first;
         cluster.start(0);
@@ -292,7 +292,7 @@ async fn diff_and_apply_work_with_nodes_of_older_releases() {
         .into_iter()
         .filter_map(Release::build)
     {
-        let cluster = Cluster::found_with(released, Network::loopback(), &SETTINGS, |_| {}).await;
+        let cluster = Cluster::create_with(released, Network::loopback(), &SETTINGS, |_| {}).await;
         let home = cluster.path();
         succeed(&home, &["agent", "key", "k"]);
         let text = "[owner.a]\n[agent.one]\nowners=['a']\npublic-keys=['k/identity.pub']\n";

@@ -61,7 +61,9 @@ async fn mint_at(cluster: &Cluster, agent: &Agent, position: usize, count: usize
 /// The tokens in the first node's issuance log.
 fn recorded(cluster: &Cluster, build: &Build) -> BTreeSet<String> {
     let found = values(cluster, build, "records find --data-dir n1", &[]);
-    let ids = found.iter().map(|it| it["token_id"].as_str().unwrap());
+    let ids = found
+        .iter()
+        .map(|record| record["token_id"].as_str().unwrap());
     ids.map(ToOwned::to_owned).collect()
 }
 
@@ -210,7 +212,7 @@ async fn roll_back_and_forth(release: Release) {
     let this = Build::this();
     let prepare = |node: &mut Node| configure(node, CONFIGURATION);
     let cluster =
-        Cluster::found_with(released.clone(), Network::loopback(), &SETTINGS, prepare).await;
+        Cluster::create_with(released.clone(), Network::loopback(), &SETTINGS, prepare).await;
     let mut rollback = Rollback {
         billing: Agent::register(&cluster, "billing").await,
         cluster,
@@ -307,7 +309,7 @@ async fn issuance_records_set_aside_by_a_rollback_are_readable_after_the_upgrade
         return;
     };
     let (this, network) = (Build::this(), Network::loopback());
-    let mut cluster = Cluster::found_with(first.clone(), network, &SETTINGS, |_| {}).await;
+    let mut cluster = Cluster::create_with(first.clone(), network, &SETTINGS, |_| {}).await;
     let agent = Agent::register(&cluster, "billing").await;
     let mut tokens = BTreeSet::new();
     for build in [&later, &later, &first, &this] {

@@ -7,7 +7,7 @@ use chancery_client::{
     Accepted, Client, Protect, ToolCall, Transaction, Verifier, VerifierConfig, meta, v1,
 };
 use chancery_tests::{
-    agent::{AUDIENCE, Agent, add_owner, register_fleet, wanted},
+    agent::{AUDIENCE, Agent, add_owner, mint_request, register_fleet},
     chancery::{binary, succeed},
     cluster::Cluster,
     service::Service,
@@ -22,13 +22,13 @@ const JSON: &str = "content-type: application/json\r\n";
 
 /// Three nodes, and two services for one audience: one in this process, and one behind a workload
 /// agent. Both prefer the first node.
-struct Scene {
+struct Fixture {
     workload: WorkloadAgent,
     protect: Protect,
     cluster: Cluster,
 }
 
-impl Scene {
+impl Fixture {
     async fn start(nodes: usize) -> Self {
         let cluster = Cluster::of(nodes).await;
         let all: Vec<_> = (0..nodes).collect();
@@ -72,7 +72,7 @@ impl Scene {
         register_fleet(&operator, vec![spec]).await.unwrap();
         let client = agent.at(&self.cluster, &[0]);
         until("the agent was known", || async {
-            client.mint(wanted()).await.ok()
+            client.mint(mint_request()).await.ok()
         })
         .await;
         (agent.id.clone(), client)
@@ -138,7 +138,7 @@ fn reading() -> v1::MintRequest {
             tool: "read".to_owned(),
             ..Default::default()
         }],
-        ..wanted()
+        ..mint_request()
     }
 }
 
@@ -148,7 +148,7 @@ fn counts<const N: usize>(all: [(&str, u32); N]) -> BTreeMap<String, u32> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_calls_are_each_logged_once_although_their_node_is_killed() {
-    let mut scene = Scene::start(3).await;
+    let mut scene = Fixture::start(3).await;
     let (agent, client) = scene.agent("billing").await;
     let token = client.mint(reading()).await.unwrap().token;
     for round in 0..500 {
@@ -180,7 +180,7 @@ async fn a_thousand_calls_are_each_logged_once_although_their_node_is_killed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_throttle_reaches_both_services_and_spares_other_agents() {
-    let scene = Scene::start(1).await;
+    let scene = Fixture::start(1).await;
     let ((agent, client), (_, other)) = (scene.agent("busy").await, scene.agent("calm").await);
     let mint = async |client: &Client| client.mint(reading()).await.unwrap().token;
     let (first, second, neighbours) =
@@ -216,7 +216,7 @@ async fn a_throttle_reaches_both_services_and_spares_other_agents() {
         answer.unwrap().0
     };
     assert_eq!(
-        [&second, &neighbours].map(|it| further_calls(it)),
+        [&second, &neighbours].map(|token| further_calls(token)),
         [429, 204]
     );
     // Work that was admitted earlier goes on.
@@ -247,7 +247,7 @@ fn resource() -> std::collections::HashMap<String, String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_requires_transaction_tokens_and_reports_its_own_calls() {
-    let scene = Scene::start(1).await;
+    let scene = Fixture::start(1).await;
     let (agent, client) = scene.agent("buyer").await;
     let url = "https://ledger.example/v1/transfers";
     let digest = |body: &[u8]| Transaction::of("POST", url, body).body_sha256;

@@ -16,7 +16,7 @@ use chancery_client::{
 };
 use chancery_testing::{Process, free_port};
 use chancery_tests::{
-    agent::{AUDIENCE, Agent, OWNER, add_owner, mint, register, wanted},
+    agent::{AUDIENCE, Agent, OWNER, add_owner, mint, mint_request, register},
     chancery::{run, succeed},
     cluster::{Cluster, ISSUER},
     http,
@@ -97,7 +97,7 @@ async fn the_example_service_answers_only_authorized_requests() {
     let client = agent.at(&cluster, &[0]);
     let request = v1::MintRequest {
         bearer: true,
-        ..wanted()
+        ..mint_request()
     };
     let token = client.mint(request).await.unwrap().token;
     let node = &cluster.nodes[0];

@@ -14,7 +14,7 @@ use chancery_tests::{
 use rustix::process::Signal;
 
 /// How long a verifier may take until it is ready, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Registers a service, and returns its client of the nodes at `positions`.
 async fn service(cluster: &Cluster, name: &str, positions: &[usize]) -> Client {
@@ -25,7 +25,7 @@ async fn service(cluster: &Cluster, name: &str, positions: &[usize]) -> Client {
 
 async fn verifier(client: &Client) -> Verifier {
     let verifier = Verifier::follow(client, VerifierConfig::default());
-    verifier.ready(PATIENCE).await.unwrap();
+    verifier.ready(WAIT_TIMEOUT).await.unwrap();
     verifier
 }
 
@@ -139,11 +139,11 @@ async fn a_good_token_is_accepted_while_the_followed_node_lags() {
     let minting = agent.at(&cluster, &[leader]);
     let client = service(&cluster, "shop", &[followed]).await;
     let config = VerifierConfig {
-        catch_up: PATIENCE,
+        catch_up: WAIT_TIMEOUT,
         ..VerifierConfig::default()
     };
     let verifier = Verifier::follow(&client, config);
-    verifier.ready(PATIENCE).await.unwrap();
+    verifier.ready(WAIT_TIMEOUT).await.unwrap();
     let (expected, proof) = (expected(), proof(&agent));
     for round in 0..20 {
         pause(&cluster, &[followed]);

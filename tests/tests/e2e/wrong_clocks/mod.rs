@@ -94,7 +94,7 @@ impl Scenario {
         };
         let settings = ["--jwks-max-age", "1s"];
         let mut cluster =
-            Cluster::found_with(build, Network::that_can_be_cut(), &settings, &mut prepare).await;
+            Cluster::create_with(build, Network::partitionable(), &settings, &mut prepare).await;
         for _ in 1..VOTERS.len() {
             let joined = cluster.join_as(&mut prepare).await;
             cluster.promote(joined).await;
@@ -118,7 +118,10 @@ impl Scenario {
         let followers = VOTERS.into_iter().filter(|other| *other != leader);
         let followers = followers.take(step.followers);
         let hit: Vec<usize> = followers.chain(step.leader.then_some(leader)).collect();
-        let off = |off, ahead| hit.iter().for_each(|it| self.clocks[*it].set(off, ahead));
+        let off = |off, ahead| {
+            hit.iter()
+                .for_each(|position| self.clocks[*position].set(off, ahead))
+        };
         off(HOUR, step.ahead);
         let began = Instant::now();
         self.act(step.name).await;
@@ -133,7 +136,10 @@ impl Scenario {
             let after = began.elapsed().as_secs();
             self.act(&format!("{}, for {after} s", step.name)).await;
         }
-        let off = |off, ahead| hit.iter().for_each(|it| self.clocks[*it].set(off, ahead));
+        let off = |off, ahead| {
+            hit.iter()
+                .for_each(|position| self.clocks[*position].set(off, ahead))
+        };
         off(Duration::ZERO, true);
         self.act(&format!("{}, right again", step.name)).await;
     }

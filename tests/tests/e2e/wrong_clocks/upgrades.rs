@@ -6,7 +6,7 @@ use chancery_testing::skip;
 use chancery_tests::{
     agent::{Agent, register},
     chancery::Build,
-    cluster::patient,
+    cluster::long_retries,
     released::Release,
     until::until,
 };
@@ -36,7 +36,9 @@ impl Scenario {
         scenario.cluster.start(0);
         scenario.cluster.serving(0).await;
         let operator = scenario.cluster.operator_identity();
-        scenario.operator = scenario.cluster.client(&[0], Some(operator), patient());
+        scenario.operator = scenario
+            .cluster
+            .client(&[0], Some(operator), long_retries());
         scenario
     }
 

@@ -9,7 +9,7 @@ use chancery_tests::{
     ledger::Ledger,
     nemesis::{
         Tally,
-        load::Pace,
+        load::Intervals,
         round::{Setup, run},
     },
     network::Network,
@@ -60,7 +60,7 @@ fn one(round: u64, arguments: &Arguments) -> Tally {
     let setup = Setup {
         steps: arguments.steps,
         voters: 3,
-        pace: Pace::MODEST,
+        intervals: Intervals::MODEST,
         out: arguments.out.clone(),
     };
     let proxies = arguments.proxies;
@@ -74,7 +74,7 @@ fn one(round: u64, arguments: &Arguments) -> Tally {
             let network = if proxies {
                 Network::of_proxies()
             } else {
-                Network::that_can_be_cut()
+                Network::partitionable()
             };
             run(round, &setup, network).await
         });

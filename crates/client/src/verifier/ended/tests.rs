@@ -9,7 +9,7 @@ use futures::{FutureExt, poll};
 use super::*;
 use crate::verifier::{
     fixture::{AUDIENCE, BOUND, Fixture, claims, id, opening, token},
-    followed::Touched,
+    followed::Affected,
     *,
 };
 
@@ -25,11 +25,15 @@ impl Fixture {
     /// Applies these changes to the view, as if a node had sent them.
     pub(in crate::verifier) fn take(&self, revision: u64, changes: &[Change]) {
         self.publish(revision, changes);
-        self.examine(&Touched::by(changes));
+        self.examine(&Affected::by(changes));
     }
 
-    pub(in crate::verifier) fn examine(&self, touched: &Touched) {
-        self.verifier.0.shared.followed.examine(&self.view, touched);
+    pub(in crate::verifier) fn examine(&self, affected: &Affected) {
+        self.verifier
+            .0
+            .shared
+            .followed
+            .examine(&self.view, affected);
     }
 }
 
@@ -113,7 +117,7 @@ async fn token_expiry_does_not_end_work_but_a_later_revocation_does() {
     ];
     fixture.take(40, &expired);
     fixture.take(41, &[Change::Floor(Revision(35))]);
-    fixture.examine(&Touched::AllUnseen);
+    fixture.examine(&Affected::AllUnseen);
     assert!(poll!(&mut ended).is_pending());
     // A caller that starts waiting this late may have missed a revocation.
     let mut late = Box::pin(fixture.verifier.ended(&accepted));
@@ -176,7 +180,7 @@ async fn a_restore_of_the_cluster_ends_all_work() {
         random: 8,
     };
     fixture.follow(Arc::new(View::new(restored)));
-    fixture.examine(&Touched::Causes(Vec::new()));
+    fixture.examine(&Affected::Causes(Vec::new()));
     assert_eq!(poll!(&mut ended), Poll::Ready(Ended::Restored));
     // Start waiting only now, for a token that was accepted before the restore.
     assert_eq!(verifier.ended(&accepted).now_or_never(), Some(Ended::Stale));
@@ -191,13 +195,13 @@ async fn work_ends_as_stale_when_a_snapshot_may_omit_revocations() {
     let mut ended = Box::pin(fixture.verifier.ended(&accepted));
     assert!(poll!(&mut ended).is_pending());
     fixture.publish(50, &[Change::Floor(Revision(21))]);
-    fixture.examine(&Touched::AllUnseen);
+    fixture.examine(&Affected::AllUnseen);
     assert!(
         poll!(&mut ended).is_pending(),
         "everything up to the floor was seen"
     );
     fixture.publish(90, &[Change::Floor(Revision(60))]);
-    fixture.examine(&Touched::AllUnseen);
+    fixture.examine(&Affected::AllUnseen);
     assert_eq!(poll!(&mut ended), Poll::Ready(Ended::Stale));
 }
 
@@ -217,7 +221,7 @@ async fn work_ends_when_its_signing_key_expired_during_a_feed_gap() {
         Change::IssuerExpired(IssuerNumber(1)),
     ];
     fixture.publish(40, &missed);
-    fixture.examine(&Touched::AllUnseen);
+    fixture.examine(&Affected::AllUnseen);
     assert_eq!(poll!(&mut ended), Poll::Ready(Ended::Stale));
 }
 

@@ -7,7 +7,7 @@ use chancery_revocation::BootTime;
 use chancery_wire::v1::{self, watch_response::Event};
 
 use crate::verifier::{
-    follower::{Acknowledge, Answered, Broken, Follower},
+    follower::{Acknowledge, Answered, FeedError, Follower},
     *,
 };
 
@@ -149,7 +149,7 @@ fn only_a_pong_makes_the_view_fresh() {
 fn an_unsolicited_pong_is_rejected() {
     let mut never_pinged = live();
     let broken = never_pinged.receive(pong(at(1_000), 100, 0)).unwrap_err();
-    assert!(matches!(broken, Broken::UnexpectedPong), "{broken}");
+    assert!(matches!(broken, FeedError::UnexpectedPong), "{broken}");
     for (sent, said) in [(at(999), 100), (at(1_001), 100), (at(1_000), 99)] {
         let mut follower = pinging();
         assert!(follower.receive(pong(sent, said, 0)).is_err());
@@ -164,7 +164,7 @@ fn an_unsolicited_pong_is_rejected() {
     again.receive(terms()).unwrap();
     again.receive(whole(100)).unwrap();
     let broken = again.receive(pong(at(1_000), 100, 0)).unwrap_err();
-    assert!(matches!(broken, Broken::UnexpectedPong), "{broken}");
+    assert!(matches!(broken, FeedError::UnexpectedPong), "{broken}");
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn a_gap_in_the_feed_clears_the_view() {
         let mut follower = pinging();
         follower.receive(pong(at(1_000), 110, 0)).unwrap();
         let broken = follower.receive(missing).unwrap_err();
-        assert!(matches!(broken, Broken::Gap), "{broken}");
+        assert!(matches!(broken, FeedError::Gap), "{broken}");
         assert_eq!((as_of(&follower), revision(&follower)), (None, 0));
         assert_eq!(follower.begin().since, "", "it starts from nothing");
     }
@@ -192,7 +192,7 @@ fn a_cluster_clock_correction_resets_the_view_without_a_protocol_error() {
         ..v1::ViewDelta::default()
     });
     let broken = follower.receive(apart).unwrap_err();
-    assert!(matches!(broken, Broken::StartAgain), "{broken}");
+    assert!(matches!(broken, FeedError::StartAgain), "{broken}");
     assert_eq!((as_of(&follower), revision(&follower)), (None, 0));
     assert_eq!(follower.begin().since, "");
 }
@@ -250,7 +250,7 @@ fn a_restored_cluster_resets_the_view_and_an_older_cluster_is_rejected() {
         };
         follower.begin();
         let broken = follower.receive(terms_of(former, 5_000)).unwrap_err();
-        assert!(matches!(broken, Broken::OtherLineage), "{broken}");
+        assert!(matches!(broken, FeedError::OtherLineage), "{broken}");
         assert_eq!(as_of(&follower), Some(at(1_000)));
     }
     let restored = Lineage {

@@ -26,7 +26,7 @@ use chancery_wire::v1::{
 };
 
 /// How long a condition may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A mock node's revocation feed, in which signing key 1 was added at revision 5.
 #[derive(Default)]
@@ -199,7 +199,7 @@ fn verifier(nodes: &[Arc<MockFeed>]) -> Verifier {
     let channels = nodes.iter().map(channel).collect();
     let endpoints = Arc::new(Endpoints::over(channels));
     let config = VerifierConfig {
-        catch_up: PATIENCE,
+        catch_up: WAIT_TIMEOUT,
         ..VerifierConfig::default()
     };
     Verifier::follow_over(endpoints, RetryPolicy::default(), config, None)
@@ -211,7 +211,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    let outcome = tokio::time::timeout(PATIENCE, looking).await;
+    let outcome = tokio::time::timeout(WAIT_TIMEOUT, looking).await;
     assert!(outcome.is_ok(), "it never happened that {what}");
 }
 
@@ -230,7 +230,7 @@ fn minted_at(revision: u64) -> String {
 async fn a_subscribed_verifier_validates_tokens_locally() {
     let node = MockFeed::at(20);
     let verifier = verifier(std::slice::from_ref(&node));
-    verifier.ready(PATIENCE).await.unwrap();
+    verifier.ready(WAIT_TIMEOUT).await.unwrap();
     let ledger = Expectations::of(AUDIENCE.parse().unwrap());
     let accepted = verifier
         .verify(&minted_at(20), &ledger, &Proof::default())
@@ -257,7 +257,7 @@ async fn a_subscribed_verifier_validates_tokens_locally() {
 async fn a_token_from_another_node_waits_for_a_node_that_lags() {
     let node = MockFeed::at(20);
     let verifier = verifier(std::slice::from_ref(&node));
-    verifier.ready(PATIENCE).await.unwrap();
+    verifier.ready(WAIT_TIMEOUT).await.unwrap();
     node.is_cut_off.store(true, Ordering::SeqCst);
     let answered = || node.answered.load(Ordering::SeqCst);
     let before = answered();
@@ -278,7 +278,7 @@ async fn a_token_from_another_node_waits_for_a_node_that_lags() {
 async fn a_closing_verifier_signs_off_only_after_its_last_hold_is_dropped() {
     let node = MockFeed::at(20);
     let verifier = verifier(std::slice::from_ref(&node));
-    verifier.ready(PATIENCE).await.unwrap();
+    verifier.ready(WAIT_TIMEOUT).await.unwrap();
     let ledger = Expectations::of(AUDIENCE.parse().unwrap());
     let accepted = verifier.verify_now(&minted_at(20), &ledger, &Proof::default());
     let hold = verifier.hold(&accepted.unwrap()).unwrap();
@@ -299,7 +299,7 @@ async fn a_closing_verifier_signs_off_only_after_its_last_hold_is_dropped() {
 async fn a_node_whose_revision_regresses_is_abandoned_and_counted_as_broken() {
     let nodes = [MockFeed::at(20), MockFeed::at(20)];
     let verifier = verifier(&nodes);
-    verifier.ready(PATIENCE).await.unwrap();
+    verifier.ready(WAIT_TIMEOUT).await.unwrap();
     let [goes_back, other] = &nodes;
     goes_back.revision.store(19, Ordering::SeqCst);
     until("the other was asked", || {
@@ -315,7 +315,7 @@ async fn a_node_whose_revision_regresses_is_abandoned_and_counted_as_broken() {
 async fn a_verifier_fails_over_from_a_silent_node() {
     let nodes = [MockFeed::at(20), MockFeed::at(20)];
     let verifier = verifier(&nodes);
-    verifier.ready(PATIENCE).await.unwrap();
+    verifier.ready(WAIT_TIMEOUT).await.unwrap();
     let [silent, other] = &nodes;
     assert_eq!(other.answered.load(Ordering::SeqCst), 0);
     silent.is_silent.store(true, Ordering::SeqCst);
@@ -344,7 +344,7 @@ async fn a_verifier_that_lacks_a_policy_does_not_acknowledge_it_and_goes_stale()
     let gate = verifier.connections_gate();
     gate.set_applied(node.state().1.parse().ok());
     gate.set_enforced(true);
-    verifier.ready(PATIENCE).await.unwrap();
+    verifier.ready(WAIT_TIMEOUT).await.unwrap();
     node.connections.store(25, Ordering::SeqCst);
     node.revision.store(25, Ordering::SeqCst);
     until("it was stale", || verifier.age().is_none()).await;

@@ -73,7 +73,7 @@ async fn concurrent_callers_at_three_gateways_get_exactly_the_budgeted_calls() {
 
         let operator = load.deployment.cluster.operator();
         let spent = until("all calls were reported", || async {
-            Some(usage(&operator, &load.key).await).filter(|it| it.left == 0)
+            Some(usage(&operator, &load.key).await).filter(|usage| usage.left == 0)
         })
         .await;
         assert_eq!((spent.spent, spent.leased), (LIMIT, 0));
@@ -115,14 +115,17 @@ async fn a_budget_is_not_exceeded_when_gateways_and_the_leader_fail() {
         // The slices of the lost gateways stay leased for a minute, so the callers would go on.
         let (operator, healthy) = (load.deployment.cluster.operator(), &load.client.gateways[0]);
         let last = until("only the slices of lost gateways were left", || async {
-            let usage =
-                Some(usage(&operator, &load.key).await).filter(|it| it.left <= it.leased)?;
+            let usage = Some(usage(&operator, &load.key).await)
+                .filter(|usage| usage.left <= usage.leased)?;
             (attempt(healthy, counted(healthy)).await?.status == 429).then_some(usage)
         })
         .await;
         load.callers.abort_all();
         while let Some(ended) = load.callers.join_next().await {
-            assert!(!ended.is_err_and(|it| it.is_panic()), "a caller failed");
+            assert!(
+                !ended.is_err_and(|error| error.is_panic()),
+                "a caller failed"
+            );
         }
         for gateway in &mut load.deployment.gateways {
             gateway.kill();
@@ -173,7 +176,7 @@ async fn a_forwarded_call_counts_against_its_delegator_and_its_owner() {
         ] {
             clients.push(Client::connect(&deployment, agent, &token, "/api/api.test").await);
         }
-        let [as_lead, for_lead, mut as_helper] = [0, 1, 2].map(|it| clients[it].clone());
+        let [as_lead, for_lead, mut as_helper] = [0, 1, 2].map(|index| clients[index].clone());
 
         // Neither this refusal nor those of the lead's budget cost anything.
         let refused = as_lead.gateways[0].post("/upload", "").await;

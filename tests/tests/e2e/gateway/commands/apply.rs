@@ -18,7 +18,8 @@ async fn apply_manages_connections_and_gateways() {
     let plan = || {
         let changes = json(&d, "diff -f files");
         let each = changes.as_array().unwrap().iter();
-        let each = each.map(|it| format!("{} {} {}", it["action"], it["kind"], it["name"]));
+        let each = each
+            .map(|change| format!("{} {} {}", change["action"], change["kind"], change["name"]));
         each.collect::<Vec<_>>().join(", ").replace('"', "")
     };
     fs::create_dir(home.join("files")).unwrap();

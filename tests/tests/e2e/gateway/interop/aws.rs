@@ -75,7 +75,7 @@ impl Moto {
     fn secrets(&self) -> AhoCorasick {
         let sessions = self.lines("sessions.jsonl");
         let secrets = sessions.iter().flat_map(|session| {
-            ["SecretAccessKey", "SessionToken", "token"].map(|it| session[it].as_str().unwrap())
+            ["SecretAccessKey", "SessionToken", "token"].map(|name| session[name].as_str().unwrap())
         });
         AhoCorasick::new(secrets).unwrap()
     }
@@ -132,7 +132,7 @@ async fn publish(deployment: &Deployment, moto: &Moto) -> Process {
     let mut publish = deployment.command(&["discovery", "publish", text(&published), "--watch"]);
     let publisher = Process(publish.spawn().unwrap());
     let tested = until("moto accepted an assertion", || async {
-        Some(deployment.run(&TEST)).filter(|it| it.status.success())
+        Some(deployment.run(&TEST)).filter(|output| output.status.success())
     });
     let printed = String::from_utf8(tested.await.stdout).unwrap();
     assert!(printed.contains("session named `triage`"), "{printed}");
@@ -141,8 +141,8 @@ async fn publish(deployment: &Deployment, moto: &Moto) -> Process {
 
 fn boto3(clients: &mut Clients<'_>) {
     let (python, file) = (tool("gateway/python/bin/python"), program("aws_client.py"));
-    let [first, second, third] =
-        ["AssumeRole", "GetSessionToken", "CreateAccessKey"].map(|it| format!("{it} {REFUSED}"));
+    let [first, second, third] = ["AssumeRole", "GetSessionToken", "CreateAccessKey"]
+        .map(|action| format!("{action} {REFUSED}"));
     clients.run(
         &[text(&python), text(&file)],
         true,

@@ -63,7 +63,10 @@ pub fn apis(repositories: &Path) -> Router {
 }
 
 async fn authenticate(request: Request, next: Next) -> Response {
-    let host = request.headers().get("host").map(|it| it.to_str().unwrap());
+    let host = request
+        .headers()
+        .get("host")
+        .map(|value| value.to_str().unwrap());
     let (name, expected) = match request.uri().host().or(host) {
         Some("api.openai.com") => ("authorization", format!("Bearer {OPENAI_KEY}")),
         Some("api.anthropic.com") => ("x-api-key", ANTHROPIC_KEY.to_owned()),
@@ -72,7 +75,11 @@ async fn authenticate(request: Request, next: Next) -> Response {
         Some("slack.com") => ("authorization", format!("Bearer {SLACK_TOKEN}")),
         _ => return StatusCode::MISDIRECTED_REQUEST.into_response(),
     };
-    if request.headers().get(name).is_none_or(|it| *it != expected) {
+    if request
+        .headers()
+        .get(name)
+        .is_none_or(|value| *value != expected)
+    {
         return StatusCode::UNAUTHORIZED.into_response();
     }
     next.run(request).await
@@ -156,7 +163,11 @@ async fn git_http_backend(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let header = |name| headers.get(name).map_or("", |it| it.to_str().unwrap());
+    let header = |name| {
+        headers
+            .get(name)
+            .map_or("", |value| value.to_str().unwrap())
+    };
     let mut backend = Command::new("git")
         .arg("http-backend")
         .env("GIT_PROJECT_ROOT", repositories)
@@ -178,7 +189,10 @@ async fn git_http_backend(
     input.write_all(&body).await.unwrap();
     drop(input);
     let mut head = backend.wait_with_output().await.unwrap().stdout;
-    let end = head.windows(4).position(|it| it == b"\r\n\r\n").unwrap();
+    let end = head
+        .windows(4)
+        .position(|window| window == b"\r\n\r\n")
+        .unwrap();
     let body = head.split_off(end + 4);
     let mut response = Response::builder();
     for line in std::str::from_utf8(&head).unwrap().trim_end().lines() {

@@ -126,7 +126,9 @@ fn refusal(description: &str) -> Response {
 }
 
 fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
-    headers.get(name).map_or("", |it| it.to_str().unwrap())
+    headers
+        .get(name)
+        .map_or("", |value| value.to_str().unwrap())
 }
 
 fn has_beta(headers: &HeaderMap, flag: &str) -> bool {

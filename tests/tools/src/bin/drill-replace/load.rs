@@ -49,7 +49,7 @@ impl Load {
         let cluster = &deployment.cluster;
         let agent = Agent::register(cluster, "billing").await.at(cluster, &[0]);
         let service = Service::register(cluster, "ledger").await.at(cluster, &[0]);
-        let [agent, service] = [agent, service].map(|it| it.following_membership(None));
+        let [agent, service] = [agent, service].map(|client| client.following_membership(None));
         let verifier = Verifier::follow(&service, VerifierConfig::default());
         verifier.ready(TIMEOUT).await.unwrap();
         let talker = deployment.agent("talker", &["connection:api GET /"]).await;

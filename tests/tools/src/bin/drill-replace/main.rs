@@ -118,10 +118,13 @@ async fn rotate_signing_keys(deployment: &Deployment) {
 }
 
 async fn rotate_sealing_key(deployment: &Deployment) {
-    let [first, second] = [0, 1].map(|it| deployment.gateways[it].directory().join("sealing-keys"));
+    let [first, second] =
+        [0, 1].map(|index| deployment.gateways[index].directory().join("sealing-keys"));
     let keys = || -> Vec<PathBuf> {
         let entries = fs::read_dir(&first).unwrap();
-        entries.map(|it| it.unwrap().file_name().into()).collect()
+        entries
+            .map(|entry| entry.unwrap().file_name().into())
+            .collect()
     };
     let previous = keys();
     run(deployment, "gateway new-key g1");

@@ -17,7 +17,7 @@ pub async fn check(deployment: &Deployment, totals: &Totals) {
     let recorded = until(&what, || async {
         let found = calls::list(&operator, v1::ListCallsRequest::default()).await;
         assert_eq!(found.gaps, [], "the call log has gaps");
-        let counts = found.records.into_iter().filter_map(|it| it.calls);
+        let counts = found.records.into_iter().filter_map(|record| record.calls);
         let accepted = counts.filter(|it| it.outcome() == v1::CallOutcome::Accepted);
         Some(accepted.map(|it| u64::from(it.count)).sum::<u64>()).filter(|sum| *sum >= made)
     });

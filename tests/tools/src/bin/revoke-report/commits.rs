@@ -5,14 +5,14 @@ use chancery_client::v1;
 use chancery_tests::agent::mint;
 
 use crate::{
-    scene::{Scene, Target, revoke},
-    spans::Spans,
+    scene::{Fixture, Target, revoke},
+    spans::Durations,
 };
 
 /// How long the revocations took.
 pub struct Commits {
-    pub plain: Spans,
-    pub enforced: Spans,
+    pub plain: Durations,
+    pub enforced: Durations,
 }
 
 impl Commits {
@@ -22,7 +22,7 @@ impl Commits {
     }
 }
 
-pub async fn measure(scene: &Scene, count: usize) -> Commits {
+pub async fn measure(scene: &Fixture, count: usize) -> Commits {
     let operator = scene.operator();
     let client = scene.agent.at(&scene.cluster, &[0, 1, 2]);
     let (mut plain, mut enforced) = (Vec::new(), Vec::new());
@@ -41,7 +41,7 @@ pub async fn measure(scene: &Scene, count: usize) -> Commits {
         spans.push(tried.ended.since(tried.begun));
     }
     Commits {
-        plain: Spans::of(plain),
-        enforced: Spans::of(enforced),
+        plain: Durations::of(plain),
+        enforced: Durations::of(enforced),
     }
 }

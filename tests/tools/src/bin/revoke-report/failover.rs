@@ -7,32 +7,32 @@ use std::{
 
 use chancery_client::v1;
 use chancery_tests::{
-    agent::{Agent, OWNER, register, wanted},
+    agent::{Agent, OWNER, mint_request, register},
     history::Moment,
 };
 
 use crate::{
-    scene::{NODES, Scene},
-    spans::Spans,
+    scene::{Fixture, NODES},
+    spans::Durations,
 };
 
 /// Mints per second through the SDK, over all nodes.
 const MINTS: u32 = 100;
 /// The pause before and after the leader is killed.
-const CALM: Duration = Duration::from_millis(1_500);
+const QUIET_PERIOD: Duration = Duration::from_millis(1_500);
 
 /// The measurements.
 #[derive(Default)]
 pub struct Failovers {
     /// From the kill to the first acknowledged write.
-    pub outage: Spans,
+    pub outage: Durations,
     pub mints: u64,
     pub lost: u64,
     /// Mints that were not answered by the first node that was asked.
     pub tried_again: u64,
 }
 
-pub async fn measure(scene: &mut Scene, count: usize) -> Failovers {
+pub async fn measure(scene: &mut Fixture, count: usize) -> Failovers {
     let mut all = Failovers::default();
     let mut outages = Vec::new();
     for turn in 0..count {
@@ -50,7 +50,7 @@ pub async fn measure(scene: &mut Scene, count: usize) -> Failovers {
             while !over.load(Ordering::Relaxed) {
                 pace.tick().await;
                 let client = client.clone();
-                under_way.spawn(async move { client.mint(wanted()).await.is_ok() });
+                under_way.spawn(async move { client.mint(mint_request()).await.is_ok() });
             }
             while let Some(minted_one) = under_way.join_next().await {
                 let counter = if minted_one.unwrap() { &minted } else { &lost };
@@ -60,11 +60,11 @@ pub async fn measure(scene: &mut Scene, count: usize) -> Failovers {
         let operator = scene.cluster.operator();
         let node = &mut scene.cluster.nodes[leader];
         let killing = async {
-            tokio::time::sleep(CALM).await;
+            tokio::time::sleep(QUIET_PERIOD).await;
             let killed = Moment::now();
             node.kill();
             let outage = first_write(&operator, turn).await.since(killed);
-            tokio::time::sleep(CALM).await;
+            tokio::time::sleep(QUIET_PERIOD).await;
             over.store(true, Ordering::Relaxed);
             outage
         };
@@ -78,7 +78,7 @@ pub async fn measure(scene: &mut Scene, count: usize) -> Failovers {
             scene.cluster.serving(position).await;
         }
     }
-    all.outage = Spans::of(outages);
+    all.outage = Durations::of(outages);
     all
 }
 

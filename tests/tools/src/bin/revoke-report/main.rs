@@ -14,7 +14,7 @@ use std::{path::PathBuf, process::ExitCode};
 
 use clap::Parser;
 
-use crate::{page::Report, scene::Scene, scenes::KINDS};
+use crate::{page::Report, scene::Fixture, scenes::KINDS};
 
 #[derive(Parser)]
 #[command(about = "Measures how long a revoked token is still accepted, and plots it")]
@@ -55,7 +55,7 @@ fn main() -> ExitCode {
 }
 
 async fn measure(arguments: &Arguments) -> Report {
-    let mut scene = Scene::set_up().await;
+    let mut scene = Fixture::set_up().await;
     let commits = commits::measure(&scene, arguments.revocations).await;
     let mut series = Vec::new();
     for kind in KINDS {

@@ -2,7 +2,7 @@
 
 use std::{fmt::Write, time::Duration};
 
-use chancery_tests::nemesis::round::PROMISES;
+use chancery_tests::nemesis::round::GUARANTEES;
 
 use crate::{
     commits::Commits,
@@ -27,7 +27,7 @@ pub struct Report {
 impl Report {
     /// F·κ: the promised limit for a node after the commit, in milliseconds.
     pub fn bound_ms(&self) -> f64 {
-        PROMISES.w().as_secs_f64() * 1_000.0
+        GUARANTEES.w().as_secs_f64() * 1_000.0
     }
 
     /// Whether all promises were kept.
@@ -101,7 +101,7 @@ impl Report {
              revocation is sent to a partitioned node, the client retries at another node, and \
              the time is measured from the first attempt.\n",
             self.bound_ms(),
-            PROMISES.v.mul_f64(PROMISES.kappa).as_secs_f64() * 1_000.0
+            GUARANTEES.v.mul_f64(GUARANTEES.kappa).as_secs_f64() * 1_000.0
         );
         let commits = &self.commits;
         let _ = writeln!(

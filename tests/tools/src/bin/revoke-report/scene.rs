@@ -16,7 +16,7 @@ use chancery_credential::CertificateThumbprint;
 use chancery_tests::{
     agent::{AUDIENCE, Agent, mint},
     cluster::Cluster,
-    history::{Moment, Outcome, Place},
+    history::{Moment, Outcome, Responder},
     nemesis::recorder::{Recorder, Session, TimedCall, outcome},
     network::Network,
     until::until,
@@ -47,12 +47,12 @@ struct Watched {
 struct Observations {
     watched: Mutex<Option<Watched>>,
     /// The start time of each token's last successful check, at each node and verifier.
-    accepted: Mutex<BTreeMap<(usize, Place), Moment>>,
+    accepted: Mutex<BTreeMap<(usize, Responder), Moment>>,
     over: AtomicBool,
 }
 
 impl Observations {
-    fn note(&self, number: usize, place: Place, asked: Moment) {
+    fn note(&self, number: usize, place: Responder, asked: Moment) {
         let mut accepted = self.accepted.lock().unwrap();
         let last = accepted.entry((number, place)).or_default();
         *last = asked.max(*last);
@@ -60,7 +60,7 @@ impl Observations {
 }
 
 /// The cluster with its observers.
-pub struct Scene {
+pub struct Fixture {
     pub cluster: Cluster,
     pub agent: Agent,
     recorder: Recorder,
@@ -75,11 +75,11 @@ pub struct Target {
     token: String,
 }
 
-impl Scene {
+impl Fixture {
     pub async fn set_up() -> Self {
-        let network = Network::that_can_be_cut();
+        let network = Network::partitionable();
         let settings = ["--jwks-max-age", "1s"];
-        let mut cluster = Cluster::found_on(network, &settings, |_| {}).await;
+        let mut cluster = Cluster::create_on(network, &settings, |_| {}).await;
         for _ in 1..NODES {
             let joined = cluster.join_as(|_| {}).await;
             cluster.promote(joined).await;
@@ -90,7 +90,7 @@ impl Scene {
         for position in 0..NODES {
             for _ in 0..LANES {
                 let operator = at(&cluster, &[position], Duration::from_millis(700));
-                let place = Place::Node(position as u64 + 1);
+                let place = Responder::Node(position as u64 + 1);
                 let session = Session::new(&recorder, place, operator);
                 watchers.spawn(watch(observations.clone(), session));
             }
@@ -103,7 +103,7 @@ impl Scene {
             watchers.spawn(verify(
                 observations.clone(),
                 verifier,
-                Place::Verifier(number),
+                Responder::Verifier(number),
             ));
         }
         Self {
@@ -149,7 +149,7 @@ impl Scene {
     pub fn operator(&self) -> Session {
         let positions: Vec<usize> = (0..NODES).map(|at| (at + self.turn) % NODES).collect();
         let client = at(&self.cluster, &positions, Duration::from_secs(15));
-        Session::new(&self.recorder, Place::Cluster, client)
+        Session::new(&self.recorder, Responder::Cluster, client)
     }
 
     /// When the last acceptance of a token began, at a node and in a verifier.
@@ -157,7 +157,7 @@ impl Scene {
         let accepted = self.observations.accepted.lock().unwrap();
         let last = |in_verifiers: bool| {
             let there = accepted.iter().filter(|((token, place), _)| {
-                *token == target.number && matches!(place, Place::Verifier(_)) == in_verifiers
+                *token == target.number && matches!(place, Responder::Verifier(_)) == in_verifiers
             });
             there.map(|(_, began)| *began).max().unwrap_or_default()
         };
@@ -208,7 +208,7 @@ async fn watch(observations: Arc<Observations>, session: Session) {
     }
 }
 
-async fn verify(observations: Arc<Observations>, verifier: Verifier, place: Place) {
+async fn verify(observations: Arc<Observations>, verifier: Verifier, place: Responder) {
     let expected = Expectations::of(AUDIENCE.parse().unwrap());
     while !observations.over.load(Ordering::Relaxed) {
         let watched = observations.watched.lock().unwrap().clone();

@@ -8,8 +8,8 @@ use fastrand::Rng;
 use rustix::process::Signal;
 
 use crate::{
-    scene::{NODES, Scene, revoke},
-    spans::Spans,
+    scene::{Fixture, NODES, revoke},
+    spans::Durations,
 };
 
 /// The fault during a revocation.
@@ -49,18 +49,18 @@ const WATCH_AFTER: Duration = Duration::from_millis(300);
 #[derive(Default)]
 pub struct Measurements {
     /// From the sending of each revocation to the beginning of the last acceptance at any node.
-    pub last_acceptance: Spans,
+    pub last_acceptance: Durations,
     /// The same for acceptances in verifiers.
-    pub in_verifiers: Spans,
+    pub in_verifiers: Durations,
     /// From the sending to the response.
-    pub answer: Spans,
+    pub answer: Durations,
     /// How many were answered as enforced.
     pub enforced: usize,
     /// Acceptances that began after such a response.
     pub after_enforced: usize,
 }
 
-pub async fn run(scene: &mut Scene, kind: Kind, count: usize) -> Measurements {
+pub async fn run(scene: &mut Fixture, kind: Kind, count: usize) -> Measurements {
     let (mut last, mut in_verifiers, mut answers) = (Vec::new(), Vec::new(), Vec::new());
     let mut measured = Measurements::default();
     let mut rng = Rng::with_seed(kind as u64);
@@ -74,9 +74,9 @@ pub async fn run(scene: &mut Scene, kind: Kind, count: usize) -> Measurements {
             measured.after_enforced += usize::from(one.last > one.answered);
         }
     }
-    measured.last_acceptance = Spans::of(last);
-    measured.in_verifiers = Spans::of(in_verifiers);
-    measured.answer = Spans::of(answers);
+    measured.last_acceptance = Durations::of(last);
+    measured.in_verifiers = Durations::of(in_verifiers);
+    measured.answer = Durations::of(answers);
     measured
 }
 
@@ -88,7 +88,7 @@ struct Measurement {
     enforced: bool,
 }
 
-async fn measure_one(scene: &mut Scene, kind: Kind, rng: &mut Rng) -> Measurement {
+async fn measure_one(scene: &mut Fixture, kind: Kind, rng: &mut Rng) -> Measurement {
     let target = scene.aim().await;
     let all: Vec<usize> = (0..NODES).collect();
     let leader = scene.cluster.leader(&all).await;
@@ -139,7 +139,7 @@ async fn measure_one(scene: &mut Scene, kind: Kind, rng: &mut Rng) -> Measuremen
     }
 }
 
-fn cut_off(scene: &Scene, position: usize) {
+fn cut_off(scene: &Fixture, position: usize) {
     let number = |position: usize| u8::try_from(position + 1).unwrap();
     for other in (0..NODES).filter(|other| *other != position) {
         let network = scene.cluster.network();

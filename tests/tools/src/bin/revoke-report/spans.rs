@@ -4,9 +4,9 @@ use std::time::Duration;
 
 /// Many durations of one kind.
 #[derive(Debug, Clone, Default)]
-pub struct Spans(Vec<Duration>);
+pub struct Durations(Vec<Duration>);
 
-impl Spans {
+impl Durations {
     pub fn of(mut spans: Vec<Duration>) -> Self {
         spans.sort_unstable();
         Self(spans)

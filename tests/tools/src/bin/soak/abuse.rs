@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The pause before and after a phase.
-const CALM: Duration = Duration::from_secs(30);
+const QUIET_PERIOD: Duration = Duration::from_secs(30);
 /// The time after which a node must have noticed the connections that were left open.
 const SETTLE: Duration = Duration::from_secs(15);
 /// The rate of revocation state changes, which continue in all phases.
@@ -103,7 +103,7 @@ async fn try_phase(
 ) -> PhaseResult {
     tokio::time::sleep(SETTLE).await;
     let calm = Instant::now();
-    tokio::time::sleep(CALM).await;
+    tokio::time::sleep(QUIET_PERIOD).await;
     let before = sampler.metrics();
     let began = Instant::now();
     let flood = Flood::begin(kind, plan);
@@ -114,7 +114,7 @@ async fn try_phase(
     let after = sampler.metrics();
     tokio::time::sleep(SETTLE).await;
     let calm_again = Instant::now();
-    tokio::time::sleep(CALM).await;
+    tokio::time::sleep(QUIET_PERIOD).await;
     let end = Instant::now();
 
     report(&format!("\n{}: {}", kind.name, kind.what));
@@ -139,7 +139,7 @@ async fn try_phase(
         (Connection::Kept, "kept connections"),
         (Connection::New, "new connections"),
     ] {
-        let spans = Spans {
+        let spans = Durations {
             before: regular.latency(connection, calm, began),
             during: regular.latency(connection, began, ended),
             after: regular.latency(connection, calm_again, end),
@@ -174,13 +174,13 @@ fn print_memory(sampler: &Sampler, calm: Instant, began: Instant, ended: Instant
 }
 
 /// The latency of one kind of regular mints before, during and after a phase.
-struct Spans {
+struct Durations {
     before: Latency,
     during: Latency,
     after: Latency,
 }
 
-impl Spans {
+impl Durations {
     fn print(&self, name: &str) {
         let (before, during, after) = (&self.before, &self.during, &self.after);
         report(&format!(

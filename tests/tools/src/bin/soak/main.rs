@@ -57,7 +57,7 @@ struct Run {
 enum Command {
     /// One flood, in a process of its own, until standard input ends
     #[command(hide = true)]
-    Flood(flood::Order),
+    Flood(flood::FloodOptions),
 }
 
 fn main() -> ExitCode {

@@ -10,7 +10,7 @@ use std::{
 };
 
 use chancery_client::{Client, Config, Identity};
-use chancery_tests::{agent::wanted, cluster::patient};
+use chancery_tests::{agent::mint_request, cluster::long_retries};
 use tokio::task::JoinSet;
 
 use crate::rig::{Rig, beginning_with};
@@ -68,7 +68,7 @@ impl RegularCallers {
             .steady
             .iter()
             .take(CALLERS)
-            .map(|it| it.client.clone())
+            .map(|caller| caller.client.clone())
             .collect();
         regular.send(Connection::Kept, KEPT_EVERY, move |turn| {
             callers[turn % callers.len()].clone()
@@ -119,7 +119,7 @@ impl RegularCallers {
                 }
                 let (mints, under_way, client) = (mints.clone(), under_way.clone(), client(turn));
                 tokio::spawn(async move {
-                    let outcome = client.mint(wanted()).await;
+                    let outcome = client.mint(mint_request()).await;
                     if let Err(error) = &outcome {
                         println!("a regular caller's mint failed: {error}");
                     }
@@ -169,7 +169,7 @@ fn new_client(apis: &[String], turn: usize, root: &str, identity: Identity) -> C
         endpoints: beginning_with(turn).map(|node| apis[node].clone()).to_vec(),
         root: root.to_owned(),
         identity: Some(identity),
-        retry: patient(),
+        retry: long_retries(),
     })
     .unwrap()
 }

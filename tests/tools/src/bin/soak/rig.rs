@@ -6,7 +6,7 @@ use chancery_client::{Client, Identity, meta, v1};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, add_owner, register},
     chancery::succeed,
-    cluster::{Cluster, patient},
+    cluster::{Cluster, long_retries},
     spans::SHORT,
 };
 use tokio::task::JoinSet;
@@ -19,7 +19,7 @@ use crate::Run;
 const CONFIGURATION: &str = "snapshot_every = 5000\nhistory_mib = 8\n\n[records]\n\
                              segment_bytes = 4194304\nkeep_bytes = 16777216\n";
 /// The number of agents that are suspended, resumed and restricted all the time.
-const FICKLE: usize = 20;
+const CHURNING_AGENTS: usize = 20;
 /// The grant set of these agents.
 pub const GRANT_SET: &str = "ledgers";
 /// The number of registrations at a time.
@@ -71,7 +71,7 @@ impl Rig {
         let auditor = Agent::unregistered("auditor", OWNER);
         enrol(&operator, &shop, &auditor).await;
         let steady = register_all(&cluster, "steady", run.agents, &[]).await;
-        let fickle = register_all(&cluster, "fickle", FICKLE, &[GRANT_SET]).await;
+        let fickle = register_all(&cluster, "fickle", CHURNING_AGENTS, &[GRANT_SET]).await;
         // A node that has applied this change has also applied all registrations.
         let last = put_grant_set(&operator, &["ledger:*", "ledger:read"]).await;
         let last = last.unwrap().committed.unwrap().consistency_token;
@@ -116,7 +116,11 @@ pub fn beginning_with(first: usize) -> [usize; 3] {
 
 /// The first operator at one node, with retries.
 pub fn operator_at(cluster: &Cluster, position: usize) -> Client {
-    cluster.client(&[position], Some(cluster.operator_identity()), patient())
+    cluster.client(
+        &[position],
+        Some(cluster.operator_identity()),
+        long_retries(),
+    )
 }
 
 /// Replaces the scopes of the grant set.

@@ -22,7 +22,7 @@ use tokio_stream::once;
 use tonic::{Streaming, transport::Endpoint};
 use v1::revocation_service_client::RevocationServiceClient;
 
-use super::{Counts, Pace, Plan, connect};
+use super::{Counts, Plan, SharedRate, connect};
 use chancery_tests::tls;
 
 const SUBSCRIBERS: usize = 100;
@@ -34,7 +34,7 @@ const WIDE: u32 = (1 << 31) - 1;
 
 pub fn watch(plan: &Arc<Plan>, counts: &Counts) {
     let config = tls::config(&plan.root, Some(&plan.shop.identity()), &[tls::HTTP2]);
-    let pace = Pace::a_second(20);
+    let pace = SharedRate::a_second(20);
     for number in 0..SUBSCRIBERS {
         let (plan, counts, pace) = (plan.clone(), counts.clone(), pace.clone());
         let connector = TlsConnector::from(config.clone());

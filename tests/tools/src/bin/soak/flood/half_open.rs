@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rustls::ClientConnection;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{Counts, Pace, Plan, connect};
+use super::{Counts, Plan, SharedRate, connect};
 use chancery_tests::tls;
 
 const SILENT: usize = 4_000;
@@ -14,7 +14,10 @@ const A_SECOND: u32 = 500;
 
 pub fn greet(plan: &Arc<Plan>, counts: &Counts) {
     let hello = Arc::new(client_hello(plan));
-    let (holding, leaving) = (Pace::a_second(A_SECOND), Pace::a_second(A_SECOND));
+    let (holding, leaving) = (
+        SharedRate::a_second(A_SECOND),
+        SharedRate::a_second(A_SECOND),
+    );
     for number in 0..SILENT + HANGING_UP {
         let silent = number < SILENT;
         let pace = if silent {

@@ -8,13 +8,13 @@ use rustls::ClientConfig;
 use tokio::{io::AsyncReadExt, net::TcpStream};
 use tokio_rustls::TlsConnector;
 
-use super::{Counts, Pace, Plan, connect};
+use super::{Counts, Plan, SharedRate, connect};
 use chancery_tests::tls;
 
 const CONNECTIONS: usize = 10_000;
 
 pub fn tcp(plan: &Arc<Plan>, counts: &Counts) {
-    let pace = Pace::a_second(500);
+    let pace = SharedRate::a_second(500);
     for number in 0..CONNECTIONS {
         let (plan, counts, pace) = (plan.clone(), counts.clone(), pace.clone());
         tokio::spawn(async move {
@@ -55,7 +55,7 @@ fn hold_all(
     rate: u32,
     config: impl Fn(usize) -> Arc<ClientConfig>,
 ) {
-    let pace = Pace::a_second(rate);
+    let pace = SharedRate::a_second(rate);
     for number in 0..CONNECTIONS {
         let (plan, counts, pace) = (plan.clone(), counts.clone(), pace.clone());
         let connector = TlsConnector::from(config(number));

@@ -80,7 +80,7 @@ pub const KINDS: [Kind; 7] = [
 
 /// The flood to run.
 #[derive(clap::Args)]
-pub struct Order {
+pub struct FloodOptions {
     name: String,
     #[arg(long)]
     plan: PathBuf,
@@ -124,7 +124,9 @@ impl Plan {
         let plan = Self {
             apis: rig.cluster.nodes.iter().map(Node::api).collect(),
             root: rig.cluster.root(),
-            agents: agents.map(|it| Key::of(&it.agent.identity())).collect(),
+            agents: agents
+                .map(|caller| Key::of(&caller.agent.identity()))
+                .collect(),
             shop: Key::of(&rig.shop()),
             auditor: Key::of(&rig.auditor.identity()),
             path: rig.cluster.path().join("flood.json"),
@@ -154,7 +156,7 @@ impl Counts {
 }
 
 /// Runs a flood until standard input ends.
-pub async fn run(order: Order) {
+pub async fn run(order: FloodOptions) {
     let plan = std::fs::read(order.plan).unwrap();
     let plan: Arc<Plan> = Arc::new(serde_json::from_slice(&plan).unwrap());
     let counts = Counts::default();
@@ -177,9 +179,9 @@ pub async fn run(order: Order) {
 
 /// A rate that many tasks share.
 #[derive(Clone)]
-struct Pace(Arc<tokio::sync::Mutex<Interval>>);
+struct SharedRate(Arc<tokio::sync::Mutex<Interval>>);
 
-impl Pace {
+impl SharedRate {
     fn a_second(rate: u32) -> Self {
         let mut pace = tokio::time::interval(Duration::from_secs(1) / rate);
         pace.set_missed_tick_behavior(MissedTickBehavior::Burst);

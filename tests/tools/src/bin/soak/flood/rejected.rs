@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use chancery_client::{Channel, Client, Config, Identity, RetryPolicy, meta, v1};
-use chancery_tests::{agent::wanted, method::reason};
+use chancery_tests::{agent::mint_request, method::reason};
 use tonic::{Code, Status};
 use v1::{
     Subject, agent_service_client::AgentServiceClient, subject::Subject as Of,
     token_service_client::TokenServiceClient,
 };
 
-use super::{Counts, Pace, Plan};
+use super::{Counts, Plan, SharedRate};
 
 /// Requests of each caller to each node at a time.
 const AT_A_TIME: usize = 21;
 
 pub fn ask(plan: &Arc<Plan>, counts: &Counts, rate: Option<u32>) {
-    let pace = rate.map(Pace::a_second);
+    let pace = rate.map(SharedRate::a_second);
     for node in 0..plan.apis.len() {
         let greedy = channel(plan, node, plan.agents[0].identity());
         let powerless = channel(plan, node, plan.auditor.identity());
@@ -39,7 +39,7 @@ fn channel(plan: &Plan, node: usize, identity: Identity) -> Channel {
     client.unwrap().channel().unwrap()
 }
 
-fn repeat<F>(counts: &Counts, pace: &Option<Pace>, channel: &Channel, ask: fn(Channel) -> F)
+fn repeat<F>(counts: &Counts, pace: &Option<SharedRate>, channel: &Channel, ask: fn(Channel) -> F)
 where
     F: Future<Output = Status> + Send + 'static,
 {
@@ -61,7 +61,7 @@ where
 async fn scope_not_granted(channel: Channel) -> Status {
     let request = v1::MintRequest {
         scopes: vec!["vault:open".to_owned()],
-        ..wanted()
+        ..mint_request()
     };
     let minted = TokenServiceClient::new(channel).mint(request).await;
     minted.err().unwrap_or_else(allowed)

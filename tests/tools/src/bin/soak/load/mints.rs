@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use chancery_load::offer;
-use chancery_tests::agent::wanted;
+use chancery_tests::agent::mint_request;
 
 use super::{Load, MintedToken};
 
@@ -21,7 +21,7 @@ pub async fn mint(load: &Load<'_>) {
             let client = caller(turn.number).client.clone();
             async move {
                 let began = Instant::now();
-                let minted = client.mint(wanted()).await;
+                let minted = client.mint(mint_request()).await;
                 (turn.number, began.elapsed(), minted)
             }
         },

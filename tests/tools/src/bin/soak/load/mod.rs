@@ -20,7 +20,7 @@ use std::{
 };
 
 use chancery_client::{Client, Minted};
-use chancery_tests::cluster::{Cluster, patient};
+use chancery_tests::cluster::{Cluster, long_retries};
 use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::{
@@ -80,7 +80,7 @@ impl<'a> Load<'a> {
             operator: rig.cluster.client(
                 &[0, 1, 2],
                 Some(rig.cluster.operator_identity()),
-                patient(),
+                long_retries(),
             ),
             operators: nodes
                 .clone()

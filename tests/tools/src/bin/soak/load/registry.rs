@@ -4,7 +4,7 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use chancery_client::{meta, v1};
-use chancery_tests::agent::{Agent, OWNER, register, wanted};
+use chancery_tests::agent::{Agent, OWNER, mint_request, register};
 use v1::{Subject, subject::Subject as Of};
 
 use super::{Load, MintedToken, checks::verification, each};
@@ -34,7 +34,7 @@ pub async fn come_and_go(load: &Load<'_>) {
         is_known_everywhere(load, &agent.id, &seen).await;
         guests.push_back(agent.id.clone());
         let guest = caller(load.cluster, agent, number);
-        load.ask("mint of a newcomer", guest.client.mint(wanted()))
+        load.ask("mint of a newcomer", guest.client.mint(mint_request()))
             .await;
         if guests.len() > GUESTS {
             let id = guests.pop_front().unwrap();
@@ -73,7 +73,7 @@ pub async fn suspend_and_resume(load: &Load<'_>) {
 }
 
 async fn suspend(load: &Load<'_>, position: usize, fickle: &Arc<Caller>) -> Option<()> {
-    let minting = fickle.client.mint(wanted());
+    let minting = fickle.client.mint(mint_request());
     let minted = load.ask("mint of a fickle agent", minting).await?;
     let subject = Some(Subject {
         subject: Some(Of::Agent(fickle.agent.id.clone())),
@@ -103,7 +103,7 @@ async fn suspend(load: &Load<'_>, position: usize, fickle: &Arc<Caller>) -> Opti
     let resumed = load.ask("resume", resuming).await?;
     let seen = resumed.committed?.consistency_token;
     is_known_everywhere(load, &fickle.agent.id, &seen).await;
-    load.ask("mint once resumed", fickle.client.mint(wanted()))
+    load.ask("mint once resumed", fickle.client.mint(mint_request()))
         .await
         .map(drop)
 }

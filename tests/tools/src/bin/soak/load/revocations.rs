@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chancery_client::{Error, meta, v1};
-use chancery_tests::agent::wanted;
+use chancery_tests::agent::mint_request;
 use futures::future::join_all;
 
 use super::{Load, MintedToken, checks::verification, each};
@@ -30,7 +30,7 @@ pub async fn revoke(load: &Load<'_>, rate: u32) {
 
 async fn revoke_one(load: &Load<'_>, number: usize) -> Result<(), Error> {
     let caller = &load.steady[number % load.steady.len()];
-    let minted = caller.client.mint(wanted()).await?;
+    let minted = caller.client.mint(mint_request()).await?;
     let mut token = MintedToken::of(minted, caller);
     let request = v1::RevokeRequest {
         meta: meta("a long run")?,
