@@ -15,7 +15,9 @@ use chancery_wire::{FILE_DESCRIPTOR_SET, PEER_FILE_DESCRIPTOR_SET};
 use prost::Message;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
-const COMMITS: [&str; 5] = ["9d3fb3d", "12fe71e5", "4b39d5ea", "def14724", "b7da7d17"];
+const COMMITS: [&str; 6] = [
+    "9d3fb3d", "12fe71e5", "4b39d5ea", "def14724", "b7da7d17", "a4ed1cda",
+];
 
 /// The parts of an API by their names or numbers, each with the properties on which programs rely.
 #[derive(Default)]

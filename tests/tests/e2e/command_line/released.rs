@@ -113,6 +113,11 @@ async fn the_fifth_releases_data_opens_and_its_pending_operations_complete() {
     goes_on("b7da7d17").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_sixth_releases_data_opens_and_its_pending_operations_complete() {
+    goes_on("a4ed1cda").await;
+}
+
 async fn goes_on(commit: &str) {
     let _ports = lease_ports(commit);
     let home = unpack(commit);
