@@ -9,7 +9,7 @@ use crate::Signal;
 
 /// Returning to the previous address within this time indicates a copied key rather than a process
 /// that moved.
-const IN_TURN_S: u64 = 600;
+const ALTERNATION_WINDOW_S: u64 = 600;
 /// Maximum number of instances that are remembered.
 const MAX_INSTANCES: usize = 250_000;
 
@@ -58,11 +58,11 @@ impl Instances {
             return None;
         }
         let is_back = known.former.is_some_and(|former| {
-            former.address == address && at.saturating_sub(former.last) < IN_TURN_S
+            former.address == address && at.saturating_sub(former.last) < ALTERNATION_WINDOW_S
         });
         let other = known.present.address;
         known.former = Some(std::mem::replace(&mut known.present, place));
-        is_back.then_some(Signal::TwoPlaces {
+        is_back.then_some(Signal::AlternatingAddresses {
             instance,
             addresses: [address.min(other), address.max(other)],
         })
@@ -71,6 +71,6 @@ impl Instances {
     /// Forgets instances that are silent. `now`: seconds since the Unix epoch.
     pub(crate) fn forget(&mut self, now: u64) {
         self.0
-            .retain(|_, places| now.saturating_sub(places.present.last) < IN_TURN_S);
+            .retain(|_, places| now.saturating_sub(places.present.last) < ALTERNATION_WINDOW_S);
     }
 }

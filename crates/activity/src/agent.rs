@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Maximum number of resources of one kind tracked per agent. The least recently used is evicted.
-const MAX_THINGS: usize = 32;
+const MAX_RESOURCES: usize = 32;
 /// More grants than an agent can hold, with its grant sets. An evicted grant would look unused.
 const MAX_GRANTS: usize = 1_024;
 /// The window in which refused requests are counted to detect probing.
@@ -67,21 +67,21 @@ impl AgentActivity {
         }
         if uses.refusal.as_deref() == Some(signal::UNKNOWN_KEY) {
             let network = uses.network.clone().unwrap_or_default();
-            notice(Signal::FormerKey { network });
+            notice(Signal::RemovedKey { network });
             return;
         }
         if uses.refusal.is_some() {
             self.refused = self.refused.saturating_add(requests);
             // Refusals caused by a throttle or a suspension do not indicate probing.
-            let is_search = |refusal: &ArcStr| signal::NOT_ALLOWED.contains(&refusal.as_str());
-            if uses.refusal.as_ref().is_some_and(is_search) {
+            let is_probing = |refusal: &ArcStr| signal::NOT_ALLOWED.contains(&refusal.as_str());
+            if uses.refusal.as_ref().is_some_and(is_probing) {
                 self.add_refused(uses, requests, notice);
             }
             return;
         }
         let silent = uses.at.saturating_sub(self.last);
         if self.last != 0 && silent >= signal::DORMANT_S {
-            notice(Signal::Woke {
+            notice(Signal::ActiveAfterDormancy {
                 silent_days: silent / crate::DAY_S,
             });
         }
@@ -132,12 +132,12 @@ impl AgentActivity {
             && newest.is_some_and(|newest| at.saturating_sub(newest) >= QUIET_S);
         let count = self.of(kind).count();
         // A new network is not suspicious for an agent that already runs in many.
-        let is_telling = match kind {
+        let is_suspicious = match kind {
             Kind::Audience | Kind::Grant | Kind::Delegator => is_settled,
             Kind::Network => is_settled && count <= signal::FEW_NETWORKS,
             Kind::Key => false,
         };
-        if is_telling {
+        if is_suspicious {
             notice(Signal::New(thing.clone()));
         }
         self.insert(Use {
@@ -162,7 +162,7 @@ impl AgentActivity {
         }
         let most = match kind {
             Kind::Grant => MAX_GRANTS,
-            _ => MAX_THINGS,
+            _ => MAX_RESOURCES,
         };
         if self.of(kind).count() > most {
             let oldest = self.of(kind).min_by_key(|known| known.last);
@@ -175,7 +175,7 @@ impl AgentActivity {
     /// If audiences may have been evicted, a time after which none of those was used.
     pub(crate) fn evicted_audiences_until(&self) -> Option<u64> {
         let oldest = self.of(Kind::Audience).map(|known| known.last).min();
-        oldest.filter(|_| self.of(Kind::Audience).count() >= MAX_THINGS)
+        oldest.filter(|_| self.of(Kind::Audience).count() >= MAX_RESOURCES)
     }
 
     /// When it was last active, or first asked for a token.

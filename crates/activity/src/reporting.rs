@@ -59,7 +59,10 @@ impl Reporting {
     /// its service does not report.
     #[must_use]
     pub fn period(&self, audience: &str, now: u64) -> Option<(u64, u64)> {
-        let reports = self.0.get(audience).filter(|it| it.is_current(now))?;
+        let reports = self
+            .0
+            .get(audience)
+            .filter(|reports| reports.is_current(now))?;
         let after_loss = reports.lost.saturating_add(1);
         Some((reports.first.max(after_loss), reports.last))
     }

@@ -13,7 +13,7 @@ pub(crate) const DORMANT_S: u64 = 30 * DAY_S;
 /// First use of a resource is reported only if the agent has used nothing new for this long.
 pub(crate) const QUIET_S: u64 = 14 * DAY_S;
 /// How much history an agent needs before its rate is checked.
-const KNOWN_S: u64 = 7 * DAY_S;
+const MIN_HISTORY_S: u64 = 7 * DAY_S;
 /// New networks are not reported for an agent that already calls from more than this many.
 pub(crate) const FEW_NETWORKS: usize = 4;
 /// The numbers of refused requests and of distinct audiences that together indicate probing.
@@ -74,17 +74,17 @@ pub enum Signal {
         refused: u64,
     },
     /// It got a token after a month without any.
-    Woke {
+    ActiveAfterDormancy {
         /// The number of days without a mint.
         silent_days: u64,
     },
     /// A caller used a key that was removed from the agent.
-    FormerKey {
+    RemovedKey {
         /// The caller's network.
         network: ArcStr,
     },
     /// An instance minted from two alternating addresses, so its key was copied.
-    TwoPlaces {
+    AlternatingAddresses {
         /// The instance.
         instance: InstanceNumber,
         /// The addresses, in their order.
@@ -102,8 +102,8 @@ const RULES: [(RateWindow, u64, u64, u64); 3] = [
 
 /// The highest-level signal that the agent's mint rate exceeds its peak, if any.
 #[must_use]
-pub(crate) fn of_pace(agent: &AgentActivity, now: u64) -> Option<Signal> {
-    if agent.first == 0 || now.saturating_sub(agent.first) < KNOWN_S {
+pub(crate) fn mint_rate_signal(agent: &AgentActivity, now: u64) -> Option<Signal> {
+    if agent.first == 0 || now.saturating_sub(agent.first) < MIN_HISTORY_S {
         return None;
     }
     let signals = RULES.iter().filter_map(|(span, notice, alert, floor)| {
@@ -128,8 +128,8 @@ pub(crate) fn of_pace(agent: &AgentActivity, now: u64) -> Option<Signal> {
 }
 
 /// Applies the rules for mints to an agent's calls.
-pub(crate) fn of_call_pace(calls: &AgentActivity, now: u64) -> Option<Signal> {
-    match of_pace(calls, now)? {
+pub(crate) fn call_rate_signal(calls: &AgentActivity, now: u64) -> Option<Signal> {
+    match mint_rate_signal(calls, now)? {
         Signal::Pace {
             span,
             minted,
@@ -157,8 +157,12 @@ impl Signal {
     pub const fn level(&self) -> Level {
         match self {
             Self::Pace { level, .. } | Self::CallPace { level, .. } => *level,
-            Self::Probing { .. } | Self::FormerKey { .. } | Self::TwoPlaces { .. } => Level::Alert,
-            Self::New(_) | Self::Woke { .. } | Self::RefusedCalls { .. } => Level::Notice,
+            Self::Probing { .. } | Self::RemovedKey { .. } | Self::AlternatingAddresses { .. } => {
+                Level::Alert
+            }
+            Self::New(_) | Self::ActiveAfterDormancy { .. } | Self::RefusedCalls { .. } => {
+                Level::Notice
+            }
         }
     }
 
@@ -169,8 +173,8 @@ impl Signal {
             Self::Pace { minted, .. } => *minted,
             Self::CallPace { calls, .. } => *calls,
             Self::Probing { refused } | Self::RefusedCalls { refused } => *refused,
-            Self::New(_) | Self::FormerKey { .. } | Self::TwoPlaces { .. } => 1,
-            Self::Woke { silent_days } => *silent_days,
+            Self::New(_) | Self::RemovedKey { .. } | Self::AlternatingAddresses { .. } => 1,
+            Self::ActiveAfterDormancy { silent_days } => *silent_days,
         }
     }
 
@@ -189,9 +193,9 @@ impl Signal {
                 crate::Kind::Delegator => "new-delegator",
             },
             Self::Probing { .. } => "probing",
-            Self::Woke { .. } => "woke",
-            Self::FormerKey { .. } => "former-key",
-            Self::TwoPlaces { .. } => "two-places",
+            Self::ActiveAfterDormancy { .. } => "woke",
+            Self::RemovedKey { .. } => "former-key",
+            Self::AlternatingAddresses { .. } => "two-places",
         }
     }
 
@@ -228,16 +232,16 @@ impl Signal {
             Self::Probing { refused } => {
                 format!("was refused {refused} times within ten minutes, across several services")
             }
-            Self::Woke { silent_days } => {
+            Self::ActiveAfterDormancy { silent_days } => {
                 format!("minted a token after {silent_days} days of inactivity")
             }
-            Self::FormerKey { network } => {
+            Self::RemovedKey { network } => {
                 format!(
                     "has an old key that is no longer registered, but is still being used from \
                      {network}"
                 )
             }
-            Self::TwoPlaces {
+            Self::AlternatingAddresses {
                 instance,
                 addresses: [one, other],
             } => format!(

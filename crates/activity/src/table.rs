@@ -191,7 +191,7 @@ impl Activity {
         let mut mostly = None;
         for id in active {
             let agent = self.agents.get(&id);
-            if let Some(signal) = agent.and_then(|agent| signal::of_pace(agent, now)) {
+            if let Some(signal) = agent.and_then(|agent| signal::mint_rate_signal(agent, now)) {
                 let mostly = mostly.get_or_insert_with(|| by_audience(report));
                 noticed.push(Noticed {
                     mostly: mostly.get(&id).and_then(most),
@@ -271,7 +271,7 @@ impl Activity {
         self.revisions.split_off(&at);
         self.revisions.insert(at, revision);
         // Thin out samples older than an hour to one per hour.
-        while let Some(needless) = self.needless_revision(at.saturating_sub(HOUR_S)) {
+        while let Some(needless) = self.redundant_sample(at.saturating_sub(HOUR_S)) {
             self.revisions.remove(&needless);
         }
         while self.revisions.len() > MAX_REVISIONS {
@@ -281,7 +281,7 @@ impl Activity {
 
     /// The time of the last sample before `end`, if another one less than an hour earlier makes it
     /// redundant.
-    fn needless_revision(&self, end: u64) -> Option<u64> {
+    fn redundant_sample(&self, end: u64) -> Option<u64> {
         let mut former = self.revisions.range(..end).rev();
         let ((last, _), (other, _)) = (former.next()?, former.next()?);
         (last - other < HOUR_S).then_some(*last)

@@ -242,7 +242,7 @@ fn false_positives_are_rare_and_abuse_is_detected_quickly() {
         .map(|_| (Simulated::draw(&mut rng), AgentActivity::default()))
         .collect();
     let begin = 30 * 1_440;
-    let mut false_ones = [0_u32; 2];
+    let mut false_positives = [0_u32; 2];
     let mut noticed_on = vec![[0_u64; 2]; agents.len()];
     let mut found_after = vec![None; agents.len()];
     for (number, (simulated, activity)) in agents.iter_mut().enumerate() {
@@ -259,7 +259,7 @@ fn false_positives_are_rare_and_abuse_is_detected_quickly() {
             let at = NOW / DAY_S * DAY_S + minute * 60;
             let report = uses("a", at, std::mem::take(&mut minted) as u32);
             activity.add(&report, &mut |_| {});
-            let Some(signal) = signal::of_pace(activity, at) else {
+            let Some(signal) = signal::mint_rate_signal(activity, at) else {
                 continue;
             };
             if is_misused {
@@ -270,13 +270,13 @@ fn false_positives_are_rare_and_abuse_is_detected_quickly() {
                 let day = minute / 1_440;
                 if noticed_on[number][level] != day {
                     noticed_on[number][level] = day;
-                    false_ones[level] += 1;
+                    false_positives[level] += 1;
                 }
             }
         }
     }
     // These are the false positives in 1,800 agent-days of normal behaviour.
-    let [notices, alerts] = false_ones;
+    let [notices, alerts] = false_positives;
     assert!(
         notices <= 9 && alerts <= 2,
         "{notices} notices, {alerts} alerts"

@@ -44,7 +44,7 @@ impl IssuingCaKey {
     /// The directory cannot be written to.
     pub fn renew(directory: &Path) -> Result<Self, AdmissionError> {
         let server = directory.join(SERVER_KEY_FILE);
-        let keeping = if server.exists() {
+        let key_storage = if server.exists() {
             KeyStorage::of(&server)?
         } else {
             KeyStorage::Plain
@@ -53,7 +53,7 @@ impl IssuingCaKey {
         let (serial, _) = random_serial()?;
         let [first, second, third, ..] = serial;
         let name = format!("ca-{}", hex::encode([first, second, third]));
-        let made = keeping.role(&name).generate()?;
+        let made = key_storage.role(&name).generate()?;
         let path = directory.join(ISSUING_CA_KEY_FILE);
         let next = directory.join(format!("{ISSUING_CA_KEY_FILE}.new"));
         durable::replace(&path, &next, durable::PRIVATE, |file| {

@@ -23,7 +23,6 @@ mod bootstrap;
 mod document;
 mod error;
 mod files;
-mod former_root;
 #[cfg(any(test, fuzzing))]
 #[allow(
     missing_docs,
@@ -38,6 +37,7 @@ mod installed;
 mod issuing_ca_key;
 mod join;
 mod node_keys;
+mod previous_root;
 mod public_key;
 mod request;
 mod root;
@@ -53,7 +53,6 @@ pub use files::{
     create_private_directory, read, read_private, rename_durably, replace_private, replace_public,
     write_new_private, write_new_public,
 };
-pub use former_root::FORMER_FILE;
 pub use installed::{
     ADMISSION_FILE, Installation, InstalledNode, SERVER_CERTIFICATE_FILE, data_directory,
 };
@@ -62,6 +61,7 @@ pub use join::{
     JOIN_TOKEN_PREFIX, JoinAnswer, JoinConnection, JoinToken, JoinTokenError, contact_joining_node,
 };
 pub use node_keys::{NodeKeys, PEER_KEY_FILE, SERVER_KEY_FILE};
+pub use previous_root::FORMER_FILE;
 pub use public_key::{spki_from_pem, spki_pem};
 pub use request::NodeRequest;
 pub use root::{NewRoot, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root, SERVER_CERTIFICATE_DAYS};

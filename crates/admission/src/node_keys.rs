@@ -35,15 +35,18 @@ impl NodeKeys {
         Self::generate_kept(directory, &KeyStorage::Plain)
     }
 
-    /// Generates both keys, stored as `keeping` specifies. In a hardware token their names end with
+    /// Generates both keys, stored as `key_storage` specifies. In a hardware token their names end with
     /// `-peer` and `-server`.
     ///
     /// # Errors
     /// As [`Self::generate_in`], and [`AdmissionError::Key`].
-    pub fn generate_kept(directory: &Path, keeping: &KeyStorage) -> Result<Self, AdmissionError> {
+    pub fn generate_kept(
+        directory: &Path,
+        key_storage: &KeyStorage,
+    ) -> Result<Self, AdmissionError> {
         create_private_directory(directory)?;
-        let peer = keeping.role("peer").generate()?;
-        let server = keeping.role("server").generate()?;
+        let peer = key_storage.role("peer").generate()?;
+        let server = key_storage.role("server").generate()?;
         write_new_private(&directory.join(PEER_KEY_FILE), peer.file.as_bytes())?;
         write_new_private(&directory.join(SERVER_KEY_FILE), server.file.as_bytes())?;
         Ok(Self {

@@ -24,7 +24,7 @@ use super::{
     admitted::Admission,
     error::AdmissionError,
     files::{create_private_directory, read, write_new_private, write_new_public},
-    former_root::{FormerRoot, certificate_file},
+    previous_root::{PreviousRoot, certificate_file},
     request::NodeRequest,
     server_names::{SubjectName, host_of, names_of},
 };
@@ -47,7 +47,7 @@ pub struct Root {
     pub(super) key: CertificateKey,
     pub(super) certificate: String,
     /// The previous root, kept during a rotation for clients that trust only that one.
-    pub(super) former: Option<FormerRoot>,
+    pub(super) former: Option<PreviousRoot>,
 }
 
 /// A newly generated root CA that has not been stored yet.
@@ -58,28 +58,28 @@ pub struct NewRoot {
 }
 
 impl NewRoot {
-    /// Generates a cluster's root CA, whose key is stored as `keeping` specifies.
+    /// Generates a cluster's root CA, whose key is stored as `key_storage` specifies.
     ///
     /// # Errors
     /// [`AdmissionError::Crypto`] and [`AdmissionError::Key`].
     pub fn generate(
         trust_domain: &TrustDomain,
-        keeping: &KeyStorage,
+        key_storage: &KeyStorage,
         now: SystemTime,
     ) -> Result<Self, AdmissionError> {
         Self::named(
             &format!("Chancery root of {trust_domain}"),
-            &keeping.role("root"),
+            &key_storage.role("root"),
             now,
         )
     }
 
     pub(super) fn named(
         name: &str,
-        keeping: &KeyStorage,
+        key_storage: &KeyStorage,
         now: SystemTime,
     ) -> Result<Self, AdmissionError> {
-        let KeptKey { key, file } = keeping.generate()?;
+        let KeptKey { key, file } = key_storage.generate()?;
         let key = key.for_certificates()?;
         let mut params = params_for(name)?;
         params.not_before = (now - BACKDATED).into();
@@ -146,7 +146,7 @@ impl Root {
                 .to_owned();
             return Err(malformed("root key", why));
         }
-        let former = FormerRoot::load(directory, &key)?;
+        let former = PreviousRoot::load(directory, &key)?;
         let root = Self {
             key,
             certificate,
@@ -289,7 +289,7 @@ impl Root {
         let key = SubjectPublicKeyInfo::from_der(key.spki()).map_err(crypto)?;
         let issuer = self.issuer().map_err(crypto)?;
         let certificate = params.signed_by(&key, &issuer).map_err(crypto)?.pem();
-        Ok(self.with_former(certificate))
+        Ok(self.with_rotation_chain(certificate))
     }
 }
 

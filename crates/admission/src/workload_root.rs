@@ -75,12 +75,12 @@ impl WorkloadRoot {
             return Self::load(directory);
         }
         let other = directory.join(ROOT_KEY_FILE);
-        let keeping = if other.exists() {
+        let key_storage = if other.exists() {
             KeyStorage::of(&other)?.role("workload")
         } else {
             KeyStorage::Plain
         };
-        let KeptKey { key, file } = keeping.generate()?;
+        let KeptKey { key, file } = key_storage.generate()?;
         let root = Self::certified(key.for_certificates()?, trust_domain, now)?;
         create_private_directory(directory)?;
         // Write the certificate first. After a crash before the key is written, both are generated

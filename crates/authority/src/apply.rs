@@ -42,7 +42,7 @@ impl State {
             (_, None) => Err(Rejection::new(Reason::NotBootstrapped, "")),
             (_, Some(_)) => {
                 self.move_log_time(stamped.stamp.time_ms);
-                self.move_calendar(stamped.stamp.calendar_ms);
+                self.adjust_wall_clock(stamped.stamp.calendar_ms);
                 self.sweep();
                 self.apply_once(revision, stamped)
             }
@@ -85,7 +85,7 @@ impl State {
             let approved = self.approved(revision, number, stamped)?;
             let outcome = self.transact(revision, &approved)?;
             self.erase(RowKey::Pending(number));
-            self.drop_overtaken(&approved.command);
+            self.drop_superseded(&approved.command);
             return Ok(outcome);
         }
         if self.needs_approval(stamped) {
@@ -100,13 +100,13 @@ impl State {
         }
         self.check_unobstructive(stamped)?;
         let outcome = self.transact(revision, stamped)?;
-        self.drop_overtaken(&stamped.command);
+        self.drop_superseded(&stamped.command);
         Ok(outcome)
     }
 
     /// Drops the pending changes that would undo `command` if they were approved later.
-    fn drop_overtaken(&mut self, command: &Command) {
-        for number in self.overtaken_by(command) {
+    fn drop_superseded(&mut self, command: &Command) {
+        for number in self.superseded_by(command) {
             self.erase(RowKey::Pending(number));
         }
     }
@@ -134,7 +134,7 @@ impl State {
     }
 
     /// Sets the cluster wall clock, forward or back, to the time that most nodes' clocks show.
-    fn move_calendar(&mut self, clocks_ms: Option<u64>) {
+    fn adjust_wall_clock(&mut self, clocks_ms: Option<u64>) {
         let log_ms = self.log_time_ms();
         let calendar = self.tables.calendar.as_ref().zip(clocks_ms);
         let next = calendar.and_then(|(calendar, clocks_ms)| calendar.following(clocks_ms, log_ms));

@@ -89,7 +89,7 @@ pub const MAX_CA_SERIALS: usize = 64;
 pub const LASTING_ISSUERS_SINCE: u32 = 7;
 /// The longest that a persistent signing key stays active, in milliseconds of log time: two days.
 /// Its node replaces it after one day.
-pub const LASTING_ISSUER_MS: u64 = 2 * 24 * 3_600 * 1_000;
+pub const PERSISTENT_KEY_LIFETIME_MS: u64 = 2 * 24 * 3_600 * 1_000;
 /// The first cluster version in which a suspension drops the enrolment secrets and pending changes
 /// that could later bypass it.
 pub(crate) const SUSPENSIONS_DROP_SINCE: u32 = 11;
@@ -121,12 +121,12 @@ pub const MAX_REQUESTS: usize = 1 << 20;
 /// block a responder.
 pub const RESERVED_REQUESTS: usize = MAX_REQUESTS / 16;
 /// Maximum number of expired registrations that one command drops.
-pub const EXPIRED_REGISTRATIONS: usize = 1_024;
+pub const MAX_EXPIRED_PER_COMMAND: usize = 1_024;
 /// How far a request id may lie behind log time, and how far ahead of it, in milliseconds.
 pub const REQUEST_WINDOW_MS: u64 = 60_000;
 /// How far a client's clock may be behind log time for its request still to count as later than the
 /// latest change, in milliseconds: as much as the clocks of nodes may differ.
-pub const ASKED_BEHIND_MS: u64 = 2_000;
+pub const MAX_CLIENT_CLOCK_LAG_MS: u64 = 2_000;
 /// Maximum number of obsolete rows that one command drops, which bounds its work: old requests,
 /// revoked ids of expired signing keys, and watermarks below the garbage-collection horizon.
 pub const SWEPT_ROWS: usize = 4_096;

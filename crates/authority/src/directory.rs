@@ -77,7 +77,7 @@ struct PublishedInstance {
     entry: InstanceEntry,
     /// Whether the instance's key was looked up since this entry was published. A renewal publishes
     /// a new entry, which resets the flag.
-    was_heard: AtomicBool,
+    was_looked_up: AtomicBool,
 }
 
 /// Lookups, which any number of threads may call.
@@ -102,7 +102,7 @@ impl Directory {
         let instances = tables.instances.pin();
         let heard = instances
             .values()
-            .filter(|instance| instance.was_heard.load(Ordering::Relaxed));
+            .filter(|instance| instance.was_looked_up.load(Ordering::Relaxed));
         let instanced = tables.instanced.pin();
         let is_present = |instance: &InstanceRecord| {
             let agent = instanced.get(&instance.agent);
@@ -160,7 +160,11 @@ impl Directory {
                 return Err(AccessDenial::TemplateSuspended(template.clone()));
             }
         }
-        if agent.instance.as_ref().is_some_and(|it| it.suspended) {
+        if agent
+            .instance
+            .as_ref()
+            .is_some_and(|instance| instance.suspended)
+        {
             return Err(AccessDenial::InstanceSuspended);
         }
         if has_ended(agent.expires_at, now_s) {
@@ -423,8 +427,8 @@ impl Tables {
         if agent.registered_at.0 > entry.record.number.0 {
             return None;
         }
-        if !instance.was_heard.load(Ordering::Relaxed) {
-            instance.was_heard.store(true, Ordering::Relaxed);
+        if !instance.was_looked_up.load(Ordering::Relaxed) {
+            instance.was_looked_up.store(true, Ordering::Relaxed);
         }
         Some(Principal::Agent(AgentEntry {
             instance: Some(entry),
@@ -483,7 +487,9 @@ fn keys_of<'a>(state: &'a State, event: &'a Event) -> &'a [KeyThumbprint] {
     match event {
         Event::AgentChanged(id) => state.agent(id).map_or(&[], |agent| &agent.keys),
         Event::OperatorChanged(name) => state.operator(name).map_or(&[], |record| &record.keys),
-        Event::ServiceChanged(name) => (state.tables.services.get(name)).map_or(&[], |it| &it.keys),
+        Event::ServiceChanged(name) => {
+            (state.tables.services.get(name)).map_or(&[], |service| &service.keys)
+        }
         Event::KeyChanged(key) => std::slice::from_ref(key),
         Event::GrantSetChanged(name) => InstanceNumber::from_set_name(name)
             .and_then(|number| state.instance(number))
@@ -522,7 +528,7 @@ fn published_instance(state: &State, number: InstanceNumber) -> Option<Arc<Publi
             record: Arc::clone(record),
             suspended: state.is_suspended(&number.subject()),
         },
-        was_heard: AtomicBool::new(false),
+        was_looked_up: AtomicBool::new(false),
     }))
 }
 

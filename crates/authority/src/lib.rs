@@ -113,8 +113,9 @@ pub use connection::{
 };
 pub use directory::{Connections, Directory, TokenForm};
 pub use finding::{
-    ClosedFinding, FINDINGS_SINCE, FindingRecord, FindingSpec, HOLDS_SINCE, IDLE,
-    MAX_FINDING_BYTES, MAX_FINDINGS, MAX_SLOWED_AN_HOUR, SLOWED_BY_OPERATOR, Slowed, Slowing,
+    ClosedFinding, FINDINGS_SINCE, FindingRecord, FindingSpec, IDLE, IDLE_SUSPENSIONS_SINCE,
+    MANUAL_THROTTLE_SIGNAL, MAX_AUTO_THROTTLES_PER_HOUR, MAX_FINDING_BYTES, MAX_FINDINGS, Slowed,
+    Slowing,
 };
 pub use identity_provider::rule::{People, PlatformClaim, PlatformRule};
 pub use identity_provider::{
@@ -146,7 +147,7 @@ pub use state::key_holders::Holder;
 pub use state::loader::StateLoader;
 pub use state::row::{Row, RowKey, Table};
 pub use state::validate::Broken;
-pub use suspension::bypass::Escape;
+pub use suspension::bypass::SuspensionBypass;
 pub use suspension::link::{Link, Linked};
 pub use suspension::{SuspendedBy, SuspensionRecord};
 pub use trust_domain::{

@@ -39,7 +39,7 @@ impl SuspensionMessageKind {
 
 /// How many random scalars to try. Only one in 2^32 is not a valid key, so this many failures mean
 /// that the random source is broken.
-const DRAWS: usize = 8;
+const MAX_KEYGEN_ATTEMPTS: usize = 8;
 
 /// A node's token-signing P-256 private key. It is as well protected as a
 /// [`SigningKey`](crate::SigningKey), except while it signs: the library then has a copy on the
@@ -73,7 +73,7 @@ impl P256SigningKey {
         draw: impl Fn(&mut [u8; 32]) -> Result<(), E>,
     ) -> Result<Self, NoKey<E>> {
         let mut memory = WipedMemory(memory);
-        for _ in 0..DRAWS {
+        for _ in 0..MAX_KEYGEN_ATTEMPTS {
             let point = with_wiped_stack(|| {
                 let [scalar, _] = memory.0.write();
                 draw(scalar).map_err(NoKey::Source)?;

@@ -87,8 +87,8 @@ pub type RemoteKey = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync>;
 
 enum Key {
     /// Boxed, so that moving the owner leaves no copy behind.
-    Here(Box<SigningKey>),
-    Elsewhere(RemoteKey),
+    Local(Box<SigningKey>),
+    Remote(RemoteKey),
 }
 
 impl PeerSigningKey {
@@ -100,14 +100,14 @@ impl PeerSigningKey {
     pub fn from_pkcs8_der(der: &[u8]) -> Result<Self, KeyError> {
         let key = Box::new(SigningKey::from_pkcs8_der(der).map_err(|_| KeyError::Pkcs8)?);
         let public = PeerPublicKey::of(key.verifying_key())?;
-        let key = Key::Here(key);
+        let key = Key::Local(key);
         Ok(Self { key, public })
     }
 
     /// A key in an external key store, with the public key `public` and the signing callback `key`.
     #[must_use]
     pub fn elsewhere(public: PeerPublicKey, key: RemoteKey) -> Self {
-        let key = Key::Elsewhere(key);
+        let key = Key::Remote(key);
         Self { key, public }
     }
 
@@ -126,11 +126,11 @@ impl PeerSigningKey {
 
     fn sign_bytes(&self, bytes: &[u8]) -> Vec<u8> {
         match &self.key {
-            Key::Here(key) => {
+            Key::Local(key) => {
                 let signature: DerSignature = key.sign(bytes);
                 signature.as_bytes().to_vec()
             }
-            Key::Elsewhere(sign) => sign(bytes).unwrap_or_default(),
+            Key::Remote(sign) => sign(bytes).unwrap_or_default(),
         }
     }
 }

@@ -25,7 +25,7 @@ use sha2::{Digest as _, Sha256};
 /// nothing away. Leaves key material on the stack.
 pub(crate) fn raw_p256_signature(scalar: &[u8; 32], message: &[u8]) -> [u8; 64] {
     let digest: [u8; 32] = Sha256::digest(message).into();
-    quick_signature(scalar, &digest).unwrap_or_else(|| slower_signature(scalar, &digest))
+    aws_lc_signature(scalar, &digest).unwrap_or_else(|| fallback_signature(scalar, &digest))
 }
 
 /// A value of the library, which is freed when dropped.
@@ -50,7 +50,7 @@ impl<T> Drop for Owned<T> {
 }
 
 /// `None` when the library has no memory, or no randomness.
-fn quick_signature(scalar: &[u8; 32], digest: &[u8; 32]) -> Option<[u8; 64]> {
+fn aws_lc_signature(scalar: &[u8; 32], digest: &[u8; 32]) -> Option<[u8; 64]> {
     let mut signature = [0; 64];
     let (r, s) = signature.split_at_mut(32);
     // SAFETY: every pointer comes from a value that lives until the end of the block, or from a
@@ -79,7 +79,7 @@ fn quick_signature(scalar: &[u8; 32], digest: &[u8; 32]) -> Option<[u8; 64]> {
 }
 
 /// A signature by `p256`, with a nonce as in RFC 6979.
-fn slower_signature(scalar: &[u8; 32], digest: &[u8; 32]) -> [u8; 64] {
+fn fallback_signature(scalar: &[u8; 32], digest: &[u8; 32]) -> [u8; 64] {
     let signed = p256::ecdsa::SigningKey::from_slice(scalar)
         .and_then(|key| key.sign_prehash(digest))
         .map(|signature: p256::ecdsa::Signature| signature.to_bytes().into());
@@ -102,9 +102,9 @@ mod tests {
         ) {
             let key = P256SigningKey::from_seed(&seed).unwrap();
             let digest = Sha256::digest(&message).into();
-            let quick = quick_signature(&seed, &digest).unwrap();
+            let quick = aws_lc_signature(&seed, &digest).unwrap();
             prop_assert!(key.public().verify_bytes(&message, &quick));
-            let slower = slower_signature(&seed, &digest);
+            let slower = fallback_signature(&seed, &digest);
             prop_assert!(key.public().verify_bytes(&message, &slower));
         }
     }

@@ -31,12 +31,12 @@ pub(crate) fn raw_signature(key: &KeyBytes, message: &[u8]) -> [u8; 64] {
     if is_signed == 1 {
         signature
     } else {
-        slower_signature(key, message)
+        fallback_signature(key, message)
     }
 }
 
 /// The same signature, made by `ed25519-dalek`: AWS-LC may fail to allocate memory.
-fn slower_signature([seed, _]: &KeyBytes, message: &[u8]) -> [u8; 64] {
+fn fallback_signature([seed, _]: &KeyBytes, message: &[u8]) -> [u8; 64] {
     let key = ed25519_dalek::SigningKey::from_bytes(seed);
     key.sign(message).to_bytes()
 }
@@ -57,7 +57,7 @@ mod tests {
             let mut key = [seed, [0; 32]];
             let public = SigningKey::complete_unwiped(&mut key);
             let signature = raw_signature(&key, &message);
-            prop_assert_eq!(signature, slower_signature(&key, &message));
+            prop_assert_eq!(signature, fallback_signature(&key, &message));
             let signature = ed25519_dalek::Signature::from_bytes(&signature);
             prop_assert!(public.verify_strict(&message, &signature).is_ok());
         }

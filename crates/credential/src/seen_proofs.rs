@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 use crate::dpop::{DpopError, DpopProof};
 
 /// Maximum number of proofs in each of the cache's two time windows, about 40 MB.
-const MOST: usize = 1 << 20;
+const MAX_PROOFS_PER_WINDOW: usize = 1 << 20;
 
 /// Remembers each proof for as long as it could be accepted again, and for twice that at most.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ impl SeenProofs {
         if self.former.contains(&id) || self.present.contains(&id) {
             return Err(DpopError::Replayed);
         }
-        if self.present.len() >= MOST {
+        if self.present.len() >= MAX_PROOFS_PER_WINDOW {
             return Err(DpopError::TooMany);
         }
         self.present.insert(id);

@@ -112,8 +112,8 @@ impl ToolCalls {
     fn excess(&self, other: &Self) -> Option<ToolCallRefusal> {
         let exceeds = |limit: &&ArgumentLimit| {
             let mut others = other.arguments.iter();
-            let same = others.find(|it| it.name == limit.name);
-            !same.is_some_and(|it| limit.values.covers(&it.values))
+            let same = others.find(|other| other.name == limit.name);
+            !same.is_some_and(|other| limit.values.covers(&other.values))
         };
         if !self.tool.covers(&other.tool) {
             return Some(ToolCallRefusal::Tool(other.tool.to_string()));

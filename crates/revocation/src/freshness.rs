@@ -43,7 +43,7 @@ impl Freshness {
     const BOUND_BITS: u32 = 24;
     const MAX_AS_OF_MS: u64 = u64::MAX >> Self::BOUND_BITS;
     const BOUND_MASK: u64 = (1 << Self::BOUND_BITS) - 1;
-    /// One less than the field can hold, so that no lease is encoded as [`LatestProof::WITHDRAWN`].
+    /// One less than the field can hold, so that no lease is encoded as [`LatestLease::WITHDRAWN`].
     const MAX_BOUND_MS: u64 = Self::BOUND_MASK - 1;
 
     /// 40 bits of `as_of` in milliseconds (34 years since boot), then 24 of the bound (four and a
@@ -69,9 +69,9 @@ impl Freshness {
 /// The latest lease. Only a lease that was requested later replaces it, in whatever order the
 /// answers arrive.
 #[derive(Debug)]
-pub(crate) struct LatestProof(Published);
+pub(crate) struct LatestLease(Published);
 
-impl LatestProof {
+impl LatestLease {
     /// No lease is stored as this value, and none replaces it.
     const WITHDRAWN: u64 = u64::MAX;
 
@@ -118,12 +118,12 @@ mod tests {
 
     #[test]
     fn there_is_no_read_lease_initially() {
-        assert_eq!(LatestProof::none().observe(), None);
+        assert_eq!(LatestLease::none().observe(), None);
     }
 
     #[test]
     fn a_read_lease_expires_exactly_at_its_bound() {
-        let latest = LatestProof::none();
+        let latest = LatestLease::none();
         latest.prove(at(100), Duration::from_secs(2));
         let fresh = latest.observe().unwrap();
         assert_eq!(fresh.age(at(100)), Ok(Duration::ZERO));
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn an_earlier_requested_lease_does_not_replace_a_later_one() {
-        let latest = LatestProof::none();
+        let latest = LatestLease::none();
         latest.prove(at(200), Duration::from_secs(2));
         latest.prove(at(100), Duration::from_secs(60));
         assert_eq!(latest.observe().unwrap().as_of, at(200));
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_later_lease_may_have_a_shorter_duration() {
-        let latest = LatestProof::none();
+        let latest = LatestLease::none();
         latest.prove(at(100), Duration::from_secs(60));
         latest.prove(at(200), Duration::from_secs(1));
         assert_eq!(latest.observe().unwrap().age(at(1200)), Err(Stale));
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn rounding_and_clamping_never_extend_a_lease() {
-        let latest = LatestProof::none();
+        let latest = LatestLease::none();
         latest.prove(BootTime(5 * MS + 999_999), Duration::from_micros(2_999));
         let fresh = latest.observe().unwrap();
         assert_eq!(
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn no_lease_is_accepted_after_withdrawal() {
-        let latest = LatestProof::none();
+        let latest = LatestLease::none();
         latest.prove(at(100), Duration::from_secs(2));
         latest.withdraw();
         assert_eq!(latest.observe(), None);
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_lease_shorter_than_a_millisecond_is_ignored() {
-        let latest = LatestProof::none();
+        let latest = LatestLease::none();
         latest.prove(at(100), Duration::from_micros(10));
         assert_eq!(latest.observe(), None);
     }

@@ -78,7 +78,7 @@ pub(crate) enum Found<T> {
 
 /// Looks up several signing keys, and tells expired numbers from unknown ones.
 pub(crate) struct IssuerReader<'v> {
-    handed_out: AssignedIssuers,
+    assigned: AssignedIssuers,
     by_number: Reader<'v, IssuerNumber, Record>,
 }
 
@@ -104,7 +104,7 @@ impl IssuerReader<'_> {
         let record = |record: &Record| inspect(&record.issuer, &record.revoked);
         match self.by_number.read(&number, record) {
             Some(seen) => Found::Known(seen),
-            None if self.handed_out.includes(number) => Found::Expired,
+            None if self.assigned.includes(number) => Found::Expired,
             None => Found::Unknown,
         }
     }
@@ -128,7 +128,7 @@ impl Issuers {
         }
     }
 
-    pub(crate) fn handed_out(&self) -> AssignedIssuers {
+    pub(crate) fn assigned(&self) -> AssignedIssuers {
         AssignedIssuers(self.next.observe())
     }
 
@@ -150,7 +150,7 @@ impl Issuers {
     pub(crate) fn reader(&self) -> IssuerReader<'_> {
         IssuerReader {
             // This count must be read before any signing key is looked up.
-            handed_out: self.handed_out(),
+            assigned: self.assigned(),
             by_number: self.by_number.reader(),
         }
     }
@@ -172,7 +172,7 @@ impl Issuers {
     }
 
     /// Adds a signing key, unless `before` includes its number: then it was added before, and may
-    /// have expired since. Call [`hand_out`](Self::hand_out) only afterwards: a reader that finds
+    /// have expired since. Call [`mark_assigned`](Self::mark_assigned) only afterwards: a reader that finds
     /// no signing key under a number that was assigned takes it for expired.
     pub(crate) fn open(&self, issuer: Issuer, before: AssignedIssuers) {
         let number = issuer.number;
@@ -187,7 +187,7 @@ impl Issuers {
         }
     }
 
-    pub(crate) fn hand_out(&self, number: IssuerNumber) {
+    pub(crate) fn mark_assigned(&self, number: IssuerNumber) {
         let next = u64::from(number.0).saturating_add(1);
         self.next.raise(next, |held, new| new > held);
     }
@@ -225,7 +225,7 @@ impl Issuers {
     }
 
     pub(crate) fn expire(&self, number: IssuerNumber) {
-        self.hand_out(number);
+        self.mark_assigned(number);
         if let Some(issuer) = self.get(number) {
             for key in issuer.keys.iter() {
                 self.by_key.remove(&key.key_id());

@@ -7,9 +7,9 @@ use chancery_credential::{
 
 use crate::clock::Clock;
 use crate::facts::Facts;
-use crate::inquiry::{Denial, Inquiry};
 use crate::reason::Reason;
 use crate::signed::CheckedToken;
+use crate::validation::{Denial, Validation};
 use crate::verdict::{Standing, Verdict};
 use crate::view::View;
 
@@ -148,11 +148,11 @@ pub fn judge_facts(
     view: &View,
     clock: &impl Clock,
 ) -> Verdict<()> {
-    let inquiry = Inquiry::begin(view);
-    let judged = inquiry
+    let validation = Validation::begin(view);
+    let judged = validation
         .find_signer(&facts.key_id, &facts.token_id)
         .map_err(Denial::from)
-        .and_then(|signer| inquiry.conclude(facts, signer.as_ref(), limits, clock));
+        .and_then(|signer| validation.conclude(facts, signer.as_ref(), limits, clock));
     judged.map(|standing| ((), standing)).into()
 }
 
@@ -170,8 +170,8 @@ pub fn judge_certificate(
     clock: &impl Clock,
 ) -> Verdict<()> {
     let facts = Facts::of_certificate(&statement.claims);
-    let inquiry = Inquiry::begin(view);
-    let judged = inquiry
+    let validation = Validation::begin(view);
+    let judged = validation
         .find_certifier(&facts.token_id, signed_by)
         .and_then(|found| {
             let is_signed = |key| statement.is_signed_by(key, certified);
@@ -181,7 +181,7 @@ pub fn judge_certificate(
             }
         })
         .map_err(Denial::from)
-        .and_then(|signer| inquiry.conclude(&facts, signer.as_ref(), limits, clock));
+        .and_then(|signer| validation.conclude(&facts, signer.as_ref(), limits, clock));
     judged.map(|standing| ((), standing)).into()
 }
 
@@ -194,13 +194,13 @@ pub fn judge_certificate_facts(
     view: &View,
     clock: &impl Clock,
 ) -> Verdict<()> {
-    let inquiry = Inquiry::begin(view);
-    let judged = inquiry
+    let validation = Validation::begin(view);
+    let judged = validation
         .find_certifier(&facts.token_id, signed_by)
         .map_err(Denial::from)
         .and_then(|found| {
             let signer = found.as_ref().map(|(signer, _)| signer);
-            inquiry.conclude(facts, signer, limits, clock)
+            validation.conclude(facts, signer, limits, clock)
         });
     judged.map(|standing| ((), standing)).into()
 }
@@ -216,20 +216,20 @@ pub fn judge_facts_together(
     view: &View,
     clock: &impl Clock,
 ) -> Vec<Verdict<()>> {
-    let inquiry = Inquiry::begin(view);
-    let signers = inquiry.find_signers(facts);
+    let validation = Validation::begin(view);
+    let signers = validation.find_signers(facts);
     let ruled: Vec<Result<bool, Reason>> = facts
         .iter()
         .zip(signers)
         .map(|(facts, signer)| {
             let signer = signer?;
-            inquiry.rule_out(facts, signer.as_ref(), limits)?;
+            validation.rule_out(facts, signer.as_ref(), limits)?;
             Ok(signer.is_some())
         })
         .collect();
     let now = clock.now();
     let decide = |(facts, ruled): (&Facts<'_>, Result<bool, Reason>)| {
-        let standing = inquiry.decide(facts, ruled?, limits, now)?;
+        let standing = validation.decide(facts, ruled?, limits, now)?;
         Ok(((), standing))
     };
     facts
@@ -253,7 +253,10 @@ fn judge_text(
 }
 
 /// Checks that `iss` and `aud` have the expected values.
-pub(crate) fn is_addressed(claims: &Claims, expected: ExpectationsRef<'_>) -> Result<(), Reason> {
+pub(crate) fn check_issuer_and_audience(
+    claims: &Claims,
+    expected: ExpectationsRef<'_>,
+) -> Result<(), Reason> {
     if claims.iss != expected.issuer {
         return Err(Reason::WrongIssuer {
             iss: claims.iss.clone(),
@@ -271,7 +274,7 @@ pub(crate) fn is_addressed(claims: &Claims, expected: ExpectationsRef<'_>) -> Re
 
 /// Checks that the bearer satisfies the token's bindings. An unbound token needs no proof of
 /// possession.
-pub(crate) fn is_satisfied(claims: &Claims, proof: Possession<'_>) -> Result<(), Reason> {
+pub(crate) fn check_possession(claims: &Claims, proof: Possession<'_>) -> Result<(), Reason> {
     match (&claims.cnf, &proof.certificate) {
         (None, _) => {}
         (Some(_), None) => return Err(Reason::ProofMissing),

@@ -16,7 +16,7 @@
 //!   `publication` (its writer), `snapshot`, `serving` (the order in which a reader reads its
 //!   parts);
 //! - validation: `judge`, `signed` and `signed_tokens` (tokens whose signature was checked
-//!   before), its rules in `inquiry`, `facts`, `verdict`, `reason`;
+//!   before), its rules in `validation`, `facts`, `verdict`, `reason`;
 //! - time: `clock`, `freshness`;
 //! - `memory`: atomics and tables, and under `cfg(loom)` their models.
 
@@ -27,7 +27,6 @@ mod clock;
 mod facts;
 mod filter;
 mod freshness;
-mod inquiry;
 mod issuers;
 mod judge;
 #[cfg(not(loom))]
@@ -43,6 +42,7 @@ mod signed;
 #[cfg(not(loom))]
 mod signed_tokens;
 mod snapshot;
+mod validation;
 mod verdict;
 mod view;
 mod watermarks;

@@ -137,7 +137,7 @@ impl View {
     /// Adds the snapshot's content to the view's, and drops the signing keys that the snapshot
     /// shows to have expired. The result is the same as that of all the deltas between the two.
     fn publish_contents(&self, snapshot: &Snapshot) {
-        let before = self.issuers.handed_out();
+        let before = self.issuers.assigned();
         let mut listed = Vec::new();
         for change in &snapshot.changes {
             if let Some(issuer) = opened(change) {
@@ -147,7 +147,7 @@ impl View {
         }
         listed.sort_unstable();
         if let Some(highest) = listed.last() {
-            self.issuers.hand_out(*highest);
+            self.issuers.mark_assigned(*highest);
         }
         for issuer in self.issuers() {
             // A signing key that was registered after the snapshot is not in it, and has not
@@ -167,7 +167,7 @@ impl View {
 
     fn publish_each(&self, changes: &[Change]) {
         for change in changes {
-            self.publish_one(change, self.issuers.handed_out());
+            self.publish_one(change, self.issuers.assigned());
         }
     }
 
@@ -176,7 +176,7 @@ impl View {
             Change::IssuerOpened { number, .. } => {
                 if let Some(issuer) = opened(change) {
                     self.issuers.open(issuer, before);
-                    self.issuers.hand_out(*number);
+                    self.issuers.mark_assigned(*number);
                 }
             }
             Change::IssuerRetired { number, retired_at } => {

@@ -5,9 +5,11 @@ use chancery_credential::{Claims, KeyId, UnverifiedToken, Verified};
 
 use crate::clock::Clock;
 use crate::facts::Facts;
-use crate::inquiry::{Denial, Inquiry, Signer};
-use crate::judge::{Expectations, ExpectationsRef, Limits, Possession, is_addressed, is_satisfied};
+use crate::judge::{
+    Expectations, ExpectationsRef, Limits, Possession, check_issuer_and_audience, check_possession,
+};
 use crate::reason::Reason;
+use crate::validation::{Denial, Signer, Validation};
 use crate::verdict::{Standing, Verdict};
 use crate::view::View;
 
@@ -55,16 +57,16 @@ impl SignedToken {
         clock: &impl Clock,
     ) -> Result<Standing, Denial> {
         let limits = expected.limits;
-        is_addressed(&self.claims, expected)?;
+        check_issuer_and_audience(&self.claims, expected)?;
         if let Some(proof) = proof {
-            is_satisfied(&self.claims, proof)?;
+            check_possession(&self.claims, proof)?;
         }
         let facts = Facts::of(self.key_id, &self.claims);
-        let inquiry = Inquiry::begin(view);
+        let validation = Validation::begin(view);
         // `find_signer` makes sure that the issuer's key is the one of `kid`, with which the
         // signature verified.
-        let signer = inquiry.find_signer(&self.key_id, &self.claims.jti)?;
-        inquiry.conclude(&facts, signer.as_ref(), limits, clock)
+        let signer = validation.find_signer(&self.key_id, &self.claims.jti)?;
+        validation.conclude(&facts, signer.as_ref(), limits, clock)
     }
 }
 
@@ -113,7 +115,7 @@ pub(crate) fn apart<T>(signed: Signed<T>) -> (Verdict<()>, Option<T>) {
 /// A token whose signature has verified, in the middle of a validation. [`Self::verify`] is the
 /// only way from a token to its checked signature.
 pub(crate) struct CheckedToken<'v> {
-    inquiry: Inquiry<'v>,
+    validation: Validation<'v>,
     signer: Signer,
     signed: SignedToken,
 }
@@ -127,21 +129,21 @@ impl<'v> CheckedToken<'v> {
         view: &'v View,
         clock: &impl Clock,
     ) -> Result<Self, Denial> {
-        is_addressed(token.claims(), expected)?;
+        check_issuer_and_audience(token.claims(), expected)?;
         if let Some(proof) = proof {
-            is_satisfied(token.claims(), proof)?;
+            check_possession(token.claims(), proof)?;
         }
         let key_id = token.key_id();
-        let inquiry = Inquiry::begin(view);
-        let found = inquiry.find_signer_and_key(&key_id, &token.claims().jti)?;
+        let validation = Validation::begin(view);
+        let found = validation.find_signer_and_key(&key_id, &token.claims().jti)?;
         let Some((signer, key)) = found else {
             let facts = Facts::of(key_id, token.claims());
-            let unknown = inquiry.conclude(&facts, None, expected.limits, clock);
+            let unknown = validation.conclude(&facts, None, expected.limits, clock);
             return Err(unknown.err().unwrap_or(Denial::Stale));
         };
         let claims = token.verify(key).map_err(|_| Reason::BadSignature)?;
         Ok(Self {
-            inquiry,
+            validation,
             signer,
             signed: SignedToken { key_id, claims },
         })
@@ -150,7 +152,7 @@ impl<'v> CheckedToken<'v> {
     /// Whether the token is valid.
     pub(crate) fn conclude(&self, limits: Limits, clock: &impl Clock) -> Result<Standing, Denial> {
         let facts = Facts::of(self.signed.key_id, &self.signed.claims);
-        self.inquiry
+        self.validation
             .conclude(&facts, Some(&self.signer), limits, clock)
     }
 

@@ -67,7 +67,7 @@ struct Text {
 }
 
 /// A borrowed lookup key for the token cache.
-struct Sought<'t> {
+struct LookupKey<'t> {
     signature: SignatureHash,
     whole: &'t str,
 }
@@ -83,7 +83,7 @@ impl Hash for Text {
     }
 }
 
-impl Hash for Sought<'_> {
+impl Hash for LookupKey<'_> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.signature.hash(state);
     }
@@ -92,7 +92,7 @@ impl Hash for Sought<'_> {
 /// Compares the signature hashes first, because the text comparison is not constant-time and the
 /// table also probes near matches. Only a caller that already has a token's signature reaches the
 /// text comparison.
-impl Equivalent<Text> for Sought<'_> {
+impl Equivalent<Text> for LookupKey<'_> {
     fn equivalent(&self, stored: &Text) -> bool {
         self.signature == stored.signature && *self.whole == **stored.whole
     }
@@ -236,7 +236,7 @@ impl SignedTokens {
     ///
     /// The text is not a well-formed token.
     pub fn read<'t>(&self, token: &'t str) -> Result<Presented<'t>, Malformed> {
-        let sought = Sought {
+        let sought = LookupKey {
             signature: self.signature_of(token),
             whole: token,
         };

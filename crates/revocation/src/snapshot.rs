@@ -16,7 +16,7 @@ impl View {
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         let serving = self.begin();
-        let handed_out = self.issuers.next_number();
+        let assigned = self.issuers.next_number();
         let mut changes = Vec::new();
 
         let mut highest_listed = None;
@@ -25,7 +25,7 @@ impl View {
             push_issuer(&mut changes, issuer);
             changes.extend(ids.into_iter().map(Change::TokenRevoked));
         }
-        let highest = handed_out
+        let highest = assigned
             .checked_sub(1)
             .and_then(|highest| u32::try_from(highest).ok())
             .map(IssuerNumber);

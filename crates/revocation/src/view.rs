@@ -7,7 +7,7 @@ use chancery_credential::{
 };
 
 use crate::clock::BootTime;
-use crate::freshness::{Freshness, LatestProof};
+use crate::freshness::{Freshness, LatestLease};
 use crate::issuers::{Found, Issuer, Issuers};
 use crate::memory::{Exclusive, Published};
 use crate::watermarks::Watermarks;
@@ -25,7 +25,7 @@ use crate::watermarks::Watermarks;
 #[derive(Debug)]
 pub struct View {
     lineage: Lineage,
-    pub(crate) freshness: LatestProof,
+    pub(crate) freshness: LatestLease,
     pub(crate) revision: Published,
     pub(crate) view_revision: Published,
     pub(crate) issuers: Issuers,
@@ -43,7 +43,7 @@ impl View {
     pub fn new(lineage: Lineage) -> Self {
         Self {
             lineage,
-            freshness: LatestProof::none(),
+            freshness: LatestLease::none(),
             revision: Published::new(0),
             view_revision: Published::new(0),
             issuers: Issuers::new(),

@@ -83,7 +83,7 @@ impl AgentActivity {
     pub(crate) fn call_signal(&self, kind: CallKind, now: u64) -> Option<Signal> {
         let calls = self.calls.as_deref()?;
         match kind {
-            CallKind::Accepted => signal::of_call_pace(calls, now),
+            CallKind::Accepted => signal::call_rate_signal(calls, now),
             CallKind::Refused => {
                 let refused = calls.probing.refused;
                 (refused >= signal::MANY_REFUSED).then_some(Signal::RefusedCalls { refused })
@@ -108,7 +108,10 @@ impl AgentActivity {
     /// Delegated calls count, because the throttle limits them too.
     #[must_use]
     pub fn usual_limit(&self, now: u64) -> u64 {
-        let calls: u64 = self.all_calls().map(|it| it.pace.usual_peak(now)).sum();
+        let calls: u64 = self
+            .all_calls()
+            .map(|calls| calls.pace.usual_peak(now))
+            .sum();
         calls.max(self.pace.usual_peak(now)).max(LOWEST_LIMIT)
     }
 
@@ -124,7 +127,7 @@ impl AgentActivity {
             reported: self.reported_period(pattern, reporting, now),
             ..CallEvidence::default()
         };
-        let called = self.all_calls().flat_map(|it| it.of(Kind::Audience));
+        let called = self.all_calls().flat_map(|calls| calls.of(Kind::Audience));
         for used in called.filter(|used| matches(pattern, &used.thing.name)) {
             evidence.calls = evidence.calls.saturating_add(used.minted);
             evidence.last_call = evidence.last_call.max(Some(used.last));

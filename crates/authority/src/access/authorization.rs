@@ -37,14 +37,14 @@ impl State {
         if meta.authorised_at >= revision {
             return Err(Rejection::new(Reason::AuthorisedAhead, meta.authorised_at));
         }
-        let roles = self.present_roles(stamped, now_ms)?;
+        let roles = self.authenticated_roles(stamped, now_ms)?;
         self.check_may_send(&stamped.command, &meta.actor, roles)?;
         self.check_restorer(&meta.actor, &stamped.command)?;
         if self.version() >= LIMITS_SINCE {
             self.check_limits(&meta.actor, &stamped.command, now_ms)?;
             self.check_pending_kept(&meta.actor, &stamped.command, now_ms)?;
         }
-        self.check_barred(stamped)
+        self.check_not_quarantined(stamped)
     }
 
     /// Checks that an actor with these roles may send the command in the current state.
@@ -62,7 +62,9 @@ impl State {
     /// Whether an actor may resume a subject.
     pub(crate) fn may_resume(&self, actor: &Actor, subject: &Subject) -> bool {
         let resume = Command::Resume(subject.clone());
-        let roles = self.operator_of(actor).map_or(Roles::NONE, |it| it.roles);
+        let roles = self
+            .operator_of(actor)
+            .map_or(Roles::NONE, |operator| operator.roles);
         self.check_may_send(&resume, actor, roles).is_ok()
             && self.check_restorer(actor, &resume).is_ok()
     }
@@ -88,7 +90,7 @@ impl State {
             let operation = self.operation_of(command);
             self.check_team(actor, operation, command, Self::owner_limit_by_rules)?;
             self.check_no_obstruction(&[actor, sender], command)?;
-            self.check_escapes(sender, command)?;
+            self.check_bypasses(sender, command)?;
         }
         self.check_limits(sender, command, self.calendar_ms())?;
         self.check_pending_kept(sender, command, self.calendar_ms())
@@ -147,7 +149,7 @@ impl State {
     /// could invalidate the tokens of others by expiring signing keys or raising the
     /// garbage-collection horizon. A tick grants nothing, and its stamp is one that any command
     /// would have. Without ticks log time would stand still for as long as such a node leads.
-    fn check_barred(&self, stamped: &Stamped) -> Result<(), Rejection> {
+    fn check_not_quarantined(&self, stamped: &Stamped) -> Result<(), Rejection> {
         let keeps_time = matches!(stamped.command, Command::Tick);
         match &stamped.meta.actor {
             Actor::Node(number)
@@ -161,7 +163,11 @@ impl State {
 
     /// The roles of the actor, after checking that it is registered, has proved a key of its own,
     /// and is neither expired nor suspended.
-    pub(crate) fn present_roles(&self, stamped: &Stamped, now_ms: u64) -> Result<Roles, Rejection> {
+    pub(crate) fn authenticated_roles(
+        &self,
+        stamped: &Stamped,
+        now_ms: u64,
+    ) -> Result<Roles, Rejection> {
         let meta = &stamped.meta;
         let refuse = |reason| Rejection::new(reason, &meta.actor);
         let unknown = || refuse(Reason::ActorUnknown);
@@ -207,7 +213,7 @@ impl State {
                 let platform = self.platform(name).ok_or_else(unknown)?;
                 match (&meta.evidence, &stamped.command) {
                     (Evidence::PlatformToken(_), Command::Suspend(subject))
-                        if !self.may_stop(platform, subject) =>
+                        if !self.provider_may_suspend(platform, subject) =>
                     {
                         Err(refuse(Reason::RoleMissing))
                     }
@@ -255,7 +261,8 @@ impl State {
                 _ => self.check_evidence(meta, &agent.keys),
             };
         };
-        let is_own = (self.present_instance(number)).is_some_and(|it| it.agent == agent.id);
+        let is_own =
+            (self.present_instance(number)).is_some_and(|instance| instance.agent == agent.id);
         if !is_own || enrols {
             return Err(Rejection::new(Reason::ActorKeyNotTheirs, &meta.actor));
         }
@@ -282,9 +289,14 @@ impl State {
 
     /// Whether an agent, one of its templates or one of its owners is suspended.
     pub(crate) fn is_agent_suspended(&self, id: &SpiffeId) -> bool {
-        let mut subjects = self.agent(id).into_iter().flat_map(|it| it.subjects());
+        let mut subjects = self
+            .agent(id)
+            .into_iter()
+            .flat_map(|agent| agent.subjects());
         self.is_suspended(&Subject::Agent(id.clone()))
-            || subjects.any(|it| !matches!(it, Subject::GrantSet(_)) && self.is_suspended(&it))
+            || subjects.any(|subject| {
+                !matches!(subject, Subject::GrantSet(_)) && self.is_suspended(&subject)
+            })
     }
 }
 

@@ -357,8 +357,11 @@ impl State {
         } = spec;
         let before = self.gateway(name);
         let mut gains = Vec::from_iter(before.is_none().then_some(Gain::Registration));
-        gains.extend(added(before.map_or(&[][..], |it| &it.keys), keys).map(Gain::Key));
-        let addresses = added(before.map_or(&[][..], |it| it.addresses()), addresses);
+        gains.extend(added(before.map_or(&[][..], |gateway| &gateway.keys), keys).map(Gain::Key));
+        let addresses = added(
+            before.map_or(&[][..], |gateway| gateway.addresses()),
+            addresses,
+        );
         gains.extend(addresses.map(|address| setting("address", address)));
         let grantee = Grantee::Gateway(name.clone());
         Effect { grantee, gains }
@@ -384,7 +387,7 @@ impl State {
 
     /// Without a budget there is no limit, so creating one gains nothing. `None` removes it.
     pub(crate) fn of_budget(&self, key: &BudgetKey, limit: Option<u64>) -> Effect {
-        let before = self.budget(key).map(|it| it.ledger.limit);
+        let before = self.budget(key).map(|budget| budget.ledger.limit);
         let raised = before.filter(|before| limit.is_none_or(|limit| limit > *before));
         let gain = raised.map(|before| {
             let after = limit.map_or_else(|| "unlimited".to_owned(), |it| it.to_string());

@@ -37,7 +37,7 @@ impl State {
             Command::SlowAgent { .. } if self.is_team(actor, Role::Responder) => {
                 let active = self
                     .findings()
-                    .filter(|it| it.is_throttling(now_ms))
+                    .filter(|finding| finding.is_throttling(now_ms))
                     .count();
                 return match active < MAX_TEAM_THROTTLES {
                     true => Ok(()),
@@ -64,7 +64,7 @@ impl State {
             let detached = self.detached_by(spec, is_update);
             let limit = (detached
                 .iter()
-                .find_map(|it| self.binding_limit(actor, it, now_ms)))
+                .find_map(|subject| self.binding_limit(actor, subject, now_ms)))
             .or_else(|| self.unlocked_throttle(actor, spec, now_ms));
             if let Some(limit) = limit {
                 return Err(Rejection::new(Reason::LimitBypassed, limit).of_agent(&spec.id));
@@ -96,8 +96,10 @@ impl State {
     }
 
     fn is_throttled(&self, subject: &Subject, now_ms: u64) -> bool {
-        let mut active = self.findings().filter(|it| it.is_throttling(now_ms));
-        matches!(subject, Subject::Agent(id) if active.any(|it| it.agent.as_ref() == Some(id)))
+        let mut active = self
+            .findings()
+            .filter(|finding| finding.is_throttling(now_ms));
+        matches!(subject, Subject::Agent(id) if active.any(|finding| finding.agent.as_ref() == Some(id)))
     }
 
     /// The subjects that cover an id now, and would not cover it with this registration.
@@ -107,7 +109,7 @@ impl State {
             // It takes the place of the agent that a template would create.
             subjects.extend(
                 self.templates_for(&spec.id)
-                    .flat_map(|it| self.covering(it)),
+                    .flat_map(|template| self.covering(template)),
             );
         }
         subjects.retain(|subject| match subject {
@@ -120,7 +122,10 @@ impl State {
 
     /// The subjects that cover an agent, or that limited it when it was removed.
     fn covering<'a>(&'a self, id: &'a SpiffeId) -> impl Iterator<Item = Subject> + 'a {
-        let registered = self.agent(id).into_iter().flat_map(|it| it.subjects());
+        let registered = self
+            .agent(id)
+            .into_iter()
+            .flat_map(|agent| agent.subjects());
         let linked = self.links_to(&Linked::limited(id)).cloned();
         registered.chain(linked).chain([Subject::Agent(id.clone())])
     }
@@ -129,12 +134,12 @@ impl State {
     fn unlocked_throttle(&self, actor: &Actor, spec: &AgentSpec, now_ms: u64) -> Option<String> {
         let responder = self
             .operator_of(actor)
-            .filter(|it| it.roles.contains(Role::Responder))?;
+            .filter(|operator| operator.roles.contains(Role::Responder))?;
         let (subject, own) = (
             Subject::Agent(spec.id.clone()),
             self.owner_limit(responder, Role::Responder),
         );
-        let unlocks = own.iter().any(|it| spec.terms.owners.contains(it))
+        let unlocks = own.iter().any(|owner| spec.terms.owners.contains(owner))
             && self.is_throttled(&subject, now_ms)
             && !self.may_resume(actor, &subject);
         unlocks.then(|| "its throttle".to_owned())
@@ -149,12 +154,14 @@ impl State {
         {
             return Ok(());
         }
-        let effect = self.on_agent(self.agent(&spec.id).map(|it| &it.spec), spec);
+        let effect = self.on_agent(self.agent(&spec.id).map(|agent| &agent.spec), spec);
         let relaxed = effect.gains.iter().find_map(|gain| match gain {
             Gain::Rate(_) => Some("from another registrar a higher rate"),
             Gain::Expiry(_) => Some("from another registrar a later expiry"),
             _ => None,
         });
-        relaxed.map_or(Ok(()), |it| Err(Rejection::new(Reason::GrantNotShared, it)))
+        relaxed.map_or(Ok(()), |what| {
+            Err(Rejection::new(Reason::GrantNotShared, what))
+        })
     }
 }

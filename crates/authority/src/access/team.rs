@@ -48,7 +48,9 @@ impl State {
             return operator.owners.clone();
         };
         let platform = self.platform(&signed_in.platform);
-        let rules = platform.into_iter().flat_map(|it| &it.spec.rules);
+        let rules = platform
+            .into_iter()
+            .flat_map(|provider| &provider.spec.rules);
         let matching = rules.filter(|rule| rule.mismatch(&signed_in.claims).is_none());
         let mut owners = BTreeSet::new();
         for given in matching.filter_map(|rule| rule.operators.as_deref()) {
@@ -63,13 +65,14 @@ impl State {
 
     /// Whether an actor is an operator who is limited to specific owners in this role.
     pub(crate) fn is_team(&self, actor: &Actor, role: Role) -> bool {
-        (self.operator_of(actor)).is_some_and(|it| !self.owner_limit(it, role).is_empty())
+        (self.operator_of(actor))
+            .is_some_and(|operator| !self.owner_limit(operator, role).is_empty())
     }
 
     /// Whether a grant set is shared with one of the owners.
     pub(crate) fn is_shared(&self, set: &GrantSetName, owners: &[OwnerName]) -> bool {
         (self.grant_set(set))
-            .is_some_and(|set| set.shared_with.iter().any(|it| owners.contains(it)))
+            .is_some_and(|set| set.shared_with.iter().any(|owner| owners.contains(owner)))
     }
 
     /// Checks that an operator has a role for the operation whose limit allows the command.
@@ -112,30 +115,30 @@ impl Team<'_> {
             Command::RegisterAgents(specs) => specs
                 .iter()
                 .try_for_each(|spec| self.check_registration(spec)),
-            Command::RemoveAgent(id) => self.check_whole(id),
-            Command::AddEnrolment(spec) => self.check_whole(&spec.agent),
+            Command::RemoveAgent(id) => self.check_has_all_owners(id),
+            Command::AddEnrolment(spec) => self.check_has_all_owners(&spec.agent),
             Command::KeepPublicKey(spki) => {
                 match self.state.holder(&KeyThumbprint::of_spki(spki)) {
-                    Some(Holder::Agent(id)) => self.check_whole(&id),
+                    Some(Holder::Agent(id)) => self.check_has_all_owners(&id),
                     _ => Err(self.outside("the key")),
                 }
             }
             Command::EndInstance(number) => match self.state.instance(*number) {
-                Some(instance) => self.check_stop(&instance.agent),
+                Some(instance) => self.check_owners_for_role(&instance.agent),
                 None => Err(self.outside(number.subject())),
             },
             Command::RevokeToken {
                 agent: Some(id), ..
-            } => self.check_stop(id),
+            } => self.check_owners_for_role(id),
             Command::Suspend(Subject::Agent(id)) if self.had_until_expiry(id) => Ok(()),
             Command::Suspend(subject)
             | Command::Resume(subject)
             | Command::RevokeTokens(subject) => self.check_subject(subject),
-            Command::SlowAgent { agent, .. } => self.check_shared(agent),
+            Command::SlowAgent { agent, .. } => self.check_has_any_owner(agent),
             Command::CloseFinding { number, .. } => {
                 let finding = self.state.finding(*number);
                 match finding.and_then(|finding| finding.agent.as_ref()) {
-                    Some(agent) => self.check_shared(agent),
+                    Some(agent) => self.check_has_any_owner(agent),
                     None => Err(self.outside(format_args!("finding:{number}"))),
                 }
             }
@@ -171,7 +174,7 @@ impl Team<'_> {
 
     fn had_until_expiry(&self, id: &SpiffeId) -> bool {
         let mut owners = self.state.links_to(&Linked::expired(id));
-        owners.any(|it| matches!(it, Subject::Owner(owner) if self.has(owner)))
+        owners.any(|subject| matches!(subject, Subject::Owner(owner) if self.has(owner)))
     }
 
     fn has_all(&self, owners: &[OwnerName]) -> bool {
@@ -179,7 +182,7 @@ impl Team<'_> {
     }
 
     /// Checks that the team has all of the agent's owners, which is required to change it.
-    fn check_whole(&self, id: &SpiffeId) -> Result<(), Rejection> {
+    fn check_has_all_owners(&self, id: &SpiffeId) -> Result<(), Rejection> {
         let agent = self.state.agent(id);
         match agent.is_some_and(|agent| self.has_all(&agent.terms.owners)) {
             true => Ok(()),
@@ -188,9 +191,9 @@ impl Team<'_> {
     }
 
     /// Checks that the team has at least one of the agent's owners, which is enough to suspend it.
-    fn check_shared(&self, id: &SpiffeId) -> Result<(), Rejection> {
+    fn check_has_any_owner(&self, id: &SpiffeId) -> Result<(), Rejection> {
         let agent = self.state.agent(id);
-        match agent.is_some_and(|agent| agent.terms.owners.iter().any(|it| self.has(it))) {
+        match agent.is_some_and(|agent| agent.terms.owners.iter().any(|owner| self.has(owner))) {
             true => Ok(()),
             false => Err(self.outside(format_args!("agent:{id}"))),
         }
@@ -198,16 +201,16 @@ impl Team<'_> {
 
     /// Checks a command that both roles may send: a responder needs one of the agent's owners, a
     /// registrar all of them.
-    fn check_stop(&self, id: &SpiffeId) -> Result<(), Rejection> {
+    fn check_owners_for_role(&self, id: &SpiffeId) -> Result<(), Rejection> {
         match self.role == Role::Responder {
-            true => self.check_shared(id),
-            false => self.check_whole(id),
+            true => self.check_has_any_owner(id),
+            false => self.check_has_all_owners(id),
         }
     }
 
     fn check_subject(&self, subject: &Subject) -> Result<(), Rejection> {
         match subject {
-            Subject::Agent(id) => self.check_shared(id),
+            Subject::Agent(id) => self.check_has_any_owner(id),
             Subject::Owner(owner) if self.has(owner) => Ok(()),
             Subject::GrantSet(name) => {
                 let number = chancery_credential::InstanceNumber::from_set_name(name);
@@ -216,9 +219,9 @@ impl Team<'_> {
                     Linked::InstanceOf(agent) => Some(agent),
                     _ => None,
                 });
-                let agent = instance.map(|it| &it.agent).or(former);
+                let agent = instance.map(|instance| &instance.agent).or(former);
                 match agent.filter(|_| self.state.grant_set(name).is_none()) {
-                    Some(agent) => self.check_shared(agent),
+                    Some(agent) => self.check_has_any_owner(agent),
                     None => Err(self.outside(subject)),
                 }
             }
@@ -229,7 +232,7 @@ impl Team<'_> {
     /// A team may limit its own agents and owners, but may not relax a limit.
     fn check_budget(&self, key: &BudgetKey, limit: u64) -> Result<(), Rejection> {
         match &key.subject {
-            BudgetSubject::Agent(id) => self.check_whole(id)?,
+            BudgetSubject::Agent(id) => self.check_has_all_owners(id)?,
             BudgetSubject::Owner(owner) if self.has(owner) => {}
             BudgetSubject::Owner(_) => return Err(self.outside(&key.subject)),
         }
@@ -243,7 +246,7 @@ impl Team<'_> {
     fn check_registration(&self, spec: &AgentSpec) -> Result<(), Rejection> {
         let former = self.state.agent(&spec.id);
         if former.is_some() {
-            self.check_whole(&spec.id)?;
+            self.check_has_all_owners(&spec.id)?;
         }
         if !self.has_all(&spec.terms.owners) {
             return Err(self.outside(format_args!("agent:{}", spec.id)));

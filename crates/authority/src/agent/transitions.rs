@@ -126,7 +126,7 @@ impl Transition<'_> {
         // Kept tokens do not name the new owners.
         let revokes = suspended
             || narrowed && !keep_tokens
-            || !(joined.into_iter()).all(|it| self.link_tokens(Subject::Owner(it), &spec.id));
+            || !(joined.into_iter()).all(|owner| self.link_tokens(Subject::Owner(owner), &spec.id));
         if revokes {
             self.revoke_tokens_of(Subject::Agent(spec.id.clone()));
             if only_grants {

@@ -150,8 +150,9 @@ impl State {
         let is_admin = |target: &&Arc<OperatorRecord>| {
             target.roles.contains(Role::Admin) && !has_ended(target.expires_at, now_ms / 1_000)
         };
-        named.is_some_and(|it| it.is_lasting_admin() && !actor.is_operator(&it.name))
-            || self.version() >= EFFECTS_SINCE && self.targets(actor, command).iter().any(is_admin)
+        named.is_some_and(|operator| {
+            operator.is_permanent_admin() && !actor.is_operator(&operator.name)
+        }) || self.version() >= EFFECTS_SINCE && self.targets(actor, command).iter().any(is_admin)
     }
 
     /// Rejects the approval of a command by the person who sent it, under any name.
@@ -175,12 +176,14 @@ impl State {
         stamped: &Stamped,
     ) -> Result<Stamped, Rejection> {
         let now_ms = self.now_with(stamped).calendar_ms();
-        let pending = self.pending(number).filter(|it| !it.has_ended(now_ms));
+        let pending = self
+            .pending(number)
+            .filter(|pending| !pending.has_ended(now_ms));
         let pending = pending.ok_or_else(|| Rejection::new(Reason::PendingUnknown, number))?;
         if pending.meta.actor == stamped.meta.actor {
             return Err(Rejection::new(Reason::PendingOwn, number));
         }
-        let roles = self.present_roles(stamped, now_ms)?;
+        let roles = self.authenticated_roles(stamped, now_ms)?;
         self.check_may_send(&pending.command, &stamped.meta.actor, roles)?;
         if self.version() >= LIMITS_SINCE {
             self.check_limits(&stamped.meta.actor, &pending.command, now_ms)?;
@@ -190,7 +193,8 @@ impl State {
             self.check_other_person(&stamped.meta.actor, pending)?;
             let operators = [&stamped.meta.actor, &pending.meta.actor];
             self.check_no_obstruction(&operators, &pending.command)?;
-            (operators.iter()).try_for_each(|it| self.check_leaves_approvers(it, pending))?;
+            (operators.iter())
+                .try_for_each(|operator| self.check_leaves_approvers(operator, pending))?;
         }
         // The target of a removal could otherwise void it by revoking the node that it came through.
         if !(has_effects && self.is_removal(&pending.meta.actor, &pending.command)) {
@@ -217,7 +221,9 @@ impl State {
         pending: &PendingRecord,
         now_ms: u64,
     ) -> Result<(), Rejection> {
-        let roles = self.operator_of(actor).map_or(Roles::NONE, |it| it.roles);
+        let roles = self
+            .operator_of(actor)
+            .map_or(Roles::NONE, |operator| operator.roles);
         if pending.meta.actor == *actor || roles.contains(Role::Admin) {
             return Ok(());
         }
@@ -238,28 +244,33 @@ impl State {
         }
         let overtaken = match command {
             Command::Decline(number) => {
-                return (self.pending(*number))
-                    .map_or(Ok(()), |it| self.check_may_decline(actor, it, now_ms));
+                return (self.pending(*number)).map_or(Ok(()), |pending| {
+                    self.check_may_decline(actor, pending, now_ms)
+                });
             }
             // Suspending or removing an agent is never blocked by a pending change.
             Command::Suspend(_) | Command::RemoveAgent(_) => return Ok(()),
-            _ => self.overtaken_by(command),
+            _ => self.superseded_by(command),
         };
         let new_keys = |actor, command| {
             let gains = self
                 .gains(actor, command)
                 .into_iter()
-                .flat_map(|it| it.gains);
+                .flat_map(|effect| effect.gains);
             gains.filter_map(|gain| match gain {
                 Gain::Key(key) => Some(key),
                 _ => None,
             })
         };
         let keys: BTreeSet<_> = new_keys(actor, command).collect();
-        for pending in self.all_pending().filter(|it| !it.has_ended(now_ms)) {
+        for pending in self
+            .all_pending()
+            .filter(|pending| !pending.has_ended(now_ms))
+        {
             let conflicts = overtaken.contains(&pending.number)
                 || !keys.is_empty()
-                    && new_keys(&pending.meta.actor, &pending.command).any(|it| keys.contains(&it));
+                    && new_keys(&pending.meta.actor, &pending.command)
+                        .any(|key| keys.contains(&key));
             if conflicts && self.check_may_decline(actor, pending, now_ms).is_err() {
                 return Err(Rejection::new(Reason::PendingConflict, pending.number));
             }
@@ -269,7 +280,8 @@ impl State {
 
     /// How many changes may be pending when this actor adds one.
     pub(crate) fn pending_capacity(&self, actor: &Actor) -> usize {
-        let is_admin = (self.operator_of(actor)).is_some_and(|it| it.roles.contains(Role::Admin));
+        let is_admin =
+            (self.operator_of(actor)).is_some_and(|operator| operator.roles.contains(Role::Admin));
         match self.version() >= LIMITS_SINCE && !is_admin && self.is_team(actor, Role::Registrar) {
             true => MAX_TEAM_PENDING,
             false => MAX_PENDING,
@@ -277,30 +289,31 @@ impl State {
     }
 
     /// The pending commands that `command` supersedes, because approving them would undo it.
-    pub(crate) fn overtaken_by(&self, command: &Command) -> Vec<Revision> {
+    pub(crate) fn superseded_by(&self, command: &Command) -> Vec<Revision> {
         if self.tables.pending.is_empty() {
             return Vec::new();
         }
         let changed = changed_by(command);
-        let is_overtaken = |pending: &&Arc<PendingRecord>| {
+        let is_superseded = |pending: &&Arc<PendingRecord>| {
             let own = changed_by(&pending.command);
             own.iter().any(|one| changed.contains(one))
                 || match command {
-                    Command::Suspend(subject) => self.gets_around(pending, subject),
+                    Command::Suspend(subject) => self.bypasses_suspension(pending, subject),
                     Command::RemoveOperator(name) if self.version() >= EFFECTS_SINCE => {
                         pending.meta.actor.is_operator(name)
                     }
                     _ => false,
                 }
         };
-        let overtaken = self.all_pending().filter(is_overtaken);
+        let overtaken = self.all_pending().filter(is_superseded);
         overtaken.map(|pending| pending.number).collect()
     }
 
     /// Whether a pending command, sent before `suspended` was suspended, would move an agent out of
     /// the suspension or give it a credential that works after the resumption.
-    fn gets_around(&self, earlier: &PendingRecord, suspended: &Subject) -> bool {
-        let gets_around = |grantee: &Grantee, gain: &Gain| match (grantee, gain, suspended) {
+    fn bypasses_suspension(&self, earlier: &PendingRecord, suspended: &Subject) -> bool {
+        let bypasses_suspension = |grantee: &Grantee, gain: &Gain| match (grantee, gain, suspended)
+        {
             (_, Gain::LeavesOwner(left), Subject::Owner(owner)) => left == owner,
             (_, Gain::LeavesGrantSet(left), Subject::GrantSet(set)) => left == set,
             (Grantee::Agent { id, .. }, Gain::EnrolmentSecret, _) => {
@@ -315,13 +328,17 @@ impl State {
         let effects = self.gains(&earlier.meta.actor, &earlier.command);
         self.version() >= SUSPENSIONS_DROP_SINCE
             && (is_own_secret
-                || (effects.iter())
-                    .any(|it| it.gains.iter().any(|gain| gets_around(&it.grantee, gain))))
+                || (effects.iter()).any(|effect| {
+                    effect
+                        .gains
+                        .iter()
+                        .any(|gain| bypasses_suspension(&effect.grantee, gain))
+                }))
     }
 
     /// Admins with no expiry date.
-    pub(crate) fn lasting_admins(&self) -> impl Iterator<Item = &Arc<OperatorRecord>> {
-        self.operators().filter(|it| it.is_lasting_admin())
+    pub(crate) fn permanent_admins(&self) -> impl Iterator<Item = &Arc<OperatorRecord>> {
+        self.operators().filter(|it| it.is_permanent_admin())
     }
 }
 

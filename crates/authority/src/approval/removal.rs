@@ -22,9 +22,10 @@ impl State {
         let signed_out = |platform: &PrincipalName, rules| self.signed_out_by(platform, rules);
         let mut targets = match command {
             Command::RemoveOperator(name) => Vec::from_iter(self.operator(name)),
-            Command::UpdateOperator(change) => {
-                Vec::from_iter(self.operator(&change.name).filter(|it| narrows(change, it)))
-            }
+            Command::UpdateOperator(change) => Vec::from_iter(
+                self.operator(&change.name)
+                    .filter(|operator| narrows(change, operator)),
+            ),
             Command::PutPlatform(spec) => signed_out(&spec.name, Some(spec)),
             Command::RemovePlatform(name) => signed_out(name, None),
             _ => Vec::new(),
@@ -49,7 +50,9 @@ impl State {
             && let Some(pending) = self.pending(*number)
             && self.is_removal(&pending.meta.actor, &pending.command)
         {
-            let roles = self.operator_of(actor).map_or(Roles::NONE, |it| it.roles);
+            let roles = self
+                .operator_of(actor)
+                .map_or(Roles::NONE, |operator| operator.roles);
             self.check_may_send(&pending.command, actor, roles)?;
         }
         self.check_no_obstruction(&[actor], command)
@@ -67,7 +70,7 @@ impl State {
             // Otherwise a stolen key could disable every approver, by asking for their removal.
             Command::RemoveOperator(_) | Command::RemovePlatform(_) => return Ok(()),
             _ => [
-                self.overtaken_by(command),
+                self.superseded_by(command),
                 self.losing_a_key_to(operators, command),
             ]
             .concat(),
@@ -77,7 +80,9 @@ impl State {
             let is_target = |it: &&Actor| targets.iter().any(|to| self.is_same_person(it, to));
             !pending.has_ended(self.calendar_ms()) && operators.iter().any(is_target)
         };
-        let mut dropped = dropped.into_iter().filter_map(|it| self.pending(it));
+        let mut dropped = dropped
+            .into_iter()
+            .filter_map(|number| self.pending(number));
         match dropped.find(is_obstructed) {
             Some(pending) => Err(Rejection::new(Reason::PendingRemoval, pending.number)),
             None => Ok(()),
@@ -96,13 +101,15 @@ impl State {
             let targets = self.targets(&pending.meta.actor, &pending.command);
             pending.number != change.number
                 && !pending.has_ended(self.calendar_ms())
-                && targets.iter().any(|it| self.is_same_person(operator, it))
+                && targets
+                    .iter()
+                    .any(|target| self.is_same_person(operator, target))
         };
         let against: Vec<_> = self.all_pending().filter(is_against).collect();
         let is_bystander = |admin: &&Arc<OperatorRecord>| {
-            admin.is_lasting_admin()
+            admin.is_permanent_admin()
                 && !operator.is_operator(&admin.name)
-                && !(against.iter()).any(|it| it.meta.actor.is_operator(&admin.name))
+                && !(against.iter()).any(|pending| pending.meta.actor.is_operator(&admin.name))
         };
         let targets = self.targets(&change.meta.actor, &change.command);
         match against.first().filter(|_| targets.iter().any(is_bystander)) {
@@ -114,7 +121,9 @@ impl State {
     /// The pending changes that give an operator a key which this command would take first.
     fn losing_a_key_to(&self, operators: &[&Actor], command: &Command) -> Vec<Revision> {
         let sender = operators.last().filter(|_| !self.tables.pending.is_empty());
-        let effects = sender.into_iter().flat_map(|it| self.gains(it, command));
+        let effects = sender
+            .into_iter()
+            .flat_map(|sender| self.gains(sender, command));
         let gains: Vec<_> = effects.flat_map(|effect| effect.gains).collect();
         let losing = self.all_pending().filter(|pending| match &pending.command {
             Command::UpdateOperator(change) => {
@@ -136,7 +145,7 @@ fn narrows(change: &OperatorChange, before: &OperatorRecord) -> bool {
     } = change;
     let has_fewer_owners = |owners: &Vec<_>| {
         let keeps_all =
-            !before.owners.is_empty() && before.owners.iter().all(|it| owners.contains(it));
+            !before.owners.is_empty() && before.owners.iter().all(|owner| owners.contains(owner));
         !owners.is_empty() && !keeps_all
     };
     !keys.removed.is_empty()

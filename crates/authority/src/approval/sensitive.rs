@@ -24,9 +24,11 @@ impl State {
     /// The view by which gains are classified at the wall clock time `now_ms`.
     #[must_use]
     pub fn sensitivity(&self, now_ms: u64) -> Sensitivity<'_> {
-        let pending = self.all_pending().filter(|it| !it.has_ended(now_ms));
+        let pending = self
+            .all_pending()
+            .filter(|pending| !pending.has_ended(now_ms));
         let pending = pending.filter(|_| self.version() >= EFFECTS_SINCE);
-        let pending: Vec<_> = pending.map(|it| &it.command).collect();
+        let pending: Vec<_> = pending.map(|pending| &pending.command).collect();
         let proposed = pending.iter().filter_map(|command| match command {
             Command::SetSettings(change) => change.sensitive.as_ref(),
             _ => None,
@@ -145,7 +147,9 @@ impl<'a> Sensitivity<'a> {
         }
         let ids = rule.agent.parse().into_iter().chain(rule.like.clone());
         let agents = ids.filter_map(|id: SpiffeId| self.state.agent(&id));
-        agents.flat_map(|it| self.grants_of(&it.terms)).collect()
+        agents
+            .flat_map(|agent| self.grants_of(&agent.terms))
+            .collect()
     }
 
     fn pending_terms<'b>(&'b self, id: &'b SpiffeId) -> impl Iterator<Item = &'b Arc<AgentTerms>> {

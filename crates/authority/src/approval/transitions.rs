@@ -29,8 +29,11 @@ impl Transition<'_> {
         if let Some(known) = self.state.all_pending().find(is_same) {
             return Ok(Answer::Pending(known.number));
         }
-        let ended = self.state.all_pending().filter(|it| it.has_ended(now_ms));
-        let ended: Vec<Revision> = ended.map(|it| it.number).collect();
+        let ended = self
+            .state
+            .all_pending()
+            .filter(|pending| pending.has_ended(now_ms));
+        let ended: Vec<Revision> = ended.map(|pending| pending.number).collect();
         let capacity = self.state.pending_capacity(&stamped.meta.actor);
         let is_full = self.state.all_pending().count() - ended.len() >= capacity;
         if is_full && !self.has_reserved_slot(stamped) {
@@ -52,10 +55,10 @@ impl Transition<'_> {
     /// cannot crowd it out.
     fn has_reserved_slot(&self, stamped: &Stamped) -> bool {
         let actor = &stamped.meta.actor;
-        let own = self.state.all_pending().filter(|it| {
-            it.meta.actor == *actor
-                && !it.has_ended(self.now.calendar_ms())
-                && self.state.is_removal(actor, &it.command)
+        let own = self.state.all_pending().filter(|pending| {
+            pending.meta.actor == *actor
+                && !pending.has_ended(self.now.calendar_ms())
+                && self.state.is_removal(actor, &pending.command)
         });
         self.has_effects()
             && self.state.is_removal(actor, &stamped.command)

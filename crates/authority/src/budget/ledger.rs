@@ -159,10 +159,10 @@ impl BudgetLedger {
     pub fn lease(&self, slice: u64, now_ms: u64) -> SliceLease {
         let usage = self.usage(now_ms);
         let slice = self.slices.iter().find(|it| it.id == slice);
-        let slice = slice.filter(|it| now_ms < self.resets_ms && !it.has_expired(now_ms));
+        let slice = slice.filter(|slice| now_ms < self.resets_ms && !slice.has_expired(now_ms));
         SliceLease {
-            size: slice.map(|it| it.size),
-            sequence: slice.map_or(0, |it| it.sequence),
+            size: slice.map(|slice| slice.size),
+            sequence: slice.map_or(0, |slice| slice.sequence),
             unleased: usage.left.saturating_sub(usage.leased),
             left: usage.left,
             resets_ms: usage.resets_ms,
@@ -181,24 +181,28 @@ impl BudgetLedger {
             self.settle_all();
         }
         self.settle(|slice| slice.has_expired(now_ms));
-        let former = self.slices.iter().find(|it| it.id == report.slice).copied();
+        let former = self
+            .slices
+            .iter()
+            .find(|slice| slice.id == report.slice)
+            .copied();
         if former.is_none() && !report.is_new
-            || report.sequence <= former.map_or(0, |it| it.sequence)
+            || report.sequence <= former.map_or(0, |slice| slice.sequence)
         {
             return;
         }
         let mut slice = Slice {
             id: report.slice,
             sequence: report.sequence,
-            size: former.map_or(0, |it| it.size),
-            spent: former.map_or(0, |it| it.spent).max(report.spent),
+            size: former.map_or(0, |slice| slice.size),
+            spent: former.map_or(0, |slice| slice.spent).max(report.spent),
             updated_ms: now_ms,
         };
         slice.size = match report.wanted <= slice.size {
             true => report.wanted,
             false => self.grown_size(&slice, report, gateways),
         };
-        match self.slices.iter_mut().find(|it| it.id == slice.id) {
+        match self.slices.iter_mut().find(|other| other.id == slice.id) {
             Some(former) => *former = slice,
             None => self.start(slice),
         }
@@ -219,24 +223,25 @@ impl BudgetLedger {
         let Some(remainder) = available.checked_sub(needed) else {
             return slice.size;
         };
-        let holders = others().filter(|it| !it.is_finished()).count() + 1;
+        let holders = others().filter(|other| !other.is_finished()).count() + 1;
         let share = remainder.div_ceil((gateways.max(holders) as u64).saturating_mul(2));
         (needed + share).min(report.wanted).max(slice.size)
     }
 
     fn start(&mut self, slice: Slice) {
         if self.slices.len() >= MAX_SLICES {
-            let oldest = (self.slices.iter()).min_by_key(|it| (!it.is_finished(), it.updated_ms));
-            let oldest = oldest.map(|it| it.id);
-            self.settle(|it| Some(it.id) == oldest);
+            let oldest =
+                (self.slices.iter()).min_by_key(|slice| (!slice.is_finished(), slice.updated_ms));
+            let oldest = oldest.map(|slice| slice.id);
+            self.settle(|slice| Some(slice.id) == oldest);
         }
         self.slices.push(slice);
     }
 
     fn settle(&mut self, is_over: impl Fn(&Slice) -> bool) {
-        let over = self.slices.iter().filter(|it| is_over(it));
+        let over = self.slices.iter().filter(|slice| is_over(slice));
         self.settled = (over.map(Slice::charge)).fold(self.settled, u64::saturating_add);
-        self.slices.retain(|it| !is_over(it));
+        self.slices.retain(|slice| !is_over(slice));
     }
 }
 

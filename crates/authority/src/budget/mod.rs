@@ -149,7 +149,7 @@ impl BudgetRecord {
         let connection = state.connection(self.key.connection.as_str());
         ensure(
             self.id <= state.revision()
-                && connection.is_some_and(|it| it.current.is_some())
+                && connection.is_some_and(|connection| connection.current.is_some())
                 && state.tables.budget_ids.get(&self.key) == Some(&self.id)
                 && self.ledger.period == self.key.period
                 && self.ledger.limit <= MAX_BUDGET_LIMIT
@@ -191,7 +191,8 @@ impl State {
     /// Whether an owner has any budget at a connection.
     pub(crate) fn has_owner_budget(&self, owner: &OwnerName, connection: &str) -> bool {
         let owner = BudgetSubject::Owner(owner.clone());
-        (self.connection(connection)).is_some_and(|it| self.has_budget_at(&owner, &it.name))
+        (self.connection(connection))
+            .is_some_and(|connection| self.has_budget_at(&owner, &connection.name))
     }
 
     /// Whether an agent or an owner has a budget of its own at any connection.
@@ -202,7 +203,7 @@ impl State {
             Subject::Owner(name) => BudgetSubject::Owner(name.clone()),
             Subject::GrantSet(_) | Subject::Everything => return false,
         };
-        (self.connections()).any(|it| self.has_budget_at(&subject, &it.name))
+        (self.connections()).any(|connection| self.has_budget_at(&subject, &connection.name))
     }
 
     fn has_budget_at(&self, subject: &BudgetSubject, connection: &ConnectionName) -> bool {

@@ -27,7 +27,7 @@ impl Transition<'_> {
             return refuse(Reason::BudgetInvalid, "its limit is above 10^15");
         }
         let connection = self.state.connection(key.connection.as_str());
-        let Some(connection) = connection.and_then(|it| it.current.as_ref()) else {
+        let Some(connection) = connection.and_then(|connection| connection.current.as_ref()) else {
             return refuse(Reason::ConnectionUnknown, &key.connection);
         };
         if key.unit == BudgetUnit::Tokens && !connection.spec.mcp_path.is_empty() {
@@ -121,22 +121,23 @@ impl Transition<'_> {
     /// A finding's number is its revision, so the budgets of one command share one.
     fn raise_budget_finding(&mut self, budgets: &[Arc<BudgetRecord>]) {
         let now_ms = self.now.calendar_ms();
-        let own = || (self.state.findings()).filter(|it| *it.signal == *BUDGET_SIGNAL);
+        let own = || (self.state.findings()).filter(|finding| *finding.signal == *BUDGET_SIGNAL);
         let over = match own().count() >= MAX_BUDGET_FINDINGS {
             true => {
-                let oldest = own().min_by_key(|it| (it.closed.is_none(), it.number));
-                Vec::from_iter(oldest.map(|it| it.number))
+                let oldest = own().min_by_key(|finding| (finding.closed.is_none(), finding.number));
+                Vec::from_iter(oldest.map(|finding| finding.number))
             }
-            false => self.state.findings_over(now_ms),
+            false => self.state.findings_to_evict(now_ms),
         };
         for number in over {
             self.erase(RowKey::Finding(number));
         }
-        let subject = budgets.first().map(|it| &it.key.subject);
-        let agent = match subject.filter(|one| budgets.iter().all(|it| it.key.subject == **one)) {
-            Some(BudgetSubject::Agent(id)) => Some(id.clone()),
-            Some(BudgetSubject::Owner(_)) | None => None,
-        };
+        let subject = budgets.first().map(|budget| &budget.key.subject);
+        let agent =
+            match subject.filter(|one| budgets.iter().all(|budget| budget.key.subject == **one)) {
+                Some(BudgetSubject::Agent(id)) => Some(id.clone()),
+                Some(BudgetSubject::Owner(_)) | None => None,
+            };
         self.put(Row::Finding(Arc::new(FindingRecord {
             number: self.revision,
             what: describe(budgets, agent.is_none(), now_ms).into(),

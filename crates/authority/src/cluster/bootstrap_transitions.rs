@@ -70,7 +70,7 @@ impl Transition<'_> {
             keys.extend(own);
         }
         match operators.last() {
-            Some(last) if !operators.iter().any(OperatorSpec::is_lasting_admin) => {
+            Some(last) if !operators.iter().any(OperatorSpec::is_permanent_admin) => {
                 Err(Rejection::new(Reason::LastKeeper, &last.name))
             }
             _ => Ok(()),

@@ -35,7 +35,7 @@ const EPOCHS: u64 = 1 << 20;
 const NODES: u64 = 100;
 /// Maximum number of the previous cluster's nodes, newest first, that stay on record so that their
 /// issuing CAs are revoked. The rest of the table is left for new nodes.
-const MOST_FORMER_NODES: usize = MAX_NODES / 2;
+const MAX_PREVIOUS_NODES: usize = MAX_NODES / 2;
 
 impl Table {
     /// Whether a restore keeps this table's rows. The other tables describe credentials, secrets
@@ -105,7 +105,7 @@ impl State {
             opened_at_ms: self.log_time_ms(),
             emergency: false,
         }));
-        self.leave_alone(survivor, began);
+        self.remove_other_nodes(survivor, began);
         self.forget_runs();
         self.settle_budgets();
         // Log time does not advance until a node runs again. Every request to the previous cluster
@@ -145,8 +145,10 @@ impl State {
     }
 
     fn can_resume_cluster(&self, name: &PrincipalName) -> bool {
-        self.operator(name).is_some_and(|it| {
-            it.expires_at == 0 && it.roles.contains(Role::Responder) && it.owners.is_empty()
+        self.operator(name).is_some_and(|operator| {
+            operator.expires_at == 0
+                && operator.roles.contains(Role::Responder)
+                && operator.owners.is_empty()
         })
     }
 
@@ -167,7 +169,7 @@ impl State {
         };
         let is_reserved = matches!(command, Command::Resume(_))
             || (self.gains(actor, command).iter()).any(|effect| !effect.gains.is_empty())
-            || (self.targets(actor, command).iter()).any(|it| it.name == *restorer);
+            || (self.targets(actor, command).iter()).any(|target| target.name == *restorer);
         match is_reserved {
             true => Err(Rejection::new(Reason::RestoreNotResumed, restorer)),
             false => Ok(()),
@@ -176,7 +178,7 @@ impl State {
 
     /// Removes all nodes but the survivor. Those with an issuing CA stay on record, so that the root
     /// revokes its certificates.
-    fn leave_alone(&mut self, survivor: Option<NodeNumber>, began: Revision) {
+    fn remove_other_nodes(&mut self, survivor: Option<NodeNumber>, began: Revision) {
         let former: Vec<Arc<NodeRecord>> = self.nodes().rev().cloned().collect();
         for (count, node) in former.into_iter().enumerate() {
             let number = node.number;
@@ -189,7 +191,7 @@ impl State {
                 continue;
             }
             match self.issuing_ca(number).cloned() {
-                Some(ca) if count < MOST_FORMER_NODES => {
+                Some(ca) if count < MAX_PREVIOUS_NODES => {
                     self.put(Row::IssuingCa(Arc::new(IssuingCaRecord {
                         certificate: Box::default(),
                         is_void: true,
@@ -227,7 +229,8 @@ impl State {
 
     /// Counts all slices as spent: their gateways may have spent them since.
     fn settle_budgets(&mut self) {
-        let leased = (self.tables.budgets.values()).filter(|it| !it.ledger.slices.is_empty());
+        let leased =
+            (self.tables.budgets.values()).filter(|budget| !budget.ledger.slices.is_empty());
         for budget in leased.cloned().collect::<Vec<_>>() {
             let mut budget = BudgetRecord::clone(&budget);
             budget.ledger.settle_all();

@@ -22,7 +22,7 @@ const TOLERANCE_MS: u64 = 1_000;
 /// were sent a later time wait until the cluster wall clock reaches it.
 const SILENT_STEP_BACK_MS: u64 = 10_000;
 /// Maximum number of previous offsets that are kept.
-const MAX_FORMER: usize = 8;
+const MAX_PREVIOUS_OFFSETS: usize = 8;
 /// How long a previous clock offset delays the deletion of expired registrations, in milliseconds
 /// of log time. A registration is deleted only once it has expired under every recent offset, so a
 /// wall clock that runs ahead for days deletes nothing early.
@@ -91,7 +91,7 @@ impl CalendarRecord {
             |former: &FormerCalendar| former.ahead_ms.abs_diff(ahead_ms) > 2 * REQUEST_WINDOW_MS;
         let mut former: Vec<_> = self.former.to_vec();
         former.retain(|former| since(former) < GRACE_MS);
-        if former.len() >= MAX_FORMER {
+        if former.len() >= MAX_PREVIOUS_OFFSETS {
             let forgettable = (former.iter().enumerate())
                 .filter(|(_, former)| since(former) > 2 * REQUEST_WINDOW_MS || is_far(former))
                 .min_by_key(|(_, former)| former.ahead_ms);
@@ -201,7 +201,7 @@ mod tests {
         );
         let later = NOON_MS + 3 * REQUEST_WINDOW_MS;
         let next = followed(&calendar, later, later);
-        assert_eq!(next.former.len(), MAX_FORMER);
+        assert_eq!(next.former.len(), MAX_PREVIOUS_OFFSETS);
         assert!(
             next.offsets().any(|offset| offset == 0),
             "what ended longest ago stays"

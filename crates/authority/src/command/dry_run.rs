@@ -61,7 +61,7 @@ impl DryRun {
             ..Tables::default()
         };
         let (mut agents, mut keys) = (BTreeSet::new(), BTreeSet::new());
-        let pending = live.all_pending().map(|it| &it.command);
+        let pending = live.all_pending().map(|pending| &pending.command);
         for command in commands.iter().chain(pending) {
             referenced(
                 command,
@@ -73,7 +73,7 @@ impl DryRun {
         let rules = live
             .platforms()
             .chain(from.former_platforms.values())
-            .flat_map(|it| &it.spec.rules);
+            .flat_map(|provider| &provider.spec.rules);
         agents.extend(rules.filter_map(|rule| rule.like.clone()));
         let tables = &mut state.tables;
         for subject in from.suspensions.keys() {
@@ -95,10 +95,10 @@ impl DryRun {
                 Holder::Agent(id) => agents.extend([id.clone()]),
                 Holder::Instance(number) => {
                     let instance = live.instance(*number);
-                    agents.extend(instance.map(|it| it.agent.clone()));
+                    agents.extend(instance.map(|instance| instance.agent.clone()));
                     tables
                         .instances
-                        .extend(instance.map(|it| (*number, it.clone())));
+                        .extend(instance.map(|instance| (*number, instance.clone())));
                 }
                 Holder::Operator(_) | Holder::Service(_) | Holder::Node(_) => {}
             }
@@ -111,7 +111,7 @@ impl DryRun {
             }
             tables
                 .agents
-                .extend(live.agent(&id).map(|it| (id, it.clone())));
+                .extend(live.agent(&id).map(|agent| (id, agent.clone())));
         }
         Self {
             state,
@@ -131,7 +131,7 @@ impl DryRun {
         } = self;
         let roles = state
             .operator_of(&meta.actor)
-            .map_or(Roles::NONE, |it| it.roles);
+            .map_or(Roles::NONE, |operator| operator.roles);
         let stamp = Stamp {
             time_ms: state.log_time_ms(),
             calendar_ms: None,

@@ -31,7 +31,7 @@ use crate::bounds::LASTING_ISSUERS_SINCE;
 use crate::budget::{BudgetKey, SliceReport};
 use crate::connection::Connection;
 use crate::connection::gateway::{GATEWAYS_SINCE, GatewaySpec};
-use crate::finding::{FINDINGS_SINCE, FindingSpec, HOLDS_SINCE, Slowing};
+use crate::finding::{FINDINGS_SINCE, FindingSpec, IDLE_SUSPENSIONS_SINCE, Slowing};
 use crate::identity_provider::{PEOPLE_SINCE, PLATFORMS_SINCE, PlatformEnrolment, PlatformSpec};
 use crate::instance::{EXCLUSIVE_RUNS_SINCE, EnrolmentSpec, INSTANCES_SINCE, RUNS_SINCE};
 use crate::node::NodeSpec;
@@ -408,12 +408,12 @@ impl Command {
                 TRUST_DOMAINS_SINCE
             }
             Self::NoteRecords(_) => RECORDS_HEADS_SINCE,
-            Self::RaiseFinding(spec) if spec.hold => HOLDS_SINCE,
+            Self::RaiseFinding(spec) if spec.hold => IDLE_SUSPENSIONS_SINCE,
             Self::RaiseFinding(_) | Self::CloseFinding { .. } | Self::SlowAgent { .. } => {
                 FINDINGS_SINCE
             }
             Self::SetSettings(change) if change.is_about_approval() => APPROVALS_SINCE,
-            Self::SetSettings(change) if change.hold_idle_days.is_some() => HOLDS_SINCE,
+            Self::SetSettings(change) if change.hold_idle_days.is_some() => IDLE_SUSPENSIONS_SINCE,
             Self::SetSettings(change) if change.slow_on_alert.is_some() => FINDINGS_SINCE,
             Self::Approve(_) | Self::Decline(_) => APPROVALS_SINCE,
             Self::PutGateway(_)

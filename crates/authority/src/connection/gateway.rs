@@ -59,7 +59,9 @@ impl ServiceRecord {
     /// A gateway's addresses; none for a service.
     #[must_use]
     pub fn addresses(&self) -> &[String] {
-        self.gateway.as_ref().map_or(&[], |it| &it.addresses)
+        self.gateway
+            .as_ref()
+            .map_or(&[], |gateway| &gateway.addresses)
     }
 }
 
@@ -67,7 +69,10 @@ impl State {
     /// A gateway.
     #[must_use]
     pub fn gateway(&self, name: &PrincipalName) -> Option<&Arc<ServiceRecord>> {
-        self.tables.services.get(name).filter(|it| it.is_gateway())
+        self.tables
+            .services
+            .get(name)
+            .filter(|service| service.is_gateway())
     }
 
     /// Every gateway, in order.

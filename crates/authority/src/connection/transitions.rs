@@ -47,16 +47,18 @@ impl Transition<'_> {
                 audiences: Vec::new(),
                 keys: sorted(keys).into(),
             },
-            added_at: former.as_ref().map_or(self.revision, |it| it.added_at),
+            added_at: former
+                .as_ref()
+                .map_or(self.revision, |gateway| gateway.added_at),
             asked_ms,
             gateway: Some(GatewayTerms {
                 addresses: addresses.clone(),
             }),
         })));
         self.emit(Event::ServiceChanged(name.clone()));
-        let former_keys = former.iter().flat_map(|it| &it.keys);
+        let former_keys = former.iter().flat_map(|gateway| &gateway.keys);
         let lost: Vec<_> = former_keys
-            .filter(|it| !keys.contains(it))
+            .filter(|key| !keys.contains(key))
             .copied()
             .collect();
         if !lost.is_empty() {
@@ -92,7 +94,9 @@ impl Transition<'_> {
             }
             (Some(former), Some(at)) if former.changed_at == at => {
                 let (created_at, former) = (former.created_at, former.current.clone());
-                former.map_or(Ok(()), |it| self.replace_spec(&it.spec, &connection.spec))?;
+                former.map_or(Ok(()), |previous| {
+                    self.replace_spec(&previous.spec, &connection.spec)
+                })?;
                 created_at
             }
             (None, None) => {
@@ -153,7 +157,7 @@ impl Transition<'_> {
     /// name.
     pub(crate) fn remove_connection(&mut self, name: &ConnectionName) -> Result<Answer, Rejection> {
         let record = self.state.connection(name.as_str());
-        let Some(record) = record.filter(|it| it.current.is_some()) else {
+        let Some(record) = record.filter(|connection| connection.current.is_some()) else {
             return refuse(Reason::ConnectionUnknown, name);
         };
         let created_at = record.created_at;

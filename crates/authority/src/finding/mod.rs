@@ -18,23 +18,23 @@ use crate::state::validate::{Broken, ensure};
 /// The first cluster version with findings.
 pub const FINDINGS_SINCE: u32 = 9;
 /// The first cluster version in which nodes can suspend idle agents.
-pub const HOLDS_SINCE: u32 = 10;
+pub const IDLE_SUSPENSIONS_SINCE: u32 = 10;
 /// Maximum number of stored findings. The oldest are evicted, closed ones first.
 pub const MAX_FINDINGS: usize = 1_024;
 /// Longest sentence of a finding, in bytes.
 pub const MAX_FINDING_BYTES: usize = 1_024;
 /// Maximum number of agents that are throttled automatically per hour. More may be a false alarm,
 /// so they are left to an operator.
-pub const MAX_SLOWED_AN_HOUR: usize = 5;
+pub const MAX_AUTO_THROTTLES_PER_HOUR: usize = 5;
 /// Lower and upper bounds of the daily limit on suspensions of idle agents.
-const FEWEST_HELD_A_DAY: usize = 5;
-const MOST_HELD_A_DAY: usize = 50;
+const MIN_IDLE_SUSPENSIONS_PER_DAY: usize = 5;
+const MAX_IDLE_SUSPENSIONS_PER_DAY: usize = 50;
 /// Shortest time for which an agent is throttled, in milliseconds: a minute.
-pub const SHORTEST_SLOWING_MS: u64 = 60_000;
+pub const MIN_THROTTLE_MS: u64 = 60_000;
 /// Longest time for which an agent is throttled, in milliseconds: a week.
-pub const LONGEST_SLOWING_MS: u64 = 7 * DAY_MS;
+pub const MAX_THROTTLE_MS: u64 = 7 * DAY_MS;
 /// The signal name of the finding that records an operator's manual throttle.
-pub const SLOWED_BY_OPERATOR: &str = "slowed";
+pub const MANUAL_THROTTLE_SIGNAL: &str = "slowed";
 /// The signal name of findings about idle agents.
 pub const IDLE: &str = "idle";
 
@@ -42,13 +42,13 @@ const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 /// How long a finding that was closed as safe is suppressed, unless it recurs with twice the
 /// strength.
-const SAFE_MS: u64 = 7 * DAY_MS;
+const SAFE_SUPPRESSION_MS: u64 = 7 * DAY_MS;
 /// A fleet-wide finding replaces the single-agent findings raised within this time before it.
-const TOGETHER_MS: u64 = 600_000;
+const FLEET_MERGE_WINDOW_MS: u64 = 600_000;
 const KEPT_MS: u64 = 90 * DAY_MS;
 /// How long an idle finding that was closed as safe is suppressed. Over a year, for agents that run
 /// annually.
-const SEASONAL_MS: u64 = 400 * DAY_MS;
+const IDLE_SUPPRESSION_MS: u64 = 400 * DAY_MS;
 
 /// An anomaly that a node detected.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,9 +129,9 @@ impl FindingSpec {
         let is_sound = !self.signal.is_empty()
             && self.signal.len() <= 32
             && self.what.len() <= MAX_FINDING_BYTES
-            && self.slow.is_none_or(|slow| {
-                (SHORTEST_SLOWING_MS..=LONGEST_SLOWING_MS).contains(&slow.lasts_ms)
-            });
+            && self
+                .slow
+                .is_none_or(|slow| (MIN_THROTTLE_MS..=MAX_THROTTLE_MS).contains(&slow.lasts_ms));
         match is_sound {
             true => Ok(()),
             false => Err(Rejection::new(Reason::FindingInvalid, &self.signal)),
@@ -152,9 +152,9 @@ impl FindingRecord {
     /// How long the same finding is suppressed after this one was closed.
     fn quiet_ms(&self, closed: ClosedFinding) -> u64 {
         match (&*self.signal, closed.safe) {
-            (IDLE, true) => SEASONAL_MS,
+            (IDLE, true) => IDLE_SUPPRESSION_MS,
             (IDLE, false) => KEPT_MS,
-            (_, true) => SAFE_MS,
+            (_, true) => SAFE_SUPPRESSION_MS,
             (_, false) => HOUR_MS,
         }
     }
@@ -165,7 +165,8 @@ impl FindingRecord {
         match self.closed {
             None => age_ms >= KEPT_MS,
             Some(closed) => {
-                now_ms.saturating_sub(closed.at_ms) >= self.quiet_ms(closed).max(SAFE_MS)
+                now_ms.saturating_sub(closed.at_ms)
+                    >= self.quiet_ms(closed).max(SAFE_SUPPRESSION_MS)
             }
         }
     }
@@ -177,14 +178,15 @@ impl FindingRecord {
             && self.closed.is_none()
             && self.held_ms.is_none()
             && self.signal == fleet.signal
-            && now_ms.saturating_sub(self.raised_ms) < TOGETHER_MS
+            && now_ms.saturating_sub(self.raised_ms) < FLEET_MERGE_WINDOW_MS
     }
 
     pub(crate) fn is_throttling(&self, now_ms: u64) -> bool {
-        self.slowed.is_some_and(|it| it.until_ms > now_ms)
+        self.slowed
+            .is_some_and(|throttle| throttle.until_ms > now_ms)
     }
 
-    pub(crate) fn was_slowed_by_nodes(&self, now_ms: u64) -> bool {
+    pub(crate) fn was_auto_throttled(&self, now_ms: u64) -> bool {
         (self.slowed_by_nodes_ms).is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < HOUR_MS)
     }
 
@@ -247,13 +249,13 @@ impl State {
     }
 
     /// The findings to drop: those past their retention period, or evicted to fit a new one.
-    pub(crate) fn findings_over(&self, now_ms: u64) -> Vec<Revision> {
+    pub(crate) fn findings_to_evict(&self, now_ms: u64) -> Vec<Revision> {
         // Dropping a finding lifts its throttle.
         let is_needed =
             |it: &FindingRecord| self.version() >= LIMITS_SINCE && it.is_throttling(now_ms);
         let over = self
             .findings()
-            .filter(|it| it.is_past(now_ms) && !is_needed(it));
+            .filter(|finding| finding.is_past(now_ms) && !is_needed(finding));
         let mut over: Vec<Revision> = over.map(|known| known.number).collect();
         if self.findings().len() >= MAX_FINDINGS + over.len() {
             // Evict closed idle findings late, because they keep rarely used agents from being
@@ -286,7 +288,8 @@ impl State {
     pub fn idle_suspensions_left(&self, now_ms: u64) -> usize {
         let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) < DAY_MS;
         let held = (self.findings()).filter(|known| known.held_ms.is_some_and(is_recent));
-        let most = (self.agent_count() / 100).clamp(FEWEST_HELD_A_DAY, MOST_HELD_A_DAY);
+        let most = (self.agent_count() / 100)
+            .clamp(MIN_IDLE_SUSPENSIONS_PER_DAY, MAX_IDLE_SUSPENSIONS_PER_DAY);
         most.saturating_sub(held.count())
     }
 
@@ -303,7 +306,8 @@ impl State {
     pub fn slowed(&self) -> BTreeMap<SpiffeId, Vec<Slowed>> {
         let mut all = BTreeMap::<_, Vec<Slowed>>::new();
         let open = self.findings().filter(|finding| finding.closed.is_none());
-        for (agent, slowed) in open.filter_map(|it| it.agent.clone().zip(it.slowed)) {
+        for (agent, slowed) in open.filter_map(|finding| finding.agent.clone().zip(finding.slowed))
+        {
             all.entry(agent).or_default().push(slowed);
         }
         all

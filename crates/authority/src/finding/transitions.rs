@@ -7,8 +7,8 @@ use chancery_credential::{Revision, SpiffeId, Subject};
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::finding::{
-    ClosedFinding, FindingRecord, FindingSpec, IDLE, MAX_FINDINGS, MAX_SLOWED_AN_HOUR,
-    SLOWED_BY_OPERATOR, Slowed, Slowing,
+    ClosedFinding, FindingRecord, FindingSpec, IDLE, MANUAL_THROTTLE_SIGNAL,
+    MAX_AUTO_THROTTLES_PER_HOUR, MAX_FINDINGS, Slowed, Slowing,
 };
 use crate::state::row::{Row, RowKey};
 use crate::transition::Transition;
@@ -36,8 +36,8 @@ impl Transition<'_> {
         }
         let held_ms = held.map(|_| now_ms);
         let is_slowing = self.state.settings().is_some_and(|it| it.slow_on_alert);
-        let slowed = (self.state.findings()).filter(|known| known.was_slowed_by_nodes(now_ms));
-        let may_slow = is_slowing && slowed.count() < MAX_SLOWED_AN_HOUR;
+        let slowed = (self.state.findings()).filter(|known| known.was_auto_throttled(now_ms));
+        let may_slow = is_slowing && slowed.count() < MAX_AUTO_THROTTLES_PER_HOUR;
         self.put_finding(spec, spec.slow.filter(|_| may_slow), true, held_ms);
         Ok(Answer::Nothing)
     }
@@ -53,7 +53,7 @@ impl Transition<'_> {
         }
         let spec = FindingSpec {
             agent: Some(agent.clone()),
-            signal: SLOWED_BY_OPERATOR.into(),
+            signal: MANUAL_THROTTLE_SIGNAL.into(),
             is_alert: false,
             what: "is slowed by an operator".into(),
             strength: 0,
@@ -87,7 +87,7 @@ impl Transition<'_> {
     }
 
     /// Lifts the throttles of a resumed agent. Its findings stay open.
-    pub(crate) fn end_slowing(&mut self, agent: &SpiffeId) {
+    pub(crate) fn lift_throttles(&mut self, agent: &SpiffeId) {
         let is_of = |known: &&Arc<FindingRecord>| {
             known.agent.as_ref() == Some(agent) && known.slowed.is_some()
         };
@@ -103,7 +103,7 @@ impl Transition<'_> {
 
     /// Exempts a resumed agent from idle suspension for a while, since an operator evidently needs
     /// it.
-    pub(crate) fn end_idleness(&mut self, agent: &SpiffeId) {
+    pub(crate) fn exempt_from_idle_suspension(&mut self, agent: &SpiffeId) {
         if self
             .state
             .settings()
@@ -120,7 +120,7 @@ impl Transition<'_> {
             .and_then(|known| known.closed)
             .is_some_and(|closed| closed.safe);
         let number = known.as_ref().map_or(self.revision, |known| known.number);
-        if is_safe || self.state.finding(number).is_none() && !self.is_room_for_finding() {
+        if is_safe || self.state.finding(number).is_none() && !self.has_capacity_for_finding() {
             return;
         }
         let resumed = FindingRecord {
@@ -140,7 +140,7 @@ impl Transition<'_> {
         self.emit(Event::FindingsChanged);
     }
 
-    fn is_room_for_finding(&self) -> bool {
+    fn has_capacity_for_finding(&self) -> bool {
         self.state.findings().len() < MAX_FINDINGS
     }
 
@@ -187,7 +187,7 @@ impl Transition<'_> {
         let covered = self
             .state
             .findings()
-            .filter(|it| it.is_covered_by(spec, now_ms));
+            .filter(|finding| finding.is_covered_by(spec, now_ms));
         for covered in covered.cloned().collect::<Vec<_>>() {
             self.put(Row::Finding(Arc::new(FindingRecord {
                 closed: Some(ClosedFinding {
@@ -198,7 +198,7 @@ impl Transition<'_> {
                 ..(*covered).clone()
             })));
         }
-        for number in self.state.findings_over(now_ms) {
+        for number in self.state.findings_to_evict(now_ms) {
             if number != record.number {
                 self.erase(RowKey::Finding(number));
             }

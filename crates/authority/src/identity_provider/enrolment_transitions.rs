@@ -59,7 +59,7 @@ impl Transition<'_> {
         let former_sets = source.into_iter().flat_map(|source| {
             let claims = &enrolment.claims;
             let mut sets =
-                (self.state).suspensions_under_former_rules(&platform, claims, Some(&source.id));
+                (self.state).suspensions_under_previous_rules(&platform, claims, Some(&source.id));
             sets.retain(|set| !source.subjects().any(|own| own == *set));
             sets
         });
@@ -80,7 +80,7 @@ impl Transition<'_> {
             None => InstanceNumber(self.revision.0),
         };
         if let Some(workload) = &workload {
-            self.make_room_in(workload);
+            self.evict_oldest_instance(workload);
         }
         self.put(Row::PlatformToken(Arc::new(PlatformTokenRecord {
             token: *token,
@@ -114,14 +114,17 @@ impl Transition<'_> {
     ) -> Result<(), Rejection> {
         let state = &*self.state;
         let mut instances = workload.into_iter().flat_map(|workload| {
-            let present = state.instances_in(&workload).map(|it| it.number.subject());
+            let present = state
+                .instances_in(&workload)
+                .map(|instance| instance.number.subject());
             present.chain(state.links_to(&Linked::Workload(workload)).cloned())
         });
-        let is_taken = |set: &_| source.is_some_and(|it| state.terms_bypass(set, &it.terms));
+        let is_taken = |set: &_| source.is_some_and(|agent| state.terms_bypass(set, &agent.terms));
         let source = source.map(|agent| &agent.id);
         let (subject, why) = match instances.find(|subject| state.is_suspended(subject)) {
             Some(subject) => (subject, "which belongs to the same pod or job"),
-            None => match state.suspension_under_former_rules(platform, claims, source, is_taken) {
+            None => match state.suspension_under_previous_rules(platform, claims, source, is_taken)
+            {
                 Some(subject) => (
                     subject,
                     "which included this workload before the identity provider's rules changed",
@@ -134,7 +137,7 @@ impl Transition<'_> {
     }
 
     /// Evicts the oldest instance of a pod or job that has reached its instance limit.
-    fn make_room_in(&mut self, workload: &SecretHash) {
+    fn evict_oldest_instance(&mut self, workload: &SecretHash) {
         let is_full = self.state.instances_in(workload).count() >= MAX_WORKLOAD_INSTANCES;
         let oldest = self.state.instances_in(workload).next().cloned();
         if let Some(oldest) = oldest.filter(|_| is_full) {
@@ -154,7 +157,8 @@ impl Transition<'_> {
             let agent = self.state.agent(id);
             agent.is_none_or(|agent| agent.templates.is_empty() && agent.is_copy_of(template))
         };
-        let Some(template) = template.filter(|it| self.has_effects() && is_new(it)) else {
+        let Some(template) = template.filter(|template| self.has_effects() && is_new(template))
+        else {
             return Ok(Box::default());
         };
         if self.state.is_agent_suspended(&template.id) {
@@ -181,7 +185,9 @@ impl Transition<'_> {
             templates,
             ..AgentRecord::clone(agent)
         };
-        if !(adopted.templates.iter()).all(|it| self.link_tokens(Subject::Agent(it.clone()), id)) {
+        if !(adopted.templates.iter())
+            .all(|template| self.link_tokens(Subject::Agent(template.clone()), id))
+        {
             self.revoke_tokens_of(Subject::Agent(id.clone()));
         }
         self.put_agent(adopted);
@@ -212,9 +218,9 @@ impl Transition<'_> {
                 .state
                 .agent(id)
                 .into_iter()
-                .flat_map(|it| &it.templates);
+                .flat_map(|agent| &agent.templates);
             let mut subjects = templates.chain([id]).cloned().map(Subject::Agent);
-            let cause = subjects.find(|it| self.state.is_suspended(it));
+            let cause = subjects.find(|subject| self.state.is_suspended(subject));
             let cause = || cause.unwrap_or_else(|| Subject::Agent(id.clone()));
             suspended.then(|| Rejection::new(Reason::ActorSuspended, cause()))
         };
@@ -251,7 +257,7 @@ impl Transition<'_> {
     }
 
     /// Keeps the token that enrolled this instance, which is gone, from enrolling another one.
-    pub(crate) fn bar_token_of_former(&mut self, number: InstanceNumber) {
+    pub(crate) fn block_provider_token_of_removed(&mut self, number: InstanceNumber) {
         let mut tokens = self.state.tables.platform_tokens.values();
         let used = tokens.find(|used| used.instance == number);
         if let Some(used) = used.map(|used| PlatformTokenRecord::clone(used)) {
@@ -264,7 +270,7 @@ impl Transition<'_> {
     }
 
     /// Keeps the token of an instance from enrolling another one.
-    pub(crate) fn bar_token_of(&mut self, instance: &InstanceRecord) {
+    pub(crate) fn block_provider_token(&mut self, instance: &InstanceRecord) {
         let token = instance.platform_token.as_ref();
         let used = token.and_then(|token| self.state.platform_token(token));
         if let Some(used) = used.filter(|used| used.instance == instance.number) {

@@ -351,7 +351,11 @@ impl State {
 
     /// Whether an identity provider may suspend this subject, which must be an agent that the
     /// provider's tokens can enrol as.
-    pub(crate) fn may_stop(&self, platform: &PlatformRecord, subject: &Subject) -> bool {
+    pub(crate) fn provider_may_suspend(
+        &self,
+        platform: &PlatformRecord,
+        subject: &Subject,
+    ) -> bool {
         let Subject::Agent(id) = subject else {
             return false;
         };

@@ -228,7 +228,9 @@ impl State {
         agent: &'a SpiffeId,
         after: InstanceNumber,
     ) -> impl Iterator<Item = &'a Arc<InstanceRecord>> {
-        let registered_at = self.agent(agent).map_or(u64::MAX, |it| it.registered_at.0);
+        let registered_at = self
+            .agent(agent)
+            .map_or(u64::MAX, |agent| agent.registered_at.0);
         let from = InstanceNumber(after.0.max(registered_at.saturating_sub(1)));
         self.tables.instances_of(agent, from)
     }

@@ -6,7 +6,7 @@ use arcstr::ArcStr;
 use chancery_credential::{InstanceNumber, KeyThumbprint};
 
 use crate::access::evidence::Evidence;
-use crate::bounds::{EXPIRED_REGISTRATIONS, MAX_RENEWED_AT_ONCE};
+use crate::bounds::{MAX_EXPIRED_PER_COMMAND, MAX_RENEWED_AT_ONCE};
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
@@ -141,7 +141,7 @@ impl Transition<'_> {
         let known = self.state.present_instance(number).cloned();
         let instance = known.ok_or_else(|| Rejection::new(Reason::InstanceUnknown, number))?;
         if !matches!(self.actor, Actor::Agent(_)) {
-            self.bar_token_of(&instance);
+            self.block_provider_token(&instance);
             self.link_keys(&instance.agent, &[instance.key]);
         }
         self.remove_instance(&instance);
@@ -159,7 +159,7 @@ impl Transition<'_> {
     /// instance that was silent for so long has exited, and its last tokens expire within minutes.
     pub(crate) fn expire_instances(&mut self) -> Answer {
         let ended = self.state.tables.ended_by_log_time(self.now.log_ms);
-        let ended: Vec<RowKey> = ended.take(EXPIRED_REGISTRATIONS).cloned().collect();
+        let ended: Vec<RowKey> = ended.take(MAX_EXPIRED_PER_COMMAND).cloned().collect();
         for key in &ended {
             match key {
                 RowKey::Instance(number) => {
@@ -193,7 +193,7 @@ impl Transition<'_> {
     }
 
     /// Drops an instance if it belongs to a previous registration, so that its key is free.
-    pub(crate) fn drop_former_instance(&mut self, holder: &Holder) {
+    pub(crate) fn drop_stale_instance(&mut self, holder: &Holder) {
         if let Holder::Instance(number) = holder
             && let Some(instance) = self.state.instance(*number).cloned()
         {
@@ -207,7 +207,7 @@ impl Transition<'_> {
     fn drop_instance(&mut self, instance: &InstanceRecord) {
         let subject = instance.number.subject();
         if self.state.is_suspended(&subject) {
-            self.bar_token_of(instance);
+            self.block_provider_token(instance);
             self.link(subject.clone(), Linked::Key(instance.key));
             self.link(subject.clone(), Linked::InstanceOf(instance.agent.clone()));
             if let Some(workload) = instance.workload.as_deref() {

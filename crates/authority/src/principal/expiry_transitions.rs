@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chancery_credential::Subject;
 
 use crate::agent::AgentRecord;
-use crate::bounds::{EXPIRED_REGISTRATIONS, SWEPT_ROWS};
+use crate::bounds::{MAX_EXPIRED_PER_COMMAND, SWEPT_ROWS};
 use crate::command::event::{Answer, Event};
 use crate::state::key_holders::Holder;
 use crate::state::row::RowKey;
@@ -14,7 +14,7 @@ use crate::transition::Transition;
 impl Transition<'_> {
     /// Drops registrations that have expired, the earliest first.
     pub(crate) fn expire_registrations(&mut self) -> Answer {
-        let ended = self.state.ended().take(EXPIRED_REGISTRATIONS);
+        let ended = self.state.ended().take(MAX_EXPIRED_PER_COMMAND);
         let ended: Vec<_> = ended.cloned().collect();
         let most_links = self.state.tables.links.len().saturating_add(SWEPT_ROWS);
         let mut count = 0_u32;
@@ -37,7 +37,7 @@ impl Transition<'_> {
         let templates = self.state.templates_for(&agent.id);
         let mut templates = templates.filter_map(|id| self.state.agent(id));
         agent.changed_at == agent.registered_at
-            && (!agent.templates.is_empty() || templates.any(|it| agent.is_copy_of(it)))
+            && (!agent.templates.is_empty() || templates.any(|template| agent.is_copy_of(template)))
     }
 
     fn note_expiry(&mut self, agent: &AgentRecord) {
@@ -73,7 +73,7 @@ impl Transition<'_> {
             }
             // Services and nodes never expire.
             Holder::Service(_) | Holder::Node(_) => {}
-            Holder::Instance(_) => self.drop_former_instance(holder),
+            Holder::Instance(_) => self.drop_stale_instance(holder),
         }
     }
 }

@@ -48,7 +48,10 @@ impl AgentEntry {
     /// The names that the agent's credentials carry among their grant sets, so that suspending its
     /// instance or one of its templates revokes them at verifiers of any release.
     pub fn revocation_names(&self) -> impl Iterator<Item = GrantSetName> {
-        let instance = self.instance.iter().map(|it| it.record.number.set_name());
+        let instance = self
+            .instance
+            .iter()
+            .map(|instance| instance.record.number.set_name());
         instance.chain(self.templates.iter().map(GrantSetName::of_template))
     }
 }

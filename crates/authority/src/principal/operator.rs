@@ -72,7 +72,7 @@ impl Deref for OperatorRecord {
 
 impl OperatorSpec {
     /// Whether the operator is an admin with no expiry date.
-    pub(crate) fn is_lasting_admin(&self) -> bool {
+    pub(crate) fn is_permanent_admin(&self) -> bool {
         self.roles.contains(Role::Admin) && self.expires_at == 0
     }
 

@@ -60,7 +60,8 @@ impl Transition<'_> {
         }
         self.link_audiences(name, grants);
         let version = self.state.version();
-        let narrowed = (former.as_ref()).is_some_and(|it| !covers(grants, &it.grants, version));
+        let narrowed =
+            (former.as_ref()).is_some_and(|previous| !covers(grants, &previous.grants, version));
         self.put(Row::GrantSet(Arc::new(GrantSetRecord {
             name: name.clone(),
             grants: grants.into(),
@@ -146,7 +147,7 @@ impl Transition<'_> {
         }
         let spec = change.made_to(&former)?;
         self.check_operator(&spec, Some(&Holder::Operator(name.clone())))?;
-        if !spec.is_lasting_admin() {
+        if !spec.is_permanent_admin() {
             self.must_leave_an_admin(name)?;
         }
         let asked_ms = self.asked_ms_to_record().max(former.asked_ms);
@@ -163,7 +164,7 @@ impl Transition<'_> {
             true => (2, Reason::LastApprovers),
             false => (1, Reason::LastKeeper),
         };
-        let others = self.state.lasting_admins();
+        let others = self.state.permanent_admins();
         match others.filter(|other| other.name != *without).count() >= least {
             true => Ok(()),
             false => Err(Rejection::new(reason, without)),

@@ -10,7 +10,7 @@ const MAX_ISSUER_URL_BYTES: usize = 256;
 /// Lower bound of the election timeout, in milliseconds.
 const MIN_ELECTION_MS: u64 = 150;
 /// Upper bound of every duration in the settings, in milliseconds: a year.
-const MAX_SPAN_MS: u64 = 366 * 24 * 3_600 * 1_000;
+const MAX_DURATION_MS: u64 = 366 * 24 * 3_600 * 1_000;
 
 /// A rule for the settings, with its arithmetic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,7 +80,7 @@ impl Settings {
     #[must_use]
     pub fn rules(&self) -> Vec<Inequality> {
         let mut rules = Rules::default();
-        self.check_spans(&mut rules);
+        self.check_durations(&mut rules);
         self.check_issuer_url(&mut rules);
         let mut rules = rules.only_broken();
         self.check_freshness(&mut rules);
@@ -107,13 +107,13 @@ impl Settings {
 
     /// No duration is longer than a year, and none in milliseconds is zero, so that sums, products
     /// and divisions of them are safe.
-    fn check_spans(&self, rules: &mut Rules) {
+    fn check_durations(&self, rules: &mut Rules) {
         for (setting, number) in self.numbers() {
             if setting.ends_with("_ms") {
                 rules.at_least(setting, number, 1, "one");
-                rules.at_most(setting, number, MAX_SPAN_MS, "a year");
+                rules.at_most(setting, number, MAX_DURATION_MS, "a year");
             } else {
-                rules.at_most(setting, number, MAX_SPAN_MS / 1_000, "a year");
+                rules.at_most(setting, number, MAX_DURATION_MS / 1_000, "a year");
             }
         }
     }
@@ -170,7 +170,7 @@ impl Settings {
             format_args!(
                 "W = freshness_ms*kappa = {}*11/9{}",
                 self.longest_freshness_ms(),
-                former_note(self.former.freshness_ms != 0),
+                previous_settings_note(self.former.freshness_ms != 0),
             ),
         );
         rules.at_most("v_default_ms", self.v_default_ms, self.v_max_ms, "v_max_ms");
@@ -205,7 +205,7 @@ impl Settings {
             self.times_kappa(self.longest_v_max_ms()),
             self.w_ms(),
             self.times_kappa(self.longest_jwks_max_age_s().saturating_mul(1_000)),
-            former_note(self.former != FormerSpans::default()),
+            previous_settings_note(self.former != FormerSpans::default()),
         );
         rules.push("epoch_s", epoch >= followed, arithmetic);
         let unexpired = followed.saturating_add(self.issuer_expiry_ms());
@@ -221,7 +221,7 @@ impl Settings {
 }
 
 /// Explains why a duration is longer than its setting.
-const fn former_note(counts: bool) -> &'static str {
+const fn previous_settings_note(counts: bool) -> &'static str {
     if counts {
         " (the previous, longer settings still apply for a while: set this later)"
     } else {

@@ -156,7 +156,7 @@ macro_rules! define {
                         .unwrap_or_else(|| present.sensitive.clone()),
                     hold_idle_days: self.hold_idle_days.unwrap_or(present.hold_idle_days),
                 };
-                made.keep_longer_spans(present);
+                made.keep_longer_durations(present);
                 made
             }
 
@@ -260,7 +260,7 @@ impl Settings {
     }
 
     /// Remembers the durations in `before` that are longer than the current ones.
-    pub(crate) fn keep_longer_spans(&mut self, before: &Self) {
+    pub(crate) fn keep_longer_durations(&mut self, before: &Self) {
         let left = |present: u64, longest: u64| if longest > present { longest } else { 0 };
         let former = FormerSpans {
             since: before.former.since,

@@ -25,7 +25,7 @@ impl Transition<'_> {
                 settings.sensitive.len(),
             ));
         }
-        let admins = self.state.lasting_admins().count();
+        let admins = self.state.permanent_admins().count();
         if settings.second_person && !present.second_person && admins < ADMINS_TO_APPROVE {
             return Err(Rejection::new(Reason::TooFewAdmins, admins));
         }

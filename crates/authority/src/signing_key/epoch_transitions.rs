@@ -25,7 +25,7 @@ impl Transition<'_> {
         let number = successor(newest.number)?;
         self.put_epoch(number, emergency);
         if emergency {
-            self.retire_lasting();
+            self.retire_persistent_keys();
         }
         Ok(Answer::Epoch(number))
     }
@@ -63,14 +63,14 @@ impl Transition<'_> {
         let answer = self.revoke_where(|issuer| issuer.epoch == number);
         if let Some(follows) = follows {
             self.put_epoch(follows, true);
-            self.retire_lasting();
+            self.retire_persistent_keys();
         }
         Ok(answer)
     }
 
     /// Retires all persistent signing keys, because in an emergency any key may have been stolen.
     /// They belong to earlier epochs, and their nodes may be down.
-    fn retire_lasting(&mut self) {
+    fn retire_persistent_keys(&mut self) {
         let issuers = self.state.issuers().filter(|issuer| issuer.is_lasting());
         let issuers: Vec<_> = issuers.cloned().collect();
         for issuer in issuers {

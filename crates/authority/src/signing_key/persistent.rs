@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use chancery_credential::NodeNumber;
 
-use crate::bounds::LASTING_ISSUER_MS;
+use crate::bounds::PERSISTENT_KEY_LIFETIME_MS;
 use crate::signing_key::{IssuerRecord, IssuerStanding};
 use crate::state::State;
 
@@ -18,7 +18,9 @@ impl IssuerRecord {
     /// How long ago a persistent signing key was registered, by log time, in milliseconds.
     #[must_use]
     pub fn age_ms(&self, log_time_ms: u64) -> Option<u64> {
-        let opened_ms = self.lasts_until_ms?.saturating_sub(LASTING_ISSUER_MS);
+        let opened_ms = self
+            .lasts_until_ms?
+            .saturating_sub(PERSISTENT_KEY_LIFETIME_MS);
         Some(log_time_ms.saturating_sub(opened_ms))
     }
 }

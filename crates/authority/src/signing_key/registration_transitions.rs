@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chancery_credential::{IssuerKeys, IssuerNumber, Lineage};
 use chancery_revocation::Change;
 
-use crate::bounds::{LASTING_ISSUER_MS, MAX_NODE_ISSUERS};
+use crate::bounds::{MAX_NODE_ISSUERS, PERSISTENT_KEY_LIFETIME_MS};
 use crate::command::OpenIssuer;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
@@ -62,7 +62,7 @@ impl Transition<'_> {
         let node = self.known_node(request.node)?;
         check_may_open(&node)?;
         self.check_follows(&node, request)?;
-        let keys = self.check_keys_proved(&node, request)?;
+        let keys = self.verify_key_signatures(&node, request)?;
         let number = self.next_issuer(&node)?;
         let replaced = if request.lasting {
             let open = self.state.lasting_issuers_of(node.number);
@@ -86,7 +86,7 @@ impl Transition<'_> {
                 .map_or(0, |settings| settings.issuer_expiry_ms()),
             standing: IssuerStanding::Open,
             lasts_until_ms: (request.lasting)
-                .then(|| self.now.log_ms.saturating_add(LASTING_ISSUER_MS)),
+                .then(|| self.now.log_ms.saturating_add(PERSISTENT_KEY_LIFETIME_MS)),
         })));
         self.put(Row::Node(Arc::new(NodeRecord {
             newest_issuer: Some(number),
@@ -131,7 +131,7 @@ impl Transition<'_> {
 
     /// The new keys, after checking that no other issuer has one of them, and that each of them and
     /// the node's peer key signed the request.
-    fn check_keys_proved(
+    fn verify_key_signatures(
         &self,
         node: &NodeRecord,
         request: &OpenIssuer,

@@ -62,7 +62,7 @@ impl Transition<'_> {
             .collect();
         let mut numbers = Vec::with_capacity(issuers.len());
         for issuer in issuers {
-            self.set_standing(&issuer, IssuerStanding::Revoked(self.revision));
+            self.set_issuer_status(&issuer, IssuerStanding::Revoked(self.revision));
             self.emit(Event::View(Change::IssuerRevoked(issuer.number)));
             numbers.push(issuer.number);
         }
@@ -73,7 +73,7 @@ impl Transition<'_> {
     pub(crate) fn retire(&mut self, issuer: &IssuerRecord) {
         if issuer.standing == IssuerStanding::Open {
             let retired_at = self.revision;
-            self.set_standing(issuer, IssuerStanding::Retired(retired_at));
+            self.set_issuer_status(issuer, IssuerStanding::Retired(retired_at));
             self.emit(Event::View(Change::IssuerRetired {
                 number: issuer.number,
                 retired_at,
@@ -81,7 +81,7 @@ impl Transition<'_> {
         }
     }
 
-    fn set_standing(&mut self, issuer: &IssuerRecord, standing: IssuerStanding) {
+    fn set_issuer_status(&mut self, issuer: &IssuerRecord, standing: IssuerStanding) {
         self.put(Row::Issuer(Arc::new(IssuerRecord {
             standing,
             ..issuer.clone()

@@ -112,13 +112,15 @@ impl PlatformSpec {
         };
         let joined = |is_limited: bool| {
             let of_kind = matching.iter().map(|(_, it)| it);
-            let of_kind = of_kind.filter(|it| it.owners.is_empty() != is_limited);
-            of_kind.flat_map(|it| it.roles.iter()).collect::<Roles>()
+            let of_kind = of_kind.filter(|grant| grant.owners.is_empty() != is_limited);
+            of_kind
+                .flat_map(|grant| grant.roles.iter())
+                .collect::<Roles>()
         };
         let (limited, free) = (joined(true), joined(false));
         let roles: Roles = limited.iter().chain(free.iter()).collect();
         // A rule's owner limit is ignored if other rules give the same roles without a limit.
-        let is_free = roles.contains(Role::Admin) || limited.iter().all(|it| free.contains(it));
+        let is_free = roles.contains(Role::Admin) || limited.iter().all(|role| free.contains(role));
         let owners = matching
             .iter()
             .flat_map(|(_, it)| it.owners.iter().cloned());
@@ -274,10 +276,13 @@ pub(crate) fn may_be_one_account(one: &[PlatformClaim], other: &[PlatformClaim])
 impl State {
     /// Whether an actor is this operator, or has signed in with the same account under another name.
     pub(crate) fn is_same_person(&self, actor: &Actor, operator: &OperatorRecord) -> bool {
-        let issuer = |it: &SignedIn| self.platform(&it.platform).map(|it| &it.spec.issuer);
+        let issuer = |it: &SignedIn| {
+            self.platform(&it.platform)
+                .map(|provider| &provider.spec.issuer)
+        };
         let own = self
             .operator_of(actor)
-            .and_then(|it| it.signed_in.as_deref());
+            .and_then(|operator| operator.signed_in.as_deref());
         let both = own.zip(operator.signed_in.as_deref());
         actor.is_operator(&operator.name)
             || both.is_some_and(|(one, other)| {
@@ -293,12 +298,14 @@ impl State {
     ) -> Vec<&Arc<OperatorRecord>> {
         let present = self.platform(platform).map(|record| &record.spec);
         let rules = next.filter(|next| {
-            present.is_some_and(|it| it.issuer == next.issuer && it.audience == next.audience)
+            present.is_some_and(|current| {
+                current.issuer == next.issuer && current.audience == next.audience
+            })
         });
         let is_signed_out = |operator: &&Arc<OperatorRecord>| {
-            operator.signed_in.as_ref().is_some_and(|it| {
-                it.platform == *platform
-                    && !rules.is_some_and(|rules| it.stands_by(rules, operator))
+            operator.signed_in.as_ref().is_some_and(|signed_in| {
+                signed_in.platform == *platform
+                    && !rules.is_some_and(|rules| signed_in.is_unchanged_under(rules, operator))
             })
         };
         self.operators().filter(is_signed_out).collect()
@@ -307,7 +314,7 @@ impl State {
 
 impl SignedIn {
     /// Whether the rules in `spec` still give the operator the same name, roles and owners.
-    fn stands_by(&self, spec: &PlatformSpec, operator: &OperatorRecord) -> bool {
+    fn is_unchanged_under(&self, spec: &PlatformSpec, operator: &OperatorRecord) -> bool {
         let terms = spec.sign_in_terms(&self.claims).ok().flatten();
         terms.is_some_and(|terms| {
             let now = (&terms.name, terms.roles, &terms.owners);

@@ -48,9 +48,10 @@ impl Transition<'_> {
         let own = Holder::Operator(name.clone());
         let former = self.state.operator(name).cloned();
         if let Some(former) = &former {
-            let is_same = former.signed_in.as_ref().is_some_and(|it| {
-                it.platform == *platform
-                    && (!self.has_effects() || may_be_one_account(&it.claims, &sign_in.claims))
+            let is_same = former.signed_in.as_ref().is_some_and(|signed_in| {
+                signed_in.platform == *platform
+                    && (!self.has_effects()
+                        || may_be_one_account(&signed_in.claims, &sign_in.claims))
             });
             if !is_same && !self.is_replaceable(&own) {
                 return Err(Rejection::new(Reason::SignInNameTaken, name));
@@ -68,7 +69,7 @@ impl Transition<'_> {
             barred: true,
         })));
         if let Some(former) = former {
-            self.end_operator(&former);
+            self.drop_operator(&former);
         }
         let lasts_s = terms.lifetime_ms.min(sign_in.lasts_ms) / 1_000;
         self.keys_changed(&[sign_in.key]);
@@ -99,7 +100,7 @@ impl Transition<'_> {
         };
         let record = record.filter(|record| record.signed_in.is_some());
         let record = record.ok_or_else(|| Rejection::new(Reason::NotSignedIn, self.actor))?;
-        self.end_operator(&record);
+        self.drop_operator(&record);
         Ok(Answer::Nothing)
     }
 
@@ -108,11 +109,11 @@ impl Transition<'_> {
     pub(crate) fn end_sign_ins(&mut self, platform: &PrincipalName, rules: Option<&PlatformSpec>) {
         let over = self.state.signed_out_by(platform, rules);
         for operator in over.into_iter().cloned().collect::<Vec<_>>() {
-            self.end_operator(&operator);
+            self.drop_operator(&operator);
         }
     }
 
-    fn end_operator(&mut self, operator: &OperatorRecord) {
+    fn drop_operator(&mut self, operator: &OperatorRecord) {
         self.erase(RowKey::Operator(operator.name.clone()));
         self.emit(Event::OperatorChanged(operator.name.clone()));
         self.keys_changed(&operator.keys);

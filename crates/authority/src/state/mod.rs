@@ -274,7 +274,8 @@ impl State {
             return Vec::new();
         }
         let keys = held_keys(row).into_iter();
-        let others = keys.filter_map(|(key, own)| self.holder(&key).filter(|it| *it != own));
+        let others =
+            keys.filter_map(|(key, own)| self.holder(&key).filter(|holder| *holder != own));
         others.collect()
     }
 
@@ -377,7 +378,10 @@ impl State {
     /// A service. Gateways have [methods of their own](Self::gateway).
     #[must_use]
     pub fn service(&self, name: &PrincipalName) -> Option<&Arc<ServiceRecord>> {
-        self.tables.services.get(name).filter(|it| !it.is_gateway())
+        self.tables
+            .services
+            .get(name)
+            .filter(|service| !service.is_gateway())
     }
 
     /// Every service, in order.
@@ -392,7 +396,7 @@ impl State {
     ) -> impl Iterator<Item = &Arc<ServiceRecord>> {
         let from = name.map_or(Bound::Unbounded, Bound::Excluded);
         let range = (self.tables.services).range::<PrincipalName, _>((from, Bound::Unbounded));
-        (range.map(|(_, record)| record)).filter(|it| !it.is_gateway())
+        (range.map(|(_, record)| record)).filter(|service| !service.is_gateway())
     }
 
     /// The principal or node that a key belongs to.

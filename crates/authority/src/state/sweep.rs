@@ -13,7 +13,7 @@ impl State {
         for _ in 0..SWEPT_ROWS {
             let unreachable = (self.old_request())
                 .or_else(|| self.orphaned_token())
-                .or_else(|| self.watermark_below_floor());
+                .or_else(|| self.obsolete_watermark());
             match unreachable {
                 Some(key) => self.erase(key),
                 None => return,
@@ -35,7 +35,7 @@ impl State {
         tokens.first().map(|token| RowKey::RevokedToken(*token))
     }
 
-    fn watermark_below_floor(&self) -> Option<RowKey> {
+    fn obsolete_watermark(&self) -> Option<RowKey> {
         let (revision, subjects) = self.tables.watermark_at.first_key_value()?;
         let subject = subjects.first().filter(|_| *revision <= self.floor())?;
         Some(RowKey::Watermark(subject.clone()))

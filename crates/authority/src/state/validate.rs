@@ -204,7 +204,9 @@ impl State {
             tables.operators.len() <= MAX_OPERATORS,
             "the state has more operators than the limit allows",
         )?;
-        let lasting = self.operators().any(|operator| operator.is_lasting_admin());
+        let lasting = self
+            .operators()
+            .any(|operator| operator.is_permanent_admin());
         ensure(lasting, "the state has no admin without an expiry date")
     }
 
@@ -238,7 +240,12 @@ impl State {
     /// Checks that no key is in two records. The index has one entry for a key of two agents, and
     /// names the agent for a key that an agent shares with another principal.
     fn validate_keys(&self) -> Result<(), Broken> {
-        let mut count: usize = self.tables.agents.values().map(|it| it.keys.len()).sum();
+        let mut count: usize = self
+            .tables
+            .agents
+            .values()
+            .map(|agent| agent.keys.len())
+            .sum();
         let mut check = |keys: &[KeyThumbprint], holder: &Holder| {
             count += keys.len();
             self.validate_holder(keys, holder)
@@ -428,7 +435,8 @@ impl State {
         let tables = &self.tables;
         for (subject, revision) in &tables.watermarks {
             let sound = *revision <= meta.view_revision
-                && (tables.watermark_at.get(revision)).is_some_and(|it| it.contains(subject));
+                && (tables.watermark_at.get(revision))
+                    .is_some_and(|subjects| subjects.contains(subject));
             ensure(
                 sound,
                 format!("the stored revocation of all tokens of {subject} is invalid"),

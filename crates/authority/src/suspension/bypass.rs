@@ -29,7 +29,7 @@ type HeldGrant<'a> = (Option<&'a GrantSetName>, &'a Grant);
 /// A suspension bypass: a command would give an agent, or one of its keys, access that a suspension
 /// removed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Escape {
+pub struct SuspensionBypass {
     /// The suspended subject.
     pub suspension: Subject,
     /// The agent that would have the access. `None`: the members of a widened grant set.
@@ -39,14 +39,14 @@ pub struct Escape {
 impl State {
     /// The suspensions that a command would lift, at least for one agent.
     #[must_use]
-    pub fn escapes(&self, actor: &Actor, command: &Command) -> Vec<Escape> {
+    pub fn escapes(&self, actor: &Actor, command: &Command) -> Vec<SuspensionBypass> {
         if self.tables.suspensions.is_empty() {
             return Vec::new();
         }
         let effects = self.gains(actor, command);
         (effects
             .iter()
-            .flat_map(|it| self.escapes_of(actor, command, it)))
+            .flat_map(|effect| self.bypasses_of(actor, command, effect)))
         .collect()
     }
 
@@ -96,9 +96,11 @@ impl State {
             let own = self
                 .rule_of(actor, command)
                 .and_then(|rule| rule.like.as_ref());
-            let others = self.templates_for(id).filter(|it| Some(*it) != own);
-            all.extend(others.flat_map(|it| self.suspensions_of_agent(it)));
-            all.extend(self.suspensions_of_former_templates(id, own));
+            let others = self
+                .templates_for(id)
+                .filter(|template| Some(*template) != own);
+            all.extend(others.flat_map(|template| self.suspensions_of_agent(template)));
+            all.extend(self.suspensions_of_previous_templates(id, own));
         }
         all
     }
@@ -118,20 +120,23 @@ impl State {
         let subject = Subject::Agent(id.clone());
         let is_responder = |it: &&Arc<OperatorRecord>| it.roles.contains(Role::Responder);
         let responder = self.operator_of(actor).filter(is_responder);
-        (self.suspension(&subject)).is_some_and(|it| it.by.iter().any(|by| by.actor != *actor))
-            && responder.is_some_and(|it| self.owner_limit(it, Role::Responder).contains(owner))
+        (self.suspension(&subject))
+            .is_some_and(|suspension| suspension.by.iter().any(|by| by.actor != *actor))
+            && responder
+                .is_some_and(|operator| self.owner_limit(operator, Role::Responder).contains(owner))
             && !self.may_resume(actor, &subject)
     }
 
     /// The suspension bypasses of a command. Fails unless the actor may resume all of those
     /// suspensions.
-    pub(crate) fn check_escapes(
+    pub(crate) fn check_bypasses(
         &self,
         actor: &Actor,
         command: &Command,
-    ) -> Result<Vec<Escape>, Rejection> {
+    ) -> Result<Vec<SuspensionBypass>, Rejection> {
         let escapes = self.escapes(actor, command);
-        let Some(escape) = (escapes.iter()).find(|it| !self.may_resume(actor, &it.suspension))
+        let Some(escape) =
+            (escapes.iter()).find(|bypass| !self.may_resume(actor, &bypass.suspension))
         else {
             return Ok(escapes);
         };
@@ -142,16 +147,16 @@ impl State {
         })
     }
 
-    fn escapes_of(
+    fn bypasses_of(
         &self,
         actor: &Actor,
         command: &Command,
         Effect { grantee, gains }: &Effect,
-    ) -> Vec<Escape> {
+    ) -> Vec<SuspensionBypass> {
         let (id, before, after) = match grantee {
             Grantee::Agent { id, before, after } => (id, before, after),
             Grantee::GrantSet(set) if self.version() >= LIMITS_SINCE => {
-                return self.escapes_by_widening(set, gains);
+                return self.bypasses_by_widening(set, gains);
             }
             // The effect of a provider's rules is checked when a token is presented (`previous_rules`).
             _ => return Vec::new(),
@@ -185,7 +190,7 @@ impl State {
         let inherited = self.inherited(actor, command, id, gains);
         escaped.extend(inherited.into_iter().filter(|subject| match subject {
             Subject::Agent(other) => {
-                other != id && !record.is_some_and(|it| it.templates.contains(other))
+                other != id && !record.is_some_and(|agent| agent.templates.contains(other))
             }
             Subject::Owner(owner) => !after.owners.contains(owner),
             Subject::GrantSet(set) if self.instance_of(subject).is_none() => {
@@ -200,7 +205,7 @@ impl State {
                 _ => false,
             }));
         }
-        let escape = |suspension| Escape {
+        let escape = |suspension| SuspensionBypass {
             suspension,
             agent: Some(id.clone()),
         };
@@ -208,10 +213,14 @@ impl State {
     }
 
     /// The suspended grant sets whose agents would get one of their audiences back through `widened`.
-    fn escapes_by_widening(&self, widened: &GrantSetName, gains: &[Gain]) -> Vec<Escape> {
+    fn bypasses_by_widening(
+        &self,
+        widened: &GrantSetName,
+        gains: &[Gain],
+    ) -> Vec<SuspensionBypass> {
         let is_member = |to: &Linked| match to {
             Linked::Agent(id) => {
-                (self.agent(id)).is_some_and(|it| it.terms.grant_sets.contains(widened))
+                (self.agent(id)).is_some_and(|agent| agent.terms.grant_sets.contains(widened))
             }
             _ => false,
         };
@@ -230,7 +239,7 @@ impl State {
         };
         let escaped = self.tables.suspensions.keys().filter(is_escaped).cloned();
         escaped
-            .map(|suspension| Escape {
+            .map(|suspension| SuspensionBypass {
                 suspension,
                 agent: None,
             })
@@ -240,7 +249,10 @@ impl State {
     /// The suspensions that cover an agent, or that covered it when it was removed. The suspension
     /// of everything is not among them: nothing escapes it.
     pub(crate) fn suspensions_of_agent(&self, id: &SpiffeId) -> BTreeSet<Subject> {
-        let registered = self.agent(id).into_iter().flat_map(|it| it.subjects());
+        let registered = self
+            .agent(id)
+            .into_iter()
+            .flat_map(|agent| agent.subjects());
         let linked = self.links_to(&Linked::Agent(id.clone())).cloned();
         let all = registered.chain(linked).chain([Subject::Agent(id.clone())]);
         all.filter(|subject| self.is_suspended(subject)).collect()
@@ -250,12 +262,15 @@ impl State {
     /// or the stale instance that still has it.
     fn suspensions_of_key(&self, key: &KeyThumbprint) -> BTreeSet<Subject> {
         let mut all: BTreeSet<_> = self.links_to(&Linked::Key(*key)).cloned().collect();
-        match (self.holder(key)).filter(|it| self.is_replaceable(it, self.calendar_ms())) {
+        match (self.holder(key)).filter(|holder| self.is_replaceable(holder, self.calendar_ms())) {
             Some(Holder::Agent(id)) => all.extend(self.suspensions_of_agent(&id)),
             Some(Holder::Instance(number)) => {
-                let agents = self.instance(number).into_iter().map(|it| &it.agent);
+                let agents = self
+                    .instance(number)
+                    .into_iter()
+                    .map(|instance| &instance.agent);
                 all.extend(agents.flat_map(|id| self.suspensions_of_agent(id)));
-                all.extend(Some(number.subject()).filter(|it| self.is_suspended(it)));
+                all.extend(Some(number.subject()).filter(|subject| self.is_suspended(subject)));
             }
             _ => {}
         }
@@ -284,7 +299,7 @@ impl State {
     /// suspension. Scopes are not compared, because any grant allows a token without scopes.
     pub(crate) fn took(&self, set: &GrantSetName, audience: &AudiencePattern) -> bool {
         let subject = Subject::GrantSet(set.clone());
-        let present = self.grant_set(set).into_iter().flat_map(|it| &it.grants);
+        let present = self.grant_set(set).into_iter().flat_map(|set| &set.grants);
         let former = self.links_from(&subject).filter_map(|to| match to {
             Linked::Audience(audience) => Some(audience),
             _ => None,
@@ -294,7 +309,7 @@ impl State {
     }
 
     fn grants_through<'a>(&'a self, set: &'a GrantSetName) -> impl Iterator<Item = HeldGrant<'a>> {
-        let grants = self.grant_set(set).into_iter().flat_map(|it| &it.grants);
+        let grants = self.grant_set(set).into_iter().flat_map(|set| &set.grants);
         grants.map(move |grant| (Some(set), grant))
     }
 
@@ -305,11 +320,11 @@ impl State {
                 other == id
                     || self
                         .agent(id)
-                        .is_some_and(|it| it.templates.contains(other))
+                        .is_some_and(|agent| agent.templates.contains(other))
             }
             Subject::Owner(owner) => self
                 .agent(id)
-                .is_some_and(|it| it.terms.owners.contains(owner)),
+                .is_some_and(|agent| agent.terms.owners.contains(owner)),
             Subject::GrantSet(_) => false,
             Subject::Everything => true,
         }

@@ -10,7 +10,7 @@ use crate::bounds::{LONGEST_STREAM_MS, MAX_KEPT_TOKEN_LINKS};
 use crate::identity_provider::{PlatformKeys, PlatformRecord, PlatformSpec};
 use crate::state::State;
 use crate::state::row::{Row, RowKey};
-use crate::suspension::bypass::Escape;
+use crate::suspension::bypass::SuspensionBypass;
 use crate::suspension::link::{Link, Linked};
 use crate::transition::Transition;
 
@@ -162,7 +162,9 @@ impl Transition<'_> {
         }
         for to in [Linked::expired(&agent.id), Linked::limited(&agent.id)] {
             for subject in self.state.links_to(&to).cloned().collect::<Vec<_>>() {
-                if matches!(to, Linked::Expired(_)) || !agent.subjects().any(|it| it == subject) {
+                if matches!(to, Linked::Expired(_))
+                    || !agent.subjects().any(|other| other == subject)
+                {
                     self.unlink(subject, to.clone());
                 }
             }
@@ -179,7 +181,7 @@ impl Transition<'_> {
     }
 
     /// Releases an agent and its keys from a suspension, as an operator who may resume it decided.
-    pub(crate) fn release(&mut self, Escape { suspension, agent }: Escape) {
+    pub(crate) fn release(&mut self, SuspensionBypass { suspension, agent }: SuspensionBypass) {
         let Some(agent) = agent else {
             return;
         };
@@ -211,7 +213,11 @@ impl Transition<'_> {
                     && state.may_lead_to(&former.spec, subject)
             })
         });
-        for revision in obsolete.iter().map(|it| it.changed_at).collect::<Vec<_>>() {
+        for revision in obsolete
+            .iter()
+            .map(|rules| rules.changed_at)
+            .collect::<Vec<_>>()
+        {
             self.erase(RowKey::FormerPlatform(revision));
         }
         if is_needed {

@@ -42,13 +42,13 @@ impl State {
         present.is_none_or(|present| present.changed_at != platform.changed_at)
             || self.is_suspended(&Subject::Agent(person.clone()))
             || self.agent(person).is_some()
-            || (self.suspension_under_former_rules(platform, claims, None, is_taken)).is_some()
+            || (self.suspension_under_previous_rules(platform, claims, None, is_taken)).is_some()
     }
 
     /// A suspension that covered the holder of a token before the provider's rules were changed.
     /// `source` is the registration that the holder would act by now, and `is_taken` says whether the
     /// holder would get something that a grant set's suspension took.
-    pub(crate) fn suspension_under_former_rules(
+    pub(crate) fn suspension_under_previous_rules(
         &self,
         platform: &PlatformRecord,
         claims: &[PlatformClaim],
@@ -56,7 +56,7 @@ impl State {
         is_taken: impl Fn(&GrantSetName) -> bool,
     ) -> Option<Subject> {
         let mut all = self
-            .suspensions_under_former_rules(platform, claims, source)
+            .suspensions_under_previous_rules(platform, claims, source)
             .into_iter();
         all.find(|subject| match subject {
             Subject::GrantSet(set) => is_taken(set),
@@ -66,7 +66,7 @@ impl State {
 
     /// All suspensions that covered a token's holder under the provider's previous rules, whatever
     /// access the holder would get.
-    pub(crate) fn suspensions_under_former_rules(
+    pub(crate) fn suspensions_under_previous_rules(
         &self,
         platform: &PlatformRecord,
         claims: &[PlatformClaim],
@@ -77,7 +77,8 @@ impl State {
         }
         let of_rules = |(spec, until)| {
             let subjects = self.subjects_by_rules(spec, claims, source).into_iter();
-            subjects.filter(move |it| self.suspended_since(it).is_some_and(|at| at < until))
+            subjects
+                .filter(move |subject| self.suspended_since(subject).is_some_and(|at| at < until))
         };
         self.other_rules(platform).flat_map(of_rules).collect()
     }
@@ -90,9 +91,12 @@ impl State {
         platform: &'a PlatformRecord,
     ) -> impl Iterator<Item = (&'a PlatformSpec, Revision)> {
         let changed_at = platform.changed_at;
-        let present = self.platforms().map(move |it| (&it.spec, changed_at));
+        let present = self
+            .platforms()
+            .map(move |provider| (&provider.spec, changed_at));
         let former = self.tables.former_platforms.values();
-        let former = former.map(move |it| (&it.spec, it.changed_at.min(changed_at)));
+        let former =
+            former.map(move |provider| (&provider.spec, provider.changed_at.min(changed_at)));
         let all = present.chain(former);
         all.filter(|(spec, _)| spec.issuer == platform.spec.issuer && !spec.has_operators())
     }
@@ -124,7 +128,7 @@ impl State {
 
     /// The suspensions of the templates, other than `own`, from which previous rules would have
     /// registered an agent.
-    pub(crate) fn suspensions_of_former_templates(
+    pub(crate) fn suspensions_of_previous_templates(
         &self,
         id: &SpiffeId,
         own: Option<&SpiffeId>,
@@ -132,8 +136,8 @@ impl State {
         let mut all = Vec::new();
         for former in self.tables.former_platforms.values() {
             let rules = former.spec.rules.iter().filter(|rule| rule.may_name(id));
-            let templates =
-                rules.filter_map(|rule| rule.like.as_ref().filter(|it| Some(*it) != own));
+            let templates = rules
+                .filter_map(|rule| rule.like.as_ref().filter(|template| Some(*template) != own));
             let subjects = templates.flat_map(|template| self.suspensions_of_agent(template));
             let is_older = |it: &Subject| self.suspended_since(it) < Some(former.changed_at);
             all.extend(subjects.filter(is_older));

@@ -32,7 +32,7 @@ impl Transition<'_> {
                 return Err(Rejection::new(Reason::InstanceUnknown, number));
             }
             self.revoke_tokens_of(subject.clone());
-            self.bar_token_of_former(number);
+            self.block_provider_token_of_removed(number);
             return Ok(Answer::Nothing);
         }
         for subject in self.with_siblings(subject) {
@@ -76,7 +76,10 @@ impl Transition<'_> {
         let state = &*self.state;
         let instance = (state.instance_of(subject)).and_then(|number| state.instance(number));
         let siblings = instance.into_iter().flat_map(|own| {
-            let all = own.workload.iter().flat_map(|it| state.instances_in(it));
+            let all = own
+                .workload
+                .iter()
+                .flat_map(|workload| state.instances_in(workload));
             all.filter(|other| other.agent == own.agent && other.number != own.number)
         });
         let siblings = siblings.map(|instance| instance.number.subject());
@@ -112,11 +115,13 @@ impl Transition<'_> {
             _ => (tables
                 .enrolments
                 .values()
-                .filter(|it| state.stops(subject, &it.agent)))
+                .filter(|enrolment| state.stops(subject, &enrolment.agent)))
             .collect(),
         };
-        let void = covered.into_iter().filter(|it| is_void(it.made_at));
-        for secret in void.map(|it| it.secret).collect::<Vec<_>>() {
+        let void = covered
+            .into_iter()
+            .filter(|enrolment| is_void(enrolment.made_at));
+        for secret in void.map(|enrolment| enrolment.secret).collect::<Vec<_>>() {
             self.erase(RowKey::Enrolment(secret));
         }
     }
@@ -126,7 +131,11 @@ impl Transition<'_> {
     pub(crate) fn resume(&mut self, subject: &Subject) -> Result<Answer, Rejection> {
         let mut suspended = self.with_siblings(subject);
         suspended.retain(|subject| self.state.is_suspended(subject));
-        let suspension = |subject| self.state.suspension(subject).map(|it| it.asked_ms);
+        let suspension = |subject| {
+            self.state
+                .suspension(subject)
+                .map(|suspension| suspension.asked_ms)
+        };
         let checked = match suspended.iter().filter_map(suspension).max() {
             Some(asked_ms) => self.check_not_outdated(asked_ms, subject),
             None => self.check_subject(subject),
@@ -135,8 +144,8 @@ impl Transition<'_> {
         if let Subject::Agent(id) = subject
             && (checked.is_ok() || !self.has_effects())
         {
-            self.end_slowing(id);
-            self.end_idleness(id);
+            self.lift_throttles(id);
+            self.exempt_from_idle_suspension(id);
         }
         checked?;
         for subject in &suspended {
@@ -155,8 +164,8 @@ impl Transition<'_> {
     fn forget_run(&mut self, subject: &Subject) {
         let number = self.state.instance_of(subject);
         let instance = number.and_then(|number| self.state.present_instance(number).cloned());
-        if let Some(instance) =
-            instance.filter(|it| (it.run.as_ref()).is_some_and(|run| run.exclusive.is_none()))
+        if let Some(instance) = instance
+            .filter(|instance| (instance.run.as_ref()).is_some_and(|run| run.exclusive.is_none()))
         {
             self.put_run(&instance, None);
         }
@@ -211,7 +220,8 @@ impl Transition<'_> {
                 let instance = self.state.instance_of(other);
                 let instance = instance.and_then(|number| self.state.present_instance(number));
                 self.state.is_suspended(other)
-                    || instance.is_some_and(|it| self.state.is_agent_suspended(&it.agent))
+                    || instance
+                        .is_some_and(|instance| self.state.is_agent_suspended(&instance.agent))
             }
         };
         !suspended && !self.state.is_suspended(&Subject::Everything)

@@ -12,7 +12,7 @@ use chancery_credential::{KeyThumbprint, Revision, Subject};
 use chancery_revocation::Change;
 
 use crate::access::evidence::Evidence;
-use crate::bounds::{ASKED_BEHIND_MS, EFFECTS_SINCE, LIMITS_SINCE};
+use crate::bounds::{EFFECTS_SINCE, LIMITS_SINCE, MAX_CLIENT_CLOCK_LAG_MS};
 use crate::cluster::MetaRecord;
 use crate::cluster::wall_clock::Now;
 use crate::command::Command;
@@ -22,7 +22,7 @@ use crate::command::stamped::{Actor, Stamped};
 use crate::instance::Run;
 use crate::state::State;
 use crate::state::row::{Row, RowKey};
-use crate::suspension::bypass::Escape;
+use crate::suspension::bypass::SuspensionBypass;
 use crate::suspension::link::Linked;
 
 pub(crate) use checks::{check_address, check_description, check_expiry, check_grants, refuse};
@@ -100,7 +100,7 @@ impl<'a> Transition<'a> {
         if self.state.version() < needed {
             return Err(Rejection::new(Reason::VersionTooLow, needed));
         }
-        let escapes = self.allowed_escapes(command)?;
+        let escapes = self.allowed_bypasses(command)?;
         let inherited = self.state.inherited_sets(self.actor, command);
         let answer = self.dispatch(command)?;
         for (suspension, agent) in inherited {
@@ -124,16 +124,16 @@ impl<'a> Transition<'a> {
 
     /// The suspensions that a command lifts for an agent. That counts as a resumption: the actor must
     /// be allowed to resume them, and a delayed request does not undo a later suspension.
-    fn allowed_escapes(&self, command: &Command) -> Result<Vec<Escape>, Rejection> {
+    fn allowed_bypasses(&self, command: &Command) -> Result<Vec<SuspensionBypass>, Rejection> {
         if !self.has_effects() {
             return Ok(Vec::new());
         }
-        let escapes = self.state.check_escapes(self.actor, command)?;
-        for Escape { suspension, .. } in &escapes {
+        let escapes = self.state.check_bypasses(self.actor, command)?;
+        for SuspensionBypass { suspension, .. } in &escapes {
             let asked_ms = self
                 .state
                 .suspension(suspension)
-                .map_or(0, |it| it.asked_ms);
+                .map_or(0, |suspension| suspension.asked_ms);
             self.check_not_outdated(asked_ms, suspension)?;
         }
         Ok(escapes)
@@ -273,10 +273,10 @@ impl<'a> Transition<'a> {
     }
 
     /// The request time to record with a change by this command: requests made before it do not
-    /// undo the change. At least log time less [`ASKED_BEHIND_MS`], in case the client's clock is
+    /// undo the change. At least log time less [`MAX_CLIENT_CLOCK_LAG_MS`], in case the client's clock is
     /// behind.
     pub(crate) const fn asked_ms_to_record(&self) -> u64 {
-        let latest = self.now.log_ms.saturating_sub(ASKED_BEHIND_MS);
+        let latest = self.now.log_ms.saturating_sub(MAX_CLIENT_CLOCK_LAG_MS);
         if self.asked_ms > latest {
             self.asked_ms
         } else {

@@ -2,8 +2,8 @@
 
 use crate::support::{World, agent_id, agent_spec, finding::finding};
 use chancery_authority::{
-    CLUSTER_VERSION, Command, Directory, FindingRecord, FindingSpec, MAX_SLOWED_AN_HOUR, Reason,
-    SettingsChange, Slowing,
+    CLUSTER_VERSION, Command, Directory, FindingRecord, FindingSpec, MAX_AUTO_THROTTLES_PER_HOUR,
+    Reason, SettingsChange, Slowing,
 };
 use chancery_credential::Revision;
 
@@ -57,7 +57,7 @@ fn a_duplicate_finding_is_rejected_unless_its_strength_doubles() {
 fn automatic_throttles_are_capped_per_hour_and_lifted_by_closing_the_finding() {
     let mut world = world();
     let directory = Directory::new();
-    let agents: Vec<String> = (0..=MAX_SLOWED_AN_HOUR)
+    let agents: Vec<String> = (0..=MAX_AUTO_THROTTLES_PER_HOUR)
         .map(|it| format!("x{it}"))
         .collect();
     for agent in &agents {
@@ -68,11 +68,11 @@ fn automatic_throttles_are_capped_per_hour_and_lifted_by_closing_the_finding() {
         let is_slowed = |agent: &&String| directory.slowed(&agent_id(agent), 0).is_some();
         agents.iter().filter(is_slowed).count()
     };
-    assert_eq!(slowed(&directory), MAX_SLOWED_AN_HOUR);
+    assert_eq!(slowed(&directory), MAX_AUTO_THROTTLES_PER_HOUR);
     let first = all(&world)[0].number;
     world.must("rob", close(first, false));
     directory.replace(&world.state);
-    assert_eq!(slowed(&directory), MAX_SLOWED_AN_HOUR - 1);
+    assert_eq!(slowed(&directory), MAX_AUTO_THROTTLES_PER_HOUR - 1);
 
     // Closing a finding does not free a slot in the hourly limit.
     world.must("node:1", Command::RaiseFinding(finding("another", 100)));

@@ -10,12 +10,12 @@ use chancery_authority::{
 };
 use chancery_credential::{InstanceNumber, IssuerNumber, SecretHash, Subject};
 
-struct Trusting {
+struct ProviderFixture {
     world: World,
     issuer: IssuerNumber,
 }
 
-impl Trusting {
+impl ProviderFixture {
     fn new() -> Self {
         let mut world = World::with_owners_and_set();
         world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
@@ -70,7 +70,7 @@ impl Trusting {
 
 #[test]
 fn a_token_enrols_an_instance_of_the_agent_that_its_claims_name() {
-    let mut trusting = Trusting::new();
+    let mut trusting = ProviderFixture::new();
     trusting.show_pod("t1", "p1").unwrap();
     let token = trusting.mint("p1").unwrap();
     assert_eq!(trusting.world.judge(&token), "VALID");
@@ -86,7 +86,7 @@ fn a_token_enrols_an_instance_of_the_agent_that_its_claims_name() {
 
 #[test]
 fn a_crashed_container_can_re_enrol_but_a_suspended_one_cannot() {
-    let mut trusting = Trusting::new();
+    let mut trusting = ProviderFixture::new();
     trusting.show_pod("t1", "before").unwrap();
     let former = trusting.mint("before").unwrap();
     let present = trusting.show_pod("t1", "after").unwrap();
@@ -121,7 +121,7 @@ fn a_crashed_container_can_re_enrol_but_a_suspended_one_cannot() {
 
 #[test]
 fn a_template_registers_an_agent_for_each_value_of_a_claim() {
-    let mut trusting = Trusting::new();
+    let mut trusting = ProviderFixture::new();
     let of = |id| [("owner_id", "7"), ("repository_id", id)];
     trusting.show("t1", &of("42"), "p1").unwrap();
     let registered = trusting.world.state.agent(&agent_id("repo-42")).unwrap();
@@ -158,7 +158,7 @@ fn a_template_registers_an_agent_for_each_value_of_a_claim() {
 
 #[test]
 fn an_identity_provider_token_authorizes_only_enrolment() {
-    let mut trusting = Trusting::new();
+    let mut trusting = ProviderFixture::new();
     for command in [
         Command::Suspend(agent("b")),
         Command::RegisterAgent(agent_spec("c")),
@@ -179,9 +179,9 @@ fn an_identity_provider_token_authorizes_only_enrolment() {
 
 #[test]
 fn an_identity_provider_can_suspend_only_agents_that_it_enrols() {
-    let mut trusting = Trusting::new();
+    let mut trusting = ProviderFixture::new();
     trusting.show_pod("t1", "p1").unwrap();
-    let stop = |trusting: &mut Trusting, name, evidence| {
+    let stop = |trusting: &mut ProviderFixture, name, evidence| {
         let actor = Actor::Platform(principal("ci"));
         let mut stamped = trusting
             .world
@@ -213,7 +213,7 @@ fn an_identity_provider_can_suspend_only_agents_that_it_enrols() {
 
 #[test]
 fn an_expired_provider_token_leaves_no_rows() {
-    let mut trusting = Trusting::new();
+    let mut trusting = ProviderFixture::new();
     let number = trusting.show_pod("t1", "p1").unwrap();
     trusting.world.must("rob", Command::EndInstance(number));
     assert_eq!(trusting.rows_left(), 1, "it keeps the token out");
@@ -224,7 +224,7 @@ fn an_expired_provider_token_leaves_no_rows() {
 
 #[test]
 fn an_invalid_identity_provider_is_rejected() {
-    let mut trusting = Trusting::new();
+    let mut trusting = ProviderFixture::new();
     let mut refused = |change: &dyn Fn(&mut PlatformSpec)| {
         let mut spec = platform();
         change(&mut spec);
@@ -268,7 +268,7 @@ fn an_invalid_identity_provider_is_rejected() {
 
 #[test]
 fn suspending_an_expired_instance_blocks_its_provider_token() {
-    let mut trusting = Trusting::new();
+    let mut trusting = ProviderFixture::new();
     let number = trusting.show_pod("t1", "p1").unwrap();
     trusting.world.pass_ms(46 * 60_000);
     trusting.world.must("node:1", Command::ExpireInstances);
@@ -283,7 +283,7 @@ fn suspending_an_expired_instance_blocks_its_provider_token() {
 
 #[test]
 fn a_re_enrolled_instance_keeps_its_number_and_can_be_suspended_by_it() {
-    let mut trusting = Trusting::new();
+    let mut trusting = ProviderFixture::new();
     let number = trusting.show_pod("t1", "p1").unwrap();
     assert_eq!(trusting.show_pod("t1", "p2"), Ok(number));
     trusting
@@ -294,7 +294,7 @@ fn a_re_enrolled_instance_keeps_its_number_and_can_be_suspended_by_it() {
 
 #[test]
 fn enrolment_is_rejected_if_the_providers_keys_changed_after_the_token_check() {
-    let mut trusting = Trusting::new();
+    let mut trusting = ProviderFixture::new();
     let actor = Actor::Platform(principal("ci"));
     let checked_by = trusting
         .world

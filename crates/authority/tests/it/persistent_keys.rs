@@ -5,13 +5,13 @@ use crate::support::{
     standing::{is_open, is_retired, is_revoked},
 };
 use chancery_authority::{
-    Answer, Command, LASTING_ISSUER_MS, LASTING_ISSUERS_SINCE, MAX_LIVE_EPOCHS, ProvedP256Key,
-    Reason, open_issuer_message,
+    Answer, Command, LASTING_ISSUERS_SINCE, MAX_LIVE_EPOCHS, PERSISTENT_KEY_LIFETIME_MS,
+    ProvedP256Key, Reason, open_issuer_message,
 };
 use chancery_credential::{EpochNumber, IssuerNumber, NodeNumber, P256SigningKey};
 
 /// Registers a persistent signing key, and returns its number.
-fn open_lasting(world: &mut World, process: u64) -> u32 {
+fn register_persistent_key(world: &mut World, process: u64) -> u32 {
     let seed = u8::try_from(world.state.revision().0).unwrap();
     let (signing, second) = (signing_key(seed.into()), [seed; 32]);
     let second = P256SigningKey::from_seed(&second).unwrap();
@@ -46,7 +46,7 @@ fn a_persistent_signing_key_survives_restarts_and_new_epochs() {
     assert_eq!(no_key, Reason::IssuerKeysCount, "it signs by ES256");
 
     let ordinary = world.open_issuer(1, 100).0;
-    let lasting = open_lasting(&mut world, 100);
+    let lasting = register_persistent_key(&mut world, 100);
     assert!(is_open(&world, ordinary), "each has its own tokens");
     world.open_issuer(1, 200);
     assert!(is_retired(&world, ordinary) && is_open(&world, lasting));
@@ -59,9 +59,9 @@ fn a_persistent_signing_key_survives_restarts_and_new_epochs() {
     assert_eq!(world.state.present_issuer(node).unwrap().process, 200);
 
     // A second persistent key can be active beside the first. A third retires the first.
-    let next = open_lasting(&mut world, 200);
+    let next = register_persistent_key(&mut world, 200);
     assert!(is_open(&world, lasting) && is_open(&world, next));
-    let third = open_lasting(&mut world, 200);
+    let third = register_persistent_key(&mut world, 200);
     assert!(is_retired(&world, lasting) && is_open(&world, next) && is_open(&world, third));
 }
 
@@ -70,11 +70,11 @@ fn other_nodes_can_retire_a_persistent_key_only_after_its_lifetime() {
     let mut world = World::bootstrapped();
     world.must("root", Command::RaiseVersion(LASTING_ISSUERS_SINCE));
     world.must("root", Command::AdmitNode(node_spec(2)));
-    let lasting = open_lasting(&mut world, 100);
+    let lasting = register_persistent_key(&mut world, 100);
     world.must("root", Command::OpenEpoch { emergency: false });
     let retire = || Command::RetireIssuer(IssuerNumber(lasting));
     assert_eq!(world.refused("node:2", retire()), Reason::IssuerInForce);
-    world.pass_ms(LASTING_ISSUER_MS);
+    world.pass_ms(PERSISTENT_KEY_LIFETIME_MS);
     world.must("node:2", Command::Tick);
     world.must("node:2", retire());
     assert!(is_retired(&world, lasting));
@@ -88,7 +88,7 @@ fn an_emergency_rotation_retires_all_persistent_keys() {
     ] {
         let mut world = World::bootstrapped();
         world.must("root", Command::RaiseVersion(LASTING_ISSUERS_SINCE));
-        let lasting = open_lasting(&mut world, 100);
+        let lasting = register_persistent_key(&mut world, 100);
         world.must("root", Command::OpenEpoch { emergency: false });
         assert!(is_open(&world, lasting));
         world.must("root", emergency);
@@ -107,7 +107,7 @@ fn a_revoked_or_removed_node_loses_its_persistent_keys() {
     ] {
         let mut world = World::bootstrapped();
         world.must("root", Command::RaiseVersion(LASTING_ISSUERS_SINCE));
-        let lasting = open_lasting(&mut world, 100);
+        let lasting = register_persistent_key(&mut world, 100);
         world.must("root", command);
         assert!(is_gone(&world, lasting));
     }

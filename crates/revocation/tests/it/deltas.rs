@@ -80,7 +80,7 @@ fn a_mint_sees_a_new_view_revision_only_once_the_revision_is_published() {
 
 #[test]
 fn a_mint_finishes_only_with_a_valid_read_lease() {
-    let (view, now) = (view(), Case::in_force().now);
+    let (view, now) = (view(), Case::valid().now);
     let current = view.begin().finish(&now).unwrap();
     assert_eq!(current.revision, Revision(20));
     assert_eq!(current.age.as_millis(), 500);
@@ -205,7 +205,7 @@ fn revoking_a_signing_key_drops_its_revoked_ids_but_they_stay_invalid() {
     let kept = |change: &&Change| matches!(change, Change::TokenRevoked(_));
     assert_eq!(view.snapshot().changes.iter().filter(kept).count(), 0);
     assert_eq!(
-        outcome(&Case::in_force().judge_on(&view)),
+        outcome(&Case::valid().judge_on(&view)),
         "ANCESTOR_ISSUER_REVOKED"
     );
     assert!(!view.issuer(IssuerNumber(2)).unwrap().verifies());
@@ -214,7 +214,7 @@ fn revoking_a_signing_key_drops_its_revoked_ids_but_they_stay_invalid() {
 #[test]
 fn an_empty_view_has_no_signing_keys_and_no_read_lease() {
     let view = View::new(LINEAGE);
-    assert_eq!(outcome(&Case::in_force().judge_on(&view)), "BEHIND");
+    assert_eq!(outcome(&Case::valid().judge_on(&view)), "BEHIND");
     assert_eq!(view.freshness(), None);
     let consistency = ConsistencyToken {
         lineage: LINEAGE,

@@ -23,7 +23,7 @@ fn facts_at(case: &Case, revision: Revision) -> Facts<'_> {
 /// or the round after, never parts of both.
 #[test]
 fn concurrent_readers_see_each_revocation_atomically() {
-    let case = Case::in_force();
+    let case = Case::valid();
     let view = View::new(LINEAGE);
     view.publish_changes(Revision(1), &[opening(1, 1)]);
     view.publish_revision(Revision(1));
@@ -68,7 +68,7 @@ fn concurrent_readers_see_each_revocation_atomically() {
 /// tokens must be refused throughout.
 #[test]
 fn revoked_tokens_stay_refused_during_concurrent_garbage_collection() {
-    let case = Case::in_force();
+    let case = Case::valid();
     let view = View::new(LINEAGE);
     let mark = |at: u64| watermark("agent:spiffe://example.org/planner", at);
     view.publish_changes(Revision(2), &[opening(1, 1), mark(2)]);

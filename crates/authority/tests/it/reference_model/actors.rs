@@ -3,9 +3,9 @@
 use chancery_authority::{Actor, Command, Meta, OperatorSpec, Reason, Role, Stamped};
 use chancery_credential::NodeNumber;
 
-use super::model::{Refusals, Twin};
+use super::model::{ReferenceModel, Refusals};
 
-impl Twin {
+impl ReferenceModel {
     /// Why requests through this node are rejected, if they are.
     pub fn via_rejection(&self, meta: &Meta) -> Option<Reason> {
         if matches!(meta.actor, Actor::Node(_)) {

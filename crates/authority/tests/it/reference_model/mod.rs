@@ -15,7 +15,7 @@ use chancery_authority::{Actor, Holder, IssuerStanding, Settings};
 use chancery_credential::{
     IssuerNumber, KeyThumbprint, NodeNumber, OwnerName, Revision, Subject, UnverifiedToken,
 };
-use model::{Standing, Twin};
+use model::{ReferenceModel, Standing};
 use proptest::prelude::*;
 
 /// The thumbprints of the peer keys in these histories.
@@ -25,10 +25,10 @@ static PEERS: LazyLock<Vec<KeyThumbprint>> = LazyLock::new(|| {
 });
 
 /// The reference model of [`World::bootstrapped`].
-fn bootstrapped_twin(world: &World) -> Twin {
+fn bootstrapped_model(world: &World) -> ReferenceModel {
     let bootstrap = bootstrap();
     let operators = bootstrap.operators.iter();
-    let mut twin = Twin {
+    let mut twin = ReferenceModel {
         lineage: bootstrap.lineage,
         settings: Some(bootstrap.settings.clone()),
         revision: world.state.revision().0,
@@ -43,7 +43,7 @@ fn bootstrapped_twin(world: &World) -> Twin {
             .collect(),
         epoch: 1,
         epoch_opened_ms: world.state.log_time_ms(),
-        ..Twin::default()
+        ..ReferenceModel::default()
     };
     twin.nodes.push(model::Node {
         spec: bootstrap.node,
@@ -57,7 +57,7 @@ fn bootstrapped_twin(world: &World) -> Twin {
 
 fn check_history(history: &[Step]) {
     let mut world = World::bootstrapped();
-    let mut twin = bootstrapped_twin(&world);
+    let mut twin = bootstrapped_model(&world);
     let mut tokens: Vec<String> = Vec::new();
     for step in setup_steps().iter().chain(history) {
         let stamped = step.resolve(&mut world);
@@ -84,7 +84,7 @@ fn check_history(history: &[Step]) {
 
 /// Mints a token with the newest active signing key for each agent that may mint, and keeps ten
 /// tokens.
-fn mint(world: &World, twin: &Twin, tokens: &mut Vec<String>) {
+fn mint(world: &World, twin: &ReferenceModel, tokens: &mut Vec<String>) {
     let open = (world.state.issuers()).filter(|issuer| issuer.standing == IssuerStanding::Open);
     let newest = open.last().map(|issuer| issuer.number);
     for name in AGENTS {
@@ -105,7 +105,7 @@ fn mint(world: &World, twin: &Twin, tokens: &mut Vec<String>) {
     tokens.drain(surplus / 2..surplus / 2 + surplus);
 }
 
-fn compare(world: &World, twin: &Twin) {
+fn compare(world: &World, twin: &ReferenceModel) {
     let state = &world.state;
     assert_eq!(state.log_time_ms(), twin.time_ms);
     assert_eq!(state.floor(), Revision(twin.floor));
@@ -150,7 +150,7 @@ fn compare(world: &World, twin: &Twin) {
     compare_issuers(world, twin);
 }
 
-fn compare_issuers(world: &World, twin: &Twin) {
+fn compare_issuers(world: &World, twin: &ReferenceModel) {
     for (number, node) in (1..).zip(&twin.nodes) {
         let record = world.state.node(NodeNumber(number)).unwrap();
         assert_eq!(

@@ -60,7 +60,7 @@ pub struct DecidedRequest {
 }
 
 #[derive(Default)]
-pub struct Twin {
+pub struct ReferenceModel {
     pub lineage: Lineage,
     pub settings: Option<Settings>,
     pub revision: u64,
@@ -85,7 +85,7 @@ pub struct Twin {
     pub requests: Vec<DecidedRequest>,
 }
 
-impl Twin {
+impl ReferenceModel {
     /// Whether a token is valid, its lifetime aside.
     pub fn is_valid(&self, claims: &Claims) -> bool {
         let rev = claims.rev.0;

@@ -8,7 +8,7 @@ use chancery_authority::{
 use chancery_credential::KeyThumbprint;
 
 use super::{
-    model::{Refusals, Twin},
+    model::{ReferenceModel, Refusals},
     rules::refuse,
 };
 
@@ -25,7 +25,7 @@ fn keys_after(former: &[KeyThumbprint], change: &KeyChange) -> Vec<KeyThumbprint
     keys
 }
 
-impl Twin {
+impl ReferenceModel {
     pub fn update_operator(
         &mut self,
         change: &OperatorChange,

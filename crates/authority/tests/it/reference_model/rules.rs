@@ -7,7 +7,7 @@ use chancery_authority::{
 };
 use chancery_credential::{EpochNumber, Grant, IssuerNumber, NodeNumber, Subject, TokenId};
 
-use super::model::{Issuer, Node, Outcome, Refusals, Revocation, Standing, Twin};
+use super::model::{Issuer, Node, Outcome, ReferenceModel, Refusals, Revocation, Standing};
 
 pub fn refuse(rules: &[(bool, Reason)]) -> Result<(), Refusals> {
     let broken = rules.iter().filter(|(broken, _)| *broken);
@@ -19,7 +19,7 @@ pub fn refuse(rules: &[(bool, Reason)]) -> Result<(), Refusals> {
     }
 }
 
-impl Twin {
+impl ReferenceModel {
     pub fn decide(&mut self, stamped: &Stamped) -> Outcome {
         self.authorise(stamped)?;
         let actor = &stamped.meta.actor;

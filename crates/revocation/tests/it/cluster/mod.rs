@@ -125,7 +125,7 @@ pub struct Case {
 
 impl Case {
     /// A valid token, bound to a certificate that its bearer presents.
-    pub fn in_force() -> Self {
+    pub fn valid() -> Self {
         let claims = claims();
         Self {
             expected: Expectations {

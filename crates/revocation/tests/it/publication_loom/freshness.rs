@@ -24,7 +24,7 @@ enum Reading {
 
 /// At 120 ms only the lease from 100 ms is valid, so a reader that uses it must see the watermark
 /// published before it.
-fn a_proof_vouches_for_a_watermark(proving: Proving, reading: Reading) {
+fn lease_renewal_races_with_a_read(proving: Proving, reading: Reading) {
     const NOW: u64 = 120;
     loom::model(move || {
         let view = view(&[], 1);
@@ -66,27 +66,27 @@ fn a_proof_vouches_for_a_watermark(proving: Proving, reading: Reading) {
 
 #[test]
 fn a_new_read_lease_is_never_combined_with_an_old_revision() {
-    a_proof_vouches_for_a_watermark(Proving::AsWritten, Reading::Answer);
-    a_proof_vouches_for_a_watermark(Proving::AsWritten, Reading::Judgement);
+    lease_renewal_races_with_a_read(Proving::AsWritten, Reading::Answer);
+    lease_renewal_races_with_a_read(Proving::AsWritten, Reading::Judgement);
 }
 
 #[test]
 #[should_panic(expected = "new freshness, old revision")]
 fn loom_detects_publishing_a_lease_before_the_changes_that_it_covers() {
-    a_proof_vouches_for_a_watermark(Proving::BeforeApplying, Reading::Judgement);
+    lease_renewal_races_with_a_read(Proving::BeforeApplying, Reading::Judgement);
 }
 
 #[test]
 #[should_panic(expected = "new freshness, old revision")]
 fn loom_detects_reading_the_lease_after_the_revision() {
-    a_proof_vouches_for_a_watermark(Proving::AsWritten, Reading::FreshnessLast);
+    lease_renewal_races_with_a_read(Proving::AsWritten, Reading::FreshnessLast);
 }
 
 #[test]
 #[should_panic(expected = "new freshness, old revision")]
 fn loom_detects_relaxed_stores_during_lease_renewal() {
     weakened(Weakness::RelaxedPublication, || {
-        a_proof_vouches_for_a_watermark(Proving::AsWritten, Reading::Judgement);
+        lease_renewal_races_with_a_read(Proving::AsWritten, Reading::Judgement);
     });
 }
 
@@ -94,7 +94,7 @@ fn loom_detects_relaxed_stores_during_lease_renewal() {
 #[should_panic(expected = "new freshness, old revision")]
 fn loom_detects_relaxed_loads_during_lease_renewal() {
     weakened(Weakness::RelaxedObservation, || {
-        a_proof_vouches_for_a_watermark(Proving::AsWritten, Reading::Judgement);
+        lease_renewal_races_with_a_read(Proving::AsWritten, Reading::Judgement);
     });
 }
 

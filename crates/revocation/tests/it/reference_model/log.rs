@@ -127,7 +127,7 @@ fn change(command: &Command, revision: Revision, opened: &mut u32) -> Option<Cha
 
 /// An owned version of [`Facts`].
 #[derive(Clone, Debug)]
-pub struct Stated {
+pub struct OwnedFacts {
     key_id: KeyId,
     token_id: TokenId,
     revision: u64,
@@ -140,7 +140,7 @@ pub struct Stated {
     lifetime: u64,
 }
 
-impl Stated {
+impl OwnedFacts {
     pub fn facts(&self) -> Facts<'_> {
         Facts {
             key_id: self.key_id,
@@ -158,7 +158,7 @@ impl Stated {
 }
 
 /// Generates token facts, most with a `kid` that matches the signing key number in `jti`.
-pub fn statements() -> impl Strategy<Value = Stated> {
+pub fn statements() -> impl Strategy<Value = OwnedFacts> {
     let signed = prop_oneof![
         8 => (1..=ISSUERS + 1, 0..2_u8).prop_map(|(n, random)| (n as usize, n, random)),
         1 => (0..KEYS, 1..=ISSUERS + 1, 0..2_u8),
@@ -177,7 +177,7 @@ pub fn statements() -> impl Strategy<Value = Stated> {
     (signed, 0..60_u64, names, times).prop_map(|(signed, revision, names, times)| {
         let (key, issuer, random) = signed;
         let (subject, actors, owners, grant_sets, ancestors) = names;
-        Stated {
+        OwnedFacts {
             key_id: keys()[key].key_id(),
             token_id: TokenId::new(IssuerNumber(issuer), [random; 12]),
             revision,

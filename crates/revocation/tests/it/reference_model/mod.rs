@@ -12,8 +12,8 @@ use chancery_credential::{Lineage, Revision};
 use chancery_revocation::{
     BootTime, Change, Delta, Limits, Now, Reason, Verdict, View, judge_facts,
 };
-use log::{Stated, logs, statements};
-use naive::{Naive, Opinion};
+use log::{OwnedFacts, logs, statements};
+use naive::{ModelVerdict, Naive};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
@@ -40,16 +40,16 @@ fn prove(view: &View) {
     view.prove_fresh(NOW.boot, Duration::from_secs(2));
 }
 
-fn judged(stated: &Stated, view: &View) -> Verdict<()> {
+fn judged(stated: &OwnedFacts, view: &View) -> Verdict<()> {
     judge_facts(&stated.facts(), LIMITS, view, &NOW)
 }
 
-fn opinion(verdict: &Verdict<()>) -> Opinion {
+fn opinion(verdict: &Verdict<()>) -> ModelVerdict {
     match verdict {
-        Verdict::Valid(..) => Opinion::Valid,
-        Verdict::Refused(_) => Opinion::Refused,
-        Verdict::Behind(_) => Opinion::Behind,
-        _ => Opinion::Stale,
+        Verdict::Valid(..) => ModelVerdict::Valid,
+        Verdict::Refused(_) => ModelVerdict::Refused,
+        Verdict::Behind(_) => ModelVerdict::Behind,
+        _ => ModelVerdict::Stale,
     }
 }
 
@@ -57,7 +57,7 @@ fn opinion(verdict: &Verdict<()>) -> Opinion {
 fn verdicts_match_the_reference_model() {
     let seen = RefCell::new(BTreeMap::new());
     let cases = (logs(), vec(statements(), 30), any::<bool>());
-    let agree = |(deltas, statements, fresh): (Vec<Delta>, Vec<Stated>, bool)| {
+    let agree = |(deltas, statements, fresh): (Vec<Delta>, Vec<OwnedFacts>, bool)| {
         let view = View::new(Lineage::default());
         let mut twin = Naive::default();
         for delta in &deltas {
@@ -79,13 +79,13 @@ fn verdicts_match_the_reference_model() {
     };
     // Agreeing only on refusals would prove little, so run until every verdict has occurred often.
     // 1,500 cases are nearly always enough.
-    let often = |seen: &RefCell<BTreeMap<Opinion, u32>>| {
+    let often = |seen: &RefCell<BTreeMap<ModelVerdict, u32>>| {
         let seen = seen.borrow();
         [
-            Opinion::Valid,
-            Opinion::Refused,
-            Opinion::Behind,
-            Opinion::Stale,
+            ModelVerdict::Valid,
+            ModelVerdict::Refused,
+            ModelVerdict::Behind,
+            ModelVerdict::Stale,
         ]
         .iter()
         .all(|opinion| seen.get(opinion).is_some_and(|n| *n > 500))

@@ -32,7 +32,7 @@ pub struct Naive {
 }
 
 #[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Opinion {
+pub enum ModelVerdict {
     Valid,
     Refused,
     Behind,
@@ -92,7 +92,7 @@ impl Naive {
     }
 
     /// The model's verdict on a token. `fresh` says whether the view has a valid read lease.
-    pub fn judge(&self, facts: &Facts<'_>, limits: Limits, now: u64, fresh: bool) -> Opinion {
+    pub fn judge(&self, facts: &Facts<'_>, limits: Limits, now: u64, fresh: bool) -> ModelVerdict {
         let issuer = self
             .issuers
             .iter()
@@ -119,13 +119,13 @@ impl Naive {
             || self.revoked.contains(&facts.token_id)
             || facts.ancestors.iter().any(|id| self.revokes(id, facts));
         if refused {
-            Opinion::Refused
+            ModelVerdict::Refused
         } else if issuer.is_none() || facts.revision > self.revision {
-            Opinion::Behind
+            ModelVerdict::Behind
         } else if fresh {
-            Opinion::Valid
+            ModelVerdict::Valid
         } else {
-            Opinion::Stale
+            ModelVerdict::Stale
         }
     }
 

@@ -14,7 +14,7 @@ use chancery_revocation::{
 use rows::{Mutation, rows, stall};
 
 fn mutated(mutation: Mutation) -> Case {
-    let mut case = Case::in_force();
+    let mut case = Case::valid();
     mutation(&mut case);
     case
 }
@@ -43,7 +43,7 @@ fn a_refusal_takes_precedence_over_behind_and_stale_verdicts() {
         assert_eq!(outcome(&case.judge_on(&never_proved)), expected, "{what}");
     }
     // Combine an unknown signing key, a future `rev`, a stale view and, last, an expired token.
-    let mut case = Case::in_force();
+    let mut case = Case::valid();
     case.signed_by = 9;
     case.claims.jti = token_id(9, 1);
     case.claims.rev = Revision(22);
@@ -83,7 +83,7 @@ fn validating_extracted_claims_gives_the_same_verdict_as_the_token() {
 
 #[test]
 fn facts_with_missing_or_oversized_claims_are_refused() {
-    let claims = Case::in_force().claims;
+    let claims = Case::valid().claims;
     let complete = Facts::of(key(1).public().key_id(), &claims);
     let many_ids = [token_id(2, 2); 9];
     let many_agents = [(); 9].map(|()| agent("courier"));
@@ -105,7 +105,7 @@ fn facts_with_missing_or_oversized_claims_are_refused() {
             ..complete
         },
     ];
-    let (view, now) = (crate::cluster::view(), Case::in_force().now);
+    let (view, now) = (crate::cluster::view(), Case::valid().now);
     assert_eq!(
         outcome(&judge_facts(&complete, LIMITS, &view, &now)),
         "VALID"
@@ -136,7 +136,7 @@ fn a_third_party_check_needs_no_proof_of_possession() {
 
 #[test]
 fn a_valid_verdict_reports_the_views_revision_and_age() {
-    let case = Case::in_force();
+    let case = Case::valid();
     let Verdict::Valid(claims, standing) = case.judge() else {
         panic!("not in force");
     };
@@ -147,7 +147,7 @@ fn a_valid_verdict_reports_the_views_revision_and_age() {
 
 #[test]
 fn a_behind_verdict_names_the_unknown_revision_or_key_and_maps_to_a_refusal() {
-    let mut case = Case::in_force();
+    let mut case = Case::valid();
     case.claims.rev = Revision(22);
     let behind = Behind::Revision(Revision(22));
     assert_eq!(case.judge(), Verdict::Behind(behind));
@@ -173,7 +173,7 @@ fn the_clock_is_read_once_and_after_everything_else() {
             self.1
         }
     }
-    let case = Case::in_force();
+    let case = Case::valid();
     let view = case.view();
     let facts = Facts::of(key(1).public().key_id(), &case.claims);
     let clock = Late(&view, case.now, Cell::new(0));

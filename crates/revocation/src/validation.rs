@@ -18,7 +18,7 @@ const LONGEST_LIFETIME: u64 = 3599;
 
 /// One ordered read of a view for validating tokens: first the read lease and the revision, then
 /// the count of assigned signing key numbers, then whatever the rules need.
-pub(crate) struct Inquiry<'v> {
+pub(crate) struct Validation<'v> {
     view: &'v View,
     serving: Serving,
     issuers: IssuerReader<'v>,
@@ -62,7 +62,7 @@ pub(crate) enum Denial {
     Stale,
 }
 
-impl<'v> Inquiry<'v> {
+impl<'v> Validation<'v> {
     #[inline]
     pub(crate) fn begin(view: &'v View) -> Self {
         Self {
@@ -186,16 +186,16 @@ impl<'v> Inquiry<'v> {
         limits: Limits,
     ) -> Result<(), Reason> {
         if let Some(signer) = signer {
-            is_within_issuer(facts, signer)?;
+            check_signing_key_range(facts, signer)?;
             if signer.revoked_id {
                 return Err(Reason::TokenRevoked);
             }
         }
         facts.within_limits()?;
-        is_short_enough(facts, limits)?;
+        check_lifetime(facts, limits)?;
         is_above_watermarks(facts, self.view)?;
-        self.are_ancestors_in_force(facts)?;
-        is_above_floor(facts, self.view)
+        self.check_ancestors(facts)?;
+        check_gc_horizon(facts, self.view)
     }
 
     /// Finishes validation after [`rule_out`](Self::rule_out) found no reason to refuse. `now` must
@@ -207,7 +207,7 @@ impl<'v> Inquiry<'v> {
         limits: Limits,
         now: Now,
     ) -> Result<Standing, Denial> {
-        is_in_time(facts, limits, self.serving.time_at(now))?;
+        check_validity_period(facts, limits, self.serving.time_at(now))?;
         if !is_signer_known {
             return Err(Denial::Behind(Behind::Issuer(facts.key_id)));
         }
@@ -223,7 +223,7 @@ impl<'v> Inquiry<'v> {
 
     /// Checks that no ancestor token is revoked, and that each one's signing key is active or
     /// retired. [`Signer`] covers the token itself.
-    fn are_ancestors_in_force(&self, facts: &Facts<'_>) -> Result<(), Reason> {
+    fn check_ancestors(&self, facts: &Facts<'_>) -> Result<(), Reason> {
         let revision = facts.revision;
         for ancestor in facts.ancestors {
             let number = ancestor.issuer();
@@ -272,7 +272,7 @@ impl<T> From<Result<(T, Standing), Denial>> for Verdict<T> {
 }
 
 /// Checks that `rev` lies between the signing key's registration and its retirement, inclusive.
-fn is_within_issuer(facts: &Facts<'_>, signer: &Signer) -> Result<(), Reason> {
+fn check_signing_key_range(facts: &Facts<'_>, signer: &Signer) -> Result<(), Reason> {
     let (revision, opened_at) = (facts.revision, signer.opened_at);
     if revision < opened_at {
         return Err(Reason::BeforeIssuer {
@@ -290,7 +290,7 @@ fn is_within_issuer(facts: &Facts<'_>, signer: &Signer) -> Result<(), Reason> {
 }
 
 /// Checks that the token's lifetime, `exp - iat`, does not exceed the cap.
-fn is_short_enough(facts: &Facts<'_>, limits: Limits) -> Result<(), Reason> {
+fn check_lifetime(facts: &Facts<'_>, limits: Limits) -> Result<(), Reason> {
     let seconds = facts.expires_at.saturating_sub(facts.issued_at);
     let cap = limits.ttl_cap.min(LONGEST_LIFETIME);
     if seconds > cap {
@@ -326,7 +326,7 @@ fn is_above_watermarks(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
 }
 
 /// Checks that `rev` is not below the garbage-collection horizon.
-fn is_above_floor(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
+fn check_gc_horizon(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
     let (revision, floor) = (facts.revision, view.floor());
     if revision < floor {
         return Err(Reason::BelowFloor { revision, floor });
@@ -335,7 +335,7 @@ fn is_above_floor(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
 }
 
 /// Checks that the token is valid at time `t`: `iat - leeway ≤ t < exp`.
-fn is_in_time(facts: &Facts<'_>, limits: Limits, t: u64) -> Result<(), Reason> {
+fn check_validity_period(facts: &Facts<'_>, limits: Limits, t: u64) -> Result<(), Reason> {
     let (issued_at, expires_at) = (facts.issued_at, facts.expires_at);
     if t >= expires_at {
         return Err(Reason::Expired { expires_at });

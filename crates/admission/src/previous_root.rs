@@ -37,13 +37,13 @@ const NEXT_FILE: &str = "root-next.pem";
 pub const FORMER_FILE: &str = "root-former.pem";
 
 /// The previous root CA, during a rotation.
-pub(super) struct FormerRoot {
+pub(super) struct PreviousRoot {
     pub(super) certificate: String,
     /// The cross-certificate that it issued for the new root's key.
     link: String,
 }
 
-impl FormerRoot {
+impl PreviousRoot {
     /// Loads the previous root, if it has cross-certified `key`.
     pub(super) fn load(
         directory: &Path,
@@ -95,14 +95,14 @@ pub(super) fn certificate_file(
 }
 
 impl Root {
-    /// Replaces the root CA in `directory`, storing the new key as `keeping` specifies. Clients
+    /// Replaces the root CA in `directory`, storing the new key as `key_storage` specifies. Clients
     /// that trust only the previous root keep working until [`Self::retire_former`].
     ///
     /// # Errors
     /// The previous root of this one has not been retired, or as [`NewRoot::generate`].
     pub fn replace(
         directory: &Path,
-        keeping: &KeyStorage,
+        key_storage: &KeyStorage,
         now: SystemTime,
     ) -> Result<Self, AdmissionError> {
         let present = Self::load(directory)?;
@@ -113,7 +113,7 @@ impl Root {
         let (_, certificate) = parse_x509_certificate(&der).map_err(crypto)?;
         let name = certificate.subject().iter_common_name().next();
         let name = name.and_then(|name| name.as_str().ok()).unwrap_or_default();
-        let new = NewRoot::named(name, keeping, now)?;
+        let new = NewRoot::named(name, key_storage, now)?;
 
         let mut params = params_for(name)?;
         params.not_before = (now - BACKDATED).into();
@@ -158,14 +158,14 @@ impl Root {
 
     /// During a rotation, appends two certificates to a node's: the cross-certificate for clients
     /// of the previous root, and the new root's, from which the node learns it.
-    pub(super) fn with_former(&self, certificate: String) -> String {
+    pub(super) fn with_rotation_chain(&self, certificate: String) -> String {
         match &self.former {
             Some(former) => format!("{certificate}{}{}", former.link, self.certificate),
             None => certificate,
         }
     }
 
-    /// Whether a chain of this length is what [`Self::with_former`] makes now.
+    /// Whether a chain of this length is what [`Self::with_rotation_chain`] makes now.
     pub(super) const fn fits(&self, length: usize) -> bool {
         length == if self.former.is_some() { 3 } else { 1 }
     }
