@@ -192,8 +192,7 @@ impl View {
     }
 
     fn raise_watermark(&self, subject: &Subject, revision: Revision) {
-        // A watermark at or below the garbage-collection horizon is redundant: the horizon refuses
-        // the same tokens.
+        // The garbage-collection horizon (floor) already covers watermarks at or below it.
         if revision > self.floor() {
             self.watermarks.raise(subject, revision);
         }

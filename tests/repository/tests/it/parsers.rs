@@ -22,7 +22,7 @@ use Run::{By, Not};
 /// `TryFrom`.
 const PARSERS: &[(&str, &str, Run)] = &[
     (
-        "authority/src/settings.rs",
+        "authority/src/settings/mod.rs",
         "WhenBehind",
         Not("one of two words"),
     ),
