@@ -1,4 +1,4 @@
-//! The laws of suspension, approval and limits (`docs/concepts/guarantees.md`), checked after every step of
+//! The laws of suspension, approval and limits (`docs/concepts/laws.md`), checked after every step of
 //! random histories. `commands` draws the steps, `access` finds out who can obtain what, and `model`,
 //! `approvals` and `limits` state the laws in terms of that alone.
 //!
