@@ -5,10 +5,9 @@ use std::{
     time::Duration,
 };
 
-use chancery_admin::{Failure, Kind};
+use chancery_admin::{Failure, Kind, is_unsupported};
 use chancery_admission::create_private_directory;
 use chancery_client::{BootTime, CertifiedKey, Client, Error, RetryPolicy, SystemClock};
-use tonic::Code;
 
 use crate::svid;
 
@@ -137,12 +136,32 @@ impl Written {
 
 /// Whether no node certifies agents: there is no workload root, or the release is older.
 fn certifies_nobody(error: &Error) -> bool {
-    let Error::Refused(refusal) = error else {
-        return false;
-    };
-    refusal.reason == "NO_WORKLOAD_ROOT" || refusal.code == Code::Unimplemented
+    is_unsupported(error)
+        || matches!(error, Error::Refused(refusal) if refusal.reason == "NO_WORKLOAD_ROOT")
 }
 
 fn lacks_issuing_ca(error: &Error) -> bool {
     matches!(error, Error::Unavailable { refusal: Some(refusal), .. } if refusal.reason == NO_ISSUING_CA)
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::*;
+
+    #[test]
+    fn a_node_without_the_certificate_rpc_means_that_no_certificates_are_issued() {
+        let denied = |reason: &str| {
+            Error::Refused(chancery_client::Refusal {
+                code: Code::PermissionDenied,
+                reason: reason.to_owned(),
+                message: String::new(),
+                remedy: String::new(),
+                retry_after: None,
+            })
+        };
+        assert!(certifies_nobody(&denied("METHOD_NOT_IN_TABLE")));
+        assert!(!certifies_nobody(&denied("AGENT_SUSPENDED")));
+    }
 }

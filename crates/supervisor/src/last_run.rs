@@ -3,12 +3,11 @@
 
 use std::path::PathBuf;
 
-use chancery_admin::Failure;
+use chancery_admin::{Failure, is_unsupported};
 use chancery_admission::replace_public;
 use chancery_client::{Client, Error, draw_request_id, reasons::REQUEST_TOO_OLD, v1};
 use chancery_credential::SecretHash;
 use serde::{Deserialize, Serialize};
-use tonic::Code;
 
 use crate::{
     identity::EnrolmentOptions,
@@ -225,7 +224,27 @@ fn is_refused_as(error: &Error, reasons: &[&str]) -> bool {
 
 /// Whether no node counts runs yet: its release, or the cluster's version, is older.
 fn is_not_counted(error: &Error) -> bool {
-    let is_unimplemented =
-        matches!(error, Error::Refused(refusal) if refusal.code == Code::Unimplemented);
-    is_unimplemented || is_refused_as(error, &["VERSION_TOO_LOW"])
+    is_unsupported(error) || is_refused_as(error, &["VERSION_TOO_LOW"])
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::*;
+
+    #[test]
+    fn a_node_without_the_begin_run_rpc_means_that_runs_are_not_tracked() {
+        let denied = |reason: &str| {
+            Error::Refused(chancery_client::Refusal {
+                code: Code::PermissionDenied,
+                reason: reason.to_owned(),
+                message: String::new(),
+                remedy: String::new(),
+                retry_after: None,
+            })
+        };
+        assert!(is_not_counted(&denied("METHOD_NOT_IN_TABLE")));
+        assert!(!is_not_counted(&denied("AGENT_SUSPENDED")));
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::{ffi::OsStr, path::Path, process::Command};
 
-use chancery_admin::{Failure, Notes};
+use chancery_admin::{Failure, Notes, is_unsupported};
 use chancery_client::{Client, Profile, v1};
 use chancery_connection::AUDIENCE_PREFIX;
 use chancery_proxy::{Config, Environment, Proxy, Variables, check_runtime};
@@ -23,9 +23,7 @@ pub(crate) async fn list_connections(
     let request = v1::ListConnectionsRequest::default();
     match client.list_connections(request).await {
         // A node of an earlier release, so the cluster has no connections.
-        Err(error) if error.reason() == Some("METHOD_NOT_IN_TABLE") => {
-            Ok(v1::ListConnectionsResponse::default())
-        }
+        Err(error) if is_unsupported(&error) => Ok(v1::ListConnectionsResponse::default()),
         listed => Ok(listed?),
     }
 }
