@@ -6,12 +6,13 @@ use chancery_admission::AdmissionError;
 use chancery_backup::BackupError;
 use chancery_client::{Error, reasons};
 use chancery_keystore::KeyError;
+use serde::{Deserialize, Serialize};
 use tonic::Code;
 
 use crate::{plain::plain, redaction::redacted};
 
 /// The kind of a failure, by who has to act next.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
     /// A fault on this machine: a file, a key, the disk.
     Local,
@@ -42,7 +43,7 @@ impl Kind {
 }
 
 /// Why a command did not succeed, and what to do next.
-#[derive(Debug)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Failure {
     pub kind: Kind,
     /// The cluster's reason, `UPPER_SNAKE`; empty for a failure on this machine.

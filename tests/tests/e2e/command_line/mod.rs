@@ -6,6 +6,7 @@ mod bench;
 mod changing;
 mod copied_key;
 mod dev;
+mod dev_detach;
 mod environment;
 mod exit_codes;
 mod expiry;

@@ -80,7 +80,7 @@ pub async fn run(args: &FollowArgs, output: Output) -> Result<(), Failure> {
             Err(failure) if !args.once && failure.reason == UNSIGNED => {
                 output.note_always(&failure.message);
             }
-            Err(failure) if !args.once && failure.kind == chancery_admin::failure::Kind::Outage => {
+            Err(failure) if !args.once && failure.kind == chancery_admin::Kind::Outage => {
                 output.note_always(&failure.message);
             }
             Err(failure) => return Err(failure),

@@ -29,7 +29,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    DevArgs, DevDirectory,
+    DevArgs, DevDirectory, Startup,
     nodes::chancery,
     ports::{Ports, loopback},
 };
@@ -46,6 +46,8 @@ const NAME: &str = "dev-gateway";
 const DEFAULT_PORT: u16 = 7443;
 /// How long the gateway may take to become ready, and to exit.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long `--detach` waits for the gateway to become ready before it fails.
+const DETACHED_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The options of `dev` for its gateway.
@@ -133,9 +135,16 @@ impl DevGateway {
     }
 
     /// Registers and starts the gateway, and returns its address. The nodes are useful without it,
-    /// so a failure is only reported.
-    pub(super) async fn start(&self, client: &Client, output: Output) -> Option<SocketAddr> {
-        let directory = self.directory.as_deref()?;
+    /// so a failure is only reported, except with `--detach`, whose caller relies on the gateway.
+    pub(super) async fn start(
+        &self,
+        client: &Client,
+        startup: &Startup,
+    ) -> Result<Option<SocketAddr>, Failure> {
+        let Some(directory) = self.directory.as_deref() else {
+            return Ok(None);
+        };
+        let output = startup.output;
         let started = async {
             let (gateway, address) = self.register(client, directory).await?;
             if self.stopping.is_cancelled() {
@@ -147,10 +156,23 @@ impl DevGateway {
             let supervised = supervise(process, log, self.stopping.clone(), exited.clone(), output);
             *self.supervisor.lock() = Some(tokio::spawn(supervised));
             let ready = exited.run_until_cancelled(until_ready(&gateway, address));
-            let _ = timeout(TIMEOUT, ready).await;
+            if !startup.is_background() {
+                let _ = timeout(TIMEOUT, ready).await;
+            } else if timeout(DETACHED_TIMEOUT, ready).await != Ok(Some(())) {
+                let log = shell_word(&directory.with_extension("log"));
+                return Err(Failure::local(format_args!(
+                    "it did not become ready; its log is {log}"
+                )));
+            }
             Ok::<_, Failure>((!exited.is_cancelled()).then_some(address))
         };
-        started.await.unwrap_or_else(|failure| {
+        started.await.or_else(|failure| {
+            if startup.is_background() {
+                return Err(Failure {
+                    message: format!("cannot start the gateway: {}", failure.message),
+                    ..failure.next("to run the cluster without a gateway, add --no-gateway")
+                });
+            }
             let next = match failure.reason.as_str() {
                 "VERSION_TOO_LOW" => "run `chancery cluster upgrade`, and restart `chancery dev`",
                 _ => &failure.next,
@@ -160,7 +182,7 @@ impl DevGateway {
                 failure.message
             );
             output.note_always(note.trim_end_matches("; "));
-            None
+            Ok(None)
         })
     }
 

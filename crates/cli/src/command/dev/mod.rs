@@ -1,9 +1,11 @@
 //! `chancery dev`: runs a cluster on loopback, for development. It uses the code of `node request`,
 //! `init`, `join` and `serve`.
 
+mod detach;
 mod directory;
 mod gateway;
 mod nodes;
+mod pid_file;
 mod ports;
 mod renewal;
 
@@ -22,8 +24,10 @@ use chancery_server::Config;
 use clap::Args;
 
 use self::{
+    detach::Startup,
     directory::DevDirectory,
     gateway::{DevGateway, GatewayArgs},
+    pid_file::PidFile,
     ports::{Ports, loopback},
 };
 use super::{
@@ -64,6 +68,16 @@ pub struct DevArgs {
     /// created with]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     admin_port: Option<u16>,
+    /// Run in the background, and return once the cluster and its gateway are ready. The log is
+    /// DIR/dev.log
+    #[arg(long, requires = "dir")]
+    detach: bool,
+    /// Stop the cluster that runs in DIR, and wait until it has exited. Its data is kept
+    #[arg(long, requires = "dir", conflicts_with_all = ["detach", "nodes"])]
+    stop: bool,
+    /// Run as the background process of `--detach`
+    #[arg(long, hide = true, requires = "dir", conflicts_with = "detach")]
+    background: bool,
     /// Serve this node of DIR, as a child of another `chancery dev`
     #[arg(long, hide = true, requires_all = ["dir", "parent"])]
     serve_node: Option<u16>,
@@ -77,6 +91,17 @@ pub struct DevArgs {
 }
 
 pub async fn run(args: &DevArgs, output: Output) -> Result<(), Failure> {
+    if args.stop {
+        return pid_file::stop(&DevDirectory::of(args.dir.as_deref())?.path, output).await;
+    }
+    let startup = Startup::begin(args.background, output).map_err(Failure::local)?;
+    run_cluster(args, &startup)
+        .await
+        .inspect_err(|failure| startup.finish(Err(failure.clone())))
+}
+
+async fn run_cluster(args: &DevArgs, startup: &Startup) -> Result<(), Failure> {
+    let output = startup.output;
     serve::harden()?;
     args.log.start()?;
     // Before any file is made, so that a temporary directory is removed whichever signal ends the
@@ -120,10 +145,20 @@ pub async fn run(args: &DevArgs, output: Output) -> Result<(), Failure> {
     if existing > 0 {
         args.gateway.check(ports, count)?;
     }
+    if args.detach {
+        return detach::start(&directory.path, stopped, output).await;
+    }
+    let _pid_file = PidFile::lock(&directory.path)?;
     renewal::start(&directory, count, output);
     let gateway = DevGateway::prepare(args, &directory, ports.api == DEFAULT_API_PORT)?;
     if count == 1 {
-        let guide = tokio::spawn(guide(directory.path.clone(), gateway.clone(), output, 1));
+        let guide = tokio::spawn(guide(
+            directory.path.clone(),
+            gateway.clone(),
+            startup.clone(),
+            ports,
+            1,
+        ));
         let stopped = async {
             stopped.await;
             guide.abort();
@@ -134,7 +169,7 @@ pub async fn run(args: &DevArgs, output: Output) -> Result<(), Failure> {
         gateway.stop().await;
         return served;
     }
-    let mut cluster = nodes::Cluster::new(args, &directory, output);
+    let mut cluster = nodes::Cluster::new(args, &directory, startup);
     let served = tokio::select! {
         served = cluster.run(count, ports, &gateway) => served,
         () = stopped => Ok(()),
@@ -230,20 +265,43 @@ fn create_cluster(ports: Ports, directory: &DevDirectory) -> Result<(), Failure>
 
 /// Once the cluster answers its operator, enables certificates for agents, starts the gateway and
 /// prints the next commands. This command runs `count` of the cluster's nodes.
-async fn guide(directory: PathBuf, gateway: DevGateway, output: Output, count: u16) {
+async fn guide(
+    directory: PathBuf,
+    gateway: DevGateway,
+    startup: Startup,
+    ports: Ports,
+    count: u16,
+) {
+    startup.finish(try_guide(&directory, &gateway, &startup, ports, count).await);
+}
+
+async fn try_guide(
+    directory: &Path,
+    gateway: &DevGateway,
+    startup: &Startup,
+    ports: Ports,
+    count: u16,
+) -> Result<(), Failure> {
     let profile = directory.join("profile");
     let timeout = DurationArg(Duration::from_secs(60));
-    let Ok(client) = ClusterAccess::for_profile(&profile, timeout).client() else {
-        return;
-    };
-    if who_am_i(&client).await.is_err() {
-        return;
+    let cluster = ClusterAccess::for_profile(&profile, timeout);
+    let client = cluster.client()?;
+    who_am_i(&client).await?;
+    if startup.is_background() {
+        // A script may call any node next. The profile no longer lists the nodes that were removed.
+        let members = cluster.endpoints()?;
+        for number in 1..=count {
+            let endpoint = loopback(ports.of_node(number)?.api).to_string();
+            if members.contains(&endpoint) {
+                who_am_i(&cluster.client_for(&endpoint)?).await?;
+            }
+        }
     }
     // A cluster of an older release certifies nobody, and serves well without.
     if let Ok(order) = WriteRequest::step("chancery dev") {
         let _ = certify_nodes(&client, &directory.join("ca"), false, &order).await;
     }
-    let gateway = gateway.start(&client, output).await.map(|address| {
+    let gateway = gateway.start(&client, startup).await?.map(|address| {
         format!(
             "
   # The gateway on {address} holds API keys for agents: see `chancery connection add --help`.
@@ -258,9 +316,21 @@ async fn guide(directory: PathBuf, gateway: DevGateway, output: Output, count: u
         _ => "one node on loopback".to_owned(),
     };
     let profile = shell_word(&profile);
-    output.note(&format!(
+    let (next, how_to_stop) = if startup.is_background() {
+        let how_to_stop = format!(
+            "It runs in the background as process {}, and logs to {}.\n\
+             To stop it: chancery dev --stop {}",
+            std::process::id(),
+            shell_word(&directory.join(detach::LOG_FILE)),
+            shell_word(directory)
+        );
+        ("Next", how_to_stop)
+    } else {
+        ("In another terminal", "Ctrl-C ends it.".to_owned())
+    };
+    startup.note(&format!(
         "
-chancery runs {what}. In another terminal:
+chancery runs {what}. {next}:
 
   export CHANCERY_PROFILE={profile}
   chancery allow helper 'http://localhost:8000/mcp tools:call'
@@ -279,6 +349,7 @@ chancery runs {what}. In another terminal:
       --certificate ./billing/identity.pem
   chancery suspend agent spiffe://{TRUST_DOMAIN}/billing --reason 'trying it'
 {gateway}
-Ctrl-C ends it."
+{how_to_stop}"
     ));
+    Ok(())
 }

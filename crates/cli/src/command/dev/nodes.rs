@@ -18,8 +18,8 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 
-use super::{DevArgs, DevDirectory, DevGateway, Ports, guide, request_node};
-use crate::{output::Output, shell::shell_word};
+use super::{DevArgs, DevDirectory, DevGateway, Ports, Startup, guide, request_node};
+use crate::shell::shell_word;
 
 /// A node's process.
 struct Node {
@@ -30,7 +30,7 @@ struct Node {
 pub(super) struct Cluster<'a> {
     args: &'a DevArgs,
     directory: &'a DevDirectory,
-    output: Output,
+    startup: &'a Startup,
     running: Vec<Node>,
 }
 
@@ -38,12 +38,12 @@ impl<'a> Cluster<'a> {
     pub(super) const fn new(
         args: &'a DevArgs,
         directory: &'a DevDirectory,
-        output: Output,
+        startup: &'a Startup,
     ) -> Self {
         Self {
             args,
             directory,
-            output,
+            startup,
             running: Vec::new(),
         }
     }
@@ -79,14 +79,15 @@ impl<'a> Cluster<'a> {
         let guide = guide(
             self.directory.path.clone(),
             gateway.clone(),
-            self.output,
+            self.startup.clone(),
+            ports,
             count,
         );
         let mut guide = pin!(guide.fuse());
         loop {
             tokio::select! {
                 () = &mut guide => {}
-                number = self.next_exit() => self.output.note_always(&format!(
+                number = self.next_exit() => self.startup.output.note_always(&format!(
                     "node {number} has exited; its log is {}. To restart it: kill -USR1 {}",
                     shell_word(&self.directory.log(number)),
                     std::process::id(),
@@ -112,19 +113,19 @@ impl<'a> Cluster<'a> {
                 self.directory.log(*number),
             );
             let api = super::loopback(ports.of_node(*number)?.api);
-            self.output.note(&format!(
+            self.startup.note(&format!(
                 "node {number}: process {pid}, API {api}, log {}",
                 shell_word(&log)
             ));
             let log = log.display().to_string();
             nodes.push(json!({ "node": number, "pid": pid, "api_address": api, "log": log }));
         }
-        if !self.output.is_json() {
+        if !self.startup.output.is_json() {
             return Ok(());
         }
         let profile = self.directory.profile().display().to_string();
-        self.output
-            .record(&json!({ "profile": profile, "nodes": nodes }), &[])
+        self.startup
+            .record(&json!({ "profile": profile, "nodes": nodes }))
     }
 
     /// Asks every node to drain, and waits until all have exited.

@@ -335,7 +335,7 @@ mod tests {
         let failure = args
             .settings("example.org", "https://issuer.example.org")
             .unwrap_err();
-        assert_eq!(failure.kind, chancery_admin::failure::Kind::Usage);
+        assert_eq!(failure.kind, chancery_admin::Kind::Usage);
         assert!(
             failure.message.contains("freshness_ms"),
             "{}",

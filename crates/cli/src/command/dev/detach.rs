@@ -1,0 +1,150 @@
+//! `chancery dev --detach`: runs the same command in a background process, which reports its
+//! start-up to the foreground process over a socket on its standard input.
+
+use std::{
+    fs::File,
+    io::{self, Write as _},
+    os::{
+        fd::{AsFd as _, OwnedFd},
+        unix::net::UnixStream,
+    },
+    path::Path,
+    sync::Arc,
+};
+
+use chancery_admin::Failure;
+use rustix::process::{Pid, Signal, kill_process, setsid};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::{
+    io::{AsyncBufReadExt as _, BufReader},
+    process::Child,
+};
+
+use super::nodes::chancery;
+use crate::{output::Output, shell::shell_word};
+
+/// The background process's log, in the cluster's directory.
+pub(super) const LOG_FILE: &str = "dev.log";
+
+/// A line of JSON from the background process to the foreground process.
+#[derive(Serialize, Deserialize)]
+enum Message {
+    Note(String),
+    Record(Value),
+    Finished(Result<(), Failure>),
+}
+
+/// Prints start-up messages. A background process also sends them to the foreground process.
+#[derive(Clone)]
+pub(super) struct Startup {
+    pub(super) output: Output,
+    foreground: Option<Arc<UnixStream>>,
+}
+
+impl Startup {
+    /// In a background process, also starts a new session, so that closing the terminal has no effect.
+    pub(super) fn begin(is_background: bool, output: Output) -> io::Result<Self> {
+        let mut foreground = None;
+        if is_background {
+            setsid()?;
+            let socket = io::stdin().as_fd().try_clone_to_owned()?;
+            foreground = Some(Arc::new(UnixStream::from(socket)));
+        }
+        Ok(Self { output, foreground })
+    }
+
+    pub(super) const fn is_background(&self) -> bool {
+        self.foreground.is_some()
+    }
+
+    pub(super) fn note(&self, text: &str) {
+        self.output.note(text);
+        self.send(&Message::Note(text.to_owned()));
+    }
+
+    pub(super) fn record(&self, value: &Value) -> Result<(), Failure> {
+        self.send(&Message::Record(value.clone()));
+        self.output.record(value, &[])
+    }
+
+    /// Lets the foreground process return. After a failure, it first stops this process.
+    pub(super) fn finish(&self, outcome: Result<(), Failure>) {
+        self.send(&Message::Finished(outcome));
+    }
+
+    fn send(&self, message: &Message) {
+        if let Some(mut socket) = self.foreground.as_deref()
+            && let Ok(line) = serde_json::to_string(message)
+        {
+            // The write fails once the foreground process has returned.
+            let _ = writeln!(socket, "{line}");
+        }
+    }
+}
+
+/// Starts the background process, and waits until its cluster is ready. If start-up fails or
+/// `interrupted` resolves first, stops that process again.
+pub(super) async fn start(
+    directory: &Path,
+    interrupted: impl Future<Output = ()>,
+    output: Output,
+) -> Result<(), Failure> {
+    let log = directory.join(LOG_FILE);
+    let (mut child, socket) = spawn(&log).map_err(|error| {
+        Failure::local(format_args!("cannot start the background process: {error}"))
+    })?;
+    let outcome = tokio::select! {
+        outcome = relay(socket, output) => outcome,
+        () = interrupted => Err(Failure::local("interrupted before the cluster was ready")),
+    };
+    let Err(mut failure) = outcome else {
+        return Ok(());
+    };
+    if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+        let _ = kill_process(pid, Signal::TERM);
+    }
+    let _ = child.wait().await;
+    if failure.next.is_empty() {
+        failure.next = format!("read the log in {}", shell_word(&log));
+    }
+    Err(failure)
+}
+
+fn spawn(log: &Path) -> io::Result<(Child, tokio::net::UnixStream)> {
+    let log = File::options().create(true).append(true).open(log)?;
+    let (ours, theirs) = UnixStream::pair()?;
+    ours.set_nonblocking(true)?;
+    let ours = tokio::net::UnixStream::from_std(ours)?;
+    let mut arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    if let Some(flag) = arguments.iter_mut().find(|word| *word == "--detach") {
+        *flag = "--background".into();
+    }
+    let child = chancery()?
+        .args(arguments)
+        .stdin(OwnedFd::from(theirs))
+        .stdout(log.try_clone()?)
+        .stderr(log)
+        .spawn()?;
+    Ok((child, ours))
+}
+
+/// Prints the background process's messages until it reports the outcome of its start-up.
+async fn relay(socket: tokio::net::UnixStream, output: Output) -> Result<(), Failure> {
+    let mut lines = BufReader::new(socket).lines();
+    // Standard output stays empty if start-up fails.
+    let mut record = None;
+    while let Some(line) = lines.next_line().await.map_err(Failure::local)? {
+        match serde_json::from_str(&line).map_err(Failure::local)? {
+            Message::Note(text) => output.note(&text),
+            Message::Record(value) => record = Some(value),
+            Message::Finished(outcome) => {
+                outcome?;
+                return record.map_or(Ok(()), |value| output.record(&value, &[]));
+            }
+        }
+    }
+    Err(Failure::local(
+        "the background process exited before the cluster was ready",
+    ))
+}

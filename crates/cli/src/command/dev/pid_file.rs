@@ -1,0 +1,100 @@
+//! `dev.pid`, which `chancery dev` keeps locked while it runs, and `chancery dev --stop`.
+//!
+//! `--stop` asks the kernel which process holds the lock, and ignores the file's content. A stale or
+//! copied file therefore never causes a signal to an unrelated process.
+
+use std::{
+    fs::File,
+    io::{self, Write as _},
+    mem::ManuallyDrop,
+    os::unix::fs::OpenOptionsExt as _,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use chancery_admin::Failure;
+use rustix::{
+    fs::{FlockOperation, fcntl_lock},
+    io::Errno,
+    process::{Flock, FlockType, Signal, fcntl_getlk, kill_process},
+};
+use tokio::time::sleep;
+
+use crate::{output::Output, shell::shell_word};
+
+const FILE: &str = "dev.pid";
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long `--stop` waits for the cluster to exit.
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The locked PID file. Dropping it empties the file, but the lock lasts until the process exits.
+pub(super) struct PidFile(ManuallyDrop<File>);
+
+impl PidFile {
+    pub(super) fn lock(directory: &Path) -> Result<Self, Failure> {
+        let path = directory.join(FILE);
+        let failed = |error| Failure::local(format_args!("`{}`: {error}", path.display()));
+        let mut file = File::options()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(&path)
+            .map_err(failed)?;
+        fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).map_err(|error| {
+            failed(error.into()).next("check whether `chancery dev` is already running")
+        })?;
+        file.set_len(0)
+            .and_then(|()| writeln!(file, "{}", std::process::id()))
+            .map_err(failed)?;
+        Ok(Self(ManuallyDrop::new(file)))
+    }
+}
+
+impl Drop for PidFile {
+    fn drop(&mut self) {
+        let _ = self.0.set_len(0);
+    }
+}
+
+/// Stops the `chancery dev` that runs in `directory`, if any, and waits until it has exited.
+pub(super) async fn stop(directory: &Path, output: Output) -> Result<(), Failure> {
+    let (path, shown) = (directory.join(FILE), shell_word(directory));
+    let holder = || {
+        lock_on(&path)
+            .map_err(|error| Failure::local(format_args!("`{}`: {error}", path.display())))
+    };
+    let Some(lock) = holder()? else {
+        output.note(&format!("no development cluster is running in {shown}"));
+        return Ok(());
+    };
+    let pid = lock.pid.ok_or_else(|| {
+        Failure::local("the development cluster runs in another PID namespace")
+            .next("run this command in the container that started it")
+    })?;
+    let process = pid.as_raw_pid();
+    if let Err(error) = kill_process(pid, Signal::TERM)
+        && error != Errno::SRCH
+    {
+        return Err(Failure::local(format_args!(
+            "cannot stop process {process}: {error}"
+        )));
+    }
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    while holder()?.is_some_and(|lock| lock.pid == Some(pid)) {
+        if Instant::now() > deadline {
+            return Err(Failure::local("the development cluster is still running")
+                .next(format_args!("read its logs, or run `kill -KILL {process}`")));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    output.note(&format!("stopped the development cluster in {shown}"));
+    Ok(())
+}
+
+/// The lock that another process holds on the file, if any.
+fn lock_on(path: &Path) -> io::Result<Option<Flock>> {
+    match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        file => Ok(fcntl_getlk(file?, &Flock::from(FlockType::WriteLock))?),
+    }
+}
