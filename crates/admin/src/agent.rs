@@ -11,8 +11,8 @@ pub const MAX_AGENTS: usize = 256;
 
 pub const MAX_BYTES: usize = 64 << 10;
 
-/// The same registration, with its lists in one order and its keys as thumbprints.
-pub fn in_order(mut spec: v1::AgentSpec) -> v1::AgentSpec {
+/// Normalizes a registration for comparison: sorts its lists, and replaces keys with thumbprints.
+pub fn normalized(mut spec: v1::AgentSpec) -> v1::AgentSpec {
     let sort = |words: &mut Vec<String>| {
         words.sort_unstable();
         words.dedup();

@@ -63,8 +63,8 @@ impl ClusterAccess {
         }
     }
 
-    /// The options of a process that has a directory of its own. With `endpoints`, the directory
-    /// needs no `client.toml`.
+    /// Selects the credentials in a process's own directory, such as a gateway's. With `endpoints`,
+    /// the directory needs no `client.toml`.
     pub fn for_directory(
         directory: &Path,
         endpoints: &[String],
@@ -84,7 +84,7 @@ impl ClusterAccess {
         }
     }
 
-    /// The same options, whose clients call a node whichever cluster it belongs to.
+    /// A copy whose clients do not check a node's cluster ID against the profile's pin.
     pub fn unpinned(&self) -> Self {
         Self {
             is_unpinned: true,
@@ -92,8 +92,8 @@ impl ClusterAccess {
         }
     }
 
-    /// The cluster that the profile was made for. `--endpoint` and `--root` together name a cluster
-    /// without the profile.
+    /// The cluster ID that the profile is pinned to. The pin is ignored if both `--endpoint` and
+    /// `--root` are given.
     pub fn pin(&self) -> Result<Option<ClusterPin>, Failure> {
         let is_named = self.root.is_some() && !self.endpoints.is_empty();
         match self.profile() {
@@ -107,7 +107,7 @@ impl ClusterAccess {
         Ok(self.effective()?.endpoints)
     }
 
-    /// The same cluster with its current nodes, for commands that call each node themselves.
+    /// A copy with the cluster's current endpoints, for commands that call each node separately.
     pub async fn refreshed(&self) -> Result<Self, Failure> {
         let mut refreshed = self.clone();
         if self.profile_of_endpoints().is_some() {
@@ -125,7 +125,7 @@ impl ClusterAccess {
         )
     }
 
-    /// The same cluster, whose nodes have to show certificates of this root.
+    /// A copy that verifies the nodes' certificates against the root CA in the file `root`.
     pub fn trusting(&self, root: PathBuf) -> Self {
         Self {
             profile: self.profile(),
@@ -179,8 +179,8 @@ impl ClusterAccess {
         profile.endpoints.iter().map(one).collect()
     }
 
-    /// As [`Self::client_per_node`], for calls that take long: each attempt may take as long as all together.
-    pub fn patient_client_per_node(
+    /// Like [`Self::client_per_node`], for slow calls: a single attempt may use the whole timeout.
+    pub fn slow_call_client_per_node(
         &self,
         timeout: DurationArg,
     ) -> Result<Vec<(String, Client)>, Failure> {
@@ -207,8 +207,8 @@ impl ClusterAccess {
         }
     }
 
-    /// The directory of the profile that is given, or of the one in the user's home when nothing
-    /// else names a cluster.
+    /// The given profile directory, or `~/chancery/profile` if it exists and no option selects a
+    /// cluster.
     pub fn profile(&self) -> Option<PathBuf> {
         if self.profile.is_some() || self.root.is_some() || !self.endpoints.is_empty() {
             return self.profile.clone();
@@ -218,7 +218,7 @@ impl ClusterAccess {
         profile.join(CLIENT_FILE).exists().then_some(profile)
     }
 
-    /// The same options for a command that makes the profile if there is none yet.
+    /// A copy that ignores a profile that does not exist yet, for commands that create it.
     pub fn before_profile(&self) -> Self {
         let is_made = |directory: &PathBuf| directory.join(CLIENT_FILE).exists();
         Self {
@@ -234,12 +234,13 @@ impl ClusterAccess {
         self.profile.clone().or_else(default)
     }
 
-    /// Whether the profile is the one in the user's home, which nobody gave.
+    /// Whether `~/chancery/profile` is used because no profile was specified.
     pub fn has_default_profile(&self) -> bool {
         self.profile.is_none() && self.profile().is_some()
     }
 
-    /// The nodes, and the text of the root certificate, for the profile of another identity.
+    /// The endpoints and the root certificate's PEM, from which another identity's profile is
+    /// created.
     pub fn endpoints_and_root(&self) -> Result<(Vec<String>, String), Failure> {
         let profile = self.effective()?;
         Ok((profile.endpoints, chancery_admission::read(&profile.root)?))
@@ -259,8 +260,7 @@ impl ClusterAccess {
         Ok((!is_lasting).then_some(key))
     }
 
-    /// The nodes and the root, for a profile with another identity; `None` when the command line
-    /// selects no cluster.
+    /// The effective profile, or `None` if no cluster is selected.
     pub fn try_profile(&self) -> Result<Option<Profile>, Failure> {
         if self.profile().is_none() && self.endpoints.is_empty() {
             return Ok(None);
@@ -355,7 +355,7 @@ impl ClusterAccess {
     }
 }
 
-/// Retries until so much time has passed.
+/// A retry policy that gives up after `timeout`.
 fn within(timeout: DurationArg) -> RetryPolicy {
     RetryPolicy {
         deadline: timeout.0,
@@ -363,7 +363,7 @@ fn within(timeout: DurationArg) -> RetryPolicy {
     }
 }
 
-/// The same nodes in the same cyclic order, beginning with another one.
+/// Rotates the endpoints so that the one at index `first`, modulo their number, comes first.
 fn rotated(endpoints: &[String], first: usize) -> Vec<String> {
     let from = first % endpoints.len().max(1);
     let (before, after) = endpoints.split_at_checked(from).unwrap_or((endpoints, &[]));

@@ -11,7 +11,7 @@ use tonic::Code;
 
 use crate::{plain::plain, redaction::redacted};
 
-/// The kind of a failure, by who has to act next.
+/// The category of a failure, which determines the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
     /// A fault on this machine: a file, a key, the disk.
@@ -24,8 +24,8 @@ pub enum Kind {
     Outage,
     /// The command may have been carried out: the user has to repeat it with its request id.
     Unknown,
-    /// The cluster was examined, and needs somebody.
-    Unwell,
+    /// A check found a problem that needs an operator's attention.
+    NeedsAttention,
 }
 
 impl Kind {
@@ -37,7 +37,7 @@ impl Kind {
             Self::Refused => "refused",
             Self::Outage => "outage",
             Self::Unknown => "unknown outcome",
-            Self::Unwell => "found",
+            Self::NeedsAttention => "found",
         }
     }
 }
@@ -69,12 +69,12 @@ impl Failure {
         Self::new(Kind::Refused, message)
     }
 
-    /// A cluster that needs somebody.
-    pub fn unwell(message: impl fmt::Display) -> Self {
-        Self::new(Kind::Unwell, message)
+    /// A problem in the cluster that needs an operator's attention.
+    pub fn needs_attention(message: impl fmt::Display) -> Self {
+        Self::new(Kind::NeedsAttention, message)
     }
 
-    /// An answer that lacks `what`: a defect, or a node of another release.
+    /// A response that lacks the field `what`, because of a bug or a node of another release.
     pub fn unexpected(what: &str) -> Self {
         Self::new(
             Kind::Refused,
@@ -126,8 +126,8 @@ impl fmt::Display for Failure {
 impl std::error::Error for Failure {}
 
 impl From<Error> for Failure {
-    /// The failure of a call that changes nothing: an unknown outcome is an outage. For commands
-    /// see [`WriteRequest::failure`](crate::write::WriteRequest::failure).
+    /// Converts the error of a read-only call, for which an unknown outcome is just an outage. For
+    /// writes, use [`WriteRequest::failure`](crate::write::WriteRequest::failure).
     fn from(error: Error) -> Self {
         match error {
             Error::Refused(refusal) => refused(refusal),
@@ -187,8 +187,8 @@ fn with_instants(message: &str) -> String {
     words.join(" ")
 }
 
-/// No node answered. What looks like an outage may be a mistake on this side, which
-/// waiting does not solve.
+/// Classifies the last error when no node responded. TLS errors usually indicate local
+/// misconfiguration, not an outage.
 fn no_answer(last: &str) -> Failure {
     let mentions = |words: &[&str]| words.iter().any(|word| last.contains(word));
     let (kind, next) = if mentions(&["UnknownIssuer", "BadSignature"]) {
@@ -295,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_names_the_culprit_and_the_next_step() {
+    fn error_text_has_the_kind_and_remedy_and_escapes_control_characters() {
         let failure = Failure::refused("no grant covers `x\u{1b}[2J`").next("ask for less");
         let text = failure.to_text();
         assert!(
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_too_often_is_told_how_long_to_wait() {
+    fn a_rate_limit_error_says_how_long_to_wait() {
         let refusal = chancery_client::Refusal {
             code: Code::ResourceExhausted,
             reason: "RATE_LIMITED".to_owned(),
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_answered_is_quoted_and_an_outage_is_one() {
+    fn outages_keep_the_nodes_reason_and_tls_errors_are_classified_as_local() {
         let answered = Error::Unavailable {
             last: "a:1: node 2 only checks".to_owned(),
             refusal: Some(Box::new(chancery_client::Refusal {
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn an_instant_is_told_as_one() {
+    fn unix_times_in_messages_are_formatted_as_rfc_3339() {
         let message = "the registration would end at 60, which is past";
         assert_eq!(
             with_instants(message),

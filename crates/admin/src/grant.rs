@@ -45,8 +45,8 @@ impl FromStr for Grant {
         };
         for word in words {
             match word.split_once('=') {
-                Some(("ttl", span)) => {
-                    let seconds = span.parse::<DurationArg>()?.0.as_secs();
+                Some(("ttl", duration)) => {
+                    let seconds = duration.parse::<DurationArg>()?.0.as_secs();
                     grant.max_ttl_seconds = u32::try_from(seconds)
                         .ok()
                         .filter(|seconds| *seconds > 0)
@@ -85,7 +85,8 @@ impl FromStr for Grant {
                     .to_owned(),
             );
         }
-        // As the API has it: older nodes must not take it for a grant without conditions.
+        // A grant with conditions uses `limited_audience`, so that older nodes cannot mistake it
+        // for an unconditional grant.
         let is_limited = grant != without_conditions(&grant);
         if is_limited {
             grant.limited_audience = std::mem::take(&mut grant.audience);
@@ -130,7 +131,7 @@ pub fn audience(grant: &v1::Grant) -> &str {
     }
 }
 
-/// Seconds since the Unix epoch.
+/// Parses a timestamp, or a duration from now, into seconds since the Unix epoch.
 fn moment(text: &str) -> Result<u64, String> {
     Ok(text.parse::<Expiry>()?.seconds(SystemTime::now()))
 }
@@ -160,21 +161,22 @@ pub struct GrantView {
     from: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     until: Option<String>,
-    /// How many agents may act one after the other by a token of the grant.
+    /// The maximum length of a delegation chain that starts with a token from this grant.
     #[serde(skip_serializing_if = "Option::is_none")]
     depth: Option<String>,
-    /// The only calls of tools that its tokens allow, as they are typed.
+    /// The tool calls to which the grant's tokens are limited, in command-line syntax.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tools: Vec<String>,
-    /// In place of `tools`, if they all are HTTP rules for a connection.
+    /// The grant's HTTP rules. Set instead of `tools` if every limit is an HTTP rule for a
+    /// connection.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     rules: Vec<String>,
 }
 
 impl fmt::Display for GrantView {
-    /// As it is typed.
+    /// Formats the grant in command-line syntax.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Every field is named, so that a new one does not compile unless it is shown.
+        // Exhaustive destructuring makes the compiler flag a new field that is not displayed.
         let Self {
             audience,
             scopes,
@@ -224,7 +226,7 @@ impl From<v1::Grant> for GrantView {
             bearer: grant.bearer,
             from: instant(grant.from),
             until: instant(grant.until),
-            // A text, since tables leave numbers out that are 0.
+            // A string, because tables omit numbers that are 0.
             depth: grant.depth.map(|depth| depth.to_string()),
             tools: tools.map(tool_calls::text).collect(),
             rules: rules.unwrap_or_default(),
@@ -237,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_grant_is_one_argument() {
+    fn grants_parse_with_their_options_and_malformed_ones_are_rejected() {
         let grant: Grant = "https://ledger.example/* ledger:read ledger:write ttl=2m bearer"
             .parse()
             .unwrap();

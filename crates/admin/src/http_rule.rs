@@ -1,5 +1,5 @@
 //! The syntax of HTTP rules in grants for connections: `GET,POST /repos/acme/`. A rule is stored as
-//! a tool limit, which `chancery_connection::Rule` evaluates.
+//! a tool limit, which `chancery_connection::decide` evaluates.
 
 use std::str::FromStr;
 
@@ -28,7 +28,7 @@ impl FromStr for HttpRule {
     }
 }
 
-/// Whether a word names a method, correctly or not.
+/// Whether a word contains an HTTP method, even in the wrong case or with the wrong separator.
 pub fn is_methods(word: &str) -> bool {
     let is_method = |name: &str| {
         let name = name.to_ascii_uppercase();

@@ -29,5 +29,5 @@ pub fn public_key(file: &Path) -> Result<Vec<u8>, Failure> {
     })
 }
 
-/// The name of the request file in the node's directory.
+/// The name of the join request file in a node's directory.
 pub const REQUEST_FILE: &str = "request.json";

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use crate::Failure;
 
-/// Checks a new file before the secret for it is made: a secret that cannot be written would count,
-/// and nobody would have it.
+/// Checks that `out` does not exist and its directory does. Call it before creating a secret, which
+/// would otherwise be valid but lost.
 pub fn check_is_new(out: &Path) -> Result<(), Failure> {
     let parent = out.parent().filter(|parent| *parent != Path::new(""));
     if parent.is_some_and(|parent| !parent.is_dir()) {

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_cannot_repaint_the_terminal() {
+    fn terminal_control_characters_are_escaped() {
         assert_eq!(plain("billing"), "billing");
         assert_eq!(plain("zürich 東京"), "zürich 東京");
         assert_eq!(plain("a\u{1b}]0;owned\u{7}b"), "a\\u{1b}]0;owned\\u{7}b");
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn json_keeps_its_meaning() {
+    fn escaped_json_parses_to_the_same_value() {
         let value = serde_json::json!({ "name": "a\u{9b}31m\u{202e}\u{e0001}\u{1b}b\n" });
         let text = plain_json(&serde_json::to_string_pretty(&value).unwrap());
         assert!(

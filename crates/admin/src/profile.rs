@@ -33,7 +33,7 @@ pub fn add_endpoint(directory: &Path, endpoint: &str) -> Result<(), Failure> {
     replace(directory, &profile)
 }
 
-/// The cluster that a profile was made for; `None` if it names none.
+/// Reads the cluster ID that a profile is pinned to, if any.
 pub fn read_pin(directory: &Path) -> Result<Option<ClusterPin>, Failure> {
     ClusterPin::read(directory).map_err(|error| {
         Failure::local(error).next(
@@ -43,7 +43,7 @@ pub fn read_pin(directory: &Path) -> Result<Option<ClusterPin>, Failure> {
     })
 }
 
-/// Names the cluster of a profile.
+/// Pins a profile to a cluster ID.
 pub fn write_pin(directory: &Path, pin: &ClusterPin) -> Result<(), Failure> {
     let text = toml::to_string(pin).map_err(Failure::local)?;
     Ok(replace_public(&directory.join(PIN_FILE), text.as_bytes())?)
@@ -98,7 +98,7 @@ fn replace(directory: &Path, profile: &Profile) -> Result<(), Failure> {
     )?)
 }
 
-/// Makes a profile directory around an identity whose files [`write_identity`] made there.
+/// Completes a profile in a directory to which [`write_identity`] has written a key.
 pub fn create(directory: &Path, endpoints: &[String], root_pem: &str) -> Result<(), Failure> {
     let profile = Profile {
         endpoints: endpoints.to_vec(),
@@ -106,7 +106,7 @@ pub fn create(directory: &Path, endpoints: &[String], root_pem: &str) -> Result<
         identity: Some(IDENTITY_FILE.into()),
     };
     let text = profile.text().map_err(Failure::local)?;
-    // The file that names the others comes last. Without it there is no profile yet.
+    // `client.toml` is written last, so that an interrupted run leaves no partial profile.
     replace_public(&directory.join(ROOT_FILE), root_pem.as_bytes())?;
     write_new_public(&directory.join(CLIENT_FILE), text.as_bytes())?;
     Ok(())
@@ -167,9 +167,8 @@ pub fn read_identity(key: &Path) -> Result<Identity, Failure> {
     })
 }
 
-/// Rejects a certificate that was given in place of the key beside it, a common mistake. Without
-/// this check the error would be that other users can read the file, which is right for a
-/// certificate.
+/// Rejects a certificate that was given instead of its private key. Otherwise the user would get a
+/// misleading error about the file's permissions.
 fn reject_certificate(key: &Path) -> Result<(), Failure> {
     let endings = ["pem", "crt", "cert", "cer"];
     let is_certificate = key
@@ -208,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_profile_is_found_again_with_the_same_key_and_certificate() {
+    fn a_saved_profile_loads_with_the_same_key_and_certificate() {
         let directory = tempfile::tempdir().unwrap();
         let made = Identity::generate().unwrap();
         write_identity(directory.path(), &made).unwrap();

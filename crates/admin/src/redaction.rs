@@ -1,7 +1,7 @@
 //! Removes secrets from error messages. A message may quote an invalid argument or line, which
 //! could be a token or a key that was passed by mistake.
 
-/// How each kind of secret begins, and what stands in its place.
+/// The prefix of each kind of secret, and the text that replaces it.
 const SECRETS: [(&str, &str); 4] = [
     // A JWT: the base64url of `{"`.
     ("eyJ", "[a token]"),
@@ -9,10 +9,10 @@ const SECRETS: [(&str, &str); 4] = [
     ("CHANCERY-SECRET-SEALING-KEY-", "[a secret key]"),
     (chancery_admission::JOIN_TOKEN_PREFIX, "[a join token]"),
 ];
-/// A word that is shorter is no secret, however it begins.
+/// The minimum length of a secret. Shorter words are not redacted.
 const SHORTEST: usize = 40;
 
-/// The text without tokens and keys of backups.
+/// Replaces the tokens and secret keys in `text` with placeholders.
 pub fn redacted(text: &str) -> String {
     let redact = |text: String, (start, name): (&str, &str)| without(&text, start, name);
     SECRETS.into_iter().fold(text.to_owned(), redact)
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_go_and_the_rest_stays() {
+    fn secrets_are_redacted_and_other_text_is_unchanged() {
         let (token, key) = (
             format!("eyJhbGci.eyJpc3Mi.{}", "a_-9".repeat(20)),
             format!("AGE-SECRET-KEY-PQ-1{}", "Q7".repeat(30)),

@@ -98,17 +98,17 @@ fn time_zone() -> Result<TimeZone, InvalidInstant> {
 }
 
 /// Reads an instant or a duration.
-fn instant_or_span<T>(
+fn timestamp_or_duration<T>(
     text: &str,
     at: fn(SystemTime) -> T,
-    span: fn(Duration) -> T,
+    duration: fn(Duration) -> T,
     example: &str,
 ) -> Result<T, String> {
     match read_instant(text) {
         Ok(instant) => Ok(at(instant)),
         Err(InvalidInstant::Unusable(why)) => Err(why),
         Err(InvalidInstant::OtherFormat) => {
-            humantime::parse_duration(text).map(span).map_err(|_| {
+            humantime::parse_duration(text).map(duration).map_err(|_| {
                 format!(
                     "give a timestamp such as 2027-01-31T00:00:00Z (omit the Z for local time), \
                      or {example}"
@@ -118,7 +118,7 @@ fn instant_or_span<T>(
     }
 }
 
-/// When a registration ends: at an instant, or a duration from now.
+/// An expiry time: a timestamp, or a duration from now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expiry {
     /// At this instant.
@@ -128,11 +128,11 @@ pub enum Expiry {
 }
 
 impl Expiry {
-    /// The end in seconds since the Unix epoch. It is at least 1, since 0 means "never".
+    /// The expiry time in seconds since the Unix epoch. It is at least 1, because 0 means "never".
     pub fn seconds(self, now: SystemTime) -> u64 {
         let at = match self {
             Self::At(at) => Some(at),
-            Self::In(span) => now.checked_add(span),
+            Self::In(duration) => now.checked_add(duration),
         };
         let Some(at) = at else {
             return u64::MAX;
@@ -147,7 +147,7 @@ impl FromStr for Expiry {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        instant_or_span(text, Self::At, Self::In, "a duration such as 90d")
+        timestamp_or_duration(text, Self::At, Self::In, "a duration such as 90d")
     }
 }
 
@@ -165,7 +165,7 @@ impl Moment {
     pub fn milliseconds(self, now: SystemTime) -> u64 {
         let at = match self {
             Self::At(at) => at,
-            Self::Ago(span) => now.checked_sub(span).unwrap_or(UNIX_EPOCH),
+            Self::Ago(duration) => now.checked_sub(duration).unwrap_or(UNIX_EPOCH),
         };
         let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
@@ -187,7 +187,7 @@ impl FromStr for Moment {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        instant_or_span(
+        timestamp_or_duration(
             text,
             Self::At,
             Self::Ago,
@@ -196,17 +196,17 @@ impl FromStr for Moment {
     }
 }
 
-/// When a registration ends: an [`Expiry`], or `never`.
+/// When a registration expires: an [`Expiry`], or `never`.
 #[derive(Debug, Clone, Copy)]
 pub enum Ending {
-    /// The registration does not end.
+    /// The registration never expires.
     Never,
-    /// The registration ends then.
+    /// The registration expires at this time.
     At(Expiry),
 }
 
 impl Ending {
-    /// The end in seconds since the Unix epoch; 0 means "never".
+    /// The expiry time in seconds since the Unix epoch; 0 means "never".
     pub fn seconds(self, now: SystemTime) -> u64 {
         match self {
             Self::Never => 0,
@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_have_units() {
+    fn durations_require_a_unit() {
         assert_eq!(
             "5m".parse::<DurationArg>()
                 .unwrap()
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_an_instant_or_a_span_ago() {
+    fn a_past_time_parses_from_a_timestamp_or_an_age() {
         let now = UNIX_EPOCH + Duration::from_secs(100);
         assert_eq!("1m".parse::<Moment>().unwrap().milliseconds(now), 40_000);
         assert_eq!("1h".parse::<Moment>().unwrap().milliseconds(now), 0);
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn an_instant_is_read_as_other_programs_print_it() {
+    fn timestamps_parse_from_rfc_3339_and_rfc_2822() {
         for same in [
             "2027-01-31T00:00:00Z",
             "2027-01-31T01:00:00+01:00",
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expiry_is_an_instant_or_a_span() {
+    fn an_expiry_parses_from_a_timestamp_or_a_duration() {
         let now = UNIX_EPOCH + Duration::from_secs(1_000);
         assert_eq!("1m".parse::<Expiry>().unwrap().seconds(now), 1_060);
         assert_eq!(

@@ -2,7 +2,7 @@
 
 use chancery_client::v1;
 
-/// As it can be typed.
+/// Formats a tool limit in command-line syntax.
 pub fn text(calls: &v1::ToolCalls) -> String {
     let mut limits = Vec::new();
     if !calls.actions.is_empty() {
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_of_tools_are_shown_as_they_are_typed() {
+    fn tool_limits_round_trip_through_their_text_form() {
         for typed in [
             "search",
             "files.*",

@@ -42,14 +42,14 @@ impl Stage {
     pub const fn wire(self) -> v1::Wait {
         match self {
             Self::Committed => v1::Wait::Committed,
-            // Gateways have a call of their own.
+            // Waiting for gateways uses a separate RPC, `AwaitGateways`.
             Self::Nodes | Self::Gateways => v1::Wait::Nodes,
             Self::Verifiers => v1::Wait::Verifiers,
         }
     }
 }
 
-/// A command about to be sent.
+/// The request ID, audit reason and wait options of one write to the cluster.
 #[derive(Debug, Clone)]
 pub struct WriteRequest {
     meta: v1::CommandMeta,
@@ -58,11 +58,11 @@ pub struct WriteRequest {
     until: Option<Stage>,
     within: Duration,
     begun: Instant,
-    /// Whether it is one of several steps of a command, so that the command as a whole is repeated.
+    /// Whether this is one step of a multi-step command, which the user retries as a whole.
     is_step: bool,
-    /// Whether it suspends, revokes or removes.
+    /// Whether the request suspends, revokes or removes something.
     pub is_stop: bool,
-    /// The client that sent it.
+    /// The client that sent the request, which is reused to wait for enforcement.
     client: OnceLock<Client>,
 }
 
@@ -70,15 +70,15 @@ impl WriteRequest {
     /// How long a command waits without `--at-most`.
     pub const DEFAULT_WAIT: Duration = Duration::from_secs(8);
 
-    /// One of several steps of a command.
+    /// Creates a request for one step of a multi-step command, with the default wait options.
     pub fn step(reason: &str) -> Result<Self, Failure> {
         let waits = WaitOptions {
             until: None,
             at_most: None,
         };
-        let mut order = Self::new(reason, None, waits)?;
-        order.is_step = true;
-        Ok(order)
+        let mut write = Self::new(reason, None, waits)?;
+        write.is_step = true;
+        Ok(write)
     }
 
     /// Creates a request. `repeated` is the ID of an earlier attempt that this request retries.
@@ -122,7 +122,7 @@ impl WriteRequest {
         self.idempotence == Idempotence::Repeated
     }
 
-    /// Shortens the reason to at most `most` bytes for the message. The history keeps fewer.
+    /// Truncates the reason to `most` bytes. The audit log may truncate it further.
     pub fn shorten_reason(&mut self, most: usize) {
         let reason = &mut self.meta.reason;
         let mut ends = (0..=most.min(reason.len())).rev();
@@ -130,7 +130,7 @@ impl WriteRequest {
         reason.truncate(end.unwrap_or(0));
     }
 
-    /// The call with the idempotence of this command. [`Self::committed`] uses the same client.
+    /// Sets the call's idempotence, and remembers its client for [`Self::committed`].
     pub fn prepare<T: Default + Send>(&self, call: Call<T>) -> Call<T> {
         self.client.get_or_init(|| call.client().clone());
         call.idempotence(self.idempotence)
@@ -150,8 +150,8 @@ impl WriteRequest {
         answer.map_err(|error| self.failure(error))
     }
 
-    /// Waits further when an answer came before the requested stage was reached, until it is
-    /// reached or the time is over. Fails if a gateway may not enforce the change by then.
+    /// Waits until a committed change reaches the requested stage, or until the timeout. Fails if a
+    /// gateway may not enforce the change by then.
     pub async fn committed(
         &self,
         committed: Option<v1::Committed>,
@@ -276,14 +276,14 @@ impl FromStr for RequestId {
     }
 }
 
-/// The part that the answers of all committed commands have in common.
+/// How far a committed change is enforced. Every write command prints it.
 #[derive(Debug, Serialize)]
 pub struct CommittedView {
     /// `enforced` once all nodes enforce the change, before that `committed`; or `unknown`.
     pub state: &'static str,
-    /// The same for people. It also says how far the nodes or verifiers are that the command waited for.
+    /// A human-readable form of `state`, with the progress of the awaited nodes or verifiers.
     pub reached: String,
-    /// Nodes whose proofs of freshness expired before they reported the change as applied.
+    /// Nodes whose read leases expired before they reported the change as applied.
     pub waited_out: Vec<u64>,
     /// Nodes that enforcement still waits for.
     pub waiting_for: Vec<u64>,
@@ -325,8 +325,7 @@ impl CommittedView {
         })
     }
 
-    /// Says in `reached` that the gateways enforce the change, if there are any. The nodes enforce
-    /// it before they do.
+    /// Marks the change as enforced if all gateways enforce it, which implies that all nodes do.
     pub fn with_gateways(mut self, gateways: &GatewayWait<'_>) -> Self {
         if gateways.is_enforced() {
             (self.state, self.gateways) = ("enforced", true);
@@ -337,7 +336,7 @@ impl CommittedView {
         self
     }
 
-    /// Says in `reached` if the time was over before every node enforced the change.
+    /// Notes in `reached` if the wait timed out before every node enforced the change.
     fn with_nodes(mut self) -> Self {
         if self.state != "enforced" {
             let more = self.at_most_ms.map_or_else(String::new, at_most);
@@ -346,7 +345,7 @@ impl CommittedView {
         self
     }
 
-    /// Says in `reached` whether the verifiers have come as far as the nodes.
+    /// Notes in `reached` whether all verifiers enforce the change.
     fn with_verifiers(mut self) -> Self {
         self.reached = match (self.verifiers, self.verifiers_at_most_ms) {
             (true, _) => format!("{}, by all verifiers too", self.state),
@@ -363,12 +362,12 @@ fn at_most(ms: u64) -> String {
     format!(": at most {}.{} s more", ms / 1_000, ms % 1_000 / 100)
 }
 
-fn milliseconds(span: Option<impl TryInto<Duration>>) -> Option<u64> {
-    let span: Duration = span?.try_into().ok()?;
-    u64::try_from(span.as_millis()).ok()
+fn milliseconds(duration: Option<impl TryInto<Duration>>) -> Option<u64> {
+    let duration: Duration = duration?.try_into().ok()?;
+    u64::try_from(duration.as_millis()).ok()
 }
 
-/// The cluster's reason when a command waits for a second operator.
+/// The reason code for a change that is waiting for two-person approval.
 pub const SECOND_PERSON_NEEDED: &str = "SECOND_PERSON_NEEDED";
 
 #[cfg(test)]
@@ -381,7 +380,7 @@ mod tests {
     };
 
     #[tokio::test]
-    async fn a_change_that_a_node_may_not_enforce_yet_says_so() {
+    async fn the_result_reports_when_a_node_does_not_enforce_the_change_yet() {
         let committed = v1::Committed {
             enforcement: Some(v1::Enforcement {
                 state: v1::EnforcementState::Committed.into(),
@@ -391,8 +390,8 @@ mod tests {
             }),
             ..v1::Committed::default()
         };
-        let order = WriteRequest::new("", None, WAITS).unwrap();
-        let view = order.committed(Some(committed)).await.unwrap();
+        let write = WriteRequest::new("", None, WAITS).unwrap();
+        let view = write.committed(Some(committed)).await.unwrap();
         assert_eq!(view.state, "committed");
         assert_eq!(
             view.reached,
@@ -401,8 +400,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_further_call_is_needed_unless_the_answer_says_that_there_may_be_gateways() {
-        let order = WriteRequest::new("", None, WAITS).unwrap();
+    async fn gateways_are_awaited_only_if_the_response_says_that_some_may_exist() {
+        let write = WriteRequest::new("", None, WAITS).unwrap();
         let unused = Client::new(chancery_client::Config {
             endpoints: vec!["127.0.0.1:1".to_owned()],
             root: chancery_client::Identity::generate()
@@ -411,7 +410,7 @@ mod tests {
             identity: None,
             retry: chancery_client::RetryPolicy::default(),
         });
-        order.client.set(unused.unwrap()).unwrap();
+        write.client.set(unused.unwrap()).unwrap();
         for may_have_gateways in [false, true] {
             let committed = v1::Committed {
                 enforcement: Some(v1::Enforcement {
@@ -421,25 +420,25 @@ mod tests {
                 }),
                 ..v1::Committed::default()
             };
-            assert_eq!(order.gateway_wait(&committed).is_over(), !may_have_gateways);
+            assert_eq!(write.gateway_wait(&committed).is_over(), !may_have_gateways);
         }
     }
 
     #[test]
-    fn an_unknown_outcome_tells_how_to_ask_again() {
-        let order = WriteRequest::new("test", None, WAITS).unwrap();
-        let failure = order.failure(Error::Unknown {
+    fn an_unknown_outcome_gives_the_request_id_for_a_retry() {
+        let write = WriteRequest::new("test", None, WAITS).unwrap();
+        let failure = write.failure(Error::Unknown {
             last: "n1: reset".to_owned(),
         });
         assert_eq!(failure.kind, Kind::Unknown);
         let id = failure.next.split("--request-id ").nth(1).unwrap();
         let id: RequestId = id.split('`').next().unwrap().parse().unwrap();
         let again = WriteRequest::new("test", Some(&id), WAITS).unwrap();
-        assert_eq!(again.meta.request_id, order.meta.request_id);
+        assert_eq!(again.meta.request_id, write.meta.request_id);
     }
 
     #[test]
-    fn a_request_id_has_one_form() {
+    fn malformed_request_ids_are_rejected() {
         for bad in ["", "1", "1-ab", "x-00000000000000000000000000000000"] {
             assert!(bad.parse::<RequestId>().is_err(), "{bad}");
         }

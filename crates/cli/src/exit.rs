@@ -23,7 +23,7 @@ pub const fn code(kind: Kind) -> u8 {
         Kind::Refused => 3,
         Kind::Outage => 4,
         Kind::Unknown => 5,
-        Kind::Unwell => 6,
+        Kind::NeedsAttention => 6,
     }
 }
 

@@ -16,30 +16,31 @@ use crate::{output::Output, stop::interrupted};
 
 /// How long one node may take to answer.
 pub const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(1));
-/// How long to wait for clusters that have asked a moment ago. They ask every second.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long to wait for federated clusters that polled recently. They poll every second.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(200);
-/// After that, a cluster does not ask any more.
-const A_WHILE: Duration = Duration::from_secs(60);
+/// A federated cluster that has not polled for this long is considered inactive.
+const INACTIVE_AFTER: Duration = Duration::from_secs(60);
 
-/// The trust domains of the other clusters, by whether all of their nodes refuse the agent.
+/// The federated trust domains, grouped by whether all their nodes enforce the agent's suspension.
 #[derive(Debug, Default, Serialize)]
 pub struct FederatedStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stopped: Vec<String>,
-    /// Each with how long ago it has asked.
+    /// The trust domains that do not enforce the suspension yet, each with the age of its last
+    /// poll.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub not_yet: Vec<String>,
 }
 
-/// What a cluster said last, to any node.
+/// A federated cluster's most recent poll of any node.
 struct LastPoll {
     asked: Duration,
     stopped: bool,
 }
 
 impl FederatedStatus {
-    /// Waits until the others refuse the agent, as far as they can be expected to do so soon.
+    /// Waits briefly until the actively polling federated clusters enforce the agent's suspension.
     pub async fn of_stop(cluster: &ClusterAccess, agent: &str, output: Output) -> Self {
         tokio::select! {
             found = wait(cluster, agent, output) => found,
@@ -47,10 +48,10 @@ impl FederatedStatus {
         }
     }
 
-    /// As it is now.
+    /// The agent's current status in the federated clusters, without waiting.
     pub async fn now(cluster: &ClusterAccess, agent: &str) -> Self {
         match cluster.client_per_node(TIMEOUT) {
-            Ok(clients) => Self::from(places(&clients, agent).await),
+            Ok(clients) => Self::from(last_polls(&clients, agent).await),
             Err(_) => Self::default(),
         }
     }
@@ -62,17 +63,18 @@ async fn wait(cluster: &ClusterAccess, agent: &str, output: Output) -> Federated
     };
     let (begun, mut is_told) = (Instant::now(), false);
     loop {
-        let mut places = places(&clients, agent).await;
-        // Somebody may have resumed it there since an earlier question.
-        for place in places.values_mut() {
-            place.stopped &= place.asked < begun.elapsed();
+        let mut last_polls = last_polls(&clients, agent).await;
+        // Ignore polls from before this command, because the agent may have been resumed there
+        // since.
+        for poll in last_polls.values_mut() {
+            poll.stopped &= poll.asked < begun.elapsed();
         }
-        let expected: Vec<_> = (places.iter())
-            .filter(|(_, place)| !place.stopped && place.asked < PATIENCE)
+        let expected: Vec<_> = (last_polls.iter())
+            .filter(|(_, poll)| !poll.stopped && poll.asked < WAIT_TIMEOUT)
             .map(|(name, _)| name.as_str())
             .collect();
-        if expected.is_empty() || begun.elapsed() > PATIENCE {
-            return places.into();
+        if expected.is_empty() || begun.elapsed() > WAIT_TIMEOUT {
+            return last_polls.into();
         }
         if !std::mem::replace(&mut is_told, true) {
             output.note(&format!(
@@ -85,31 +87,33 @@ async fn wait(cluster: &ClusterAccess, agent: &str, output: Output) -> Federated
     }
 }
 
-/// The trust domains whose clusters have asked any of these nodes a moment ago which agents are stopped.
+/// The trust domains whose clusters recently polled any of these nodes for suspensions.
 pub async fn asking(clients: &[(String, Client)]) -> BTreeSet<String> {
-    let heard = heard(clients).await.into_iter();
-    let heard = heard.filter(|(_, asked, _)| *asked < A_WHILE);
-    heard.map(|(name, ..)| name).collect()
+    let received_polls = received_polls(clients).await.into_iter();
+    let received_polls = received_polls.filter(|(_, asked, _)| *asked < INACTIVE_AFTER);
+    received_polls.map(|(name, ..)| name).collect()
 }
 
-/// The places where the agent is one, too, by their trust domains. Each of them asks one node or several,
-/// and its last question counts.
-async fn places(clients: &[(String, Client)], agent: &str) -> BTreeMap<String, LastPoll> {
-    let mut places: BTreeMap<String, LastPoll> = BTreeMap::new();
-    for (name, asked, agents) in heard(clients).await {
+/// The latest poll, across all nodes, of each federated cluster that accepts this agent, by trust
+/// domain.
+async fn last_polls(clients: &[(String, Client)], agent: &str) -> BTreeMap<String, LastPoll> {
+    let mut last_polls: BTreeMap<String, LastPoll> = BTreeMap::new();
+    for (name, asked, agents) in received_polls(clients).await {
         let Some(known) = agents.iter().find(|known| known.agent == agent) else {
             continue;
         };
-        if places.get(&name).is_none_or(|place| asked < place.asked) {
+        if last_polls.get(&name).is_none_or(|poll| asked < poll.asked) {
             let stopped = known.stopped;
-            places.insert(name, LastPoll { asked, stopped });
+            last_polls.insert(name, LastPoll { asked, stopped });
         }
     }
-    places
+    last_polls
 }
 
-/// What each node has heard from other clusters: their trust domains, how long ago, and about whom.
-async fn heard(clients: &[(String, Client)]) -> Vec<(String, Duration, Vec<v1::AgentElsewhere>)> {
+/// The polls that each node has received from federated clusters: trust domain, age and agents.
+async fn received_polls(
+    clients: &[(String, Client)],
+) -> Vec<(String, Duration, Vec<v1::AgentElsewhere>)> {
     let listing = clients.iter().map(|(_, client)| {
         client
             .list_trust_domains(v1::ListTrustDomainsRequest::default())
@@ -120,21 +124,21 @@ async fn heard(clients: &[(String, Client)]) -> Vec<(String, Duration, Vec<v1::A
         .into_iter()
         .flatten()
         .flat_map(|it| it.trust_domains);
-    let heard = listed.filter_map(|status| {
+    let received_polls = listed.filter_map(|status| {
         let asked = Duration::from_millis(status.asked_ms_ago?);
         Some((status.trust_domain?.name, asked, status.agents))
     });
-    heard.collect()
+    received_polls.collect()
 }
 
 impl From<BTreeMap<String, LastPoll>> for FederatedStatus {
-    fn from(places: BTreeMap<String, LastPoll>) -> Self {
+    fn from(last_polls: BTreeMap<String, LastPoll>) -> Self {
         let mut elsewhere = Self::default();
-        for (name, place) in places {
-            if place.stopped {
+        for (name, poll) in last_polls {
+            if poll.stopped {
                 elsewhere.stopped.push(name);
             } else {
-                let ago = humantime::format_duration(Duration::from_secs(place.asked.as_secs()));
+                let ago = humantime::format_duration(Duration::from_secs(poll.asked.as_secs()));
                 elsewhere
                     .not_yet
                     .push(format!("{name} (last polled {ago} ago)"));

@@ -22,7 +22,7 @@ fn text(input: &[u8]) -> &str {
     std::str::from_utf8(input).unwrap_or_default()
 }
 
-/// `client.toml`.
+/// Fuzzes `client.toml`: an accepted profile must round-trip.
 fn client_profile(input: &[u8]) -> bool {
     let Ok(profile) = Profile::parse(text(input)) else {
         return false;
@@ -32,7 +32,7 @@ fn client_profile(input: &[u8]) -> bool {
     true
 }
 
-/// A token for `chancery token inspect`.
+/// Fuzzes `chancery token inspect`, which must never show a token as verified.
 fn inspected_token(input: &[u8]) -> bool {
     let Ok(view) = inspect(text(input)) else {
         return false;
@@ -42,7 +42,7 @@ fn inspected_token(input: &[u8]) -> bool {
     shown.pointer("/well_formed") == Some(&true.into())
 }
 
-/// The file for `chancery agent register-fleet`.
+/// Fuzzes the file of `chancery agent register-fleet`: each accepted line has an ID and a key.
 fn fleet(input: &[u8]) -> bool {
     let Ok(lines) = fleet_lines(text(input)) else {
         return false;
@@ -52,7 +52,7 @@ fn fleet(input: &[u8]) -> bool {
     !lines.is_empty()
 }
 
-/// A budget's amount and measure, which mean the same when they are written out.
+/// Fuzzes a budget's amount and measure, which must round-trip.
 fn budget_argument(input: &[u8]) -> bool {
     let (limit, measure) = text(input).split_once(' ').unwrap_or_default();
     let (Ok(limit), Ok(measure)) = (amount(limit), measure.parse::<Measure>()) else {
@@ -63,7 +63,7 @@ fn budget_argument(input: &[u8]) -> bool {
     true
 }
 
-/// A duration.
+/// Fuzzes durations, which must round-trip.
 fn span(input: &[u8]) -> bool {
     let Ok(span) = text(input).parse::<DurationArg>() else {
         return false;
@@ -73,7 +73,7 @@ fn span(input: &[u8]) -> bool {
     true
 }
 
-/// When a registration ends: never 0, which means that it does not end.
+/// Fuzzes expiry times, which must never parse to 0, the value for "never".
 fn expiry(input: &[u8]) -> bool {
     let Ok(expiry) = text(input).parse::<Expiry>() else {
         return false;
@@ -84,7 +84,7 @@ fn expiry(input: &[u8]) -> bool {
     true
 }
 
-/// A point in the past. An instant does not depend on the present time.
+/// Fuzzes past times: an absolute timestamp must not depend on the current time.
 fn moment(input: &[u8]) -> bool {
     let Ok(moment) = text(input).parse::<Moment>() else {
         return false;
@@ -101,7 +101,7 @@ fn moment(input: &[u8]) -> bool {
     true
 }
 
-/// A grant in one argument.
+/// Fuzzes grants: an accepted grant has an audience, and scopes or rules.
 fn grant_argument(input: &[u8]) -> bool {
     let Ok(grant) = text(input).parse::<Grant>() else {
         return false;
@@ -114,7 +114,7 @@ fn grant_argument(input: &[u8]) -> bool {
     true
 }
 
-/// An HTTP rule: shown, it can be typed again.
+/// Fuzzes HTTP rules, which must round-trip.
 fn http_rule_argument(input: &[u8]) -> bool {
     let Ok(HttpRule(rule)) = text(input).parse() else {
         return false;
@@ -124,7 +124,7 @@ fn http_rule_argument(input: &[u8]) -> bool {
     true
 }
 
-/// Calls of tools in one argument: shown, they can be typed again.
+/// Fuzzes tool limits, which must round-trip.
 fn tool_calls_argument(input: &[u8]) -> bool {
     let Ok(ToolLimit(calls)) = text(input).parse::<ToolLimit>() else {
         return false;
@@ -135,7 +135,7 @@ fn tool_calls_argument(input: &[u8]) -> bool {
     true
 }
 
-/// A rule of a platform: shown, it can be typed again.
+/// Fuzzes identity provider rules: an accepted rule has an agent and claims.
 fn platform_rule(input: &[u8]) -> bool {
     let Ok(rule) = text(input).parse::<Rule>() else {
         return false;
@@ -144,7 +144,7 @@ fn platform_rule(input: &[u8]) -> bool {
     true
 }
 
-/// The request id of an earlier attempt.
+/// Fuzzes `--request-id`, which must round-trip.
 fn request_id_argument(input: &[u8]) -> bool {
     let Ok(id) = text(input).parse::<RequestId>() else {
         return false;

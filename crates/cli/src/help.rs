@@ -99,7 +99,7 @@ pub fn grouped(chancery: Command) -> Command {
     chancery.help_template(StyledStr::from(template))
 }
 
-/// Accepts `show` and `get` in each group of commands that has neither, for the command that reads.
+/// Adds `show` and `get` as aliases of the read command in each command group that lacks them.
 pub fn with_read_aliases(chancery: Command) -> Command {
     chancery.mut_subcommands(|group| {
         let has = |name: &&str| group.find_subcommand(name).is_some();

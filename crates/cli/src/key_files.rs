@@ -43,7 +43,7 @@ pub struct AgentKeyArgs {
 }
 
 impl AgentKeyArgs {
-    /// As [`PublicKeyArgs::read`].
+    /// Reads each key file, and returns its `SubjectPublicKeyInfo` in DER.
     pub fn read(&self) -> Result<Vec<Vec<u8>>, Failure> {
         self.files.iter().map(|file| public_key(file)).collect()
     }
@@ -63,7 +63,7 @@ impl ReplacementKeyArgs {
         self.files.is_empty()
     }
 
-    /// As [`PublicKeyArgs::read`].
+    /// Reads each key file, and returns its `SubjectPublicKeyInfo` in DER.
     pub fn read(&self) -> Result<Vec<Vec<u8>>, Failure> {
         self.files.iter().map(|file| public_key(file)).collect()
     }
@@ -86,7 +86,7 @@ impl KeyChangeArgs {
         self.added.is_empty() && self.removed.is_empty()
     }
 
-    /// As [`PublicKeyArgs::read`].
+    /// Reads each key file, and returns its `SubjectPublicKeyInfo` in DER.
     pub fn added(&self) -> Result<Vec<Vec<u8>>, Failure> {
         self.added.iter().map(|file| public_key(file)).collect()
     }

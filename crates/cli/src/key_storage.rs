@@ -26,8 +26,8 @@ impl KeyStorageArgs {
         !self.key_passphrase && self.key_token.is_none()
     }
 
-    /// Asks for a new passphrase, if there is to be one.
-    pub fn keeping(&self) -> Result<KeyStorage, Failure> {
+    /// The selected key storage. With `--key-passphrase`, prompts for a new passphrase.
+    pub fn storage(&self) -> Result<KeyStorage, Failure> {
         Ok(match &self.key_token {
             Some(uri) if self.key_exists => KeyStorage::ExistingInToken(uri.parse()?),
             Some(uri) => KeyStorage::Token(uri.parse()?),

@@ -184,12 +184,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_fits_together() {
+    fn the_clap_definition_is_consistent() {
         Chancery::command().debug_assert();
     }
 
     #[test]
-    fn who_asked_for_json_is_told_faults_in_json() {
+    fn the_json_output_option_is_detected_in_an_invalid_command_line() {
         let asks = |line: &str| asks_for_json(line.split(' ').map(ToOwned::to_owned));
         assert!(asks("tokens --output json") && asks("--output=json tokens"));
         assert!(!asks("tokens --output table") && !asks("tokens -- --output json"));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_says_what_it_does() {
+    fn every_command_and_argument_has_help_text() {
         fn walk(command: &clap::Command) {
             assert!(
                 command.get_about().is_some(),

@@ -11,7 +11,8 @@ const VERSION: &str = "1.3.0";
 const CATEGORY: (u64, &str) = (2, "Findings");
 const CLASS: (u64, &str) = (2004, "Detection Finding");
 
-/// A finding as a Detection Finding. `changed`: when it was seen to differ from what was told of it before.
+/// Converts a finding to an OCSF Detection Finding. `changed` is when an already reported finding
+/// was seen to change.
 pub fn detection_finding(finding: &v1::Finding, changed: Option<SystemTime>) -> Value {
     let changed = changed.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
     let changed_ms = changed.and_then(|since| u64::try_from(since.as_millis()).ok());
@@ -77,7 +78,8 @@ pub fn detection_finding(finding: &v1::Finding, changed: Option<SystemTime>) -> 
     event
 }
 
-/// Where rules look for whom an event is about: what is affected, who acted, and what other events may name, too.
+/// The OCSF attributes in which detection rules look for the agent: as affected resource, actor and
+/// observable.
 fn about(agent: &str) -> [(String, Value); 3] {
     let id = agent.strip_prefix("spiffe://").unwrap_or(agent);
     let name = id.split_once('/').map_or(id, |(_, name)| name);
@@ -101,7 +103,7 @@ fn about(agent: &str) -> [(String, Value); 3] {
     ]
 }
 
-/// What lists of alerts show, the same for each finding of a signal.
+/// The alert title for a kind of anomaly signal.
 fn title(signal: &str) -> &str {
     match signal {
         "pace" => "Agent minted tokens far faster than its recent peak",
@@ -117,7 +119,7 @@ fn title(signal: &str) -> &str {
         "former-key" => "Agent's removed key was used",
         "two-places" => "Instance's key was used from two addresses",
         "slowed" => "Agent was throttled by an operator",
-        // Of a newer node.
+        // A signal from a newer release is shown by its name.
         signal => signal,
     }
 }

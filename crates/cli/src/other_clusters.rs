@@ -74,9 +74,9 @@ async fn ask(endpoint: &str, channel: Channel) -> Option<ProbedNode> {
     })
 }
 
-/// The nodes of other clusters than `own`, which defaults to the profile's cluster, or else to the
-/// newest one that answers. At an address that is no longer listed only an older cluster is
-/// reported: a restore drill may use that address.
+/// Finds nodes whose cluster ID is not `own`, which defaults to the profile's pin or else the
+/// newest reachable cluster. At addresses that the profile no longer lists, only older clusters are
+/// reported, because a restore drill may use them.
 pub async fn find(
     cluster: &ClusterAccess,
     own: Option<ClusterId>,

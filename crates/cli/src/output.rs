@@ -105,8 +105,7 @@ impl Output {
         print(&cells.join("  "))
     }
 
-    /// Writes a note to standard error in either format, for what matters to programs too: a
-    /// line, or a JSON object.
+    /// Writes a warning to standard error in either format: as a line of text, or as a JSON object.
     pub fn note_always(self, text: &str) {
         let line = if self.is_json() {
             plain_json(&serde_json::json!({ "note": text }).to_string())
@@ -213,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cells_say_what_people_read() {
+    fn json_values_are_formatted_as_readable_escaped_table_cells() {
         assert_eq!(cell(&json!(true)), "yes");
         assert_eq!(cell(&json!([])), "-");
         assert_eq!(cell(&json!(["a", "b"])), "a, b");

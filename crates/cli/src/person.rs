@@ -10,7 +10,7 @@ use chancery_credential::SpiffeId;
 /// The IDs that a rule gives to people: `spiffe://example.org/staff/{tid}/{sub}`.
 struct Pattern<'a> {
     rule: &'a v1::PlatformRule,
-    /// The claims, in order.
+    /// The names of the claims in the ID pattern, in order.
     claims: Vec<&'a str>,
     /// The ID with `{}` for each claim, whose name may contain a slash.
     shape: String,
@@ -40,8 +40,8 @@ impl<'a> Pattern<'a> {
         }
     }
 
-    /// The ID with `name` for the last claim whose value the rule does not fix. Other such claims
-    /// stay in braces.
+    /// Fills in the pattern, using `name` for the last claim that the rule does not fix. Other
+    /// unfixed claims stay in braces.
     fn candidate(&self, name: &str) -> String {
         let fixed = &self.rule.claims;
         let open = self.claims.iter().rfind(|it| !fixed.contains_key(**it));
@@ -87,13 +87,13 @@ impl<'a> Pattern<'a> {
     }
 }
 
-/// The IDs of people that equal `id` except for the case of what the rules spell out.
+/// Respells `id` for each rule that matches it when the case of the rule's literal text is ignored.
 pub fn spellings(platforms: &v1::ListPlatformsResponse, id: &str) -> BTreeSet<String> {
     let spelt = patterns(platforms).filter_map(|pattern| pattern.respell(id));
     spelt.collect()
 }
 
-/// The ID of a person, who is named by ID, by its path, or as the identity provider names them.
+/// Resolves a person's SPIFFE ID from a full ID, its path, or their name at the identity provider.
 pub fn person_id(platforms: &v1::ListPlatformsResponse, name: &str) -> Result<String, Failure> {
     if name.starts_with("spiffe://") {
         return Ok(name.to_owned());
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_one_meaning_is_resolved() {
+    fn an_unambiguous_person_name_resolves_to_a_spiffe_id() {
         let both = ["staff/{tid}/{sub}", "partners/{sub}"];
         for (rules, name, path) in [
             (&["people/{sub}"][..], "a@b.c", "people/a_40b.c"),
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_case_of_a_rule_is_restored_and_that_of_a_claim_is_kept() {
+    fn respelling_corrects_the_case_of_literal_text_but_not_of_claim_values() {
         let rules = platforms(&["people/u-{sub}"]);
         let spelt = |path| Vec::from_iter(spellings(&rules, &format!("{DOMAIN}{path}")));
         assert_eq!(spelt("People/U-Ann"), [format!("{DOMAIN}people/u-Ann")]);

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hostile_name_in_a_json_log_is_plain_and_is_read_back() {
+    fn control_characters_in_a_json_log_are_escaped_and_round_trip() {
         let log = Shared::default();
         let to = log.clone();
         let subscriber = tracing_subscriber::fmt()

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_processor_of_an_old_virtual_machine_is_named_for_what_it_lacks() {
+    fn the_missing_cpu_features_of_an_old_virtual_machine_are_listed() {
         // QEMU's `kvm64`: SSE3 and CMPXCHG16B.
         let kvm64 = 1 | 1 << 13;
         assert_eq!(lacking(kvm64), ["SSSE3", "SSE4.1", "SSE4.2", "POPCNT"]);

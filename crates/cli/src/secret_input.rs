@@ -118,7 +118,7 @@ impl TokenInput {
     }
 }
 
-/// The token without what is often saved with it: line ends within it, quotes, and `Bearer` before it.
+/// Strips line breaks, quotes and a `Bearer` prefix from a saved token.
 fn bare(text: &str) -> Zeroizing<String> {
     let text = text.trim().trim_matches(['"', '\'']).trim();
     let scheme = text
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_found_in_what_people_save() {
+    fn quotes_line_breaks_and_a_bearer_prefix_are_stripped_from_a_token() {
         for saved in [
             "a.b.c",
             "\"a.b.c\"\n",

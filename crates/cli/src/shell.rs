@@ -17,7 +17,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_one_word_of_a_shell() {
+    fn paths_are_shell_quoted_when_necessary() {
         for (path, word) in [
             ("/tmp/chancery-dev-1/profile", "/tmp/chancery-dev-1/profile"),
             ("/home/me/my cluster", "'/home/me/my cluster'"),

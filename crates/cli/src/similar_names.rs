@@ -12,13 +12,13 @@ use chancery_client::{
 use crate::person;
 
 const PAGE: u32 = 1_000;
-/// How long a refusal waits for its hint.
+/// How long an error may be delayed to look up similar names.
 const HINT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is known about a name under which nothing is registered.
 #[derive(Debug, Default)]
 pub struct Unregistered {
-    /// Whether a rule gives it to a person.
+    /// Whether an identity provider rule assigns this ID to a person.
     pub is_person: bool,
     /// The names of the same kind that differ from it only in case.
     pub similar: Vec<String>,
@@ -88,8 +88,9 @@ async fn look_up_id(client: &Client, id: &str) -> Result<Unregistered, Failure> 
     })
 }
 
-/// There may be millions of agents. They are listed in the order of their IDs, and a page token is
-/// the ID before the page, so this skips from one possible spelling to the next.
+/// Finds agent IDs that differ from `id` only in case. There may be millions of agents, so it seeks
+/// from one case variant to the next: the list is sorted by ID, and a page token is the preceding
+/// ID.
 async fn similar_agents(client: &Client, id: &str) -> Result<Vec<String>, Failure> {
     let split = id
         .strip_prefix("spiffe://")
@@ -126,7 +127,7 @@ async fn similar_agents(client: &Client, id: &str) -> Result<Vec<String>, Failur
     Ok(found)
 }
 
-/// The first spelling of `name` that sorts after `after`. Capitals sort first.
+/// The first case variant of `name` that sorts after `after`. Capitals sort first.
 fn next_spelling(name: &str, after: &str) -> Option<String> {
     let pairs = name.bytes().zip(after.bytes());
     let common = pairs.take_while(|(a, b)| a.eq_ignore_ascii_case(b)).count();
@@ -167,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_spelling_is_skipped() {
+    fn next_spelling_returns_the_next_case_variant_in_sort_order() {
         let spellings = ["A-B", "A-b", "a-B", "a-b"];
         let others = [
             "", "0", "A", "A-", "A-C", "A-Bx", "A.", "B", "_", "a-a", "a-c", "z",

@@ -17,14 +17,14 @@ use crate::{
     write_args::{StopWriteArgs, WriteArgs},
 };
 
-/// The maximum length of the reason in the message, bytes. The history keeps fewer.
+/// The maximum length of the reason that is sent, in bytes. The audit log truncates it further.
 const MAX_REASON: usize = 4096;
 /// How long a command waits for gateways before it says so.
 const SILENT_WAIT: Duration = Duration::from_secs(1);
 
 /// A command that suspends, revokes or removes.
 pub struct Stop {
-    order: WriteRequest,
+    write: WriteRequest,
     /// Whether to retry until the command is carried out: unless the command line sets a limit.
     until_done: bool,
     /// Whether the command can remove its caller's own key.
@@ -46,23 +46,23 @@ struct Attempts {
 impl StopWriteArgs {
     pub fn stop(&self, cluster: &ClusterAccess, output: Output) -> Result<Stop, Failure> {
         let until_done = !(self.is_bounded() || cluster.is_bounded());
-        Ok(Stop::new(self.order()?, until_done, output))
+        Ok(Stop::new(self.request()?, until_done, output))
     }
 }
 
 impl WriteArgs {
-    /// One of several steps of such a command.
+    /// Creates one step of a multi-step command that suspends, revokes or removes.
     pub fn stop(&self, until_done: bool, output: Output) -> Result<Stop, Failure> {
-        Ok(Stop::new(self.order()?, until_done, output))
+        Ok(Stop::new(self.request()?, until_done, output))
     }
 }
 
 impl Stop {
-    fn new(mut order: WriteRequest, until_done: bool, output: Output) -> Self {
-        order.shorten_reason(MAX_REASON);
-        order.is_stop = true;
+    fn new(mut write: WriteRequest, until_done: bool, output: Output) -> Self {
+        write.shorten_reason(MAX_REASON);
+        write.is_stop = true;
         Self {
-            order,
+            write,
             until_done,
             may_remove_caller: false,
             output,
@@ -80,7 +80,7 @@ impl Stop {
 
     /// The metadata for the request message.
     pub fn meta(&self) -> Option<v1::CommandMeta> {
-        self.order.meta()
+        self.write.meta()
     }
 
     /// Sends the command until it is answered, always under the same request id.
@@ -89,12 +89,12 @@ impl Stop {
         call: impl Into<Call<T>>,
     ) -> Result<T, Failure> {
         if !self.until_done {
-            return self.order.send(call).await;
+            return self.write.send(call).await;
         }
         let on_error = |error: &Error| self.report_retry(error);
-        let answered = self.order.prepare(call.into()).until_answered(on_error);
+        let answered = self.write.prepare(call.into()).until_answered(on_error);
         tokio::select! {
-            answer = answered => answer.map_err(|error| self.order.failure(error)),
+            answer = answered => answer.map_err(|error| self.write.failure(error)),
             () = interrupted() => Err(self.cancelled()),
         }
     }
@@ -119,13 +119,13 @@ impl Stop {
     ) -> Result<CommittedView, Failure> {
         let answered = self.view(committed.clone())?;
         let committed = committed.unwrap_or_default();
-        let mut gateways = self.order.gateway_wait(&committed);
+        let mut gateways = self.write.gateway_wait(&committed);
         if self.may_remove_caller {
             gateways = gateways.may_remove_caller();
         }
         if !self.until_done {
-            gateways.within(self.order.time_left()).await?;
-            return self.order.stage_reached(committed, &gateways).await;
+            gateways.within(self.write.time_left()).await?;
+            return self.write.stage_reached(committed, &gateways).await;
         }
         let mut interrupted = pin!(interrupted());
         tokio::select! {
@@ -133,7 +133,7 @@ impl Stop {
             () = &mut interrupted => return Err(gateways.not_confirmed()),
         }
         tokio::select! {
-            view = self.order.stage_reached(committed, &gateways) => view,
+            view = self.write.stage_reached(committed, &gateways) => view,
             () = interrupted => Ok(answered.with_gateways(&gateways)),
         }
     }
@@ -197,7 +197,7 @@ impl Stop {
             kind: Kind::Unknown,
             reason: String::new(),
             message: format!("{message}{last}"),
-            next: format!("run the command again; or {}", self.order.how_to_repeat()),
+            next: format!("run the command again; or {}", self.write.how_to_repeat()),
         }
     }
 
@@ -214,9 +214,9 @@ impl Stop {
         failure.reason == reasons::REQUEST_TOO_OLD && !self.attempts.borrow().last_error.is_empty()
     }
 
-    /// Whether no attempt can have been carried out.
+    /// Whether it is certain that no attempt was applied.
     fn is_certainly_undone(&self) -> bool {
-        !self.order.is_repeated() && !self.attempts.borrow().may_be_done
+        !self.write.is_repeated() && !self.attempts.borrow().may_be_done
     }
 }
 
@@ -276,13 +276,13 @@ pub async fn interrupted() {
 /// short name is as reliable as one by full ID.
 pub async fn agent_id_to_stop(
     client: &Client,
-    order: &Stop,
+    write: &Stop,
     name: &str,
 ) -> Result<String, Failure> {
     if name.starts_with("spiffe://") {
         return Ok(name.to_owned());
     }
-    let who = order.send(client.who_am_i(v1::WhoAmIRequest {})).await?;
+    let who = write.send(client.who_am_i(v1::WhoAmIRequest {})).await?;
     in_domain(&who.trust_domain, name)
 }
 
@@ -337,13 +337,13 @@ mod tests {
     #[derive(Parser)]
     struct Line {
         #[command(flatten)]
-        order: StopWriteArgs,
+        write: StopWriteArgs,
     }
 
     fn begin() -> Result<Stop, Failure> {
         let line = Line::parse_from(["remove", "--reason", "a test"]);
         Ok(Stop::new(
-            line.order.order()?,
+            line.write.request()?,
             true,
             Output::new(Format::Json),
         ))

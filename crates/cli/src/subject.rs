@@ -53,7 +53,7 @@ impl SubjectArgs {
         }
     }
 
-    /// Whether it is a person, whose id is still to be found.
+    /// Whether the subject is a person, whose SPIFFE ID must still be resolved.
     pub fn is_person(&self) -> bool {
         self.given_kind() == Some(SubjectKind::Person)
     }
@@ -70,7 +70,7 @@ impl SubjectArgs {
         }
         let (kind, name) = self.kind_and_name();
         let subject = match (kind, name.cloned()) {
-            // `verb` finds the id of a person.
+            // The `verb` module resolves a person's name to a SPIFFE ID later.
             (SubjectKind::Agent | SubjectKind::Person, Some(id)) => Subject::Agent(id),
             (SubjectKind::Owner, Some(name)) => Subject::Owner(name),
             (SubjectKind::GrantSet, Some(name)) => Subject::GrantSet(name),

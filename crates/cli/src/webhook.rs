@@ -45,7 +45,7 @@ pub struct WebhookArgs {
     webhook_roots: Option<PathBuf>,
 }
 
-/// A program that gets events.
+/// A webhook receiver, and the events queued for it.
 pub struct Webhook {
     url: String,
     key: hmac::Key,
@@ -53,7 +53,7 @@ pub struct Webhook {
     /// Whether the command keeps running (`--follow`).
     follows: bool,
     output: Output,
-    /// By finding number. No queue is empty.
+    /// The undelivered events, by finding number. No queue is empty.
     queues: BTreeMap<u64, Queue>,
     last_failure: Option<Instant>,
     rejected: usize,
@@ -68,7 +68,7 @@ struct Queue {
 }
 
 impl WebhookArgs {
-    /// `None` unless there is an address.
+    /// Creates the webhook client, or returns `None` without `--webhook`.
     pub fn open(&self, follows: bool, output: Output) -> Result<Option<Webhook>, Failure> {
         let (Some(url), Some(key)) = (&self.webhook, &self.webhook_key) else {
             return Ok(None);

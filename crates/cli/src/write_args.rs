@@ -30,7 +30,7 @@ pub struct WriteArgs {
 }
 
 impl WriteArgs {
-    pub fn order(&self) -> Result<WriteRequest, Failure> {
+    pub fn request(&self) -> Result<WriteRequest, Failure> {
         WriteRequest::new(&self.reason, self.request_id.as_ref(), self.waits.into())
     }
 
@@ -62,7 +62,7 @@ impl ReasonArgs {
     }
 
     /// Creates the write request for one step, with a new request ID.
-    pub fn order(&self) -> Result<WriteRequest, Failure> {
+    pub fn request(&self) -> Result<WriteRequest, Failure> {
         WriteRequest::step(&self.reason)
     }
 }
@@ -83,7 +83,7 @@ pub struct StopWriteArgs {
 }
 
 impl StopWriteArgs {
-    pub fn order(&self) -> Result<WriteRequest, Failure> {
+    pub fn request(&self) -> Result<WriteRequest, Failure> {
         WriteRequest::new(&self.reason, self.request_id.as_ref(), self.waits.into())
     }
 
@@ -114,7 +114,7 @@ pub const COMMITTED: [Column; 2] = [
     ("consistency token", "/committed/consistency_token"),
 ];
 
-/// The answer to a command that changes something with a name.
+/// The result of a command that changes a named object.
 #[derive(Serialize)]
 struct NamedView<'a> {
     name: &'a str,

@@ -28,7 +28,8 @@ use crate::{
 pub const CALL_TIMEOUT: DurationArg = DurationArg(Duration::from_secs(10));
 /// The pause between polls while no pod needs anything.
 const IDLE_POLL: Duration = Duration::from_secs(2);
-/// Each repeated request adds an entry to the audit log.
+/// The poll interval while a change awaits approval. It is long, because each retry adds an audit
+/// log entry.
 const APPROVAL_POLL: Duration = Duration::from_secs(15);
 const RENEW_EVERY: Duration = Duration::from_secs(86_400);
 const RETRY_RENEWAL_AFTER: Duration = Duration::from_secs(300);
@@ -257,16 +258,17 @@ impl<A: NodeAdmin> Controller<'_, A> {
             }
             Action::Add(request) => format!("added node {}", self.add(client, pod, request).await?),
             Action::Promote(number) => {
-                let order = WriteRequest::step("its pod has joined")?;
+                let write = WriteRequest::step("its pod has joined")?;
                 let request = v1::PromoteRequest {
-                    meta: order.meta(),
+                    meta: write.meta(),
                     number: *number,
                 };
-                self.committed(order.send(client.promote_node(request)).await?.committed);
+                self.committed(write.send(client.promote_node(request)).await?.committed);
                 format!("node {number} is a voter")
             }
         };
-        // The workload root certifies new nodes' CAs, and revokes those of removed nodes.
+        // Renew now, so that the workload root certifies a new node's CA or revokes a removed
+        // node's.
         self.renew_at = self.renew_at.min(Instant::now());
         self.admin.report_change(pod, &event)
     }
@@ -330,13 +332,13 @@ impl<A: NodeAdmin> Controller<'_, A> {
     ) -> Result<(), Failure> {
         let started = Instant::now();
         while started.elapsed() < 3 * CALL_TIMEOUT.0 {
-            let order = WriteRequest::step(reason)?;
+            let write = WriteRequest::step(reason)?;
             let request = v1::RemoveNodeRequest {
-                meta: order.meta(),
+                meta: write.meta(),
                 number: member.number,
                 how: how.into(),
             };
-            let answer = order.send(client.remove_node(request)).await?;
+            let answer = write.send(client.remove_node(request)).await?;
             self.committed(answer.committed);
             if answer.done {
                 return Ok(());

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a throttled request is sent again.
 const RETRIES: usize = 10;
 
-/// The API of one namespace.
+/// A Kubernetes API client for one namespace.
 pub struct Api {
     pub namespace: String,
     client: Client,

@@ -38,9 +38,8 @@ const AUTOMATION: [(&str, &str, &[v1::Role]); 2] = [
         &[v1::Role::Keeper, v1::Role::Auditor],
     ),
 ];
-/// Holds all new keys until each is in its own Secret. Creating it is the one step that decides
-/// which cluster exists, so that an interrupted command can resume. Its entries are named
-/// `SECRET_FILE`.
+/// The Secret that holds all new keys until each is in its own Secret. Creating it is the commit
+/// point, from which an interrupted command resumes. Its entries are named `SECRET_FILE`.
 const STAGING: &str = "chancery-init";
 
 /// Where to create a cluster, and where to store its keys.
@@ -72,7 +71,7 @@ pub struct FirstNode {
 pub enum Volumes {
     /// All are empty, and this is the first pod's request.
     Empty(Request),
-    /// This pod's volume has a node.
+    /// This pod's volume holds a node's data.
     Used(PodName),
     /// This pod has not reported yet.
     Unknown(PodName),
@@ -148,7 +147,7 @@ async fn into_secrets(options: &InitOptions<'_>, api: &Api, notes: Notes) -> Res
             notes.note(&format!("nothing to do: the Secret `{secret}` exists"));
             return Ok(());
         }
-        // Pods do not start without it.
+        // The sealing key comes first, because pods do not start without its Secret.
         let mut key = Zeroizing::new([0; 32]);
         getrandom::fill(&mut *key).map_err(Failure::local)?;
         let key = Zeroizing::new(hex::encode(*key).into_bytes());
@@ -164,7 +163,7 @@ async fn into_secrets(options: &InitOptions<'_>, api: &Api, notes: Notes) -> Res
             }
         };
     }
-    // Without it, another run has finished in the meantime.
+    // If the staging Secret is gone, a concurrent run has finished the work.
     let Some(staged) = secrets::get(api, STAGING).await? else {
         return Ok(());
     };
@@ -230,7 +229,8 @@ async fn empty_volumes(api: &Api, notes: Notes) -> Result<Result<Request, PodNam
     }
 }
 
-/// No pod reports on the volumes above the number of replicas, which may hold an earlier cluster.
+/// Refuses volumes with ordinals beyond the replica count. No pod inspects them, and they may hold
+/// an earlier cluster.
 async fn check_no_other_volumes(api: &Api, replicas: u32) -> Result<(), Failure> {
     let mut others = stateful_set::claims(api).await?;
     others.retain(|pod| pod.0 >= replicas);
@@ -280,7 +280,7 @@ fn new_keys(options: &InitOptions<'_>, api: &Api, request: &Request) -> Result<F
     secrets::write_directory(&path(STAGING), &Files::new())?;
     let bundle = path(STAGING).join("bundle");
     let admission = create(options, api, request, [&path(CA), &path(PROFILE), &bundle])?;
-    // `admit` cannot create it, because it mounts the directory read-only.
+    // Create the workload root now, because `admit` mounts the CA directory read-only.
     WorkloadRoot::load_or_create(&path(CA), &admission.trust_domain, SystemTime::now())?;
     let root = read(&path(CA).join(ROOT_CERTIFICATE_FILE))?;
     let service = [format!("chancery.{}.svc:7411", api.namespace)];
@@ -364,15 +364,15 @@ async fn register(
     directory: &Path,
 ) -> Result<(), Failure> {
     let identity = profile::read_identity(&directory.join(profile::IDENTITY_FILE))?;
-    let order = WriteRequest::step("for the Helm chart")?;
+    let write = WriteRequest::step("for the Helm chart")?;
     let request = v1::AddOperatorRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         name: name.to_owned(),
         roles: roles.iter().map(|role| (*role).into()).collect(),
         public_keys: vec![identity.public_key().to_vec()],
         ..v1::AddOperatorRequest::default()
     };
-    match order.send(client.add_operator(request)).await {
+    match write.send(client.add_operator(request)).await {
         Err(failure) if failure.reason != "OPERATOR_EXISTS" => Err(failure),
         _ => Ok(()),
     }

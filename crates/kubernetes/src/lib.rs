@@ -35,7 +35,7 @@ pub use self::api::Api;
 /// The pause between two requests for the same Kubernetes object.
 const POLL: Duration = Duration::from_secs(1);
 
-/// Prints the problems of a loop, each only when it first appears.
+/// Reports the problems that a polling loop finds, each only when it first appears.
 struct Problems {
     notes: Notes,
     current: Vec<String>,
@@ -63,7 +63,8 @@ fn one_line(failure: &Failure) -> String {
     text.trim_start_matches("chancery: ").replace("\n  ", "; ")
 }
 
-/// A node answers to its own name, to the Service's name, and through a forwarded port.
+/// The names in a node's server certificate: its pod's, the Service's, `localhost` for port
+/// forwarding, and `extra`.
 fn certificate_names(
     extra: &[String],
     pod: PodName,

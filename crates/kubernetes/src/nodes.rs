@@ -15,7 +15,7 @@ use crate::{
     stateful_set::{Phase, Pod, PodName},
 };
 
-/// The reason for a change that waits for a second operator.
+/// The reason code for a change that is waiting for two-person approval.
 pub const NEEDS_APPROVAL: &str = "SECOND_PERSON_NEEDED";
 
 /// The routes to the nodes: their DNS names in a pod, and forwarded ports elsewhere.
@@ -65,7 +65,7 @@ impl<'a> Nodes<'a> {
             let pod = pod.to_string();
             let command = ["port-forward", "--namespace", namespace, &pod, ":7411"];
             let tunnel = Tunnel::open(&command).await?;
-            // `Forwarding from 127.0.0.1:40123 -> 7411`
+            // kubectl prints a line such as `Forwarding from 127.0.0.1:40123 -> 7411`.
             let address = tunnel.announcement.split(" ->").next();
             let port = address.and_then(|it| it.rsplit(':').next()?.parse::<u16>().ok());
             let port = port.ok_or_else(|| Failure::local("kubectl named no forwarded port"))?;

@@ -49,7 +49,7 @@ pub enum Action {
     Wait(String),
 }
 
-/// What `admit` knows.
+/// The observed state of the StatefulSet and the cluster, from which actions are planned.
 #[derive(Debug, Default)]
 pub struct State {
     pub replicas: u32,

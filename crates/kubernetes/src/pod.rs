@@ -53,7 +53,7 @@ pub fn request(
         create_request()?;
     }
     let report = Report {
-        // A node that has joined starts without it.
+        // A node that has already joined can start without its join request file.
         request: read(&request_file).unwrap_or_default(),
         has_data: data_directory(dir).exists() || dir.join(ADMISSION_FILE).exists(),
     };
@@ -124,7 +124,8 @@ pub async fn join(
     Ok(())
 }
 
-/// A node exits when it is removed, which ends this hook too.
+/// The preStop hook: delays termination so that the controller can remove a surplus node. The node
+/// exits once it is removed, which also ends the hook.
 pub async fn leave(pod: PodName, namespace: &str) -> Result<(), Failure> {
     let is_surplus = async {
         let api = Api::connect(namespace).await?;

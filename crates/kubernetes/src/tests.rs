@@ -116,7 +116,8 @@ fn lost_voters_are_replaced_one_at_a_time() {
     state.members[2].role = Role::New;
     state.pods[2] = pod(2, Phase::Joined, request("key-2", true));
     assert_eq!(changes(&state), [(2, Action::Promote(3))]);
-    // Its own replacement cannot block a node that is lost again.
+    // A replacement node that loses its volume too is removed without waiting for its own
+    // promotion.
     state.pods[2] = waiting(2);
     let lost = Action::RemoveLost(state.members[2].clone());
     assert_eq!(changes(&state), [(2, lost)]);

@@ -9,13 +9,13 @@ use crate::schedule::Schedule;
 /// One request of a load.
 #[derive(Clone, Copy, Debug)]
 pub struct Turn {
-    /// Its position, from 0.
+    /// The request's sequence number, from 0.
     pub number: usize,
     /// When it was due. It may have been sent later, on a machine that is too slow.
     pub due: Instant,
 }
 
-/// What was sent.
+/// The numbers of sent and skipped requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Offered {
     /// Requests that were sent.
@@ -63,7 +63,7 @@ where
     offered
 }
 
-/// The answer of a request. A request that panicked ends the load with its panic.
+/// Returns a request task's result, or propagates its panic.
 fn finished<T>(answer: Result<T, tokio::task::JoinError>) -> T {
     match answer {
         Ok(answer) => answer,
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_slow_cluster_is_asked_at_the_same_rate_until_too_many_requests_wait() {
+    async fn requests_are_sent_on_schedule_and_skipped_at_the_in_flight_limit() {
         let answer = Arc::new(Semaphore::new(0));
         let due = Cell::new(0);
         let mut answers = Vec::new();

@@ -42,7 +42,7 @@ impl Schedule {
         self.began.elapsed()
     }
 
-    /// When the schedule ends, since the beginning.
+    /// The schedule's total duration.
     #[must_use]
     pub const fn ends(&self) -> Duration {
         self.ends
@@ -59,12 +59,12 @@ impl Schedule {
             return None;
         }
         let wait = due.saturating_sub(self.elapsed());
-        // Early rather than late: a delay of the timer must not count as one of the cluster.
+        // Wake up early, so that timer lag is not measured as the cluster's latency.
         if let Some(wait) = wait.checked_sub(TIMER_DELAY) {
             tokio::time::sleep(wait).await;
         }
         self.sent.fetch_add(1, Ordering::Relaxed);
-        // A request that was sent early must not seem to be answered sooner.
+        // If the request is sent early, measure its latency from the actual send time.
         Some(due.min(self.elapsed()))
     }
 
@@ -94,7 +94,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     #[tokio::test]
-    async fn requests_are_due_at_the_rate_however_late_they_are_asked_for() {
+    async fn due_times_follow_the_rate_even_if_the_sender_is_late() {
         let schedule = Schedule::begin(Some(1_000.0), MINUTE);
         for number in 0..5 {
             let due = schedule.next().await.unwrap();
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_schedule_ends_in_time_also_when_it_is_behind() {
+    async fn a_schedule_ends_on_time_even_with_unsent_requests() {
         let long_ago = Instant::now().checked_sub(Duration::from_secs(61));
         let schedule = Schedule::begun(long_ago.unwrap(), Some(1_000.0), MINUTE);
         assert_eq!(schedule.next().await, None);

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_machine_is_asked_for_less_and_says_so() {
+    fn the_default_rate_is_scaled_down_and_explained_on_a_machine_with_few_cores() {
         let (rate, why) = scaled(10_000, 2);
         assert!((3_499.0..3_501.0).contains(&rate), "{rate}");
         assert!(

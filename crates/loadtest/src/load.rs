@@ -20,16 +20,16 @@ const AT_ONCE: usize = 64;
 
 /// The rate and the duration of a load.
 pub struct Plan {
-    /// Requests per second; `None`: each answer is followed by the next request.
+    /// Requests per second, or `None` for a closed loop that sends a request after each response.
     pub rate: Option<f64>,
     pub warm_up: Duration,
     /// The duration of the measurement, after the warm-up.
-    pub lasts: Duration,
+    pub duration: Duration,
 }
 
 impl Plan {
     pub(crate) const fn whole(&self) -> Duration {
-        self.warm_up.saturating_add(self.lasts)
+        self.warm_up.saturating_add(self.duration)
     }
 }
 
@@ -56,7 +56,7 @@ pub(crate) async fn run(
     let senders: Vec<Sender> = senders.into_iter().flatten().collect();
     let in_flight = senders.len();
     let tallies = Arc::new(Tallies::new()?);
-    // This connects the clients of the nodes before the measurement.
+    // This first call opens the connections to the nodes before the measurement starts.
     nodes.used().await;
     let schedule = Arc::new(Schedule::begin(plan.rate, plan.whole()));
     let workers = senders.into_iter().enumerate().map(|(worker, sender)| {
@@ -148,7 +148,7 @@ async fn report_progress(
         notes.note(&format!(
             "{:3} s of {}  {second:.0} per second  {failed} failed",
             now.saturating_sub(plan.warm_up).as_secs(),
-            plan.lasts.as_secs(),
+            plan.duration.as_secs(),
         ));
         (answered, at) = (tally.answered, now);
     }
@@ -156,11 +156,11 @@ async fn report_progress(
 }
 
 #[expect(clippy::cast_precision_loss, reason = "an approximate figure")]
-fn per_second(count: u64, span: Duration) -> f64 {
-    count as f64 / span.as_secs_f64().max(f64::MIN_POSITIVE)
+fn per_second(count: u64, elapsed: Duration) -> f64 {
+    count as f64 / elapsed.as_secs_f64().max(f64::MIN_POSITIVE)
 }
 
-/// The answer of every `chancery bench`. Programs read it, so its members stay.
+/// The result of `chancery bench`. Scripts parse its JSON, so the field names must not change.
 #[derive(Debug, Serialize)]
 pub struct Report<'a> {
     work: &'a str,
@@ -227,7 +227,7 @@ impl Measurement {
         }
     }
 
-    /// Microseconds per answer.
+    /// Converts total CPU seconds to microseconds per response.
     #[expect(clippy::cast_precision_loss, reason = "an approximate figure")]
     fn each(&self, seconds: f64) -> Option<f64> {
         let answered = self.tally.answered;

@@ -13,12 +13,12 @@ const OWNER: &str = "bench";
 /// The audience and the scope that the agents may mint for.
 const AUDIENCE: &str = "https://bench.example/orders";
 const SCOPE: &str = "orders:read";
-/// The registrations end this long after the load.
+/// How long after the load test the agents' registrations expire.
 const MARGIN: Duration = Duration::from_secs(600);
 /// The number of agents in one registration message, and of such messages at a time.
 const BATCH: usize = 128;
 const AT_ONCE: usize = 4;
-/// How many tokens are made for each second in which new ones are checked.
+/// How many tokens to mint in advance for each second of `bench check --new`.
 const CHECKS_A_SECOND: u64 = 10_000;
 
 /// A cluster that is prepared for a load.
@@ -29,7 +29,7 @@ pub(crate) struct LoadSetup {
     /// A random part of the agents' ids, which distinguishes the runs.
     run: String,
     ends_at: u64,
-    lasts: Duration,
+    duration: Duration,
 }
 
 /// An agent of the load, with a connection of its own.
@@ -43,7 +43,10 @@ pub(crate) struct Agent {
 impl LoadSetup {
     /// Prepares a cluster for a load of this duration. The profile needs the role
     /// registrar.
-    pub(crate) async fn prepare(cluster: &ClusterAccess, lasts: Duration) -> Result<Self, Failure> {
+    pub(crate) async fn prepare(
+        cluster: &ClusterAccess,
+        duration: Duration,
+    ) -> Result<Self, Failure> {
         let operator = cluster.client()?;
         let status = operator.status(v1::StatusRequest::default()).await?;
         add_owner(&operator).await?;
@@ -54,8 +57,8 @@ impl LoadSetup {
             operator,
             trust_domain: status.trust_domain,
             run: hex::encode(run),
-            lasts,
-            ends_at: Expiry::In(lasts.saturating_add(MARGIN)).seconds(SystemTime::now()),
+            duration,
+            ends_at: Expiry::In(duration.saturating_add(MARGIN)).seconds(SystemTime::now()),
         })
     }
 
@@ -96,19 +99,20 @@ impl LoadSetup {
         Ok(agents)
     }
 
-    /// A request for a token that is in force until the load ends.
-    pub(crate) fn lasting_request(&self) -> v1::MintRequest {
-        let seconds = self.lasts.as_secs().saturating_add(60);
+    /// A request for a token that stays valid until the load test ends.
+    pub(crate) fn long_lived_request(&self) -> v1::MintRequest {
+        let seconds = self.duration.as_secs().saturating_add(60);
         v1::MintRequest {
             ttl_seconds: u32::try_from(seconds).unwrap_or(u32::MAX),
             ..mint_request()
         }
     }
 
-    /// How many tokens each of `senders` needs so that none comes twice, at [`CHECKS_A_SECOND`].
+    /// How many tokens each sender needs to avoid reusing one, at a total rate of
+    /// [`CHECKS_A_SECOND`].
     pub(crate) fn tokens_for_each(&self, senders: u32) -> usize {
         let all = self
-            .lasts
+            .duration
             .as_secs()
             .saturating_add(1)
             .saturating_mul(CHECKS_A_SECOND);

@@ -28,7 +28,7 @@ impl Nodes {
         Ok(Self(cluster.client_per_node(TIMEOUT)?))
     }
 
-    /// Asks each node. A node that does not answer only lacks its own figures.
+    /// Fetches each node's resource use. The figures of an unreachable node are `None`.
     pub(crate) async fn used(&self) -> Vec<ResourceUse> {
         join_all(
             self.0
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_a_node_that_was_started_again_it_is_not_known_what_it_spent() {
+    fn cpu_use_is_unknown_for_a_node_that_restarted_during_the_measurement() {
         let used = |endpoint: &str, cpu_seconds| ResourceUse {
             endpoint: endpoint.to_owned(),
             cpu_seconds,

@@ -20,7 +20,7 @@ use crate::{
 /// The number of mints under way while the tokens of a load are made.
 const MINTS_AT_ONCE: usize = 64;
 
-/// The kind of a load.
+/// The kind of request that a load test sends.
 #[derive(Debug, Clone, Copy)]
 pub enum Workload {
     Mint,
@@ -29,9 +29,9 @@ pub enum Workload {
         batch: Option<u32>,
         by_facts: bool,
     },
-    /// A check of another token each time.
+    /// Checks a different token in each request.
     CheckNew,
-    /// An echo of as many bytes as a batch of facts has.
+    /// Echoes a message of the size of a batch check, to measure the transport alone.
     Echo {
         batch: u32,
     },
@@ -173,7 +173,7 @@ async fn new_tokens(
     agent: &Agent,
     count: usize,
 ) -> Result<VecDeque<v1::CheckRequest>, Failure> {
-    let minted = stream::iter(0..count).map(|_| agent.client.mint(setup.lasting_request()));
+    let minted = stream::iter(0..count).map(|_| agent.client.mint(setup.long_lived_request()));
     let requests = minted
         .buffered(MINTS_AT_ONCE)
         .map_ok(|minted| v1::CheckRequest {
@@ -204,7 +204,7 @@ async fn operator_operation(
             agent: agent.id.clone(),
         },
         Workload::Check { batch, by_facts } => {
-            let token = agent.client.mint(setup.lasting_request()).await?.token;
+            let token = agent.client.mint(setup.long_lived_request()).await?.token;
             let credential = credential(token, by_facts)?;
             match batch {
                 None => Operation::Check(v1::CheckRequest {
@@ -218,14 +218,14 @@ async fn operator_operation(
             }
         }
         Workload::Echo { batch } => {
-            let token = agent.client.mint(setup.lasting_request()).await?.token;
+            let token = agent.client.mint(setup.long_lived_request()).await?.token;
             Operation::Echo {
                 stream: echoes.clone(),
                 batch: vec![credential(token, true)?; usize::try_from(batch).unwrap_or(1)],
             }
         }
         Workload::Verify => Operation::Verify(v1::VerifyRequest {
-            token: agent.client.mint(setup.lasting_request()).await?.token,
+            token: agent.client.mint(setup.long_lived_request()).await?.token,
             audience: load_setup::audience(),
             certificate_sha256: agent.certificate.as_bytes().to_vec(),
             ..v1::VerifyRequest::default()
@@ -256,7 +256,8 @@ fn single(credential: v1::credential::Credential) -> v1::check_request::Credenti
     }
 }
 
-/// The facts of a token, as a service sends them that has verified the token itself.
+/// Extracts the revocation-related claims, which a service sends after verifying the signature
+/// itself.
 fn facts(token: &str) -> Result<v1::TokenFacts, Failure> {
     let token = UnverifiedToken::parse(token).map_err(Failure::local)?;
     let claims = token.claims();
@@ -287,8 +288,8 @@ impl Sender {
         }
     }
 
-    /// Sends one request. Returns the number of answers that it counts for, or the reason of the
-    /// failure.
+    /// Sends one request. Returns the number of completed operations (a batch's size), or the
+    /// failure's reason.
     pub(crate) async fn send(&mut self) -> Result<u64, String> {
         let client = &self.client;
         match &mut self.operation {
@@ -349,7 +350,7 @@ impl Sender {
     /// Prepares the next request: resumes the agent that was suspended.
     pub(crate) async fn reset(&mut self) {
         if let Operation::Suspend { agent } = &self.operation {
-            // A failure shows in the next suspension.
+            // If resuming fails, the next suspension reports an error.
             let _ = resume(&self.client, agent).await;
         }
     }

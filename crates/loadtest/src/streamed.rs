@@ -27,8 +27,8 @@ pub(crate) fn checks(client: Client) -> Checks {
     })
 }
 
-/// Checks a batch. Returns its size when all credentials are in force, and otherwise the reason
-/// why one is not.
+/// Checks a batch. Returns its size if all credentials are valid, or else the first failure's
+/// reason.
 pub(crate) async fn check(checks: &Checks, batch: &[v1::Credential]) -> Result<u64, String> {
     let answer = checks.send(request(batch)).await?;
     match answer.outcome {
@@ -41,8 +41,8 @@ pub(crate) async fn check(checks: &Checks, batch: &[v1::Credential]) -> Result<u
     }
 }
 
-/// A stream to the reflection service, which repeats the request in its answer. For a type that it
-/// does not know, the answer has little else.
+/// Uses gRPC reflection as an echo service: its response for an unknown type contains little but
+/// the request.
 pub(crate) fn echoes(client: Client) -> Echoes {
     Pipeline::over(client, |channel, requests| {
         Box::pin(async move {

@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use serde::Serialize;
 
-/// Longer delays count as this long, microseconds.
+/// The largest latency that the histogram records, in microseconds. Longer ones are clamped.
 const MAX_DELAY: u64 = 600_000_000;
 /// The number of separate tallies, so that workers seldom wait for each other.
 const SHARDS: usize = 16;
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_counts_for_all_that_is_in_it_and_its_delay_once() {
+    fn a_batch_counts_every_item_but_records_one_latency() {
         let tallies = Tallies::new().unwrap();
         for worker in 0..20 {
             let delay = Duration::from_micros(100 * (worker + 1));

@@ -55,10 +55,10 @@ pub fn parse(lines: &[String]) -> Result<Vec<DesiredBudget>, String> {
 }
 
 /// Each subject whose budgets the files list.
-fn lists(wanted: &DesiredState) -> impl Iterator<Item = (Subject, &Vec<DesiredBudget>)> {
-    let owners = wanted.owner_budgets.iter();
+fn lists(desired: &DesiredState) -> impl Iterator<Item = (Subject, &Vec<DesiredBudget>)> {
+    let owners = desired.owner_budgets.iter();
     let owners = owners.map(|(name, list)| (Subject::Owner(name.clone()), list));
-    let agents = wanted.agents.iter();
+    let agents = desired.agents.iter();
     owners.chain(
         agents.filter_map(|(id, it)| Some((Subject::Agent(id.clone()), it.budgets.as_ref()?))),
     )
@@ -67,10 +67,10 @@ fn lists(wanted: &DesiredState) -> impl Iterator<Item = (Subject, &Vec<DesiredBu
 /// Adds the changes of budgets to a plan. Files without a `budgets` list cause no call.
 pub async fn extend(
     client: &Client,
-    wanted: &DesiredState,
+    desired: &DesiredState,
     planned: &mut Vec<Planned>,
 ) -> Result<(), Failure> {
-    if lists(wanted).next().is_none() {
+    if lists(desired).next().is_none() {
         return Ok(());
     }
     let registry = Registry::read(client, String::new()).await?;
@@ -79,25 +79,25 @@ pub async fn extend(
         _ => None,
     });
     let added: BTreeSet<_> = added.collect();
-    for budget in lists(wanted).flat_map(|(_, list)| list) {
+    for budget in lists(desired).flat_map(|(_, list)| list) {
         if !added.contains(&budget.connection) {
             registry.get(&budget.connection)?;
         }
     }
     let found = list_budgets(client, v1::ListBudgetsRequest::default()).await?;
-    insert(wanted, &found, planned);
+    insert(desired, &found, planned);
     Ok(())
 }
 
 /// New and lower budgets come before the agents and grants that they limit. Higher and removed
 /// budgets come after them, so that an interrupted run never allows more than either state.
-pub fn insert(wanted: &DesiredState, found: &[v1::Budget], planned: &mut Vec<Planned>) {
+pub fn insert(desired: &DesiredState, found: &[v1::Budget], planned: &mut Vec<Planned>) {
     let found = found
         .iter()
         .filter_map(|it| Some((it.key.as_ref()?, it.limit)));
     let mut found: BTreeMap<_, _> = found.map(|it| (describe(it.0), it)).collect();
     let (mut tighter, mut looser, mut listed) = (Vec::new(), Vec::new(), BTreeSet::new());
-    for (subject, list) in lists(wanted) {
+    for (subject, list) in lists(desired) {
         listed.insert(subject_of(&v1::BudgetKey {
             subject: Some(subject.clone()),
             ..v1::BudgetKey::default()

@@ -37,12 +37,12 @@ pub struct DesiredConnection {
 /// connections, and removals last. Files that mention neither cause no call.
 pub async fn extend(
     client: &Client,
-    wanted: &DesiredState,
+    desired: &DesiredState,
     planned: &mut Vec<Planned>,
     notes: Notes,
 ) -> Result<(), Failure> {
-    let complete = &wanted.complete;
-    let registry = if !wanted.connections.is_empty() || !wanted.gateways.is_empty() {
+    let complete = &desired.complete;
+    let registry = if !desired.connections.is_empty() || !desired.gateways.is_empty() {
         Registry::read(client, String::new()).await?
     } else if !complete.connections.is_empty() || !complete.gateways.is_empty() {
         let registry = Registry::read_if_supported(client, String::new()).await?;
@@ -50,19 +50,19 @@ pub async fn extend(
     } else {
         return grants::check(client, planned.iter().flat_map(Planned::grants), notes).await;
     };
-    let in_files = wanted.connections.values().map(|it| &it.spec);
+    let in_files = desired.connections.values().map(|it| &it.spec);
     let specs: Vec<_> = in_files.chain(registry.specs()).collect();
     grants::check_against(&specs, planned.iter().flat_map(Planned::grants), notes)?;
-    let mut additions = gateways(&wanted.gateways, &registry);
-    additions.extend(connections(&wanted.connections, &registry)?);
+    let mut additions = gateways(&desired.gateways, &registry);
+    additions.extend(connections(&desired.connections, &registry)?);
     planned.splice(..0, additions);
-    planned.extend(removals(wanted, &registry));
+    planned.extend(removals(desired, &registry));
     Ok(())
 }
 
-fn gateways(wanted: &BTreeMap<String, DesiredGateway>, registry: &Registry) -> Vec<Planned> {
+fn gateways(desired: &BTreeMap<String, DesiredGateway>, registry: &Registry) -> Vec<Planned> {
     let mut planned = Vec::new();
-    for (name, gateway) in wanted {
+    for (name, gateway) in desired {
         let known = registry.gateways.iter().find(|it| it.name == *name);
         let keys = gateway.public_keys.iter();
         let keys: BTreeSet<_> = keys
@@ -103,11 +103,11 @@ fn gateways(wanted: &BTreeMap<String, DesiredGateway>, registry: &Registry) -> V
 }
 
 fn connections(
-    wanted: &BTreeMap<String, DesiredConnection>,
+    desired: &BTreeMap<String, DesiredConnection>,
     registry: &Registry,
 ) -> Result<Vec<Planned>, Failure> {
     let mut planned = Vec::new();
-    for (name, DesiredConnection { spec, entry }) in wanted {
+    for (name, DesiredConnection { spec, entry }) in desired {
         let secret = entry.secret(&registry.trust_domain, spec).map_err(|why| {
             Failure::usage(format_args!(
                 "connection {name}: {why}; nothing was changed"
@@ -116,7 +116,8 @@ fn connections(
         })?;
         let known = registry.find(name);
         let is_current = |known: &v1::Connection| match &secret {
-            // The ciphertext is bound to the rest of the connection.
+            // Equal ciphertexts imply equal specs, because the spec is the ciphertext's associated
+            // data.
             Some(secret) => known.ciphertext_sha256[..] == Sha256::digest(&secret.ciphertext)[..],
             None => known.spec.as_ref() == Some(spec),
         };
@@ -164,19 +165,19 @@ fn describe(spec: &v1::ConnectionSpec) -> String {
     settings_of(spec).join(", ")
 }
 
-fn removals(wanted: &DesiredState, registry: &Registry) -> Vec<Planned> {
+fn removals(desired: &DesiredState, registry: &Registry) -> Vec<Planned> {
     let mut planned = Vec::new();
     for name in registry.connections.iter().map(name_of) {
-        let is_ours = Complete::covers(&wanted.complete.connections, name);
-        if is_ours && !wanted.connections.contains_key(name) {
+        let is_ours = Complete::covers(&desired.complete.connections, name);
+        if is_ours && !desired.connections.contains_key(name) {
             let change = Change::RemoveConnection(name.to_owned());
             let effect = "its name cannot be used again".to_owned();
             planned.push(Planned::new("remove", "connection", name, effect, change));
         }
     }
     for v1::Gateway { name, .. } in &registry.gateways {
-        let is_ours = Complete::covers(&wanted.complete.gateways, name);
-        if is_ours && !wanted.gateways.contains_key(name) {
+        let is_ours = Complete::covers(&desired.complete.gateways, name);
+        if is_ours && !desired.gateways.contains_key(name) {
             let change = Change::RemoveGateway(name.clone());
             planned.push(Planned::new(
                 "remove",

@@ -1,4 +1,4 @@
-//! Has a node try a plan, so that `diff` fails where `apply` would.
+//! Validates a plan on a node without applying it, so that `diff` fails where `apply` would.
 
 use chancery_admin::{Failure, Notes, is_unsupported};
 use chancery_client::{
@@ -9,7 +9,7 @@ use prost::Message as _;
 
 use crate::plan::{Change, Planned};
 
-/// What fits into one request.
+/// The limits of one `DryRun` request.
 const MAX_CHANGES: usize = 10_000;
 const MAX_BYTES: usize = 1_000_000;
 

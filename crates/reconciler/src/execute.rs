@@ -15,20 +15,20 @@ use prost::Message as _;
 
 use crate::plan::{Change, Planned};
 
-/// After how many changes it is said how far they are.
-const TELL_EVERY: usize = 1_000;
+/// The number of applied changes between progress messages.
+const PROGRESS_INTERVAL: usize = 1_000;
 
 /// Sends a request of one kind, with a request id of its own.
 macro_rules! send {
     ($client:expr, $reason:expr, $method:ident, $request:expr) => {{
-        let order = WriteRequest::step($reason)?;
+        let write = WriteRequest::step($reason)?;
         let mut request = $request;
-        request.meta = order.meta();
-        order.send($client.$method(request)).await.map(drop)
+        request.meta = write.meta();
+        write.send($client.$method(request)).await.map(drop)
     }};
 }
 
-/// Returns the consistency token of the last change of a budget, if there was one.
+/// Applies all changes. Returns the consistency token of the last budget change, if any.
 pub async fn all(
     client: &Client,
     planned: &[Planned],
@@ -37,7 +37,7 @@ pub async fn all(
 ) -> Result<Option<String>, Failure> {
     let mut last_budget = None;
     let mut done = 0;
-    let mut told = 0;
+    let mut reported = 0;
     while let Some(next) = planned.get(done) {
         let new = new_agents(planned.get(done..).unwrap_or_default());
         let made = if new.is_empty() {
@@ -51,8 +51,8 @@ pub async fn all(
             send!(client, reason, batch_register, request).map(|()| new.len())
         };
         done += made.map_err(|failure| at(failure, &step(next, new.len()), done))?;
-        if done - told >= TELL_EVERY {
-            told = done;
+        if done - reported >= PROGRESS_INTERVAL {
+            reported = done;
             notes.note(&format!("{done} of {} changes applied", planned.len()));
         }
     }
@@ -63,24 +63,25 @@ pub async fn all(
     Ok(last_budget)
 }
 
-/// The agents at the beginning that are new, as many as fit into one message.
+/// The leading run of agent registrations in `planned`, as many as fit in one batch.
 fn new_agents(planned: &[Planned]) -> Vec<v1::AgentSpec> {
-    // Room for the rest of the message.
-    let mut room = MAX_BYTES - 2_048;
+    // Reserve space for the request's other fields.
+    let mut capacity = MAX_BYTES - 2_048;
     let specs = planned.iter().map_while(|planned| match &planned.change {
         Change::Register(spec) => Some(spec),
         _ => None,
     });
     let fitting = specs.take(MAX_AGENTS).take_while(|spec| {
         let size = spec.encoded_len() + 4;
-        let fits = size <= room;
-        room = room.saturating_sub(size);
+        let fits = size <= capacity;
+        capacity = capacity.saturating_sub(size);
         fits
     });
     fitting.cloned().collect()
 }
 
-/// The step that begins with `first`. Of several new agents, a refusal names the one that caused it.
+/// Describes a step for an error message. A batch is only counted, because the refusal names the
+/// offending agent.
 fn step(first: &Planned, new_agents: usize) -> String {
     let view = &first.view;
     if new_agents > 1 {
@@ -117,14 +118,14 @@ async fn update(
     changed_at: u64,
 ) -> Result<(), Failure> {
     let id = spec.id.clone();
-    let order = WriteRequest::step(reason)?;
+    let write = WriteRequest::step(reason)?;
     let request = v1::UpdateRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         agent: Some(spec),
         keep_held: false,
         changed_at,
     };
-    let updated = order.send(client.update_agent(request)).await?;
+    let updated = write.send(client.update_agent(request)).await?;
     let is_suspended = (updated.agent.iter().flat_map(|agent| &agent.suspensions))
         .any(|it| matches!(it.subject, Some(Subject::Agent(_))));
     if !updated.no_longer_suspended_by.is_empty() && !is_suspended {

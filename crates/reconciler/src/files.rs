@@ -22,10 +22,10 @@ use crate::{
     connections::{DesiredConnection, DesiredGateway},
 };
 
-/// The longest file, bytes: about a million agents.
+/// The maximum file size in bytes, which is enough for about a million agents.
 pub const MAX_FILE: usize = 256 << 20;
 
-/// What all files together say.
+/// The registry state that all files together declare.
 #[derive(Debug, Default)]
 pub struct DesiredState {
     pub owners: BTreeMap<String, String>,
@@ -33,14 +33,14 @@ pub struct DesiredState {
     pub owner_budgets: BTreeMap<String, Vec<DesiredBudget>>,
     pub grant_sets: BTreeMap<String, Vec<v1::Grant>>,
     pub services: BTreeMap<String, DesiredService>,
-    /// By SPIFFE ID or its path.
+    /// The agents, keyed by SPIFFE ID or by its path.
     pub agents: BTreeMap<String, DesiredAgent>,
     pub gateways: BTreeMap<String, DesiredGateway>,
     pub connections: BTreeMap<String, DesiredConnection>,
     pub complete: Complete,
-    /// Files that were probably meant, and are not read: an editor has added `.txt` to their names.
+    /// Ignored `*.toml.txt` files, which an editor has probably misnamed.
     pub unread: Vec<PathBuf>,
-    /// The file of each, by its kind and name.
+    /// The file that defines each object, keyed by the object's kind and name.
     origins: BTreeMap<(&'static str, String), PathBuf>,
 }
 
@@ -52,31 +52,33 @@ pub struct DesiredService {
 
 #[derive(Debug)]
 pub struct DesiredAgent {
-    /// Without keys if the file names none: an agent then keeps those that it has.
+    /// The registration. If the file lists no keys, it has none, and the agent keeps its current
+    /// keys.
     pub spec: v1::AgentSpec,
     pub names_keys: bool,
-    /// `None` if the file does not list them: the agent then keeps those that it has.
+    /// `None` if the file has no `budgets` list; the agent then keeps its current budgets.
     pub budgets: Option<Vec<DesiredBudget>>,
 }
 
-/// Of what the files have everything, so that the rest is removed.
+/// The `[complete]` section: objects that match it but are not in the files are removed.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Complete {
     /// Owners all of whose agents are in the files.
     pub agents_of: Vec<String>,
-    /// Names of grant sets; one that ends with `*` stands for all that begin so.
+    /// Name patterns of the grant sets that the files list completely. A trailing `*` matches any
+    /// suffix.
     pub grant_sets: Vec<String>,
-    /// The same for services.
+    /// Name patterns of the services that the files list completely.
     pub services: Vec<String>,
-    /// The same for connections.
+    /// Name patterns of the connections that the files list completely.
     pub connections: Vec<String>,
-    /// The same for gateways.
+    /// Name patterns of the gateways that the files list completely.
     pub gateways: Vec<String>,
 }
 
 impl Complete {
-    /// Whether one of `patterns` stands for `name`.
+    /// Whether any of `patterns` matches `name`.
     pub fn covers(patterns: &[String], name: &str) -> bool {
         let is_covered = |pattern: &String| match pattern.strip_suffix('*') {
             Some(beginning) => name.starts_with(beginning),
@@ -86,7 +88,7 @@ impl Complete {
     }
 }
 
-/// One file.
+/// The content of one TOML file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct File {
@@ -151,7 +153,7 @@ struct Agent {
     description: String,
 }
 
-/// Reads a file, or all files of a directory and below it whose names end in `.toml`.
+/// Reads one file, or all `.toml` files under a directory.
 pub fn read(path: &Path) -> Result<DesiredState, Failure> {
     let (mut files, mut unread) = (Vec::new(), Vec::new());
     collect(path, &mut files, &mut unread)?;
@@ -162,17 +164,17 @@ pub fn read(path: &Path) -> Result<DesiredState, Failure> {
             Failure::usage(message).next("give the directory that contains your TOML files")
         );
     }
-    let mut wanted = DesiredState {
+    let mut desired = DesiredState {
         unread,
         ..DesiredState::default()
     };
     for file in files {
         let text = chancery_files::read(&file, MAX_FILE).map_err(Failure::local)?;
         let parsed: File = toml::from_str(&text).map_err(|error| invalid(&file, &text, &error))?;
-        add(&mut wanted, parsed, &file)
+        add(&mut desired, parsed, &file)
             .map_err(|why| Failure::usage(format_args!("`{}`: {why}", file.display())))?;
     }
-    Ok(wanted)
+    Ok(desired)
 }
 
 /// The failure for a file that does not parse. In a connection it quotes neither the line nor the
@@ -228,7 +230,7 @@ fn collect(
     Ok(())
 }
 
-fn add(wanted: &mut DesiredState, file: File, path: &Path) -> Result<(), String> {
+fn add(desired: &mut DesiredState, file: File, path: &Path) -> Result<(), String> {
     let File {
         owner,
         grant_set,
@@ -239,17 +241,17 @@ fn add(wanted: &mut DesiredState, file: File, path: &Path) -> Result<(), String>
         complete,
     } = file;
     for (name, owner) in owner {
-        once(wanted, "owner", &name, path)?;
+        once(desired, "owner", &name, path)?;
         if let Some(lines) = &owner.budgets {
             let budgets = budgets::parse(lines).map_err(|why| format!("owner {name}: {why}"))?;
-            wanted.owner_budgets.insert(name.clone(), budgets);
+            desired.owner_budgets.insert(name.clone(), budgets);
         }
-        wanted.owners.insert(name, owner.description);
+        desired.owners.insert(name, owner.description);
     }
     for (name, set) in grant_set {
         let grants = grants(&set.grants).map_err(|why| format!("grant set {name}: {why}"))?;
-        once(wanted, "grant set", &name, path)?;
-        wanted.grant_sets.insert(name, grants);
+        once(desired, "grant set", &name, path)?;
+        desired.grant_sets.insert(name, grants);
     }
     for (name, service) in service {
         let keys = service.public_keys.map(|keys| read_keys(&keys, path));
@@ -259,13 +261,13 @@ fn add(wanted: &mut DesiredState, file: File, path: &Path) -> Result<(), String>
                 .transpose()
                 .map_err(|why| format!("service {name}: {why}"))?,
         };
-        once(wanted, "service", &name, path)?;
-        wanted.services.insert(name, service);
+        once(desired, "service", &name, path)?;
+        desired.services.insert(name, service);
     }
     for (name, agent) in agent {
         let agent = spec(&name, agent, path).map_err(|why| format!("agent {name}: {why}"))?;
-        once(wanted, "agent", &name, path)?;
-        wanted.agents.insert(name, agent);
+        once(desired, "agent", &name, path)?;
+        desired.agents.insert(name, agent);
     }
     for (name, gateway) in gateway {
         for address in &gateway.addresses {
@@ -276,32 +278,32 @@ fn add(wanted: &mut DesiredState, file: File, path: &Path) -> Result<(), String>
             public_keys: keys.map_err(|why| format!("gateway {name}: {why}"))?,
             addresses: gateway.addresses,
         };
-        once(wanted, "gateway", &name, path)?;
-        wanted.gateways.insert(name, gateway);
+        once(desired, "gateway", &name, path)?;
+        desired.gateways.insert(name, gateway);
     }
     for (name, entry) in connection {
         let spec = entry.spec(&name);
         let spec = spec.map_err(|why| format!("connection {name}: {why}"))?;
-        once(wanted, "connection", &name, path)?;
-        wanted
+        once(desired, "connection", &name, path)?;
+        desired
             .connections
             .insert(name, DesiredConnection { spec, entry });
     }
-    wanted.complete.connections.extend(complete.connections);
-    wanted.complete.gateways.extend(complete.gateways);
-    wanted.complete.agents_of.extend(complete.agents_of);
-    wanted.complete.grant_sets.extend(complete.grant_sets);
-    wanted.complete.services.extend(complete.services);
+    desired.complete.connections.extend(complete.connections);
+    desired.complete.gateways.extend(complete.gateways);
+    desired.complete.agents_of.extend(complete.agents_of);
+    desired.complete.grant_sets.extend(complete.grant_sets);
+    desired.complete.services.extend(complete.services);
     Ok(())
 }
 
 fn once(
-    wanted: &mut DesiredState,
+    desired: &mut DesiredState,
     kind: &'static str,
     name: &str,
     path: &Path,
 ) -> Result<(), String> {
-    match wanted
+    match desired
         .origins
         .insert((kind, name.to_owned()), path.to_owned())
     {
@@ -318,7 +320,7 @@ fn grants(texts: &[String]) -> Result<Vec<v1::Grant>, String> {
     texts.iter().map(read).collect()
 }
 
-/// Keys are in files beside the one that names them.
+/// Reads public key files, whose names are relative to the TOML file at `path`.
 fn read_keys(names: &[String], path: &Path) -> Result<Vec<Vec<u8>>, String> {
     let read = |name: &String| public_key(&path.with_file_name(name)).map_err(|it| it.message);
     names.iter().map(read).collect()

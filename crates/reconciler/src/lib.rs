@@ -43,19 +43,19 @@ pub struct Plan {
 impl Plan {
     /// Compares the file or directory at `path` with the registry. Changes nothing.
     pub async fn compute(client: &Client, path: &Path, notes: Notes) -> Result<Self, Failure> {
-        let wanted = with_whole_ids(files::read(path)?, client).await?;
-        let found = Registered::read(client, &wanted).await?;
+        let desired = with_full_ids(files::read(path)?, client).await?;
+        let found = Registered::read(client, &desired).await?;
         let has_none = |owner: &String| {
-            let mut agents = wanted.agents.values();
+            let mut agents = desired.agents.values();
             !agents.any(|agent| agent.spec.owners.contains(owner))
         };
-        let empties_owner = wanted.complete.agents_of.iter().any(has_none);
-        let mut planned = plan::plan(&wanted, &found);
+        let empties_owner = desired.complete.agents_of.iter().any(has_none);
+        let mut planned = plan::plan(&desired, &found);
         removed_keys::mark(client, &mut planned).await?;
-        connections::extend(client, &wanted, &mut planned, notes).await?;
-        budgets::extend(client, &wanted, &mut planned).await?;
+        connections::extend(client, &desired, &mut planned, notes).await?;
+        budgets::extend(client, &desired, &mut planned).await?;
         if planned.iter().any(Planned::removes) {
-            let siblings = Siblings::of(path, &wanted);
+            let siblings = Siblings::of(path, &desired);
             for Planned { view, .. } in planned.iter_mut().filter(|it| it.removes()) {
                 if let Some(file) = siblings.defining(view.kind, &view.name) {
                     view.difference = format!(
@@ -66,7 +66,7 @@ impl Plan {
                 }
             }
         }
-        match wanted.unread.first() {
+        match desired.unread.first() {
             Some(file) if planned.iter().any(Planned::removes) => {
                 Err(Failure::usage(format_args!(
                     "`{}` is ignored because its name does not end in .toml. Applying the other \
@@ -136,20 +136,20 @@ fn check_suspensions(planned: &[Planned]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The same, with each agent under its SPIFFE ID.
-async fn with_whole_ids(
-    mut wanted: DesiredState,
+/// Expands the agents' short names to full SPIFFE IDs.
+async fn with_full_ids(
+    mut desired: DesiredState,
     client: &Client,
 ) -> Result<DesiredState, Failure> {
     let is_short = |id: &String| !id.starts_with("spiffe://");
-    let Some(short) = wanted.agents.keys().find(|id| is_short(id)) else {
-        return Ok(wanted);
+    let Some(short) = desired.agents.keys().find(|id| is_short(id)) else {
+        return Ok(desired);
     };
     let path = short.trim_start_matches('/');
     let whole = agent_id(client, short).await?;
     let domain = whole.strip_suffix(path).unwrap_or(&whole).to_owned();
     let mut agents: BTreeMap<String, DesiredAgent> = BTreeMap::new();
-    for (name, mut agent) in std::mem::take(&mut wanted.agents) {
+    for (name, mut agent) in std::mem::take(&mut desired.agents) {
         if is_short(&name) {
             agent.spec.id = format!("{domain}{}", name.trim_start_matches('/'));
         }
@@ -160,6 +160,6 @@ async fn with_whole_ids(
             )));
         }
     }
-    wanted.agents = agents;
-    Ok(wanted)
+    desired.agents = agents;
+    Ok(desired)
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, path::PathBuf};
 
-use chancery_admin::{agent::in_order, grant::GrantView};
+use chancery_admin::{agent::normalized, grant::GrantView};
 use chancery_client::v1::{self, subject::Subject};
 use chancery_credential::KeyThumbprint;
 use serde::Serialize;
@@ -12,7 +12,7 @@ use crate::{
     registered::Registered,
 };
 
-/// One change.
+/// One write to the registry.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
     AddOwner {
@@ -29,7 +29,8 @@ pub enum Change {
     Update {
         spec: v1::AgentSpec,
         changed_at: u64,
-        /// The suspended owner or grant set that the agent would not be suspended with any more.
+        /// The suspended owner or grant set that this update removes from the agent, lifting its
+        /// suspension.
         leaves: Option<String>,
     },
     RemoveAgent(String),
@@ -64,7 +65,7 @@ pub struct ChangeView {
     /// The added keys that need `--allow-key`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keys_to_confirm: Vec<String>,
-    /// For a removal: a file that defines it, and is not applied.
+    /// For a removal: a neighbouring file that defines the object, but is not being applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub defined_in: Option<PathBuf>,
 }
@@ -77,7 +78,7 @@ pub struct Planned {
 }
 
 impl Planned {
-    /// A change of no keys.
+    /// Creates a planned change that adds and removes no keys.
     pub fn new(
         action: &'static str,
         kind: &'static str,
@@ -111,7 +112,8 @@ impl Planned {
         self.view.action == "remove"
     }
 
-    /// The agent that would leave a suspension, and whose that is.
+    /// If the change would lift an agent's suspension: the agent's ID, and the suspended owner or
+    /// grant set.
     pub fn leaves_suspension(&self) -> Option<(&str, &str)> {
         match &self.change {
             Change::Update { spec, leaves, .. } => Some((&spec.id, leaves.as_deref()?)),
@@ -120,8 +122,8 @@ impl Planned {
     }
 }
 
-/// The changes, in the order in which each of them is possible.
-pub fn plan(wanted: &DesiredState, found: &Registered) -> Vec<Planned> {
+/// Computes the changes, in dependency order.
+pub fn plan(desired: &DesiredState, found: &Registered) -> Vec<Planned> {
     let mut plan = Vec::new();
     let mut add = |action, kind, name: &str, difference: String, change| {
         let (added_keys, removed_keys) = changed_keys(&change, found);
@@ -137,7 +139,7 @@ pub fn plan(wanted: &DesiredState, found: &Registered) -> Vec<Planned> {
         (step.view.added_keys, step.view.removed_keys) = (added_keys, removed_keys);
         plan.push(step);
     };
-    for (name, description) in &wanted.owners {
+    for (name, description) in &desired.owners {
         if !found.owners.contains_key(name) {
             let change = Change::AddOwner {
                 name: name.clone(),
@@ -146,7 +148,7 @@ pub fn plan(wanted: &DesiredState, found: &Registered) -> Vec<Planned> {
             add("add", "owner", name, description.clone(), change);
         }
     }
-    for (name, grants) in &wanted.grant_sets {
+    for (name, grants) in &desired.grant_sets {
         let change = Change::PutGrantSet {
             name: name.clone(),
             grants: grants.clone(),
@@ -160,7 +162,7 @@ pub fn plan(wanted: &DesiredState, found: &Registered) -> Vec<Planned> {
             }
         }
     }
-    for (name, service) in &wanted.services {
+    for (name, service) in &desired.services {
         match found.services.get(name) {
             None => {
                 let request = v1::AddServiceRequest {
@@ -187,7 +189,7 @@ pub fn plan(wanted: &DesiredState, found: &Registered) -> Vec<Planned> {
             }
         }
     }
-    for (id, agent) in &wanted.agents {
+    for (id, agent) in &desired.agents {
         let Some(known) = found.agents.get(id) else {
             let difference = describe(&agent.spec);
             add(
@@ -199,19 +201,19 @@ pub fn plan(wanted: &DesiredState, found: &Registered) -> Vec<Planned> {
             );
             continue;
         };
-        let former = v1::AgentSpec {
+        let previous = v1::AgentSpec {
             public_keys: Vec::new(),
             key_thumbprints: known.key_thumbprints.clone(),
             ..known.spec.clone().unwrap_or_default()
         };
         let mut spec = agent.spec.clone();
         if !agent.names_keys {
-            spec.key_thumbprints.clone_from(&former.key_thumbprints);
+            spec.key_thumbprints.clone_from(&previous.key_thumbprints);
         }
-        if in_order(spec.clone()) != in_order(former.clone()) {
-            let mut difference = match describe(&former) == describe(&spec) {
+        if normalized(spec.clone()) != normalized(previous.clone()) {
+            let mut difference = match describe(&previous) == describe(&spec) {
                 true => String::new(),
-                false => compared("", &former, &spec, describe),
+                false => compared("", &previous, &spec, describe),
             };
             let leaves = left_suspension(known, &spec);
             if let Some(subject) = &leaves {
@@ -233,14 +235,14 @@ pub fn plan(wanted: &DesiredState, found: &Registered) -> Vec<Planned> {
             );
         }
     }
-    // What refers to others goes first.
+    // Agents are removed before the grant sets that they refer to.
     for (id, agent) in &found.agents {
         let owners = agent.spec.iter().flat_map(|spec| &spec.owners);
         let is_ours = (owners.clone().count() > 0)
             && owners
                 .clone()
-                .all(|owner| wanted.complete.agents_of.contains(owner));
-        if is_ours && !wanted.agents.contains_key(id) {
+                .all(|owner| desired.complete.agents_of.contains(owner));
+        if is_ours && !desired.agents.contains_key(id) {
             add(
                 "remove",
                 "agent",
@@ -251,15 +253,15 @@ pub fn plan(wanted: &DesiredState, found: &Registered) -> Vec<Planned> {
         }
     }
     for name in found.grant_sets.keys() {
-        let is_ours = Complete::covers(&wanted.complete.grant_sets, name);
-        if is_ours && !wanted.grant_sets.contains_key(name) {
+        let is_ours = Complete::covers(&desired.complete.grant_sets, name);
+        if is_ours && !desired.grant_sets.contains_key(name) {
             let change = Change::RemoveGrantSet(name.clone());
             add("remove", "grant set", name, String::new(), change);
         }
     }
     for name in found.services.keys() {
-        let is_ours = Complete::covers(&wanted.complete.services, name);
-        if is_ours && !wanted.services.contains_key(name) {
+        let is_ours = Complete::covers(&desired.complete.services, name);
+        if is_ours && !desired.services.contains_key(name) {
             let change = Change::RemoveService(name.clone());
             add("remove", "service", name, String::new(), change);
         }
@@ -279,7 +281,7 @@ fn changed_keys(change: &Change, found: &Registered) -> (Vec<String>, Vec<String
         Change::Register(spec) | Change::Update { spec, .. } => {
             let known = found.agents.get(&spec.id);
             let before = known.map_or(&[][..], |agent| &agent.key_thumbprints);
-            let after = in_order(spec.clone()).key_thumbprints;
+            let after = normalized(spec.clone()).key_thumbprints;
             let only_in = |one: &[String], other: &[String]| {
                 one.iter()
                     .filter(|key| !other.contains(key))
@@ -333,14 +335,16 @@ fn service_change(
     let mut difference = String::new();
     if set(audiences) != set(&service.audiences) {
         request.audiences.clone_from(&service.audiences);
-        let (former, new) = (audiences.join(", "), service.audiences.join(", "));
-        difference = format!("audiences: {former} → {new}");
+        let (previous, new) = (audiences.join(", "), service.audiences.join(", "));
+        difference = format!("audiences: {previous} → {new}");
     }
-    if let Some(wanted) = &service.public_keys {
+    if let Some(desired) = &service.public_keys {
         let thumbprint = |key: &Vec<u8>| KeyThumbprint::of_spki(key).to_string();
-        let new = wanted.iter().filter(|key| !keys.contains(&thumbprint(key)));
+        let new = desired
+            .iter()
+            .filter(|key| !keys.contains(&thumbprint(key)));
         request.added_public_keys = new.cloned().collect();
-        let kept: Vec<String> = wanted.iter().map(thumbprint).collect();
+        let kept: Vec<String> = desired.iter().map(thumbprint).collect();
         let removed = keys.iter().filter(|key| !kept.contains(key));
         request.removed_key_thumbprints = removed.cloned().collect();
     }
@@ -349,19 +353,24 @@ fn service_change(
     (changes_keys || !difference.is_empty()).then_some((request, difference))
 }
 
-/// Both sides of a difference.
-fn compared<T: ?Sized>(what: &str, former: &T, new: &T, describe: impl Fn(&T) -> String) -> String {
+/// Formats a changed value as `what: old → new`.
+fn compared<T: ?Sized>(
+    what: &str,
+    previous: &T,
+    new: &T,
+    describe: impl Fn(&T) -> String,
+) -> String {
     let colon = if what.is_empty() { "" } else { ": " };
-    format!("{what}{colon}{} → {}", describe(former), describe(new))
+    format!("{what}{colon}{} → {}", describe(previous), describe(new))
 }
 
-/// The grants in one order.
+/// The grants in canonical order, for comparison.
 fn sorted(grants: &[v1::Grant]) -> Vec<v1::Grant> {
     let spec = v1::AgentSpec {
         grants: grants.to_vec(),
         ..v1::AgentSpec::default()
     };
-    in_order(spec).grants
+    normalized(spec).grants
 }
 
 fn lines(grants: &[v1::Grant]) -> String {
@@ -370,7 +379,7 @@ fn lines(grants: &[v1::Grant]) -> String {
     format!("[{}]", shown.join("; "))
 }
 
-/// What an agent may do, without its keys and what is not set.
+/// Summarizes a registration for display, omitting keys and unset fields.
 fn describe(spec: &v1::AgentSpec) -> String {
     let mut words = vec![format!("owners {}", spec.owners.join(", "))];
     if !spec.grants.is_empty() {

@@ -15,19 +15,19 @@ use crate::files::DesiredState;
 const LOOKUPS: usize = 16;
 const PAGE: u32 = 1_000;
 
-/// What is registered.
+/// The current state of the registry.
 #[derive(Debug, Default)]
 pub struct Registered {
     pub owners: BTreeMap<String, String>,
     pub grant_sets: BTreeMap<String, Vec<v1::Grant>>,
-    /// Audiences and thumbprints of keys.
+    /// Each service's audiences and key thumbprints, by name.
     pub services: BTreeMap<String, (Vec<String>, Vec<String>)>,
-    /// The agents of the files, and all of the owners that they are complete for.
+    /// The registered agents that the files name, or whose owner is in `complete.agents-of`.
     pub agents: BTreeMap<String, v1::Agent>,
 }
 
 impl Registered {
-    pub async fn read(client: &Client, wanted: &DesiredState) -> Result<Self, Failure> {
+    pub async fn read(client: &Client, desired: &DesiredState) -> Result<Self, Failure> {
         let mut found = Self::default();
         let request = v1::ListOwnersRequest::default();
         pages::for_each(client, request, |owner| {
@@ -47,7 +47,7 @@ impl Registered {
             }
         })
         .await?;
-        for owner in &wanted.complete.agents_of {
+        for owner in &desired.complete.agents_of {
             let request = v1::ListRequest {
                 owner: owner.clone(),
                 page_size: PAGE,
@@ -58,7 +58,7 @@ impl Registered {
             })
             .await?;
         }
-        let missing: Vec<&String> = (wanted.agents.keys())
+        let missing: Vec<&String> = (desired.agents.keys())
             .filter(|id| !found.agents.contains_key(*id))
             .collect();
         let looked_up = stream::iter(missing).map(|id| async move {

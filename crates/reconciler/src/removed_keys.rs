@@ -22,7 +22,7 @@ pub async fn mark(client: &Client, planned: &mut [Planned]) -> Result<(), Failur
         };
         let found = match client.find_removed_keys(request).await {
             Ok(found) => found.keys,
-            // Nodes of earlier releases remember no keys.
+            // Nodes of earlier releases do not track removed keys.
             Err(error) if is_unsupported(&error) => break,
             Err(error) => return Err(error.into()),
         };

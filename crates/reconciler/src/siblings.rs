@@ -16,10 +16,11 @@ use crate::files::{DesiredState, MAX_FILE};
 const MAX_DEPTH: usize = 4;
 const MAX_ENTRIES: usize = 10_000;
 
-/// A kind as the plan has it, and a name; the path of an agent's ID.
+/// An object's kind and name. For an agent, the name is the path of its SPIFFE ID.
 type Name = (&'static str, String);
 
-/// The names in a file, which may have mistakes or be of another program.
+/// The object names in a TOML file. Values are ignored, because the file may be invalid or
+/// unrelated.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 struct Names {
@@ -42,15 +43,15 @@ fn name(kind: &'static str, name: &str) -> Name {
 pub struct Siblings(BTreeMap<Name, PathBuf>);
 
 impl Siblings {
-    /// Reads the siblings of `path`. One that defines something of `wanted` too is left out: it
-    /// cannot be applied together with `path`, so it is a copy or describes another cluster.
-    pub fn of(path: &Path, wanted: &DesiredState) -> Self {
-        let agents = wanted.agents.keys().map(|it| name("agent", it));
-        let sets = wanted.grant_sets.keys().map(|it| name("grant set", it));
-        let services = wanted.services.keys().map(|it| name("service", it));
+    /// Reads the siblings of `path`. A sibling that redefines an object of `desired` is skipped,
+    /// because it must be a copy or describe another cluster.
+    pub fn of(path: &Path, desired: &DesiredState) -> Self {
+        let agents = desired.agents.keys().map(|it| name("agent", it));
+        let sets = desired.grant_sets.keys().map(|it| name("grant set", it));
+        let services = desired.services.keys().map(|it| name("service", it));
         let mut applied: BTreeSet<Name> = agents.chain(sets).chain(services).collect();
-        applied.extend(wanted.gateways.keys().map(|it| name("gateway", it)));
-        applied.extend(wanted.connections.keys().map(|it| name("connection", it)));
+        applied.extend(desired.gateways.keys().map(|it| name("gateway", it)));
+        applied.extend(desired.connections.keys().map(|it| name("connection", it)));
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let mut all = BTreeMap::new();
         for sibling in path.parent().into_iter().flat_map(children) {
@@ -65,7 +66,7 @@ impl Siblings {
         Self(all)
     }
 
-    /// The file that defines something.
+    /// The sibling file that defines this object, if any.
     pub fn defining(&self, kind: &'static str, id: &str) -> Option<&Path> {
         self.0.get(&name(kind, id)).map(PathBuf::as_path)
     }

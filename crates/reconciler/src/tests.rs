@@ -30,12 +30,12 @@ grant-sets = ["payments-*"]
 fn changes(text: &str, found: &Registered) -> Vec<String> {
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("all.toml"), text).unwrap();
-    let wanted = read(home.path()).unwrap();
+    let desired = read(home.path()).unwrap();
     let shown = |planned: Planned| {
         let view = planned.view;
         format!("{} {} {}", view.action, view.kind, view.name)
     };
-    plan(&wanted, found).into_iter().map(shown).collect()
+    plan(&desired, found).into_iter().map(shown).collect()
 }
 
 fn agent(id: &str, owners: &[&str]) -> v1::Agent {
@@ -50,10 +50,10 @@ fn agent(id: &str, owners: &[&str]) -> v1::Agent {
 }
 
 #[test]
-fn who_would_leave_a_suspension_is_named() {
+fn the_plan_flags_an_update_that_would_lift_an_agents_suspension() {
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("all.toml"), FILE).unwrap();
-    let wanted = read(home.path()).unwrap();
+    let desired = read(home.path()).unwrap();
     let id = "spiffe://example.org/billing";
     let left = |owners: &[&str], suspensions: &[Subject]| {
         let suspensions = suspensions.iter().cloned().map(|subject| v1::Subject {
@@ -63,7 +63,7 @@ fn who_would_leave_a_suspension_is_named() {
         known.suspensions = suspensions.collect();
         let mut found = Registered::default();
         found.agents.insert(id.to_owned(), known);
-        let planned = plan(&wanted, &found);
+        let planned = plan(&desired, &found);
         let left = planned.iter().find_map(Planned::leaves_suspension);
         left.map(|(id, subject)| format!("{id}: {subject}"))
     };
@@ -75,7 +75,7 @@ fn who_would_leave_a_suspension_is_named() {
         left(&["travel"], std::slice::from_ref(&travel)).unwrap(),
         format!("{id}: owner travel")
     );
-    // It stays suspended with `payments`, or by itself.
+    // The agent stays suspended, through the owner `payments` or through its own suspension.
     assert_eq!(left(&["payments"], &[payments]), None);
     assert_eq!(
         left(&["travel"], &[travel, Subject::Agent(id.to_owned())]),
@@ -84,7 +84,7 @@ fn who_would_leave_a_suspension_is_named() {
 }
 
 #[test]
-fn what_is_missing_is_added_and_what_is_not_ours_stays() {
+fn the_plan_adds_missing_objects_and_removes_only_those_that_the_files_manage() {
     let mut found = Registered::default();
     assert_eq!(
         changes(FILE, &found),
@@ -118,10 +118,10 @@ fn what_is_missing_is_added_and_what_is_not_ours_stays() {
 }
 
 #[test]
-fn a_file_with_a_mistake_is_named_with_the_mistake() {
+fn errors_name_the_invalid_file_and_the_problem() {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("team.toml");
-    for (text, told) in [
+    for (text, reported) in [
         ("[agent.a]\nowner = 'x'\n", "unknown field `owner`"),
         (
             "[agent.a]\nowners = ['x']\ngrants = ['https://a.example']\n",
@@ -135,7 +135,7 @@ fn a_file_with_a_mistake_is_named_with_the_mistake() {
     ] {
         fs::write(&file, text).unwrap();
         let failure = read(&file).unwrap_err();
-        assert!(failure.message.contains(told), "{}", failure.message);
+        assert!(failure.message.contains(reported), "{}", failure.message);
         assert!(failure.message.contains("team.toml"), "{}", failure.message);
     }
     fs::remove_file(&file).unwrap();
@@ -143,7 +143,7 @@ fn a_file_with_a_mistake_is_named_with_the_mistake() {
 }
 
 #[test]
-fn siblings_are_the_rest_of_the_registry_and_not_copies_of_it() {
+fn sibling_files_are_indexed_unless_they_redefine_an_applied_object() {
     let home = tempfile::tempdir().unwrap();
     let file = |name: &str| home.path().join(name);
     fs::create_dir(file("team")).unwrap();
@@ -164,7 +164,7 @@ fn budgets_tighten_before_agents_change_and_only_listed_subjects_lose_any() {
     let text = "[owner.a]\nbudgets = ['ai 5 calls/day', 'ai 2k tokens/day', 'ai 1k calls/month']\n\
                 [owner.b]\n[agent.x]\nowners = ['a']\nbudgets = ['ai 1 calls/hour']\n";
     fs::write(home.path().join("all.toml"), text).unwrap();
-    let wanted = read(home.path()).unwrap();
+    let desired = read(home.path()).unwrap();
     let budget = |(owner, measure): (&str, &str)| {
         let owner = v1::budget_key::Subject::Owner(owner.to_owned());
         v1::Budget {
@@ -180,8 +180,8 @@ fn budgets_tighten_before_agents_change_and_only_listed_subjects_lose_any() {
         ("a", "tokens/day"),
         ("b", "calls/day"),
     ];
-    let mut planned = plan(&wanted, &Registered::default());
-    budgets::insert(&wanted, &found.map(budget), &mut planned);
+    let mut planned = plan(&desired, &Registered::default());
+    budgets::insert(&desired, &found.map(budget), &mut planned);
     let shown = |it: &Planned| format!("{} {}", it.view.action, it.view.name);
     assert_eq!(
         planned.iter().map(shown).collect::<Vec<_>>(),

@@ -11,7 +11,7 @@ use chancery_client::{BootTime, CertifiedKey, Client, Error, RetryPolicy, System
 
 use crate::svid;
 
-/// The longest name of a directory, without its beginning.
+/// The maximum length of the DNS names in a certificate directory's name.
 const MAX_NAME: usize = 200;
 /// The refusal of a node whose issuing CA has expired or was never certified.
 const NO_ISSUING_CA: &str = "NO_ISSUING_CA";
@@ -22,7 +22,7 @@ const ISSUING_CA_WAIT: Duration = Duration::from_secs(3);
 pub(crate) struct CertificateFiles {
     directory: PathBuf,
     dns_names: Vec<String>,
-    /// What is in the files.
+    /// When the current certificate was written, and when to renew it.
     written: Option<Written>,
     /// Whether the program started before its first certificate could be issued.
     is_deferred: bool,
@@ -34,7 +34,7 @@ struct Written {
 }
 
 impl CertificateFiles {
-    /// Each set of names has a directory of its own, since several programs may run in one home.
+    /// Creates a subdirectory for this set of DNS names, because several programs may share `home`.
     pub(crate) fn in_home(home: &Path, mut dns_names: Vec<String>) -> Result<Self, Failure> {
         dns_names.sort();
         let names: String = dns_names.join("+").chars().take(MAX_NAME).collect();
@@ -51,7 +51,7 @@ impl CertificateFiles {
         })
     }
 
-    /// The directory, unless the cluster certifies nobody.
+    /// The certificate's directory, or `None` if the cluster issues no certificates.
     pub(crate) fn directory(&self) -> Option<&Path> {
         (self.written.is_some() || self.is_deferred).then_some(&self.directory)
     }
@@ -90,7 +90,9 @@ impl CertificateFiles {
         }
         let certified = match self.request(client).await {
             Ok(certified) => certified,
-            Err(error) if certifies_nobody(&error) && self.dns_names.is_empty() => return Ok(()),
+            Err(error) if issues_no_certificates(&error) && self.dns_names.is_empty() => {
+                return Ok(());
+            }
             // The message names no node, so that repeated failures are reported once.
             Err(error) if lacks_issuing_ca(&error) => {
                 return Err(Failure {
@@ -134,8 +136,9 @@ impl Written {
     }
 }
 
-/// Whether no node certifies agents: there is no workload root, or the release is older.
-fn certifies_nobody(error: &Error) -> bool {
+/// Whether the error means that the cluster issues no certificates: it has no workload root, or the
+/// node's release predates them.
+fn issues_no_certificates(error: &Error) -> bool {
     is_unsupported(error)
         || matches!(error, Error::Refused(refusal) if refusal.reason == "NO_WORKLOAD_ROOT")
 }
@@ -161,7 +164,7 @@ mod tests {
                 retry_after: None,
             })
         };
-        assert!(certifies_nobody(&denied("METHOD_NOT_IN_TABLE")));
-        assert!(!certifies_nobody(&denied("AGENT_SUSPENDED")));
+        assert!(issues_no_certificates(&denied("METHOD_NOT_IN_TABLE")));
+        assert!(!issues_no_certificates(&denied("AGENT_SUSPENDED")));
     }
 }

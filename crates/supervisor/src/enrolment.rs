@@ -15,7 +15,8 @@ use chancery_client::{
 };
 use chancery_files::read_secret;
 
-/// Makes an enrolment secret for an agent. Where a second operator has to approve it, it counts from then on.
+/// Creates an enrolment secret for an agent. If it needs two-person approval, that refusal is
+/// returned too, and the secret becomes valid once approved.
 pub async fn add(
     client: &Client,
     cluster: &ClusterAccess,
@@ -27,16 +28,16 @@ pub async fn add(
     let (endpoints, root) = cluster.endpoints_and_root()?;
     let agent = agent_id(client, agent).await?;
     let enrolment = Enrolment::draw(agent, endpoints, root)?;
-    let order = WriteRequest::step(reason)?;
+    let write = WriteRequest::step(reason)?;
     let span = |span: Option<DurationArg>| span.and_then(|span| span.0.try_into().ok());
     let request = v1::AddEnrolmentRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         agent: enrolment.agent.clone(),
         secret_sha256: enrolment.secret_hash(),
         valid_for: span(valid),
         instance_lasts: span(lasts),
     };
-    let added = order.send(client.add_enrolment(request)).await;
+    let added = write.send(client.add_enrolment(request)).await;
     match added {
         Err(waits) if waits.reason == SECOND_PERSON_NEEDED => Ok((enrolment, Some(waits))),
         added => added.map(|_| (enrolment, None)),
@@ -57,8 +58,7 @@ pub fn read(file: &Path) -> Result<Enrolment, Failure> {
     })
 }
 
-/// Makes a profile in `directory`, with a new key, and enrols that key. If that failed after the key
-/// was made, the next call goes on with it.
+/// Creates a profile and a key in `directory`, and enrols the key. A retry reuses the key.
 pub async fn enrol_in(
     directory: &Path,
     enrolment: &Enrolment,
@@ -78,7 +78,8 @@ pub async fn enrol_in(
     })
 }
 
-/// Makes a profile in `directory` with a new key, unless it has them, and a client with that key.
+/// Returns a client for the key in `directory`, after creating the key and the profile if they are
+/// missing.
 pub fn client_in(directory: &Path, endpoints: &[String], root: &str) -> Result<Client, Failure> {
     let key = directory.join(IDENTITY_FILE);
     if !key.exists() {
@@ -89,7 +90,7 @@ pub fn client_in(directory: &Path, endpoints: &[String], root: &str) -> Result<C
     }
     let identity = read_identity(&key)?;
     if !identity.has_lasting_certificate() {
-        // An earlier call was interrupted.
+        // An earlier call was interrupted between writing the key and its certificate.
         let certificate = profile::certificate_beside(&key);
         write_new_public(&certificate, identity.certificate_pem().as_bytes())?;
     }
@@ -103,7 +104,7 @@ pub fn client_in(directory: &Path, endpoints: &[String], root: &str) -> Result<C
     .map_err(Failure::local)
 }
 
-/// The name of this machine, or nothing.
+/// This machine's host name, or an empty string if it cannot be read.
 pub fn machine_name() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     name.trim().to_owned()

@@ -15,25 +15,25 @@ use chancery_client::{CLIENT_FILE, Error, PlatformAccess, v1};
 
 use crate::{
     enrolment::{self, machine_name},
-    instance_dir::{Instance, OWN_FILE, turn},
+    instance_dir::{EXCLUSIVE_PROFILE_FILE, Instance, lock_enrolment},
     last_run::{self, LastRun},
 };
 
-/// The refusal of a key that belongs to nobody: the instance has ended.
+/// The reason code for an unregistered key. Here it means that the instance expired or was removed.
 pub(crate) const UNKNOWN_KEY: &str = "UNKNOWN_KEY";
 
-/// Whose instance a program is to be, and how it becomes one.
+/// Which agent to enrol as, and with which credential.
 #[derive(Clone)]
 pub struct EnrolmentOptions {
-    /// The name as it was given.
+    /// The agent's name or SPIFFE ID, as the user gave it.
     pub agent: Option<String>,
     /// The file of an enrolment secret.
     pub secret: Option<PathBuf>,
-    /// The file with the access by a platform's tokens.
+    /// The access file for enrolling with an identity provider's token.
     pub platform: Option<PathBuf>,
-    /// Where it runs, for operators.
+    /// Text that tells operators where the instance runs.
     pub description: String,
-    /// Whether programs that this one starts call with the key, too.
+    /// Whether child processes also use the instance's key.
     pub shares_key: bool,
     pub reason: String,
     pub cluster: ClusterAccess,
@@ -62,47 +62,51 @@ impl EnrolmentOptions {
     }
 }
 
-/// Goes on as the instance of an earlier run, or enrols.
+/// Reuses the instance saved by an earlier run, or enrols a new one.
 pub(crate) async fn identity(
-    of: &EnrolmentOptions,
+    options: &EnrolmentOptions,
     instance: &Instance,
     run: &mut LastRun,
     notes: Notes,
 ) -> Result<v1::WhoAmIResponse, Failure> {
     let home = &*instance.home;
-    // Two runs in one directory enrol one after the other, and the second finds the key enrolled.
-    let _turn = turn(home).await?;
-    let is_former = instance.is_kept();
-    if is_former {
+    // The lock serializes concurrent runs in one directory, so the second reuses the first one's
+    // key.
+    let _lock = lock_enrolment(home).await?;
+    let has_old_key = instance.has_saved_profile();
+    if has_old_key {
         let client = instance.client()?;
         match run.begin_exclusive(&client).await {
             Err(failure) if failure.reason != UNKNOWN_KEY => return Err(failure),
             _ => {}
         }
         match who_am_i(&client).await {
-            Ok(who) if of.is_for(who.principal.trim_start_matches("agent:")) => return Ok(who),
+            Ok(who) if options.is_for(who.principal.trim_start_matches("agent:")) => {
+                return Ok(who);
+            }
             Ok(who) => {
                 return Err(Failure::usage(format_args!(
                     "`{}` contains the identity of {}, not of `{}`",
                     home.display(),
                     who.principal,
-                    of.agent()
+                    options.agent()
                 ))
                 .next(
                     "use a different directory, or give the name of the agent that this \
                  directory belongs to",
                 ));
             }
-            // Its instance has ended, perhaps because somebody has a copy of the key.
+            // The saved instance is gone, possibly because its key was stolen, so enrol with a new
+            // key.
             Err(Error::Refused(refusal)) if refusal.reason == UNKNOWN_KEY => {}
             Err(error) => return Err(error.into()),
         }
     }
-    match &of.platform {
-        Some(file) => enrol_by_platform(of, home, file, is_former).await?,
-        None => enrol_by_secret(of, home, notes, is_former).await?,
+    match &options.platform {
+        Some(file) => enrol_by_platform(options, home, file, has_old_key).await?,
+        None => enrol_by_secret(options, home, notes, has_old_key).await?,
     }
-    if instance.run.is_some() && !of.shares_key {
+    if instance.run.is_some() && !options.shares_key {
         instance.hide()?;
     }
     let client = instance.client()?;
@@ -110,13 +114,13 @@ pub(crate) async fn identity(
     Ok(who_am_i(&client).await?)
 }
 
-/// Leaves room for another key, and for what was noted about this one. The former files stay, with
-/// another name.
+/// Renames the old key, profile and run file to `*.former`, so that a new key can be created.
 fn set_key_aside(home: &Path) -> Result<(), Failure> {
     let key = home.join(IDENTITY_FILE);
     let others = [certificate_beside(&key), public_key_beside(&key)];
-    // Without the first file there is no profile, so a run that is interrupted here begins anew.
-    let profiles = [CLIENT_FILE, OWN_FILE, last_run::FILE].map(|file| home.join(file));
+    // The profile is renamed first, so that the next run enrols again if this one is interrupted.
+    let profiles =
+        [CLIENT_FILE, EXCLUSIVE_PROFILE_FILE, last_run::FILE].map(|file| home.join(file));
     for file in profiles.iter().chain([&key]).chain(&others) {
         let mut former = file.clone().into_os_string();
         former.push(".former");
@@ -133,12 +137,13 @@ fn set_key_aside(home: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `is_former`: the key in `home` is that of an instance that has ended.
+/// Enrols with an identity provider's token. With `has_old_key`, first moves aside the key of a
+/// removed instance.
 async fn enrol_by_platform(
-    of: &EnrolmentOptions,
+    options: &EnrolmentOptions,
     home: &Path,
     file: &Path,
-    is_former: bool,
+    has_old_key: bool,
 ) -> Result<(), Failure> {
     let text = chancery_admission::read(file)?;
     let access = PlatformAccess::parse(&text).map_err(|error| {
@@ -155,36 +160,38 @@ async fn enrol_by_platform(
              with `chancery platform access --token-file`",
         )
     })?;
-    if is_former {
+    if has_old_key {
         set_key_aside(home)?;
     }
     let client = enrolment::client_in(home, &access.endpoints, &access.root)?;
-    let enrolled = client.enrol_by_platform(&token, &of.description).await?;
-    if of.is_for(&enrolled.agent) {
+    let enrolled = client
+        .enrol_by_platform(&token, &options.description)
+        .await?;
+    if options.is_for(&enrolled.agent) {
         return Ok(());
     }
-    // Nobody is to go on with it.
+    // The instance belongs to the wrong agent, so remove it before it can be reused.
     let _ = client
         .end_instance(enrolled.number, "another agent was expected")
         .await;
     Err(Failure::usage(format_args!(
         "the identity provider's token is for {}, not for `{}`",
         enrolled.agent,
-        of.agent()
+        options.agent()
     ))
     .next("give the name of the agent that the token is for, or omit the agent name"))
 }
 
 async fn enrol_by_secret(
-    of: &EnrolmentOptions,
+    options: &EnrolmentOptions,
     home: &Path,
     notes: Notes,
-    is_former: bool,
+    has_old_key: bool,
 ) -> Result<(), Failure> {
-    let agent = of.agent();
-    let enrolment = match &of.secret {
+    let agent = options.agent();
+    let enrolment = match &options.secret {
         Some(file) => enrolment::read(file)?,
-        None if of.cluster.try_profile()?.is_none() => {
+        None if options.cluster.try_profile()?.is_none() => {
             return Err(Failure::usage(format_args!(
                 "`{agent}` has no active instance on this machine, and no registrar profile was \
                  found to enrol a new instance"
@@ -196,8 +203,17 @@ async fn enrol_by_secret(
             )));
         }
         None => {
-            let client = of.cluster.client()?;
-            match enrolment::add(&client, &of.cluster, agent, &of.reason, None, None).await? {
+            let client = options.cluster.client()?;
+            match enrolment::add(
+                &client,
+                &options.cluster,
+                agent,
+                &options.reason,
+                None,
+                None,
+            )
+            .await?
+            {
                 (_, Some(waits)) => {
                     return Err(waits.next(format_args!(
                         "this command cannot wait for two-person approval, so ask another \
@@ -210,7 +226,7 @@ async fn enrol_by_secret(
             }
         }
     };
-    if !of.is_for(&enrolment.agent) {
+    if !options.is_for(&enrolment.agent) {
         return Err(Failure::usage(format_args!(
             "the enrolment secret is for {}, not for `{agent}`",
             enrolment.agent
@@ -220,11 +236,11 @@ async fn enrol_by_secret(
              agent that you named",
         ));
     }
-    if is_former {
+    if has_old_key {
         set_key_aside(home)?;
     }
-    enrolment::enrol_in(home, &enrolment, &of.description).await?;
-    if of.secret.is_none() && of.cluster.has_default_profile() {
+    enrolment::enrol_in(home, &enrolment, &options.description).await?;
+    if options.secret.is_none() && options.cluster.has_default_profile() {
         notes.note(&format!(
             "`{agent}` runs under your user account, so it can read your operator key in \
              ~/chancery/profile. If you do not fully trust the program, run it as another \
@@ -234,7 +250,7 @@ async fn enrol_by_secret(
     Ok(())
 }
 
-/// `host: agent.py (process 4711)`.
+/// The instance's description: `given`, or a default such as `host: agent.py (process 4711)`.
 pub fn describe(given: Option<&String>, program: Option<&std::ffi::OsString>) -> String {
     if let Some(given) = given {
         return given.clone();
@@ -262,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_agent_is_named_by_its_path_or_whole() {
+    fn an_agent_matches_its_path_or_its_full_spiffe_id() {
         let id = "spiffe://example.org/team/billing";
         assert!(names(id, id) && names(id, "team/billing") && names(id, "/team/billing"));
         assert!(!names(id, "billing") && !names(id, "spiffe://other.org/team/billing"));

@@ -18,8 +18,8 @@ use rustix::{
 };
 use zeroize::Zeroizing;
 
-/// How often a run looks whether another one has enrolled in the same directory.
-const TURN_EVERY: Duration = Duration::from_millis(100);
+/// How often to retry the enrolment lock while another run holds it.
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The directory of the instance: its profile and its tokens.
 pub struct InstanceDir {
@@ -71,9 +71,9 @@ fn own_runtime_directory() -> Option<PathBuf> {
 }
 
 impl InstanceDir {
-    /// Keeps the directory for this program until the file is closed: two that each have one key to
-    /// themselves would take each other for thieves.
-    pub fn alone(&self) -> Result<std::fs::File, Failure> {
+    /// Locks the directory until the returned file is closed. If two processes claimed exclusive
+    /// use of one key, the cluster would treat that as theft.
+    pub fn lock_exclusive(&self) -> Result<std::fs::File, Failure> {
         let path = self.path.join(".workload");
         let failed =
             |error: std::io::Error| Failure::local(format_args!("`{}`: {error}", path.display()));
@@ -88,9 +88,10 @@ impl InstanceDir {
         Ok(file)
     }
 
-    /// Refuses the directory of an endpoint that has its key to itself: it would take this program for a thief.
+    /// Refuses a directory whose key a workload agent uses exclusively, because the cluster would
+    /// treat this process's calls as theft.
     pub(crate) fn check_not_owned(&self) -> Result<(), Failure> {
-        if !self.path.join(OWN_FILE).exists() {
+        if !self.path.join(EXCLUSIVE_PROFILE_FILE).exists() {
             return Ok(());
         }
         Err(Failure::usage(format_args!(
@@ -112,7 +113,7 @@ impl Drop for InstanceDir {
     }
 }
 
-/// The instance as whose program this process calls.
+/// The agent instance that this process authenticates as.
 #[derive(Clone)]
 pub struct Instance {
     /// The directory of its profile.
@@ -121,24 +122,27 @@ pub struct Instance {
     pub(crate) run: Option<Arc<Zeroizing<String>>>,
 }
 
-/// The name of the profile of a program that keeps its key to itself. No command and no SDK finds it, whose
-/// first call would suspend the instance.
-pub(crate) const OWN_FILE: &str = "own.toml";
+/// The profile's file name when its key is for exclusive use. Other commands and SDKs do not look
+/// for this name; their first call would suspend the instance.
+pub(crate) const EXCLUSIVE_PROFILE_FILE: &str = "own.toml";
 
 impl Instance {
-    /// The instance of a program that nobody else calls as, unless other programs have used the directory.
-    pub fn of_its_own(home: &Path) -> Result<Self, Failure> {
+    /// An instance with exclusive use of its key, unless `home` already has a shared profile.
+    pub fn exclusive_unless_shared(home: &Path) -> Result<Self, Failure> {
         Self::in_home(home, !home.join(CLIENT_FILE).exists())
     }
 
     /// Whether there is a profile from an earlier run.
-    pub(crate) fn is_kept(&self) -> bool {
-        self.home.join(OWN_FILE).exists() || self.home.join(CLIENT_FILE).exists()
+    pub(crate) fn has_saved_profile(&self) -> bool {
+        self.home.join(EXCLUSIVE_PROFILE_FILE).exists() || self.home.join(CLIENT_FILE).exists()
     }
 
-    /// Hides the profile from other programs, if it is that of a program of its own.
+    /// Renames the profile to [`EXCLUSIVE_PROFILE_FILE`], so that other programs do not find it.
     pub(crate) fn hide(&self) -> Result<(), Failure> {
-        let (from, to) = (self.home.join(CLIENT_FILE), self.home.join(OWN_FILE));
+        let (from, to) = (
+            self.home.join(CLIENT_FILE),
+            self.home.join(EXCLUSIVE_PROFILE_FILE),
+        );
         chancery_admission::rename_durably(&from, &to)
             .map_err(|error| Failure::local(format_args!("`{}`: {error}", from.display())))
     }
@@ -156,7 +160,7 @@ impl Instance {
     /// A client with the key that is in the directory now.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let run = self.run.as_ref().map(|secret| secret.as_str());
-        let own = self.home.join(OWN_FILE);
+        let own = self.home.join(EXCLUSIVE_PROFILE_FILE);
         if !own.exists() {
             return Client::from_profile_of_run(&self.home, run).map_err(Failure::local);
         }
@@ -184,7 +188,7 @@ impl Instance {
     }
 }
 
-/// Opens a file that is only locked. It is not truncated, in case it is a file of the user's.
+/// Opens a lock file without truncating it, in case the user has a file of that name.
 fn open_lock_file(path: &Path) -> std::io::Result<std::fs::File> {
     std::fs::File::options()
         .create(true)
@@ -192,8 +196,8 @@ fn open_lock_file(path: &Path) -> std::io::Result<std::fs::File> {
         .open(path)
 }
 
-/// Waits until no other run enrols in the directory. The turn ends when the file is closed.
-pub(crate) async fn turn(home: &Path) -> Result<std::fs::File, Failure> {
+/// Takes the lock that serializes enrolments in the directory. Closing the file releases it.
+pub(crate) async fn lock_enrolment(home: &Path) -> Result<std::fs::File, Failure> {
     let path = home.join(".turn");
     let failed = |error: std::io::Error| {
         Failure::local(format_args!("`{}`: {error}", path.display()))
@@ -204,7 +208,7 @@ pub(crate) async fn turn(home: &Path) -> Result<std::fs::File, Failure> {
         if error != Errno::WOULDBLOCK {
             return Err(failed(error.into()));
         }
-        tokio::time::sleep(TURN_EVERY).await;
+        tokio::time::sleep(LOCK_RETRY_INTERVAL).await;
     }
     Ok(file)
 }

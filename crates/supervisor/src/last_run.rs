@@ -11,41 +11,41 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     identity::EnrolmentOptions,
-    instance_dir::{Instance, turn},
+    instance_dir::{Instance, lock_enrolment},
 };
 
-/// The name of the file beside the key.
+/// The file in the instance's directory that stores the last run's number.
 pub(crate) const FILE: &str = "last-run.json";
 
-/// The runs with the key of a directory.
+/// Tracks the sequence of runs that used an instance's key, to detect a copied key.
 pub(crate) struct LastRun {
     home: PathBuf,
-    /// The key was there before this program, which has not said yet that it goes on with it.
+    /// Whether this run reuses a saved key and has not reported that to the cluster yet.
     is_continued: bool,
     /// The last run that the cluster and this directory agree about; 0: none.
     known: u64,
     /// The hash of the secret of this run, if nobody else may use the key.
     exclusive: Option<SecretHash>,
-    /// Whether the program has to have the key to itself, also where the cluster cannot see to it yet.
+    /// Whether to fail if the cluster is too old to enforce exclusive use of the key.
     is_exclusive_needed: bool,
 }
 
-/// What the file says.
+/// The content of `last-run.json`.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 struct RunFile {
     /// The last run that the cluster has confirmed; 0: none.
     confirmed: u64,
-    /// The run that begins after it. The cluster may know it already.
+    /// The next run, which is unconfirmed but may have reached the cluster.
     next: Option<Next>,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Next {
     number: u64,
-    /// The hash of the secret of that run, if it has the key to itself.
+    /// The hash of the run's secret, if the run has exclusive use of the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     exclusive: Option<[u8; 32]>,
-    /// The request id, with which a late request is the same as this one.
+    /// With `random`, the request ID, which is saved so that a retry is idempotent.
     asked_ms: u64,
     random: [u8; 16],
 }
@@ -58,7 +58,7 @@ impl Next {
         Self::of(u64::from_be_bytes(number).max(1), exclusive)
     }
 
-    /// The same run, as a new request.
+    /// Creates the record of run `number`, with a new request ID.
     fn of(number: u64, exclusive: Option<[u8; 32]>) -> Result<Self, Failure> {
         let id = draw_request_id()?;
         let random = id.random.try_into();
@@ -88,27 +88,27 @@ impl Next {
 }
 
 impl LastRun {
-    /// To be called before a key is made.
-    pub(crate) fn of(of: &EnrolmentOptions, instance: &Instance) -> Self {
+    /// Call this before enrolling, because it checks whether a saved key already exists.
+    pub(crate) fn of(options: &EnrolmentOptions, instance: &Instance) -> Self {
         Self {
             home: instance.home.clone(),
-            is_continued: instance.is_kept(),
+            is_continued: instance.has_saved_profile(),
             known: 0,
             exclusive: instance.run_hash(),
-            is_exclusive_needed: of.shares_key,
+            is_exclusive_needed: options.shares_key,
         }
     }
 
-    /// Begins a run that has the key to itself, before anything else is asked with the key. The caller has the
-    /// directory's turn.
+    /// Registers this run if it has exclusive use of the key. This must be the first call with the
+    /// key, and the caller must hold the enrolment lock.
     pub(crate) async fn begin_exclusive(&mut self, client: &Client) -> Result<(), Failure> {
         match self.exclusive {
-            Some(_) => self.begin_in_turn(client).await,
+            Some(_) => self.begin_locked(client).await,
             None => Ok(()),
         }
     }
 
-    /// Begins a run, unless the key was made by this program.
+    /// Registers this run with the cluster if it reuses a saved key.
     pub(crate) async fn begin_if_continued(&mut self, client: &Client) -> Result<(), Failure> {
         match self.is_continued {
             true => self.begin(client).await,
@@ -116,8 +116,8 @@ impl LastRun {
         }
     }
 
-    /// Begins another run if the cluster knows one that is not from this directory. It then finds two
-    /// that follow the same one.
+    /// Registers a new run if the cluster's latest run did not come from this directory. The
+    /// cluster then sees two runs with the same predecessor, which reveals a copied key.
     pub(crate) async fn follow(
         &mut self,
         client: &Client,
@@ -129,57 +129,58 @@ impl LastRun {
         if who.run == self.known {
             return Ok(());
         }
-        let kept = {
-            let _turn = turn(&self.home).await?;
+        let saved = {
+            let _lock = lock_enrolment(&self.home).await?;
             self.read()?
         };
-        if who.run == kept.confirmed {
+        if who.run == saved.confirmed {
             self.known = who.run;
             return Ok(());
         }
         self.begin(client).await
     }
 
-    /// Keeps the number before the cluster learns it, so that a lost answer is no second run.
+    /// Registers a run. Its number is saved first, so that a retry after a lost response is not
+    /// taken for a second run.
     async fn begin(&mut self, client: &Client) -> Result<(), Failure> {
-        let _turn = turn(&self.home).await?;
-        self.begin_in_turn(client).await
+        let _lock = lock_enrolment(&self.home).await?;
+        self.begin_locked(client).await
     }
 
-    async fn begin_in_turn(&mut self, client: &Client) -> Result<(), Failure> {
-        let mut kept = self.read()?;
-        // A copy of the directory may have the number, too, and begin the same run. The one after it
-        // tells them apart.
-        let runs = if kept.next.is_some() { 2 } else { 1 };
+    async fn begin_locked(&mut self, client: &Client) -> Result<(), Failure> {
+        let mut saved = self.read()?;
+        // A copy of the directory may hold the same unconfirmed run number. A second run, with a
+        // new number, tells the two apart.
+        let runs = if saved.next.is_some() { 2 } else { 1 };
         for _ in 0..runs {
-            let next = match kept.next {
+            let next = match saved.next {
                 Some(next) => next,
                 None => Next::draw(self.exclusive)?,
             };
-            kept.next = Some(next);
-            self.write(kept)?;
-            match client.begin_run(&next.request(kept.confirmed)).await {
+            saved.next = Some(next);
+            self.write(saved)?;
+            match client.begin_run(&next.request(saved.confirmed)).await {
                 Ok(()) => {}
                 Err(error) if is_refused_as(&error, &[NOT_AN_INSTANCE]) => break,
                 Err(error)
-                    if is_not_counted(&error)
+                    if is_run_tracking_unsupported(&error)
                         && !(self.exclusive.is_some() && self.is_exclusive_needed) =>
                 {
                     return Ok(());
                 }
                 Err(error) => {
                     if is_refused_as(&error, &[REQUEST_TOO_OLD, REQUEST_REUSED]) {
-                        kept.next = Some(Next::of(next.number, next.exclusive)?);
-                        self.write(kept)?;
+                        saved.next = Some(Next::of(next.number, next.exclusive)?);
+                        self.write(saved)?;
                     }
                     return Err(error.into());
                 }
             }
-            kept = RunFile {
+            saved = RunFile {
                 confirmed: next.number,
                 next: None,
             };
-            self.write(kept)?;
+            self.write(saved)?;
             self.known = next.number;
         }
         self.is_continued = false;
@@ -208,13 +209,13 @@ impl LastRun {
         })
     }
 
-    fn write(&self, kept: RunFile) -> Result<(), Failure> {
-        let text = serde_json::to_string(&kept).map_err(Failure::local)?;
+    fn write(&self, saved: RunFile) -> Result<(), Failure> {
+        let text = serde_json::to_string(&saved).map_err(Failure::local)?;
         Ok(replace_public(&self.home.join(FILE), text.as_bytes())?)
     }
 }
 
-/// The refusal of a program that calls with a key that its agent has for several.
+/// The reason code for a caller that uses an agent's own key instead of an instance's.
 const NOT_AN_INSTANCE: &str = "NOT_AN_INSTANCE";
 const REQUEST_REUSED: &str = "REQUEST_REUSED";
 
@@ -222,8 +223,8 @@ fn is_refused_as(error: &Error, reasons: &[&str]) -> bool {
     matches!(error, Error::Refused(refusal) if reasons.contains(&&*refusal.reason))
 }
 
-/// Whether no node counts runs yet: its release, or the cluster's version, is older.
-fn is_not_counted(error: &Error) -> bool {
+/// Whether the node's release or the cluster version is too old to track runs.
+fn is_run_tracking_unsupported(error: &Error) -> bool {
     is_unsupported(error) || is_refused_as(error, &["VERSION_TOO_LOW"])
 }
 
@@ -244,7 +245,7 @@ mod tests {
                 retry_after: None,
             })
         };
-        assert!(is_not_counted(&denied("METHOD_NOT_IN_TABLE")));
-        assert!(!is_not_counted(&denied("AGENT_SUSPENDED")));
+        assert!(is_run_tracking_unsupported(&denied("METHOD_NOT_IN_TABLE")));
+        assert!(!is_run_tracking_unsupported(&denied("AGENT_SUSPENDED")));
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct ProgramProxy {
 }
 
 impl ProgramProxy {
-    /// The CA bundles are written to `directory`.
+    /// Starts the proxy, and writes its CA bundles to `directory`.
     pub(crate) async fn start(
         instance: &Instance,
         client: &Client,

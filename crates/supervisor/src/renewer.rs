@@ -30,18 +30,18 @@ use crate::{
     token_files::TokenFiles,
 };
 
-/// How often the tokens are looked at, which are renewed long before they expire.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How often the cluster is asked what the agent may mint, and what was revoked. That also keeps the
-/// instance from ending.
-const ASK_EVERY: Duration = Duration::from_secs(10);
+/// How often to check whether a token is due for renewal, which is long before it expires.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often to poll the agent's grants and revocations. Polling also keeps the instance from
+/// expiring.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the file of a revoked credential stays while its replacement is requested.
 const REPLACE_WITHIN: Duration = Duration::from_secs(2);
 
-/// What a program needs, in the directory of its instance.
+/// Keeps a running program's tokens, certificate and proxy up to date.
 pub(crate) struct CredentialRenewer {
-    holder: InstanceSession,
-    /// What programs are told over the local endpoint.
+    session: InstanceSession,
+    /// The agent's current state, which the workload socket serves.
     agent: watch::Sender<Option<Arc<Agent>>>,
     endpoint: Endpoint,
     /// The number of the instance.
@@ -53,7 +53,7 @@ pub(crate) struct CredentialRenewer {
     /// Present if a suspension terminates the program.
     probe: Option<MintProbe>,
     notes: Notes,
-    /// What was reported last, so that it is reported once.
+    /// The last reported error, to suppress repeats.
     reported: String,
 }
 
@@ -67,10 +67,10 @@ impl CredentialRenewer {
     ) -> Result<Self, Failure> {
         let home = &*instance.home;
         let agent = watch::Sender::new(None);
-        let (holder, who) =
+        let (session, who) =
             InstanceSession::begin(&options.enrolment, instance, &agent, notes).await?;
         number.store(who.instance, Ordering::Relaxed);
-        let client = holder.client.clone();
+        let client = session.client.clone();
         let mut tokens = TokenFiles::in_directory(home.join("tokens"), options.token_files)?;
         let listed = list_connections(&client, &who).await?;
         tokens.exclude(&listed.connections);
@@ -93,7 +93,7 @@ impl CredentialRenewer {
         }
         Ok(Self {
             endpoint,
-            holder,
+            session,
             agent,
             number: number.clone(),
             tokens,
@@ -105,7 +105,7 @@ impl CredentialRenewer {
         })
     }
 
-    /// Where the local endpoint is.
+    /// The path of the workload socket.
     pub(crate) fn socket(&self) -> &Path {
         &self.endpoint.path
     }
@@ -115,42 +115,42 @@ impl CredentialRenewer {
         &self.endpoint.directory
     }
 
-    /// Replaces what grows old or was revoked, until the program has ended. Whatever fails is
-    /// reported and tried again. `terminate` receives the first failure after which the program
-    /// must not keep running.
-    pub(crate) async fn keep(mut self, terminate: oneshot::Sender<Failure>) {
+    /// Renews expiring and revoked credentials until the task is aborted. Failures are reported and
+    /// retried. `terminate` receives the first failure after which the program must not keep
+    /// running.
+    pub(crate) async fn renew_forever(mut self, terminate: oneshot::Sender<Failure>) {
         let mut terminate = Some(terminate);
-        let mut ask_at = Instant::now() + ASK_EVERY;
-        // At once, in case that the key was copied.
-        let mut done = self.holder.say_so().await;
+        let mut refresh_at = Instant::now() + POLL_INTERVAL;
+        // Register the run immediately, so that a copied key is detected early.
+        let mut done = self.session.register_run().await;
         loop {
             if let Err(failure) = done {
                 self.report(&failure);
-                let is_final = self.holder.is_stranded
-                    || (self.probe.is_some() && is_final(&failure, self.holder.is_removed));
+                let is_final = self.session.needs_new_secret
+                    || (self.probe.is_some() && is_final(&failure, self.session.is_removed));
                 if let Some(terminate) = terminate.take_if(|_| is_final) {
                     let _ = terminate.send(failure);
                 }
             }
-            sleep_until(ask_at.min(Instant::now() + LOOK_EVERY)).await;
-            done = if Instant::now() < ask_at {
+            sleep_until(refresh_at.min(Instant::now() + CHECK_INTERVAL)).await;
+            done = if Instant::now() < refresh_at {
                 // A slow mint must not delay the news of a revocation.
-                let written = timeout_at(ask_at, self.tokens.write());
+                let written = timeout_at(refresh_at, self.tokens.write());
                 written.await.unwrap_or(Ok(()))
             } else {
-                let asked = self.ask().await;
-                ask_at = Instant::now() + ASK_EVERY;
-                asked
+                let refreshed = self.refresh().await;
+                refresh_at = Instant::now() + POLL_INTERVAL;
+                refreshed
             };
         }
     }
 
-    /// Takes in what the agent may mint now, and what of it is revoked.
-    async fn ask(&mut self) -> Result<(), Failure> {
+    /// Polls the agent's grants and revocations, and updates the program's credentials to match.
+    async fn refresh(&mut self) -> Result<(), Failure> {
         let previous = self.agent.borrow().clone();
-        let asked = self.holder.ask().await;
-        let client = self.holder.client.clone();
-        if let Ok(who) = &asked {
+        let refreshed = self.session.refresh().await;
+        let client = self.session.client.clone();
+        if let Ok(who) = &refreshed {
             self.number.store(who.instance, Ordering::Relaxed);
             self.tokens.follow(&client, who, self.notes);
         }
@@ -158,7 +158,7 @@ impl CredentialRenewer {
         if agents.is_some_and(|(now, previous)| !now.keeps_credentials_of(&previous)) {
             self.replace_revoked(&client).await;
         }
-        let who = asked?;
+        let who = refreshed?;
         if let Some(proxy) = &mut self.proxy {
             proxy.follow(&client, &who);
         }
@@ -167,8 +167,8 @@ impl CredentialRenewer {
         }
         self.tokens.write().await?;
         let certified = self.certificate.write(&client).await;
-        // Last, since the rest does not depend on the log.
-        self.holder.find_copy(&who).await?;
+        // This comes last because it may need a Raft write, which must not delay the renewals.
+        self.session.detect_copied_key(&who).await?;
         certified?;
         self.reported.clear();
         Ok(())
@@ -196,8 +196,8 @@ impl CredentialRenewer {
     }
 }
 
-/// The socket over which a program asks for tokens and certificates, in a directory of its own: the path of a
-/// socket has 107 bytes at most.
+/// The workload socket, from which the program requests tokens and certificates. It has its own
+/// temporary directory, because a socket's path is limited to 107 bytes.
 pub(crate) struct Endpoint {
     directory: InstanceDir,
     pub(crate) path: PathBuf,

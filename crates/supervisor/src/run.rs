@@ -22,8 +22,8 @@ use crate::{
     renewer::CredentialRenewer,
 };
 
-/// How long the end of the instance may take: the program has ended, and its caller waits.
-const FAREWELL: Duration = Duration::from_secs(3);
+/// The timeout for removing the instance. It is short, because it delays this process's exit.
+const REMOVE_INSTANCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The program to run, and the credentials that it gets.
 pub struct RunOptions {
@@ -77,18 +77,21 @@ pub async fn run(options: &RunOptions, notes: Notes) -> Result<ExitStatus, RunEr
     let signals = Signals::listen()?;
     let home = InstanceDir::of(options.dir.as_deref())?;
     home.check_not_owned()?;
-    let _alone = options.exclusive.then(|| home.alone()).transpose()?;
+    let _lock = options
+        .exclusive
+        .then(|| home.lock_exclusive())
+        .transpose()?;
     let instance = Instance::in_home(&home.path, options.exclusive)?;
     let number = Arc::new(AtomicU64::new(0));
     let ended = run_in(options, &home, &instance, &number, signals, notes).await;
     if home.is_temporary {
-        farewell(&instance, number.load(Ordering::Relaxed)).await;
+        remove_instance(&instance, number.load(Ordering::Relaxed)).await;
     }
     drop(home);
     ended
 }
 
-/// Makes the identity and runs the program. Returns how the program ended.
+/// Enrols, runs the program, and returns its exit status.
 async fn run_in(
     options: &RunOptions,
     home: &InstanceDir,
@@ -113,7 +116,7 @@ async fn run_in(
     let temporary: Vec<_> = temporary.into_iter().flatten().collect();
     let mut program = Program::start(command, signals, &temporary).await?;
     let (notify, terminate) = oneshot::channel();
-    let keeping = tokio::spawn(prepared.keep(notify));
+    let renewing = tokio::spawn(prepared.renew_forever(notify));
     let ended = tokio::select! {
         ended = program.wait() => ended.map_err(RunError::Failed),
         Ok(cause) = terminate => {
@@ -121,61 +124,60 @@ async fn run_in(
             Err(RunError::Terminated(cause))
         }
     };
-    keeping.abort();
-    // Removes the socket's directory.
-    let _ = keeping.await;
+    renewing.abort();
+    // Waiting for the aborted task drops the renewer, which removes the socket's directory.
+    let _ = renewing.await;
     ended
 }
 
-/// Runs `task` as an instance of an agent. Without a directory, the instance ends afterwards.
+/// Runs `task` as an instance of an agent. Without `directory`, the instance is removed afterwards.
 pub async fn as_instance<T>(
-    of: &EnrolmentOptions,
+    options: &EnrolmentOptions,
     directory: Option<&Path>,
     task: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let home = InstanceDir::of(directory)?;
     home.check_not_owned()?;
     let instance = Instance::in_home(&home.path, false)?;
-    // The notes of an enrolment are about the agent's program, and there is none.
-
-    let mut run = last_run::LastRun::of(of, &instance);
-    let who = identity::identity(of, &instance, &mut run, &Silent).await?;
+    // Enrolment notes are discarded: they concern a child program, and there is none here.
+    let mut run = last_run::LastRun::of(options, &instance);
+    let who = identity::identity(options, &instance, &mut run, &Silent).await?;
     let outcome = task(&instance.client()?).await;
     if home.is_temporary {
-        farewell(&instance, who.instance).await;
+        remove_instance(&instance, who.instance).await;
     }
     outcome
 }
 
-/// Ends the instance, if there is one. If no node answers, it ends by itself.
-async fn farewell(instance: &Instance, number: u64) {
+/// Removes the instance, unless `number` is 0. If no node responds, the instance expires later.
+async fn remove_instance(instance: &Instance, number: u64) {
     if let (1.., Ok(client)) = (number, instance.client()) {
         let ended = client.end_instance(number, "the program has exited");
-        let _ = tokio::time::timeout(FAREWELL, ended).await;
+        let _ = tokio::time::timeout(REMOVE_INSTANCE_TIMEOUT, ended).await;
     }
 }
 
-/// The program, with the environment variables that lead to its credentials.
-fn command(options: &RunOptions, instance: &Instance, kept: &CredentialRenewer) -> Command {
+/// Builds the program's command, with the environment variables that locate its credentials.
+fn command(options: &RunOptions, instance: &Instance, renewer: &CredentialRenewer) -> Command {
     let mut command = Launcher::new(options.json_errors).command(&options.command);
     command
         .env("CHANCERY_PROFILE", &instance.home)
-        .env("CHANCERY_TOKENS", kept.tokens.directory())
-        .env("CHANCERY_SOCKET", kept.socket())
-        .env("SPIFFE_ENDPOINT_SOCKET", endpoint_url(kept.socket()))
+        .env("CHANCERY_TOKENS", renewer.tokens.directory())
+        .env("CHANCERY_SOCKET", renewer.socket())
+        .env("SPIFFE_ENDPOINT_SOCKET", endpoint_url(renewer.socket()))
         .env_remove("CHANCERY_ENROLMENT")
         .env_remove("CHANCERY_PLATFORM")
         .env_remove(RUN_VARIABLE);
     if let Some(secret) = &instance.run {
         command.env(RUN_VARIABLE, secret.as_str());
     }
-    if let Some(first) = kept.tokens.first() {
+    if let Some(first) = renewer.tokens.first() {
         command.env("CHANCERY_TOKEN_FILE", first);
     }
-    if let Some(certificate) = kept.certificate.directory() {
+    if let Some(certificate) = renewer.certificate.directory() {
         command.env("CHANCERY_CERTIFICATE", certificate);
     }
-    if let Some(proxy) = &kept.proxy {
+    if let Some(proxy) = &renewer.proxy {
         proxy.attach(&mut command);
     }
     command

@@ -13,66 +13,69 @@ use crate::{
     last_run::LastRun,
 };
 
-/// Keeps the instance: one that has ended enrols again.
+/// An enrolled instance, which enrols again if it expires or is removed.
 pub struct InstanceSession {
-    of: EnrolmentOptions,
+    options: EnrolmentOptions,
     instance: Instance,
     run: LastRun,
     notes: Notes,
     /// Receives every answer of the cluster about the instance.
     agent: watch::Sender<Option<Arc<Agent>>>,
-    /// Calls as the instance.
+    /// A client that authenticates as the instance.
     pub client: Client,
-    /// Whether the last [`Self::ask`] found the instance removed, and could not enrol again.
+    /// Whether the last [`Self::refresh`] found the instance removed, and could not enrol again.
     pub(crate) is_removed: bool,
-    /// Whether, in addition, only a new enrolment secret can help.
-    pub(crate) is_stranded: bool,
+    /// Whether the instance was removed, and enrolling again requires a new secret.
+    pub(crate) needs_new_secret: bool,
 }
 
 impl InstanceSession {
-    /// Goes on as the instance of an earlier run, or enrols. Returns what the cluster says about it, too.
+    /// Reuses the saved instance or enrols a new one. Also returns the cluster's `WhoAmI` response.
     pub async fn begin(
-        of: &EnrolmentOptions,
+        options: &EnrolmentOptions,
         instance: &Instance,
         agent: &watch::Sender<Option<Arc<Agent>>>,
         notes: Notes,
     ) -> Result<(Self, v1::WhoAmIResponse), Failure> {
-        let mut run = LastRun::of(of, instance);
-        let who = identity(of, instance, &mut run, notes).await?;
-        let holder = Self {
-            of: of.clone(),
+        let mut run = LastRun::of(options, instance);
+        let who = identity(options, instance, &mut run, notes).await?;
+        let session = Self {
+            options: options.clone(),
             instance: instance.clone(),
             run,
             notes,
             agent: agent.clone(),
             client: instance.client()?,
             is_removed: false,
-            is_stranded: false,
+            needs_new_secret: false,
         };
-        Agent::publish(agent, &holder.client, Ok(&who));
-        Ok((holder, who))
+        Agent::publish(agent, &session.client, Ok(&who));
+        Ok((session, who))
     }
 
-    /// Says that this program goes on with a key that was there before, if that is so.
-    pub async fn say_so(&mut self) -> Result<(), Failure> {
+    /// Registers this run with the cluster if it reuses a saved key.
+    pub async fn register_run(&mut self) -> Result<(), Failure> {
         match self.instance.run {
             Some(_) => Ok(()),
             None => self.run.begin_if_continued(&self.client).await,
         }
     }
 
-    /// Asks what the agent may mint now, and what of it is revoked. That also keeps the instance from ending.
-    pub async fn ask(&mut self) -> Result<v1::WhoAmIResponse, Failure> {
+    /// Polls the agent's grants and revocations, which also keeps the instance from expiring.
+    /// Enrols again if the instance is gone.
+    pub async fn refresh(&mut self) -> Result<v1::WhoAmIResponse, Failure> {
         let outcome = who_am_i(&self.client).await;
         Agent::publish(&self.agent, &self.client, outcome.as_ref());
-        (self.is_removed, self.is_stranded) = (false, false);
+        (self.is_removed, self.needs_new_secret) = (false, false);
         match outcome {
             Err(Error::Refused(refusal)) if refusal.reason == UNKNOWN_KEY => {
-                let (of, instance) = (&self.of, &self.instance);
-                self.run = LastRun::of(of, instance);
-                let enrolled = identity(of, instance, &mut self.run, self.notes).await;
+                let (options, instance) = (&self.options, &self.instance);
+                self.run = LastRun::of(options, instance);
+                let enrolled = identity(options, instance, &mut self.run, self.notes).await;
                 self.is_removed = enrolled.is_err();
-                self.is_stranded = enrolled.as_ref().is_err_and(|it| of.needs_new_secret(it));
+                self.needs_new_secret = enrolled
+                    .as_ref()
+                    .is_err_and(|it| options.needs_new_secret(it));
                 let who = enrolled.map_err(|failure| Failure {
                     message: format!(
                         "the instance has expired, was ended or was lost in a restore, and could \
@@ -89,10 +92,10 @@ impl InstanceSession {
         }
     }
 
-    /// Looks whether another program goes on with a copy of the key.
-    pub async fn find_copy(&mut self, who: &v1::WhoAmIResponse) -> Result<(), Failure> {
+    /// Checks whether another process is using a copy of the instance's key.
+    pub async fn detect_copied_key(&mut self, who: &v1::WhoAmIResponse) -> Result<(), Failure> {
         match self.instance.run {
-            // The first call with a copy has shown it.
+            // With exclusive use, the cluster itself detects the first call with a copied key.
             Some(_) => Ok(()),
             None => self.run.follow(&self.client, who).await,
         }

@@ -3,7 +3,8 @@
 use chancery_admin::{Failure, Kind};
 use chancery_client::{Client, reasons, v1};
 
-/// The refusals that leave the program without any access. A suspended grant set takes only part.
+/// The reason codes that mean that the program has lost all access. A suspended grant set removes
+/// only some.
 const FINAL_REASONS: [&str; 5] = [
     reasons::AGENT_SUSPENDED,
     reasons::INSTANCE_SUSPENDED,

@@ -8,20 +8,20 @@ use chancery_client::{CertifiedKey, Client, Error};
 /// The private key.
 pub const SVID_KEY_FILE: &str = "svid.key";
 
-/// The certificate and the issuing CA's.
+/// The file with the agent's certificate, followed by the issuing CA's.
 pub const SVID_FILE: &str = "svid.pem";
 
-/// The root by which others are verified.
+/// The file with the root CA for verifying other agents' certificates.
 pub const ROOT_FILE: &str = "workload-root.pem";
 
-/// Has a new key certified for the agent of the client.
+/// Generates a key, and requests a certificate for it as the client's agent.
 pub async fn certify(client: &Client, names: &[String]) -> Result<CertifiedKey, Error> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     client.certify(&names).await
 }
 
-/// Replaces the files of a certificate. The key comes first: a program that reads between the two has
-/// a pair that does not fit, and reads again.
+/// Replaces the key, certificate and root files, in that order. A program that reads in between
+/// sees a mismatched pair, and must read again.
 pub fn write(directory: &Path, certified: &CertifiedKey) -> Result<(), Failure> {
     check(directory)?;
     CredentialFile::PrivateKey.replace(&directory.join(SVID_KEY_FILE), &certified.key)?;

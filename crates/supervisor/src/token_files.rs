@@ -14,16 +14,16 @@ use chancery_client::{Client, Minted, TokenPolicy, TokenSource, v1};
 use chancery_connection::AUDIENCE_PREFIX;
 use futures::future::join_all;
 
-/// The longest name that is made from an audience.
+/// The maximum length of a file name that is derived from an audience.
 const MAX_NAME: usize = 100;
 
 /// The tokens of a program.
 pub struct TokenFiles {
     directory: PathBuf,
-    /// If not, nothing is minted or written.
+    /// Whether tokens are minted and written at all.
     is_enabled: bool,
     files: Vec<TokenFile>,
-    /// The grants that the files are for, and those that have none.
+    /// The agent's active grants, including those that get no token file.
     grants: Vec<v1::Grant>,
     /// The names of registered connections.
     connections: BTreeSet<String>,
@@ -64,7 +64,7 @@ impl TokenFiles {
         self.files.first().map(|file| file.path.as_path())
     }
 
-    /// Takes in what the agent may mint now.
+    /// Updates the set of token files to match the agent's active grants.
     pub fn follow(&mut self, client: &Client, who: &v1::WhoAmIResponse, notes: Notes) {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH);
         let now_s = now_s.unwrap_or_default().as_secs();
@@ -140,7 +140,7 @@ impl TokenFiles {
     }
 }
 
-/// The program waits for its next token, so the pauses after refusals are short.
+/// A renewal policy with a short backoff, because the program is waiting for its next token.
 fn policy() -> TokenPolicy {
     TokenPolicy {
         longest_pause: Duration::from_secs(5),
@@ -168,13 +168,14 @@ fn is_for_connection(grant: &v1::Grant, registered: &BTreeSet<String>) -> bool {
     name.is_some_and(|name| has_only_rules || registered.contains(name))
 }
 
-/// Whether the grant names one audience and single scopes, so that a token can have all of it.
+/// Whether the grant's audience and scopes have no wildcards, so that one token can cover it.
 fn is_exact(grant: &v1::Grant) -> bool {
     let is_pattern = |text: &String| text.ends_with('*');
     !is_pattern(&grant.audience) && !grant.scopes.iter().any(is_pattern)
 }
 
-/// `localhost-8000-mcp` for `http://localhost:8000/mcp`; with a number after it if it is taken.
+/// Derives a unique file name from an audience: `localhost-8000-mcp` for
+/// `http://localhost:8000/mcp`, with a numeric suffix if that is taken.
 fn file_name(audience: &str, taken: &mut BTreeSet<String>) -> String {
     let (_, rest) = audience.split_once("://").unwrap_or(("", audience));
     let words = rest.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '.'));
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_whole_grant_becomes_a_token() {
+    fn grants_with_wildcards_get_no_token_file() {
         let grant = |audience: &str, scope: &str| v1::Grant {
             audience: audience.to_owned(),
             scopes: vec![scope.to_owned()],

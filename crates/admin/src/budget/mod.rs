@@ -8,7 +8,7 @@ use crate::{Failure, is_unsupported, pages, write::WriteRequest};
 
 const PAGE: u32 = 1_000;
 
-/// Reads every page. A node of a release without budgets has none.
+/// Lists all matching budgets. The list is empty if the node's release predates budgets.
 pub async fn list_budgets(
     client: &Client,
     mut request: v1::ListBudgetsRequest,
@@ -24,19 +24,19 @@ pub async fn list_budgets(
 /// Sends the command that sets a budget or, without a limit, removes it.
 pub async fn send_budget(
     client: &Client,
-    order: &WriteRequest,
+    write: &WriteRequest,
     key: v1::BudgetKey,
     limit: Option<u64>,
 ) -> Result<v1::Committed, Failure> {
-    let (meta, key) = (order.meta(), Some(key));
+    let (meta, key) = (write.meta(), Some(key));
     let committed = match limit {
         Some(limit) => {
             let request = v1::PutBudgetRequest { meta, key, limit };
-            order.send(client.put_budget(request)).await?.committed
+            write.send(client.put_budget(request)).await?.committed
         }
         None => {
             let request = v1::RemoveBudgetRequest { meta, key };
-            order.send(client.remove_budget(request)).await?.committed
+            write.send(client.remove_budget(request)).await?.committed
         }
     };
     committed.ok_or_else(|| Failure::unexpected("commitment"))

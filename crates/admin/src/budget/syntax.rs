@@ -37,7 +37,7 @@ pub fn amount(text: &str) -> Result<u64, String> {
     })
 }
 
-/// What a budget counts, and how often it starts again: `calls/day`.
+/// A budget's unit and reset period, such as `calls/day`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Measure {
     unit: BudgetUnit,
@@ -105,7 +105,7 @@ impl fmt::Display for Measure {
     }
 }
 
-/// `agent:ID` or `owner:NAME`.
+/// Formats a budget's subject as `agent:ID` or `owner:NAME`.
 pub fn subject_of(key: &v1::BudgetKey) -> String {
     match &key.subject {
         Some(Subject::Agent(id)) => format!("agent:{id}"),
@@ -114,7 +114,7 @@ pub fn subject_of(key: &v1::BudgetKey) -> String {
     }
 }
 
-/// `owner:research openai tokens/month`. No two budgets have the same text.
+/// A unique name for a budget, such as `owner:research openai tokens/month`.
 pub fn describe(key: &v1::BudgetKey) -> String {
     format!(
         "{} {} {}",

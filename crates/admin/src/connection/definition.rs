@@ -13,7 +13,7 @@ use reqwest::header::HeaderName;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// What stands for the secret in a header.
+/// The placeholder for the secret in a header template.
 const SECRET: &str = "{}";
 
 /// The fields of [`v1::ConnectionSpec`], and the sealed secret.
@@ -44,7 +44,8 @@ pub struct Definition {
     pub upstreams: Vec<Upstream>,
 }
 
-/// A server, and one of the three places for the secret.
+/// An upstream host, and how it receives the secret: in a header, by Basic authentication or in the
+/// query.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Upstream {
@@ -54,7 +55,7 @@ pub struct Upstream {
     pub query: Option<String>,
 }
 
-/// A well-known API.
+/// A built-in connection definition for a well-known API.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Preset {
@@ -68,8 +69,8 @@ pub fn presets() -> Result<BTreeMap<String, Preset>, toml::de::Error> {
 }
 
 impl Definition {
-    /// The connection of this name. Errors quote no header or user, where people put secrets by
-    /// mistake.
+    /// Validates the definition and converts it to a spec. Errors never quote a header or user
+    /// name, which may contain a secret by mistake.
     pub fn spec(&self, name: &str) -> Result<v1::ConnectionSpec, String> {
         let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
         let begins_with_letter = name.starts_with(|it: char| it.is_ascii_lowercase());
@@ -125,8 +126,9 @@ impl Definition {
         self.sealed_secret = format!("{}.{checksum}.{ciphertext}", secret.key_id);
     }
 
-    /// The sealed secret, unless the entry was edited or is for another trust domain. Only a gateway
-    /// can tell that from the ciphertext, and by then the working secret has been replaced.
+    /// Returns the sealed secret, or fails if its checksum shows that the entry was edited or is
+    /// for another trust domain. Otherwise only a gateway would notice, after the working secret
+    /// had been replaced.
     pub fn secret(
         &self,
         trust_domain: &str,
@@ -162,7 +164,7 @@ pub fn has_secret(spec: &v1::ConnectionSpec) -> bool {
     Kind::of(spec).is_none_or(Kind::has_secret)
 }
 
-/// Detects mistakes, not forgery.
+/// An unkeyed checksum of a connection's entry. It detects accidental edits, not forgery.
 fn checksum(trust_domain: &str, spec: &v1::ConnectionSpec, secret: &v1::SealedSecret) -> String {
     let digest = Sha256::new()
         .chain_update(spec.encode_length_delimited_to_vec())
@@ -245,7 +247,8 @@ pub fn credential_of(upstream: &v1::Upstream) -> String {
     }
 }
 
-/// Each host with the place of its secret, and each other setting that has a value.
+/// Describes a connection for display: each host and how it receives the secret, then the non-empty
+/// settings.
 pub fn settings_of(spec: &v1::ConnectionSpec) -> Vec<String> {
     let upstreams = spec.upstreams.iter();
     let upstreams = upstreams.map(|it| format!("{} ({})", host_of(it), credential_of(it)));
@@ -300,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_ends_in_the_place_of_the_secret() {
+    fn a_header_template_must_end_with_the_secret_placeholder() {
         let parsed = header("Authorization:  Bearer {} ").unwrap();
         assert_eq!(
             (&*parsed.name, &*parsed.prefix),

@@ -73,7 +73,7 @@ pub fn require_key(probes: &[Probe<'_>], key_id: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// How far a change has come at one address.
+/// Whether the gateway at one address has received a change and can use it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub enum State {
     #[serde(rename = "ready")]
@@ -153,8 +153,8 @@ async fn wait_until(
     probes.into_iter().map(delivery).collect()
 }
 
-/// Withdraws the claim of enforcement if a gateway still serves without the change. A gateway of an
-/// earlier release acknowledges budgets and connections that it has not received.
+/// Downgrades the reported state to `committed` if a gateway still serves without the change. A
+/// gateway of an earlier release acknowledges budgets and connections that it has not received.
 pub fn qualify(mut committed: CommittedView, deliveries: &[Delivery]) -> CommittedView {
     if deliveries
         .iter()
@@ -192,12 +192,13 @@ pub fn report(deliveries: &[Delivery], notes: Notes) -> Result<(), Failure> {
         notes.note_always(&format!("gateway {name} at {address} {problem}"));
     }
     if deliveries.iter().any(|it| it.state == State::CannotOpen) {
-        return Err(
-            Failure::unwell("the change was made, but a gateway cannot open the secret").next(
-                "read that gateway's log, and compare its keys in `chancery gateway list` with \
+        return Err(Failure::needs_attention(
+            "the change was made, but a gateway cannot open the secret",
+        )
+        .next(
+            "read that gateway's log, and compare its keys in `chancery gateway list` with \
                  `chancery connection list`",
-            ),
-        );
+        ));
     }
     Ok(())
 }
@@ -207,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_has_arrived_only_at_a_ready_gateway_that_can_open_it() {
+    fn delivery_requires_a_ready_up_to_date_gateway_that_can_decrypt_the_secret() {
         let status = |ready| GatewayStatus {
             ready,
             revision: 9,

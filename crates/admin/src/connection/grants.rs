@@ -36,7 +36,7 @@ pub async fn check<'a>(
     check_against(&registry.specs().collect::<Vec<_>>(), grants, notes)
 }
 
-/// As [`check`], for known connections.
+/// Like [`check`], but compares with `specs` instead of calling the cluster.
 pub fn check_against<'a>(
     specs: &[&v1::ConnectionSpec],
     grants: impl IntoIterator<Item = &'a v1::Grant>,
@@ -78,7 +78,7 @@ fn rule_in_scopes(scopes: &[String]) -> Option<String> {
     scopes.windows(2).find(is_rule).map(|pair| pair.join(" "))
 }
 
-/// What keeps these scopes from being an HTTP rule.
+/// If the scopes look like a mistyped HTTP rule, a hint on how to correct it.
 fn near_miss(scopes: &[String]) -> Option<String> {
     match scopes {
         [star, ..] if star == "*" => Some("write `ANY` for every method, not `*`".to_owned()),
@@ -121,7 +121,7 @@ fn mismatch(spec: &v1::ConnectionSpec, grant: &v1::Grant) -> Option<String> {
     })
 }
 
-/// The form of a grant for this connection.
+/// An example grant for this connection, for hints.
 pub fn example(spec: &v1::ConnectionSpec) -> String {
     let audience = chancery_connection::audience(&spec.name);
     match spec.mcp_path.is_empty() {
@@ -130,7 +130,8 @@ pub fn example(spec: &v1::ConnectionSpec) -> String {
     }
 }
 
-/// Agents and grant sets with a grant for this audience, among the first of each.
+/// The agents and grant sets that have a grant for this audience. Searches only the first page of
+/// each.
 pub async fn holders(client: &Client, wanted: &str) -> Vec<String> {
     let agents = client.list_agents(v1::ListRequest {
         page_size: SEARCHED,

@@ -16,7 +16,7 @@ const FAILOVER: Duration = Duration::from_secs(5);
 /// The pause after a call that no node answered.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What is known about one change at the gateways.
+/// Tracks whether the gateways enforce one committed change.
 pub struct GatewayWait<'a> {
     client: Option<&'a Client>,
     consistency_token: String,
@@ -30,7 +30,8 @@ enum Progress {
     NotNeeded,
     /// No node has answered.
     Unknown,
-    /// A gateway may not enforce the change, for at most this long.
+    /// A gateway may not enforce the change yet. The value is the longest remaining wait, in
+    /// milliseconds.
     Pending(Option<u64>),
     Enforced,
 }
@@ -57,10 +58,10 @@ impl<'a> GatewayWait<'a> {
         matches!(self.progress, Progress::NotNeeded | Progress::Enforced)
     }
 
-    /// Waits until the wait is over. A node is asked at least once.
+    /// Waits up to `limit` until all gateways enforce the change. Calls a node at least once.
     ///
     /// # Errors
-    /// A gateway may not enforce the change after `limit`, or a node refused to say.
+    /// Enforcement is still unconfirmed after `limit`, or a node refused the call.
     pub async fn within(&mut self, limit: Duration) -> Result<(), Failure> {
         self.poll_for(limit).await?;
         if self.is_over() {
@@ -121,7 +122,8 @@ impl<'a> GatewayWait<'a> {
         Err(failure)
     }
 
-    /// The failure of a command that stops waiting now.
+    /// The error to report if the command stops waiting before the gateways have confirmed the
+    /// change.
     pub fn not_confirmed(&self) -> Failure {
         let state = match self.progress {
             Progress::Pending(ms) => format!(
@@ -160,7 +162,7 @@ pub async fn await_gateways_after_steps(client: &Client, notes: Notes) -> Result
     Ok(())
 }
 
-/// The present state of a node, as the answer of a command whose own answer was lost.
+/// Builds a `Committed` from a node's current revision, as a substitute for a lost response.
 pub async fn present_state(client: &Client) -> Result<v1::Committed, Failure> {
     let status = client.status(v1::StatusRequest::default()).await?;
     Ok(v1::Committed {
@@ -204,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_command_fails_while_a_gateway_may_forward() {
+    async fn the_wait_fails_until_gateways_confirm_enforcement() {
         let mut wait = unanswered();
         assert!(wait.within(Duration::ZERO).await.is_err(), "no answer");
         wait.record(&answer(true, false));
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_without_gateways_is_not_waited_for_and_they_are_not_mentioned() {
+    fn without_gateways_the_wait_ends_and_reports_no_gateway_enforcement() {
         let mut waits = [unanswered(), unanswered(), unanswered()];
         waits[0].record(&answer(false, false));
         let unknown_method = refusal(Code::PermissionDenied, "METHOD_NOT_IN_TABLE");

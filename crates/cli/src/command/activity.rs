@@ -18,7 +18,7 @@ use crate::{
 };
 
 const PAGE: u32 = 500;
-/// A node that has not reported for longer is named.
+/// The output warns about a node whose last activity report is older than this.
 const LATE_MS: u64 = 15_000;
 
 /// Arguments of `activity`.
@@ -81,10 +81,11 @@ struct UseView {
     last: Option<String>,
     minted: u64,
     held: bool,
-    /// `None` if no call is known, and none would have been reported.
+    /// The number of calls, or `None` if none is known and no service reports them.
     calls: Option<u64>,
     last_call: Option<String>,
-    /// `None` for what is not called: a key, a network or a delegator.
+    /// Whether calls are reported. `None` for keys, networks and delegators, which receive no
+    /// calls.
     calls_reported: Option<bool>,
 }
 
@@ -128,7 +129,7 @@ pub async fn run(args: &ActivityArgs, output: Output) -> Result<(), Failure> {
         min_revision: args.read.min_revision(),
         agent,
         owner: args.owner.clone().unwrap_or_default(),
-        unused_for: args.unused.and_then(|span| span.0.try_into().ok()),
+        unused_for: args.unused.and_then(|duration| duration.0.try_into().ok()),
         page_size: PAGE,
         page_token: String::new(),
     };
@@ -247,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_calls_are_told_apart_from_unreported_calls() {
+    fn zero_calls_are_distinguished_from_unreported_calls() {
         let entry = |kind: &str, calls_reported| v1::AgentUse {
             kind: kind.to_owned(),
             calls_reported,

@@ -41,7 +41,7 @@ pub struct AllowArgs {
     #[arg(long, value_name = "NAME")]
     owner: Option<String>,
     #[command(flatten)]
-    order: ReasonArgs,
+    write: ReasonArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -50,7 +50,7 @@ pub struct AllowArgs {
 struct AllowView {
     #[serde(flatten)]
     agent: AgentView,
-    /// Whether the agent was registered now.
+    /// Whether this command registered the agent.
     new: bool,
 }
 
@@ -93,7 +93,8 @@ pub async fn run(args: &AllowArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A service that is called without TLS sees no certificate, so its tokens cannot be bound to one.
+/// Adds `bearer` to a grant for an `http://` audience, because a service without TLS cannot check
+/// certificate-bound tokens.
 fn granted(grant: &Grant) -> v1::Grant {
     let mut grant = grant.0.clone();
     grant.bearer |= audience(&grant).starts_with("http://");
@@ -118,9 +119,9 @@ async fn register(
              owner will not suspend this agent"
         ));
     }
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::RegisterRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         agent: Some(v1::AgentSpec {
             id: id.to_owned(),
             owners: vec![owner],
@@ -128,11 +129,11 @@ async fn register(
             ..v1::AgentSpec::default()
         }),
     };
-    let registered = order.send(client.register(request)).await?;
+    let registered = write.send(client.register(request)).await?;
     registered.agent.ok_or_else(|| Failure::unexpected("agent"))
 }
 
-/// Adds what the agent may not mint yet. Nothing is taken from it, so its tokens stay in force.
+/// Adds the missing grants to an existing agent. No access is removed, so its tokens stay valid.
 async fn extend(
     args: &AllowArgs,
     client: &Client,
@@ -156,19 +157,19 @@ async fn extend(
     if Some(&spec) == former.spec.as_ref() {
         return Ok(former);
     }
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::UpdateRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         agent: Some(spec),
         keep_held: false,
         changed_at: former.changed_at,
     };
-    let updated = order.send(client.update_agent(request)).await?;
+    let updated = write.send(client.update_agent(request)).await?;
     updated.agent.ok_or_else(|| Failure::unexpected("agent"))
 }
 
-/// A grant that allows all that a new one does, without some of its conditions: the new one would limit
-/// nothing.
+/// Finds an existing grant that covers `new` with fewer conditions, which would make the new
+/// conditions ineffective.
 fn wider<'a>(grants: &'a [v1::Grant], new: &v1::Grant) -> Option<&'a v1::Grant> {
     let end = |until: u64| if until == 0 { u64::MAX } else { until };
     let depth = |grant: &v1::Grant| grant.depth.unwrap_or(u32::MAX);
@@ -197,8 +198,8 @@ fn wider<'a>(grants: &'a [v1::Grant], new: &v1::Grant) -> Option<&'a v1::Grant> 
         .find(|grant| covers(grant) && has_fewer(grant))
 }
 
-/// Adds a grant. Its scopes join those for the same audience on the same conditions, so that one token can
-/// have them all. The same grant with a later end gets that end.
+/// Adds a grant, merging its scopes into a grant with the same audience and conditions, so that one
+/// token can carry them all. A grant that differs only by a later expiry extends the existing one.
 fn add(grants: &mut Vec<v1::Grant>, new: &v1::Grant) {
     let prolonged = grants.iter_mut().find(|grant| {
         let until = grant.until;
@@ -244,15 +245,15 @@ async fn own_name(client: &Client) -> Result<String, Failure> {
     })
 }
 
-/// Returns whether there was no such owner.
+/// Registers the owner if it is missing, and returns whether it was.
 async fn add_owner(args: &AllowArgs, client: &Client, name: &str) -> Result<bool, Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::AddOwnerRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         name: name.to_owned(),
         description: String::new(),
     };
-    let added = order.send(client.add_owner(request)).await;
+    let added = write.send(client.add_owner(request)).await;
     match added {
         Err(failure) if failure.reason != OWNER_EXISTS => Err(failure),
         added => Ok(added.is_ok()),
@@ -264,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scopes_for_one_audience_are_in_one_grant() {
+    fn scopes_for_the_same_audience_and_conditions_are_merged_into_one_grant() {
         let grant = |text: &str| text.parse::<Grant>().unwrap().0;
         let mut grants = vec![grant("mail send")];
         add(&mut grants, &grant("mail read send"));
@@ -273,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_that_would_limit_nothing_is_noticed() {
+    fn a_conditional_grant_that_an_existing_wider_grant_covers_is_detected() {
         let grant = |text: &str| text.parse::<Grant>().unwrap().0;
         let grants = [
             grant("pay send read"),
@@ -294,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_service_without_tls_takes_bearer_tokens_by_itself() {
+    fn bearer_is_added_automatically_only_for_plain_http_audiences() {
         let granted = |text: &str| granted(&text.parse().unwrap()).bearer;
         assert!(granted("http://localhost:8000/mcp tools:call"));
         assert!(!granted("https://ledger.example/v1 ledger:read"));

@@ -67,7 +67,7 @@ pub struct ApproveArgs {
     #[arg(long, requires = "number")]
     decline: bool,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -82,7 +82,7 @@ struct PendingView {
     details: String,
     reason: String,
     gains: Vec<GainView>,
-    /// How many gains the list lacks because of its size.
+    /// How many access gains were omitted to limit the list's size.
     gains_omitted: u32,
 }
 
@@ -95,7 +95,7 @@ struct GainView {
     /// The grants that the gain gives access to.
     grants: Vec<GrantView>,
     sensitive: bool,
-    /// The members of a grant set.
+    /// The number of agents that use the affected grant set.
     agents: u64,
     /// The audiences that would no longer be sensitive.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -132,19 +132,19 @@ pub async fn run(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
     let Some(number) = args.number else {
         return list(args, output).await;
     };
-    let order = args.order.order()?;
-    let meta = order.meta();
+    let write = args.write.request()?;
+    let meta = write.meta();
     let client = args.cluster.client()?;
     let (committed, done) = if args.decline {
         let request = v1::DeclineRequest { meta, number };
-        let declined = order.send(client.decline(request)).await?;
+        let declined = write.send(client.decline(request)).await?;
         (declined.committed, "declined")
     } else {
         let request = v1::ApproveRequest { meta, number };
-        let approved = order.send(client.approve(request)).await?;
+        let approved = write.send(client.approve(request)).await?;
         (approved.committed, "approved")
     };
-    let committed = order.committed(committed).await?;
+    let committed = write.committed(committed).await?;
     output.committed(&format!("{done} {number}"), committed)
 }
 

@@ -48,7 +48,7 @@ pub struct PutArgs {
     #[arg(long, group = "said", conflicts_with = "status_list")]
     no_status_list: bool,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -78,7 +78,7 @@ pub struct RemoveArgs {
     /// Audience (`aud`) to reset, as shown by `chancery audience list`
     audience: String,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -107,14 +107,14 @@ impl AudienceCommand {
 }
 
 async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let algorithm = match args.algorithm {
         Some(Algorithm::Es256) => "ES256",
         Some(Algorithm::EdDsa) => "EdDSA",
         None => "",
     };
     let mut request = v1::PutAudienceRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         ..v1::PutAudienceRequest::default()
     };
     let (audience, algorithm) = (args.audience.clone(), algorithm.to_owned());
@@ -125,17 +125,17 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
             status_list: Some(args.status_list),
         });
     } else {
-        // Nodes of older releases know this.
+        // Use the `settings` field, which nodes of older releases understand too.
         request.settings = Some(v1::AudienceSettings {
             audience,
             algorithm,
             ..v1::AudienceSettings::default()
         });
     }
-    let put = order
+    let put = write
         .send(args.cluster.client()?.put_audience(request))
         .await?;
-    let committed = order.committed(put.committed).await?;
+    let committed = write.committed(put.committed).await?;
     output.committed(&args.audience, committed)
 }
 
@@ -154,14 +154,14 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::RemoveAudienceRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         audience: args.audience.clone(),
     };
-    let removed = order
+    let removed = write
         .send(args.cluster.client()?.remove_audience(request))
         .await?;
-    let committed = order.committed(removed.committed).await?;
+    let committed = write.committed(removed.committed).await?;
     output.committed(&args.audience, committed)
 }

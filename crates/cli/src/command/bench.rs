@@ -182,7 +182,7 @@ impl TimeArgs {
         Ok(Plan {
             rate: self.rate,
             warm_up: self.warm_up.0,
-            lasts: self.lasts.0,
+            duration: self.lasts.0,
         })
     }
 }

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn every_shell_has_a_script_that_names_the_newest_command() {
+    fn every_shells_completion_script_includes_the_completions_command() {
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
             let script = script(shell).unwrap();
             assert!(script.contains("completions"), "{shell:?}");

@@ -106,8 +106,8 @@ fn print_more_links(console: Console, output: Output) {
     });
 }
 
-/// A file that leads a browser to the link. Every user of the machine can read the arguments of a program, and so must
-/// not find the link there.
+/// A temporary HTML file that redirects to the console's secret link. It keeps the link out of the
+/// browser's arguments, which every local user can read.
 pub struct OpeningPage(PathBuf);
 
 impl OpeningPage {

@@ -41,7 +41,7 @@ pub struct RotateArgs {
     #[arg(long)]
     emergency: bool,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -52,7 +52,7 @@ pub struct RevokeArgs {
     #[command(flatten)]
     keys: KeySelection,
     #[command(flatten)]
-    order: StopWriteArgs,
+    write: StopWriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -92,7 +92,7 @@ struct IssuerView {
     state: &'static str,
     opened_at: u64,
     retired_at: Option<u64>,
-    /// Whether it outlives its process. It signs by ES256 alone.
+    /// Whether this is a persistent signing key, which survives restarts and signs only with ES256.
     lasting: bool,
     key_id: String,
 }
@@ -186,45 +186,50 @@ async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::RotateRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         emergency: args.emergency,
     };
-    let rotated = order
+    let rotated = write
         .send(args.cluster.client()?.rotate_keys(request))
         .await?;
     let view = RotateView {
         epoch: rotated.epoch,
         lead: rotated.lead.map(|lead| lead.to_string()),
-        jwks_refusals_at_most: rotated.jwks_refusals_at_most.map(|span| span.to_string()),
-        committed: order.committed(rotated.committed).await?,
+        jwks_refusals_at_most: rotated
+            .jwks_refusals_at_most
+            .map(|duration| duration.to_string()),
+        committed: write.committed(rotated.committed).await?,
     };
     output.record(&view, &ROTATE_COLUMNS)?;
     if args.emergency {
-        output.note(SELDOM);
+        output.note(JWKS_CACHE_WARNING);
     }
     Ok(())
 }
 
-/// What the span of possible refusals does not cover.
-const SELDOM: &str = "Verifiers that cache the JWKS beyond its max-age reject new tokens for \
+/// A warning that verifiers with long JWKS caches reject new tokens for longer than the reported
+/// period.
+const JWKS_CACHE_WARNING: &str = "Verifiers that cache the JWKS beyond its max-age reject new tokens for \
                       longer: Istio for up to 20 minutes, API gateways for up to 2 hours. Make \
                       them reload the JWKS.";
 
 async fn revoke(args: &RevokeArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.stop(&args.cluster, output)?;
+    let write = args.write.stop(&args.cluster, output)?;
     let request = v1::RevokeKeyRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         keys: args.keys.keys(),
     };
-    let revoked = order
+    let revoked = write
         .send(args.cluster.client()?.revoke_keys(request.clone()))
         .await?;
     let view = RevokeView {
         issuers: revoked.issuers,
-        jwks_refusals_at_most: revoked.jwks_refusals_at_most.map(|span| span.to_string()),
-        committed: order.committed(revoked.committed).await?,
+        jwks_refusals_at_most: revoked
+            .jwks_refusals_at_most
+            .map(|duration| duration.to_string()),
+        committed: write.committed(revoked.committed).await?,
     };
     output.record(&view, &REVOKE_COLUMNS)?;
     if let Some(node) = args.keys.node {

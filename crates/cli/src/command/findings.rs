@@ -24,7 +24,7 @@ use crate::{
     write_args::WriteArgs,
 };
 
-/// How often `--follow` asks.
+/// The poll interval of `--follow`.
 const FOLLOW_EVERY: Duration = Duration::from_secs(2);
 
 /// Arguments of `findings`.
@@ -82,7 +82,7 @@ pub struct CloseArgs {
     #[arg(long)]
     safe: bool,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -111,7 +111,7 @@ pub struct SlowArgs {
     #[arg(long, visible_alias = "limit", alias = "tokens", value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     to: Option<u64>,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -204,7 +204,7 @@ pub async fn run(args: &FindingsArgs, output: Output) -> Result<(), Failure> {
     let mut shown = BTreeMap::new();
     let mut findings = findings;
     loop {
-        // The oldest first, as they come.
+        // Print findings in chronological order.
         for finding in findings.iter().rev() {
             let known = shown.insert(finding.number, finding.clone());
             if known.as_ref() == Some(finding) {
@@ -234,16 +234,16 @@ pub async fn run(args: &FindingsArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn close_finding(args: &CloseArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::CloseFindingRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         number: args.number,
         safe: args.safe,
     };
-    let closed = order
+    let closed = write
         .send(args.cluster.client()?.close_finding(request))
         .await?;
-    let committed = order.committed(closed.committed).await?;
+    let committed = write.committed(closed.committed).await?;
     output.committed(&format!("finding {}", args.number), committed)
 }
 
@@ -259,19 +259,19 @@ pub async fn is_throttled(client: &Client, agent: &str) -> bool {
 
 pub async fn slow(args: &SlowArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::SlowAgentRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         agent: agent_id(&client, &args.agent).await?,
         tokens: args.to.unwrap_or(0),
         lasts: args.lasts.0.try_into().ok(),
     };
-    let slowed = order.send(client.slow_agent(request.clone())).await?;
+    let slowed = write.send(client.slow_agent(request.clone())).await?;
     let view = SlowView {
         agent: request.agent,
         tokens: slowed.tokens,
         calls: slowed.tokens,
-        committed: order.committed(slowed.committed).await?,
+        committed: write.committed(slowed.committed).await?,
     };
     output.record(&view, &SLOW_COLUMNS)?;
     if args.to.is_none() {

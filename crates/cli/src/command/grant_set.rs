@@ -56,7 +56,7 @@ pub struct PutArgs {
     #[arg(long, alias = "keep-held")]
     keep_tokens: bool,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -73,7 +73,7 @@ pub struct ShareArgs {
     #[arg(long = "with", value_name = "OWNER")]
     owners: Vec<String>,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -104,7 +104,7 @@ pub struct RemoveArgs {
     /// Name of the grant set
     name: String,
     #[command(flatten)]
-    order: StopWriteArgs,
+    write: StopWriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -116,7 +116,7 @@ struct GrantSetView {
     grants: Vec<GrantView>,
     /// The number of agents that refer to the set.
     agents: u64,
-    /// The owners to whose agents their teams may give the set.
+    /// The owners whose teams may assign this grant set to their agents.
     shared_with: Vec<String>,
     changed_at: u64,
 }
@@ -176,35 +176,35 @@ impl GrantSetCommand {
 }
 
 async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::PutGrantSetRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         name: args.name.clone(),
         grants: args.grants.iter().map(|grant| grant.0.clone()).collect(),
         keep_held: args.keep_tokens,
     };
     let client = args.cluster.client()?;
     grants::check(&client, &request.grants, output.notes()).await?;
-    let put = order.send(client.put_grant_set(request)).await?;
+    let put = write.send(client.put_grant_set(request)).await?;
     let view = PutView {
         grant_set: put.grant_set.map(GrantSetView::from),
         held_killed: put.held_killed,
-        committed: order.committed(put.committed).await?,
+        committed: write.committed(put.committed).await?,
     };
     output.record(&view, &PUT_COLUMNS)
 }
 
 async fn share(args: &ShareArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::ShareGrantSetRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         name: args.name.clone(),
         owners: args.owners.clone(),
     };
-    let shared = order
+    let shared = write
         .send(args.cluster.client()?.share_grant_set(request))
         .await?;
-    let committed = order.committed(shared.committed).await?;
+    let committed = write.committed(shared.committed).await?;
     output.committed(&format!("grant set {}", args.name), committed)
 }
 
@@ -242,7 +242,7 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let begin = || args.order.stop(&args.cluster, output);
+    let begin = || args.write.stop(&args.cluster, output);
     let call = |meta| {
         client.remove_grant_set(v1::RemoveGrantSetRequest {
             meta,

@@ -160,7 +160,8 @@ pub async fn run(args: &HistoryArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The history names an instance by the grant set that stands for it.
+/// Translates `instance:N` to the implicit grant set under which the audit log records that
+/// instance.
 fn subject(about: &str) -> String {
     match about.strip_prefix("instance:") {
         Some(number) => format!("grant-set:instance@{number}"),

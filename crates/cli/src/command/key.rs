@@ -33,7 +33,7 @@ pub struct ProtectArgs {
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     #[command(flatten)]
-    keeping: KeyStorageArgs,
+    key_storage: KeyStorageArgs,
 }
 
 #[derive(Serialize)]
@@ -53,18 +53,18 @@ impl KeyCommand {
 }
 
 fn protect(args: &ProtectArgs, output: Output) -> Result<(), Failure> {
-    // All are read before the first is changed.
+    // Read all keys first, so that an unreadable one leaves every file unchanged.
     let keys = args.files.iter().map(|file| readable(file));
     let keys: Vec<_> = keys.collect::<Result<_, _>>()?;
-    let keeping = args.keeping.keeping()?;
+    let key_storage = args.key_storage.storage()?;
     for (file, key) in args.files.iter().zip(keys) {
         let role = file.file_stem().unwrap_or_default().to_string_lossy();
-        let kept = keeping.role(&role).keep(key)?;
+        let kept = key_storage.role(&role).keep(key)?;
         replace_private(file, kept.file.as_bytes())?;
         output.record(
             &ProtectedView {
                 file: file.clone(),
-                kept: match &keeping {
+                kept: match &key_storage {
                     KeyStorage::Plain => "in the file".to_owned(),
                     KeyStorage::Encrypted(_) => "in the file, with a passphrase".to_owned(),
                     KeyStorage::Token(_) | KeyStorage::ExistingInToken(_) => {
@@ -75,7 +75,7 @@ fn protect(args: &ProtectArgs, output: Output) -> Result<(), Failure> {
             &COLUMNS,
         )?;
     }
-    if keeping != KeyStorage::Plain {
+    if key_storage != KeyStorage::Plain {
         output.note(
             "\nThe disk and its backups may still contain the previous key files. If others can \
              read those copies, generate new keys.",

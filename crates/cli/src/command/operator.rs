@@ -61,7 +61,7 @@ pub struct AddArgs {
     #[arg(long = "owner", value_name = "NAME")]
     owners: Vec<String>,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -93,7 +93,7 @@ pub struct UpdateArgs {
     #[arg(long)]
     leave_no_responder: bool,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -159,9 +159,10 @@ struct OperatorView {
     name: String,
     roles: Vec<&'static str>,
     role_names: Vec<&'static str>,
-    /// The only owners whose agents it manages; empty: all.
+    /// The owners whose agents the operator may manage; empty means all owners.
     owners: Vec<String>,
-    /// Where it has signed in; empty: an admin has registered it.
+    /// The identity provider with which the operator signed in; empty if an admin registered the
+    /// operator.
     platform: String,
     expires_at: Option<String>,
     key_thumbprints: Vec<String>,
@@ -191,9 +192,9 @@ impl OperatorCommand {
 }
 
 async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::AddOperatorRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         name: args.name.clone(),
         roles: args.roles.iter().map(|role| role.role()).collect(),
         public_keys: args.keys.read()?,
@@ -202,10 +203,10 @@ async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
             .map_or(0, |expires| expires.seconds(SystemTime::now())),
         owners: args.owners.clone(),
     };
-    let added = order
+    let added = write
         .send(args.cluster.client()?.add_operator(request))
         .await?;
-    output.committed(&args.name, order.committed(added.committed).await?)
+    output.committed(&args.name, write.committed(added.committed).await?)
 }
 
 async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
@@ -219,9 +220,9 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
              --all-owners",
         ));
     }
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::UpdateOperatorRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         name: args.name.clone(),
         roles: args.roles.iter().map(|role| role.role()).collect(),
         added_public_keys: args.keys.added()?,
@@ -230,10 +231,10 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
         leave_no_responder: args.leave_no_responder,
         owners: limit,
     };
-    let updated = order
+    let updated = write
         .send(args.cluster.client()?.update_operator(request))
         .await?;
-    output.committed(&args.name, order.committed(updated.committed).await?)
+    output.committed(&args.name, write.committed(updated.committed).await?)
 }
 
 async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {

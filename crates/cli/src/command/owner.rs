@@ -47,7 +47,7 @@ pub struct AddArgs {
     )]
     description: String,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -108,16 +108,16 @@ impl OwnerCommand {
 }
 
 async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::AddOwnerRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         name: args.name.clone(),
         description: args.description.clone(),
     };
-    let added = order
+    let added = write
         .send(args.cluster.client()?.add_owner(request))
         .await?;
-    output.committed(&args.name, order.committed(added.committed).await?)
+    output.committed(&args.name, write.committed(added.committed).await?)
 }
 
 /// Checks that there is an owner of this name.
@@ -169,7 +169,7 @@ async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
             .filter_map(|it| it.subject.as_ref());
         causes.any(|cause| matches!(cause, Subject::Owner(owner) if *owner == args.name))
     };
-    // Whoever else is accountable, that suspension would not hold for the agents any more.
+    // Transferring a suspended owner's agents would lift their suspension.
     if agents.iter().any(is_suspended) {
         return Err(Failure::refused(format_args!(
             "owner `{}` is suspended, and transferring its agents to another owner would let them \
@@ -191,14 +191,14 @@ async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
             agent: spec.id.clone(),
             owners: spec.owners.clone(),
         };
-        let order = args.reason.order()?;
+        let write = args.reason.request()?;
         let request = v1::UpdateRequest {
-            meta: order.meta(),
+            meta: write.meta(),
             agent: Some(spec),
             keep_held: true,
             changed_at: agent.changed_at,
         };
-        match order.send(client.update_agent(request)).await {
+        match write.send(client.update_agent(request)).await {
             Ok(_) => passed.push(view),
             Err(waits) if waits.reason == SECOND_PERSON_NEEDED => pending = Some(waits),
             Err(failure) => return Err(failure),

@@ -26,7 +26,7 @@ pub struct RemoveArgs {
     /// Name of the operator or service
     pub name: String,
     #[command(flatten)]
-    order: StopWriteArgs,
+    write: StopWriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -52,7 +52,7 @@ pub async fn remove(
     output: Output,
 ) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let begin = || args.order.stop(&args.cluster, output);
+    let begin = || args.write.stop(&args.cluster, output);
     let call = |meta| {
         client.remove_principal(v1::RemovePrincipalRequest {
             meta,

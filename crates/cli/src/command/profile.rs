@@ -43,7 +43,7 @@ pub struct PinArgs {
 struct PinView {
     profile: PathBuf,
     cluster_id: ClusterId,
-    /// The cluster that it was pinned to, if that was another one.
+    /// The cluster ID that the profile was pinned to before, if it differs.
     previous_cluster_id: Option<ClusterId>,
     endpoints: Vec<String>,
 }
@@ -126,7 +126,7 @@ pub struct Successor {
     pub cluster_id: ClusterId,
     /// The address of its only node.
     pub endpoint: String,
-    /// The addresses of the other nodes of the cluster that it comes from, as far as they are known.
+    /// The known addresses of the previous cluster's other nodes.
     pub previous: Vec<String>,
 }
 
@@ -134,7 +134,7 @@ pub struct Successor {
 #[derive(Serialize)]
 pub struct ProfileOutcome {
     directory: PathBuf,
-    /// Whether it points to the new cluster.
+    /// Whether the profile now points to the new cluster.
     repointed: bool,
     summary: String,
 }

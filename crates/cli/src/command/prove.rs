@@ -24,7 +24,7 @@ use crate::{
     output::{Column, Output},
 };
 
-/// How long a node may search its records.
+/// The timeout for a node's search of its issuance log.
 const SEARCH: DurationArg = DurationArg(Duration::from_secs(120));
 const UNKNOWN: &str = "MINT_UNKNOWN";
 
@@ -124,7 +124,7 @@ async fn prove(
 ) -> Result<TlogProof, Failure> {
     let cluster = &cluster.refreshed().await?;
     let nodes = cluster.client_per_node(TIMEOUT)?;
-    let found = find(&nodes, &cluster.patient_client_per_node(SEARCH)?, token).await?;
+    let found = find(&nodes, &cluster.slow_call_client_per_node(SEARCH)?, token).await?;
     let wanted = CheckpointQuery {
         extends: 0,
         head: Some(found.head),
@@ -191,7 +191,8 @@ async fn find(
         }
     }
     let nothing = || Failure::usage("the profile lists no nodes");
-    // A node that did not answer may have it.
+    // Report an outage in preference to "not found", because the unreachable node may have the
+    // record.
     Err(failed.or(unknown).unwrap_or_else(nothing))
 }
 
@@ -220,7 +221,7 @@ fn check(args: &CheckArgs, output: Output) -> Result<(), Failure> {
     show(output, &mint, &head, &checkpoint.origin, signers)
 }
 
-/// A proof without the blanks at the ends of lines and the empty lines around it that editors and mails add.
+/// Strips the trailing spaces and surrounding blank lines that editors and email add to a proof.
 fn as_printed(text: &str) -> String {
     let lines: Vec<&str> = text.trim().lines().map(str::trim_end).collect();
     lines.join("\n") + "\n"

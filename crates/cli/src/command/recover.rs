@@ -13,7 +13,7 @@ use chancery_client::ClusterId;
 use clap::Args;
 
 use super::{
-    init::next_lineage,
+    init::next_cluster_id,
     node::request::CONFIG_FILE,
     profile::Successor,
     restore::{COLUMNS, NEXT, NewClusterView, restorer},
@@ -85,7 +85,7 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
             ),
         );
     }
-    let lineage = next_lineage(survivor.identity().lineage.generation)?;
+    let lineage = next_cluster_id(survivor.identity().lineage.generation)?;
     let reason = format!(
         "recovered from node {} alone, revision {}",
         admission.node,
@@ -142,7 +142,7 @@ fn numbers(survivor: &Survivor) -> String {
     numbers.join(", ")
 }
 
-/// Whether another node of the cluster runs.
+/// Whether anything accepts TCP connections at another node's address.
 fn answers(address: &str) -> bool {
     let addresses = address.to_socket_addrs();
     let mut addresses = addresses.into_iter().flatten();

@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 
 use super::{
     backup::{OpenArgs, progress::ProgressLine},
-    init::next_lineage,
+    init::next_cluster_id,
     node::{
         check_root, load_root,
         request::{self, CONFIG_FILE, RequestArgs},
@@ -65,7 +65,7 @@ pub struct RestoreArgs {
     profile: Option<PathBuf>,
 }
 
-/// What a cluster begins with.
+/// The summary of a restored or recovered cluster.
 #[derive(Serialize)]
 pub struct NewClusterView {
     lineage: String,
@@ -121,7 +121,8 @@ impl NewClusterView {
     }
 }
 
-/// The key of a profile. Without one the command still works, and warns.
+/// The thumbprint of the restoring operator's key, from the profile. Without it, the command only
+/// warns.
 pub fn restorer(profile: Option<&Path>) -> Option<KeyThumbprint> {
     let key = Profile::load(profile?).ok()?.identity?;
     Some(
@@ -164,7 +165,7 @@ impl RestoreArgs {
 
         let request = self.node()?;
         let admission = Admission {
-            lineage: next_lineage(head.lineage_generation)?,
+            lineage: next_cluster_id(head.lineage_generation)?,
             trust_domain: (head.trust_domain.parse())
                 .map_err(|_| Failure::local("the backup has no valid trust domain"))?,
             node: first_node_after(head.next_node),
@@ -203,7 +204,7 @@ impl RestoreArgs {
         Ok((NewClusterView::new(&admission, &restored, time), successor))
     }
 
-    /// The node's request: that of an earlier try, or a new one.
+    /// Reads the join request of an earlier attempt, or creates one.
     fn node(&self) -> Result<NodeRequest, Failure> {
         let file = self.request.dir.join(REQUEST_FILE);
         if !file.exists() {
@@ -225,7 +226,7 @@ impl RestoreArgs {
     }
 }
 
-/// Checks that no node was made in a directory, or has begun to be.
+/// Checks that the directory holds no node, not even a partly created one.
 fn check_is_free(directory: &Path) -> Result<(), Failure> {
     let data = data_directory(directory);
     let refused = |path: &Path, next: &str| {
@@ -247,7 +248,7 @@ fn check_is_free(directory: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What an operator does once the first node of a new lineage runs.
+/// The steps for the operator once the restored cluster's first node runs.
 pub const NEXT: &str = "\
 Then repeat any suspensions and removals that are missing from the restored data. If agents use
 certificates, run `chancery workload-root renew` to certify this node's issuing CA and revoke the

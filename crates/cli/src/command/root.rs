@@ -33,7 +33,7 @@ pub struct ReplaceArgs {
     #[arg(long, value_name = "DIR", default_value = "chancery-ca")]
     ca: PathBuf,
     #[command(flatten)]
-    keeping: KeyStorageArgs,
+    key_storage: KeyStorageArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -59,12 +59,12 @@ impl RootCommand {
 
 fn replace(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
     let trusted = args.cluster.root_file()?;
-    let keeping = match args.keeping.keeping()? {
-        // As the present one.
+    let key_storage = match args.key_storage.storage()? {
+        // By default, store the new root key in the same way as the current one.
         KeyStorage::Plain => KeyStorage::of(&args.ca.join(ROOT_KEY_FILE))?,
         given => given,
     };
-    if args.keeping.is_default() && matches!(keeping, KeyStorage::Token(_)) {
+    if args.key_storage.is_default() && matches!(key_storage, KeyStorage::Token(_)) {
         return Err(Failure::usage(
             "the current root CA's key is stored in a PKCS #11 token, so you must say where to \
                  store the new key",
@@ -74,16 +74,16 @@ fn replace(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
                  'pkcs11:token=LABEL;object=NAME'`",
         ));
     }
-    if let KeyStorage::ExistingInToken(_) = &keeping {
+    if let KeyStorage::ExistingInToken(_) = &key_storage {
         let present = StoredKey::open(&args.ca.join(ROOT_KEY_FILE))?;
-        if present.is_same_as(&keeping.generate()?.key)? {
+        if present.is_same_as(&key_storage.generate()?.key)? {
             return Err(
                 Failure::usage("--key-token names the current root CA's key")
                     .next("create another key in the PKCS #11 token, and name it with `object=`"),
             );
         }
     }
-    let root = Root::replace(&args.ca, &keeping, SystemTime::now())?;
+    let root = Root::replace(&args.ca, &key_storage, SystemTime::now())?;
     replace_public(&trusted, root.trusted_pem().as_bytes())?;
     output.note(&format!(
         "The cluster has a new root CA. `{}` contains the new and the previous root \
@@ -98,8 +98,8 @@ fn replace(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Clients that trust the present root alone would not reach a node whose certificate is of the former one, and
-/// neither would the operator who is to renew it.
+/// Checks that every node's certificate chains to the current root. Once the old root is retired,
+/// any other node would be unreachable, even for renewal.
 async fn check_nodes(args: &RetireArgs) -> Result<(), Failure> {
     let present = args.ca.join(ROOT_CERTIFICATE_FILE);
     for (node, client) in args

@@ -59,7 +59,7 @@ impl LogArgs {
         ["--log", &self.log, "--log-format", format]
     }
 
-    /// Starts the log of this process.
+    /// Initializes logging for this process.
     pub fn start(&self) -> Result<(), Failure> {
         let filter = EnvFilter::try_new(&self.log)
             .map_err(|error| Failure::usage(format_args!("--log `{}`: {error}", self.log)))?;
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_that_is_refused_for_good_is_told_from_a_fault() {
+    fn permanent_startup_errors_are_classified_as_refusals_unlike_transient_ones() {
         let gone = AdmissionError::DataGone {
             path: "/var/lib/chancery/data".to_owned(),
             node: 1,

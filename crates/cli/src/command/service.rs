@@ -50,7 +50,7 @@ pub struct AddArgs {
     #[command(flatten)]
     keys: PublicKeyArgs,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -67,7 +67,7 @@ pub struct UpdateArgs {
     #[command(flatten)]
     keys: KeyChangeArgs,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -101,17 +101,17 @@ impl ServiceCommand {
 }
 
 async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::AddServiceRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         name: args.name.clone(),
         audiences: args.audiences.clone(),
         public_keys: args.keys.read()?,
     };
-    let added = order
+    let added = write
         .send(args.cluster.client()?.add_service(request))
         .await?;
-    output.committed(&args.name, order.committed(added.committed).await?)?;
+    output.committed(&args.name, write.committed(added.committed).await?)?;
     output.note(
         "\nnext: using its own profile, the service can verify tokens (`chancery token \
          verify`),\nstream revocations (`chancery watch`), or poll for revocations over \
@@ -126,18 +126,18 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
         return Err(Failure::usage("no change was given for the service")
             .next("give at least one of --audience, --add-key or --remove-key"));
     }
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::UpdateServiceRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         name: args.name.clone(),
         audiences: args.audiences.clone(),
         added_public_keys: args.keys.added()?,
         removed_key_thumbprints: args.keys.removed(),
     };
-    let updated = order
+    let updated = write
         .send(args.cluster.client()?.update_service(request))
         .await?;
-    output.committed(&args.name, order.committed(updated.committed).await?)
+    output.committed(&args.name, write.committed(updated.committed).await?)
 }
 
 async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {

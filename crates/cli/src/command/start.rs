@@ -7,7 +7,7 @@ use clap::Args;
 
 use crate::secret_input::TokenInput;
 
-/// The program of the package that makes the first node of a cluster.
+/// The Debian package's helper that creates a cluster's first node.
 const FOUND: &str = "/usr/sbin/chancery-found";
 
 /// Arguments of `start`.

@@ -18,8 +18,8 @@ use crate::{
     write_args::WriteArgs,
 };
 
-/// How long the suspension waits for a node to say whether the agent is known. The nodes that answer
-/// may be busy or behind, and suspend it all the same.
+/// The timeout for checking that the agent exists. It is short, because a busy or lagging node can
+/// still suspend the agent.
 const LOOK_UP: Duration = Duration::from_secs(1);
 
 /// Arguments of `stop`.
@@ -28,19 +28,19 @@ pub struct StopArgs {
     /// Agent name, such as `billing`, or its full SPIFFE ID
     agent: String,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// The SPIFFE ID of an agent. A name that nobody has is a typing error, and the agent that was meant
-/// would go on.
+/// Resolves an agent's SPIFFE ID, and refuses an unknown name: after a typo, the intended agent
+/// would keep running.
 pub(super) async fn known_agent(
     client: &Client,
-    order: &Stop,
+    write: &Stop,
     name: &str,
 ) -> Result<String, Failure> {
-    let id = agent_id_to_stop(client, order, name).await?;
+    let id = agent_id_to_stop(client, write, name).await?;
     match tokio::time::timeout(LOOK_UP, look_up(client, &id)).await {
         Ok(Err(failure)) if failure.reason == reasons::AGENT_UNKNOWN => {
             let failure = failure.next(format_args!(
@@ -50,7 +50,7 @@ pub(super) async fn known_agent(
             ));
             Err(with_hint(client, &Subject::Agent(id), failure).await)
         }
-        // It is stopped whether or not a node can say that it is known.
+        // If the lookup fails or times out, suspend the agent anyway.
         _ => Ok(id),
     }
 }
@@ -60,7 +60,7 @@ async fn look_up(client: &Client, id: &str) -> Result<(), Failure> {
     let Err(failure) = get_agent(client, id, String::new()).await else {
         return Ok(());
     };
-    // Unlike `Get`, `Can` answers for such an agent, whatever the audience.
+    // Unlike `Get`, `Can` recognizes a recently expired agent, for any audience.
     let request = v1::CanRequest {
         agent: id.to_owned(),
         request: Some(v1::MintRequest {
@@ -72,19 +72,21 @@ async fn look_up(client: &Client, id: &str) -> Result<(), Failure> {
 }
 
 pub async fn run(args: &StopArgs, output: Output) -> Result<(), Failure> {
-    let until_done = !(args.order.is_bounded() || args.cluster.is_bounded());
+    let until_done = !(args.write.is_bounded() || args.cluster.is_bounded());
     let client = args.cluster.client()?;
-    let id = known_agent(&client, &args.order.stop(until_done, output)?, &args.agent).await?;
+    let id = known_agent(&client, &args.write.stop(until_done, output)?, &args.agent).await?;
     let subject = Subject::Agent(id.clone());
-    let order = args.order.stop(until_done, output)?;
+    let write = args.write.stop(until_done, output)?;
     let name = format!("agent {id}");
-    if verb::suspend_subject(&args.cluster, &client, &order, subject, name, output).await? {
+    if verb::suspend_subject(&args.cluster, &client, &write, subject, name, output).await? {
         return Err(
-            Failure::unwell(format_args!("agent {id} is not registered")).next(format_args!(
-                "check the name with `chancery agent list`. The unregistered name was \
+            Failure::needs_attention(format_args!("agent {id} is not registered")).next(
+                format_args!(
+                    "check the name with `chancery agent list`. The unregistered name was \
                  suspended anyway; to undo that, run `chancery resume agent {id} --reason \
                  TEXT`"
-            )),
+                ),
+            ),
         );
     }
     output.note(&format!(
@@ -112,7 +114,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_that_does_not_answer_delays_no_stop() {
+    async fn an_unanswered_agent_lookup_does_not_block_a_suspension() {
         // Clients can connect to it, and get no answer.
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = Client::new(Config {
@@ -126,9 +128,9 @@ mod tests {
         });
         let agent = "spiffe://example.org/billing";
         let line = Line::parse_from(["stop", agent]);
-        let order = line.stop.order.stop(true, Output::new(Format::Json));
-        let (client, order) = (client.unwrap(), order.unwrap());
-        let found = tokio::time::timeout(AN_HOUR / 60, known_agent(&client, &order, agent));
+        let write = line.stop.write.stop(true, Output::new(Format::Json));
+        let (client, write) = (client.unwrap(), write.unwrap());
+        let found = tokio::time::timeout(AN_HOUR / 60, known_agent(&client, &write, agent));
         assert_eq!(found.await.unwrap().unwrap(), agent);
     }
 }

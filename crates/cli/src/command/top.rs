@@ -44,7 +44,7 @@ pub struct TopArgs {
     cluster: ClusterArgs,
 }
 
-/// What rates are computed from.
+/// One sample of a node's counters. Rates are computed from two samples.
 #[derive(Clone, Copy)]
 struct Counts {
     at: Instant,
@@ -98,7 +98,7 @@ pub async fn run(args: &TopArgs, output: Output) -> Result<(), Failure> {
             .map(|(endpoint, client)| NodeReport::ask(endpoint, client));
         let nodes = join_all(asked).await;
         let rows: Vec<Row> = nodes.iter().map(|node| row(node, &mut before)).collect();
-        // The first answers have no rates.
+        // The first sample has no rates yet, so only the live view shows it.
         if is_live || shown {
             if is_live {
                 let mut terminal = io::stdout();
@@ -126,7 +126,7 @@ pub async fn run(args: &TopArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// The cluster in one line, by the node with the newest state.
+/// A one-line summary of the cluster, from the node with the newest state.
 fn headline(nodes: &[NodeReport]) -> String {
     let answered = nodes.iter().filter_map(|node| node.status.as_ref());
     let Some(status) = answered.max_by_key(|status| status.revision) else {
@@ -207,7 +207,7 @@ const fn role(status: &v1::StatusResponse) -> &'static str {
     }
 }
 
-/// A number that is shown without its fraction; none if it makes no sense, as after a restart.
+/// Converts a rate to an integer. `None` if it is negative or not finite, as after a counter reset.
 fn whole(number: f64) -> Option<u64> {
     #[expect(
         clippy::cast_possible_truncation,

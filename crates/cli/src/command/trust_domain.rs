@@ -58,7 +58,7 @@ pub struct PutArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "endpoint_id")]
     roots: Option<PathBuf>,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -89,7 +89,7 @@ pub struct RemoveArgs {
     /// Name of the trust domain, such as `other.example`
     name: String,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -101,14 +101,14 @@ struct TrustDomainView {
     profile: &'static str,
     #[serde(skip_serializing_if = "String::is_empty")]
     endpoint_id: String,
-    /// How many certificates of CAs its bundle has.
+    /// The number of CA certificates in the trust bundle.
     certificates: u32,
-    /// How many keys for JWT-SVIDs.
+    /// The number of JWT-SVID keys in the trust bundle.
     keys: u32,
-    /// Since when the bundle has been this one.
+    /// When the current version of the bundle was fetched.
     #[serde(skip_serializing_if = "Option::is_none")]
     fetched_at: Option<String>,
-    /// Whether its cluster asks which of this one's agents are stopped.
+    /// Whether the federated cluster polls this one for suspended agents.
     asks_for_stops: bool,
     /// Why the bundle cannot be fetched, and since when.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -152,10 +152,10 @@ impl TrustDomainCommand {
 }
 
 async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let read = |file: &Option<PathBuf>| file.as_deref().map(chancery_admission::read).transpose();
     let request = v1::PutTrustDomainRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         trust_domain: Some(v1::TrustDomain {
             name: args.name.clone(),
             bundle_url: args.bundle_url.clone(),
@@ -164,10 +164,10 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         }),
         bundle: read(&args.bundle)?.unwrap_or_default(),
     };
-    let put = order
+    let put = write
         .send(args.cluster.client()?.put_trust_domain(request))
         .await?;
-    let committed = order.committed(put.committed).await?;
+    let committed = write.committed(put.committed).await?;
     output.committed(&format!("trust domain {}", args.name), committed)?;
     output.note(&format!(
         "\nnext: run `chancery trust-domain show {}` to check that the bundle was fetched.",
@@ -219,14 +219,14 @@ async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::RemoveTrustDomainRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         name: args.name.clone(),
     };
-    let removed = order
+    let removed = write
         .send(args.cluster.client()?.remove_trust_domain(request))
         .await?;
-    let committed = order.committed(removed.committed).await?;
+    let committed = write.committed(removed.committed).await?;
     output.committed(&format!("trust domain {}", args.name), committed)
 }

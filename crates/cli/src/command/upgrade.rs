@@ -37,7 +37,7 @@ pub struct UpgradeArgs {
     #[arg(long, value_name = "NUMBER")]
     version: Option<u32>,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -55,12 +55,12 @@ const COLUMNS: [Column; 3] = [
 ];
 
 async fn upgrade(args: &UpgradeArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::UpgradeRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         version: args.version.unwrap_or(0),
     };
-    let upgraded = order
+    let upgraded = write
         .send(args.cluster.client()?.upgrade_cluster(request))
         .await?;
     output.record(

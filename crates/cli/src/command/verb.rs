@@ -27,7 +27,7 @@ pub struct VerbArgs {
     #[command(flatten)]
     subject: SubjectArgs,
     #[command(flatten)]
-    order: StopWriteArgs,
+    write: StopWriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -53,7 +53,7 @@ pub struct ResumeAgentArgs {
 #[derive(Debug, Args)]
 struct ResumeOptions {
     #[command(flatten)]
-    order: StopWriteArgs,
+    write: StopWriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
     /// Resume even if another operator has suspended the subject in addition to you, or if the
@@ -77,7 +77,7 @@ struct VerbView {
     subject: String,
     /// What became of the subject's tokens.
     held: &'static str,
-    /// Whether nothing is registered under its name, which may be misspelt.
+    /// Whether the subject's name is unregistered, and so possibly misspelt.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     unknown: bool,
     /// Registered names that differ from an unknown one only in case.
@@ -97,7 +97,7 @@ struct VerbView {
     throttle: Option<&'static str>,
     /// Whether the subject can mint new tokens now.
     may_mint_anew: bool,
-    /// Where it is an agent, too.
+    /// The suspension's status in the federated clusters that accept this agent.
     elsewhere: FederatedStatus,
     committed: CommittedView,
 }
@@ -133,18 +133,19 @@ const PERSON: &str = "check the spelling and case of the name: Chancery keeps no
     records find --agent ID`";
 
 pub async fn suspend(args: &VerbArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.stop(&args.cluster, output)?;
+    let write = args.write.stop(&args.cluster, output)?;
     let client = args.cluster.client()?;
-    let (subject, name) = subject_to_stop(args, &client, &order).await?;
-    let suspended = suspend_subject(&args.cluster, &client, &order, subject, name, output);
+    let (subject, name) = subject_to_stop(args, &client, &write).await?;
+    let suspended = suspend_subject(&args.cluster, &client, &write, subject, name, output);
     suspended.await.map(drop)
 }
 
-/// The subject, with the whole id of an agent or a person, and the name to show.
+/// Resolves the subject, expanding an agent's or person's name to a SPIFFE ID. Also returns its
+/// display name.
 async fn subject_to_stop(
     args: &VerbArgs,
     client: &Client,
-    order: &Stop,
+    write: &Stop,
 ) -> Result<(Subject, String), Failure> {
     let subject = args.subject.subject()?.subject;
     let mut subject = subject.ok_or_else(|| {
@@ -155,16 +156,17 @@ async fn subject_to_stop(
     let mut shown = args.subject.to_string();
     if let Subject::Agent(name) = &mut subject {
         if args.subject.is_person() {
-            let platforms = order
+            let platforms = write
                 .send(client.list_platforms(v1::ListPlatformsRequest::default()))
                 .await?;
             *name = person_id(&platforms, name)?;
             shown = format!("person {name}");
         } else if args.subject.is_bare_name() {
-            // It may be a misspelt kind, such as `everything`.
-            *name = known_agent(client, order, name).await?;
+            // A bare name must be a known agent, because it could be a misspelt kind such as
+            // `everything`.
+            *name = known_agent(client, write, name).await?;
         } else {
-            *name = agent_id_to_stop(client, order, name).await?;
+            *name = agent_id_to_stop(client, write, name).await?;
         }
     }
     Ok((subject, shown))
@@ -181,21 +183,21 @@ fn message(subject: &Subject) -> Option<v1::Subject> {
 pub async fn suspend_subject(
     cluster: &ClusterAccess,
     client: &Client,
-    order: &Stop,
+    write: &Stop,
     subject: Subject,
     name: String,
     output: Output,
 ) -> Result<bool, Failure> {
     let request = v1::SuspendRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         subject: message(&subject),
     };
-    let answer = match order.send(client.suspend(request)).await {
+    let answer = match write.send(client.suspend(request)).await {
         Ok(answer) => answer,
         Err(failure) => return Err(with_hint(client, &subject, failure).await),
     };
     if answer.resumed {
-        let mut failure = Failure::unwell(format_args!(
+        let mut failure = Failure::needs_attention(format_args!(
             "{name} is not suspended: it was resumed after this request was first carried out"
         ));
         "RESUMED_SINCE".clone_into(&mut failure.reason);
@@ -204,7 +206,7 @@ pub async fn suspend_subject(
              --command RESUME` shows who resumed it",
         ));
     }
-    let committed = order.committed(answer.committed).await?;
+    let committed = write.committed(answer.committed).await?;
     let elsewhere = async {
         match &subject {
             Subject::Agent(agent) => FederatedStatus::of_stop(cluster, agent, output).await,
@@ -258,7 +260,7 @@ async fn resume_subject(
     args: &ResumeOptions,
     output: Output,
 ) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let client = args.cluster.client()?;
     let mut subject = named.subject()?;
     if let Some(Subject::Agent(name)) = &mut subject.subject {
@@ -280,12 +282,12 @@ async fn resume_subject(
         None => false,
     };
     let request = v1::ResumeRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         subject: Some(subject),
         guarded: !args.force,
     };
-    let answer = order.send(client.resume(request)).await?;
-    let committed = order.committed(answer.committed).await?;
+    let answer = write.send(client.resume(request)).await?;
+    let committed = write.committed(answer.committed).await?;
     let elsewhere = match &agent {
         Some(agent) => FederatedStatus::now(&args.cluster, agent).await,
         None => FederatedStatus::default(),
@@ -338,18 +340,18 @@ async fn resume_subject(
 }
 
 pub async fn revoke_tokens(args: &VerbArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.stop(&args.cluster, output)?;
+    let write = args.write.stop(&args.cluster, output)?;
     let client = args.cluster.client()?;
-    let (subject, name) = subject_to_stop(args, &client, &order).await?;
+    let (subject, name) = subject_to_stop(args, &client, &write).await?;
     let request = v1::RevokeHeldRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         subject: message(&subject),
     };
-    let answer = match order.send(client.revoke_held(request)).await {
+    let answer = match write.send(client.revoke_held(request)).await {
         Ok(answer) => answer,
         Err(failure) => return Err(with_hint(&client, &subject, or_suspend(failure)).await),
     };
-    let committed = order.committed(answer.committed).await?;
+    let committed = write.committed(answer.committed).await?;
     let others = serving_others(&args.cluster, &committed).await;
     let mut view = VerbView::new(name, REVOKED, answer.may_mint_anew, committed, output);
     if args.subject.is_person() {
@@ -360,7 +362,8 @@ pub async fn revoke_tokens(args: &VerbArgs, output: Output) -> Result<(), Failur
     reached_all
 }
 
-/// People have tokens and no registration.
+/// Adds a hint to suspend instead if the subject is unknown, because people hold tokens without
+/// being registered.
 fn or_suspend(failure: Failure) -> Failure {
     if failure.reason != reasons::AGENT_UNKNOWN {
         return failure;
@@ -372,7 +375,7 @@ fn or_suspend(failure: Failure) -> Failure {
     failure.next(next)
 }
 
-/// Says that an agent's instances count again: one of their keys may have been copied.
+/// Warns that resuming an agent reactivates its instances, whose keys may have been stolen.
 async fn note_instances(client: &Client, agent: &str, output: Output) {
     let request = v1::ListInstancesRequest {
         agent: agent.to_owned(),
@@ -447,7 +450,7 @@ impl VerbView {
             .clone_into(&mut self.committed.reached);
         self.similar_names = found
             .map_err(|failure| {
-                Failure::unwell(format_args!(
+                Failure::needs_attention(format_args!(
                     "{} is not registered, and similar names could not be looked up: {}",
                     self.subject, failure.message
                 ))
@@ -461,7 +464,7 @@ impl VerbView {
             return Ok(());
         }
         let similar = self.similar_names.join("` and `");
-        let mut failure = Failure::unwell(format_args!(
+        let mut failure = Failure::needs_attention(format_args!(
             "`{similar}` was not suspended: you named {}, which differs in upper or lower \
              case and is not registered",
             self.subject
@@ -490,7 +493,7 @@ impl VerbView {
         );
         self.warn(&text);
         self.committed.reached.push_str(", in this cluster only");
-        let mut failure = Failure::unwell(text);
+        let mut failure = Failure::needs_attention(text);
         "OTHER_CLUSTER_SERVES".clone_into(&mut failure.reason);
         Err(failure.next(
             "a second running cluster is expected during a restore drill. Otherwise, shut down \

@@ -54,7 +54,7 @@ const COLUMNS: [Column; 3] = [
 pub async fn run(args: &WatchArgs, output: Output) -> Result<(), Failure> {
     let max_age = args
         .max_age
-        .map(|span| span.milliseconds("--max-age"))
+        .map(|duration| duration.milliseconds("--max-age"))
         .transpose()?;
     let client = args.cluster.client()?;
     output.note("REVISION  CHANGE  WHAT  (until Ctrl-C)");
@@ -77,7 +77,7 @@ pub async fn run(args: &WatchArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// The state of a watch between its feeds.
+/// The state that a watch keeps across reconnections.
 struct WatchState {
     changes_only: bool,
     /// The consistency token of the last change that was shown; empty at first.

@@ -31,7 +31,7 @@ struct WhoAmIView {
     instance: Option<u64>,
     /// What an agent may mint.
     grants: Vec<GrantView>,
-    /// The only owners whose agents an operator manages; empty: all.
+    /// The owners whose agents the operator may manage; empty means all owners.
     owners: Vec<String>,
     /// For an operator who signed in: the owners of each role that is limited to some.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,7 +62,8 @@ pub async fn run(args: &WhoAmIArgs, output: Output) -> Result<(), Failure> {
     let cluster = &args.cluster;
     let names_node = cluster.profile_of_endpoints().is_none();
     let who = match who_am_i(&cluster.client()?).await {
-        // This is how an operator checks a node by its address, and it changes nothing.
+        // Operators use `whoami` to check a node by address. It is read-only, so another cluster's
+        // node only causes a warning.
         Err(error) if names_node && error.reason() == Some(OTHER_CLUSTER) => {
             output.note_always(
                 "this node belongs to a different cluster than your profile, so it will \

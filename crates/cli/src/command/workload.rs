@@ -23,9 +23,9 @@ use super::{serve::LogArgs, signals::until_stopped};
 use crate::{cluster_args::ClusterArgs, output::Output, write_args::ReasonArgs};
 
 /// How often the cluster is asked what the agent may do.
-const ASK_EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after the cluster did not answer.
-const TRY_EVERY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Arguments of `workload`.
 #[derive(Debug, Args)]
@@ -82,7 +82,7 @@ pub struct WorkloadArgs {
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
     #[command(flatten)]
-    order: ReasonArgs,
+    write: ReasonArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
     #[command(flatten)]
@@ -101,13 +101,13 @@ enum ReportCalls {
 
 /// Where programs look for the socket.
 const SOCKET: &str = "/run/chancery/workload.sock";
-/// How long the end of the instance may take.
-const FAREWELL: Duration = Duration::from_secs(3);
+/// The timeout for removing the instance at exit.
+const REMOVE_INSTANCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub async fn run(args: &WorkloadArgs, output: Output) -> Result<(), Failure> {
     args.log.start()?;
     let launcher = Launcher::new(output.is_json());
-    // Each caller that a service follows needs one.
+    // Each open `follow` request holds a file descriptor.
     let _ = chancery_server::raise_open_files();
     let of_command = match (&args.socket, &*args.command) {
         (None, [_, ..]) => Some(InstanceDir::of(None)?),
@@ -125,11 +125,11 @@ pub async fn run(args: &WorkloadArgs, output: Output) -> Result<(), Failure> {
         verifier: Checking::awaited(args.profiles.len()),
     };
     let held = agent.subscribe();
-    let mut introducing = JoinSet::new();
+    let mut profile_tasks = JoinSet::new();
     for profile in &args.profiles {
         let client = Client::from_profile(profile).map_err(Failure::local)?;
         let (agent, checking) = (agent.clone(), identities.verifier.clone());
-        introducing.spawn(introduce(
+        profile_tasks.spawn(follow_profile(
             client,
             agent,
             checking,
@@ -141,21 +141,21 @@ pub async fn run(args: &WorkloadArgs, output: Output) -> Result<(), Failure> {
     let home = has_agent
         .then(|| InstanceDir::of(args.dir.as_deref()))
         .transpose()?;
-    let _alone = home.as_ref().map(InstanceDir::alone).transpose()?;
+    let _lock = home.as_ref().map(InstanceDir::lock_exclusive).transpose()?;
     let (socket_file, listener) = listen(socket, !args.users.is_empty())?;
     output.note(&format!("listening on {}", socket.display()));
     let stop = CancellationToken::new();
     let serving = tokio::spawn(serve(listener, access, identities, stop.clone()));
-    let holding = home.as_ref().map(|home| {
-        let instance = Instance::of_its_own(&home.path)?;
-        Ok::<_, Failure>(tokio::spawn(hold(
-            args.instance_of(),
+    let enrolment_task = home.as_ref().map(|home| {
+        let instance = Instance::exclusive_unless_shared(&home.path)?;
+        Ok::<_, Failure>(tokio::spawn(keep_enrolled(
+            args.enrolment_options(),
             instance,
             agent,
             output,
         )))
     });
-    let holding = holding.transpose()?;
+    let enrolment_task = enrolment_task.transpose()?;
     let ended = if args.command.is_empty() {
         until_stopped().map_err(Failure::local)?.await;
         Ok(ExitStatus::default())
@@ -169,8 +169,8 @@ pub async fn run(args: &WorkloadArgs, output: Output) -> Result<(), Failure> {
     drop(socket_file);
     stop.cancel();
     let _ = serving.await;
-    if let Some(holding) = holding {
-        holding.abort();
+    if let Some(enrolment_task) = enrolment_task {
+        enrolment_task.abort();
     }
     let agent = held.borrow().clone();
     if let (
@@ -181,14 +181,14 @@ pub async fn run(args: &WorkloadArgs, output: Output) -> Result<(), Failure> {
     ) = (&home, agent)
     {
         let ended = (agent.client).end_instance(agent.who.instance, "its endpoint has ended");
-        let _ = tokio::time::timeout(FAREWELL, ended).await;
+        let _ = tokio::time::timeout(REMOVE_INSTANCE_TIMEOUT, ended).await;
     }
     drop((home, of_command));
     exit_like(ended?)
 }
 
 impl WorkloadArgs {
-    fn instance_of(&self) -> EnrolmentOptions {
+    fn enrolment_options(&self) -> EnrolmentOptions {
         EnrolmentOptions {
             agent: self.agent.clone(),
             secret: self.secret.clone(),
@@ -198,14 +198,15 @@ impl WorkloadArgs {
                 self.command.first().or(Some(&"chancery workload".into())),
             ),
             shares_key: false,
-            reason: self.order.reason().to_owned(),
+            reason: self.write.reason().to_owned(),
             cluster: ClusterAccess::clone(&self.cluster),
         }
     }
 }
 
-/// Finds out whose profile it is, once the cluster answers, and keeps what it may do up to date.
-async fn introduce(
+/// Waits until the cluster identifies the profile. Then polls an agent's grants, or starts a
+/// verifier for a service.
+async fn follow_profile(
     client: Client,
     agent: watch::Sender<Option<Arc<Agent>>>,
     checking: Checking,
@@ -221,7 +222,7 @@ async fn introduce(
                     checking.is_not_for_one();
                 }
                 Agent::publish(&agent, &client, Ok(&who));
-                ASK_EVERY
+                POLL_INTERVAL
             }
             Ok(_) => {
                 let verifier = Verifier::follow(&client, VerifierConfig::default());
@@ -243,17 +244,21 @@ async fn introduce(
                     output.note_always(&format!("chancery workload: {text}"));
                     reported = text;
                 }
-                if is_answer { ASK_EVERY } else { TRY_EVERY }
+                if is_answer {
+                    POLL_INTERVAL
+                } else {
+                    RETRY_INTERVAL
+                }
             }
         };
         tokio::time::sleep(pause).await;
     }
 }
 
-/// Keeps the agent's instance for as long as the endpoint serves. Whatever fails is reported once, and tried
-/// again: programs are told meanwhile that there is no identity yet.
-async fn hold(
-    of: EnrolmentOptions,
+/// Keeps the instance enrolled while the workload agent runs. Failures are reported once and
+/// retried; until enrolment succeeds, programs are told that there is no identity yet.
+async fn keep_enrolled(
+    options: EnrolmentOptions,
     instance: Instance,
     agent: watch::Sender<Option<Arc<Agent>>>,
     output: Output,
@@ -268,32 +273,32 @@ async fn hold(
             reported = text;
         }
     };
-    let (mut holder, _) = loop {
-        match InstanceSession::begin(&of, &instance, &agent, output.notes()).await {
+    let (mut session, _) = loop {
+        match InstanceSession::begin(&options, &instance, &agent, output.notes()).await {
             Ok(begun) => break begun,
             Err(failure) => report(&failure),
         }
-        tokio::time::sleep(TRY_EVERY).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     };
-    let mut interval = tokio::time::interval(ASK_EVERY);
+    let mut interval = tokio::time::interval(POLL_INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    if let Err(failure) = holder.say_so().await {
+    if let Err(failure) = session.register_run().await {
         report(&failure);
     }
     loop {
         interval.tick().await;
-        let asked = match holder.ask().await {
-            Ok(who) => holder.find_copy(&who).await,
+        let refreshed = match session.refresh().await {
+            Ok(who) => session.detect_copied_key(&who).await,
             Err(failure) => Err(failure),
         };
-        if let Err(failure) = asked {
+        if let Err(failure) = refreshed {
             report(&failure);
         }
     }
 }
 
-/// Creates the socket. `is_shared`: other users may connect; which of them are answered is decided by
-/// the connection.
+/// Creates the socket. With `is_shared`, any user can connect, and is then authorized by peer
+/// credentials.
 fn listen(path: &Path, is_shared: bool) -> Result<(SocketFile, UnixListener), Failure> {
     let failed = |error: BindError| {
         let next = match error {
@@ -322,7 +327,7 @@ async fn run_program(
     program.wait().await
 }
 
-/// The number of a user of this machine.
+/// Resolves a local user name or a numeric UID.
 fn user_id(user: &str) -> Result<u32, Failure> {
     if let Ok(number) = user.parse() {
         return Ok(number);
@@ -343,7 +348,7 @@ mod tests {
     use super::SOCKET;
 
     #[test]
-    fn the_service_of_systemd_answers_where_programs_look() {
+    fn the_systemd_unit_listens_on_the_default_socket_path() {
         let unit = include_str!("../../../../deploy/systemd/chancery-workload.service");
         assert!(unit.contains(&format!("--socket {SOCKET}\n")));
         assert!(unit.contains("\nRuntimeDirectory=chancery\n"));

@@ -22,7 +22,7 @@ use crate::{cluster_args::ClusterArgs, output::Output, write_args::WriteArgs};
 
 /// How long a node that has just begun to serve may take to offer its issuing CA.
 const OFFERED_WITHIN: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The workload root. Others accept the certificates of agents by it.
 #[derive(Debug, Subcommand)]
@@ -51,7 +51,7 @@ pub struct RenewArgs {
     #[arg(long, conflicts_with = "replace")]
     if_due: bool,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -78,14 +78,14 @@ impl WorkloadRootCommand {
 
 async fn renew(args: &RenewArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let ca = args.ca();
     if args.if_due && !is_due(&client, &ca).await? {
         let view = serde_json::json!({ "renewal_due": false });
         return output.record(&view, &[("renewal due", "/renewal_due")]);
     }
-    let (certified, committed) = certify_nodes(&client, &ca, args.replace, &order).await?;
-    output.committed("workload root", order.committed(committed).await?)?;
+    let (certified, committed) = certify_nodes(&client, &ca, args.replace, &write).await?;
+    output.committed("workload root", write.committed(committed).await?)?;
     let members = members(&client).await?;
     let missing = match members.saturating_sub(certified) {
         0 => String::new(),
@@ -116,8 +116,8 @@ pub async fn is_due(client: &Client, ca: &Path) -> Result<bool, Failure> {
 
 /// Lets a node that has just joined issue certificates to agents. The node is useful without that,
 /// so a failure is only reported.
-pub async fn certify_after_join(client: &Client, ca: &Path, order: &WriteRequest, output: Output) {
-    if let Err(failure) = certify_nodes(client, ca, false, order).await {
+pub async fn certify_after_join(client: &Client, ca: &Path, write: &WriteRequest, output: Output) {
+    if let Err(failure) = certify_nodes(client, ca, false, write).await {
         let next = match failure.reason == SECOND_PERSON_NEEDED {
             true => &failure.next,
             false => "to retry, run `chancery workload-root renew`",
@@ -129,13 +129,13 @@ pub async fn certify_after_join(client: &Client, ca: &Path, order: &WriteRequest
     }
 }
 
-/// Certifies the issuing CAs of all nodes by the workload root in `ca`. Returns how many. Unless it
-/// `replaces` the cluster's root, it has to be that one.
+/// Signs all nodes' issuing CAs with the workload root in `ca`, and returns their number. That root
+/// must be the cluster's current one, unless `replaces` is set.
 pub async fn certify_nodes(
     client: &Client,
     ca: &Path,
     replaces: bool,
-    order: &WriteRequest,
+    write: &WriteRequest,
 ) -> Result<(usize, Option<v1::Committed>), Failure> {
     let known = offered(client).await?;
     let domain: TrustDomain = known.trust_domain.parse().map_err(Failure::local)?;
@@ -169,7 +169,7 @@ pub async fn certify_nodes(
     };
     let certificates = certification.certificates.iter();
     let request = v1::CertifyRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         root: certification.root.to_vec(),
         root_crl: certification.crl.to_vec(),
         certified: certificates
@@ -181,12 +181,12 @@ pub async fn certify_nodes(
             })
             .collect(),
     };
-    let done = order.send(client.publish_authorities(request)).await?;
+    let done = write.send(client.publish_authorities(request)).await?;
     Ok((certification.certificates.len(), done.committed))
 }
 
-/// What is known of the issuing CAs, once all nodes have offered theirs: they do so when they begin to
-/// serve. A node that is away is not waited for much longer.
+/// Lists the issuing CAs once every node has submitted its own, which it does at start-up. The wait
+/// is bounded, because a node may be down.
 async fn offered(client: &Client) -> Result<v1::AuthoritiesResponse, Failure> {
     let begun = SystemClock::boot();
     let expected = members(client).await?;
@@ -197,7 +197,7 @@ async fn offered(client: &Client) -> Result<v1::AuthoritiesResponse, Failure> {
         if offered >= expected || waited > OFFERED_WITHIN {
             return Ok(known);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 

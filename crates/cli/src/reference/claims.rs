@@ -107,7 +107,7 @@ const CLAIMS: [(&str, &str, &str); 19] = [
     ),
 ];
 
-/// Without `..`, so that a new field does not compile until it is set here.
+/// Claims with every field set. The literal has no `..`, so the compiler flags a new field.
 fn every_claim() -> Claims {
     let agent = |name: &str| {
         format!("spiffe://example.org/{name}")

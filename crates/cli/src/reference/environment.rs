@@ -225,7 +225,7 @@ fn options(command: &Command, found: &mut BTreeSet<(String, String)>) {
     command.get_subcommands().for_each(|it| options(it, found));
 }
 
-/// The reverse is checked with the reason codes: each such literal has to be described somewhere.
+/// The reason code test checks the converse: that every variable in the sources is documented.
 #[test]
 fn every_described_variable_is_in_the_sources() {
     let literals = upper_snake_literals(&["crates"]);

@@ -45,7 +45,8 @@ impl Launcher {
         }
     }
 
-    /// `program`: the program and its arguments.
+    /// Builds the command that executes `program`, a program name and its arguments, through the
+    /// helper.
     pub fn command(&self, program: &[OsString]) -> Command {
         let mut command = command("exec");
         command
@@ -65,7 +66,7 @@ pub fn exec(parent: i32, open_files: Option<u64>, command: &[OsString]) -> Resul
             "no program was given: put the command to run after `--`",
         ));
     };
-    // SIGKILL is what the program would have received in place of its wrapper.
+    // If the wrapper is killed, the program gets SIGKILL too, as it would have without a wrapper.
     set_parent_process_death_signal(Some(Signal::KILL)).map_err(Failure::local)?;
     if getppid().is_none_or(|actual| actual.as_raw_pid() != parent) {
         return Err(Failure::local(

@@ -159,7 +159,7 @@ impl Program {
             None => false,
         };
         if !was_for_group || has_left_group(self.pid) {
-            // It may have exited just now.
+            // The error is ignored, because the program may have just exited.
             let _ = kill_process(self.pid, signal);
         }
     }

@@ -75,7 +75,8 @@ fn has_arrived(handler: &mut unix::Signal, context: &mut Context<'_>) -> bool {
     handler.poll_recv(context) == Poll::Ready(Some(()))
 }
 
-/// Whether this process ignores a signal. Installing a handler ends that.
+/// Whether this process ignores `signal`. Call it before installing a handler, which overrides
+/// that.
 pub fn is_ignored(signal: Signal) -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status

@@ -40,7 +40,7 @@ pub struct CanArgs {
 #[derive(Serialize)]
 struct CanView {
     allowed: bool,
-    /// The audience of the grant that allows it.
+    /// The audience of the grant that allows the token.
     grant: Option<String>,
     /// The grant set that has the grant; absent for one of the agent's own.
     grant_set: Option<String>,
@@ -57,7 +57,7 @@ const COLUMNS: [Column; 5] = [
 ];
 
 impl CanArgs {
-    /// The words after the audience. For a connection they may be rules.
+    /// Parses the arguments after the audience as scopes or, for a connection, as rules.
     fn scopes_and_rules(&self) -> Result<(Vec<String>, Vec<v1::ToolCalls>), Failure> {
         if !self.audience.starts_with(AUDIENCE_PREFIX) || self.scopes.is_empty() {
             return Ok((self.scopes.clone(), Vec::new()));
@@ -74,8 +74,8 @@ impl CanArgs {
         Ok((grant.scopes, grant.tool_calls))
     }
 
-    /// A node also mints for a connection that does not exist. A caller who may not list
-    /// connections gets no warning.
+    /// Warns if the audience names an unknown connection, because a node would still mint for it.
+    /// Callers who may not list connections get no warning.
     async fn warn_of_unknown_connection(&self, client: &Client, output: Output) {
         if let Some(name) = self.audience.strip_prefix(AUDIENCE_PREFIX)
             && let Ok(registry) = Registry::read(client, self.read.min_revision()).await
@@ -108,7 +108,7 @@ pub async fn run(args: &CanArgs, output: Output) -> Result<(), Failure> {
     };
     let answer = client.can_mint(request).await?;
     let mut refusal = answer.refusal.filter(|_| !answer.allowed);
-    // A node describes HTTP rules as calls of tools.
+    // The node's refusal describes HTTP rules as tool calls, so reword it.
     if let (Some(refusal), Some(requests)) = (&mut refusal, requests)
         && refusal.reason == RULES_NOT_GRANTED
     {

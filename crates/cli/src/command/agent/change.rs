@@ -27,7 +27,7 @@ pub struct RegisterArgs {
     #[command(flatten)]
     registration: RegistrationArgs,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -45,7 +45,7 @@ pub struct UpdateArgs {
     #[command(flatten)]
     registration: RegistrationArgs,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -56,7 +56,7 @@ pub struct RemoveArgs {
     /// Agent name, such as `billing`, or its full SPIFFE ID
     id: String,
     #[command(flatten)]
-    order: StopWriteArgs,
+    write: StopWriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -89,21 +89,21 @@ const COLUMNS: [Column; 12] = [
 ];
 
 pub async fn register(args: &RegisterArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let keys = args.keys.read()?;
     let client = args.cluster.client()?;
     let id = agent_id(&client, &args.id).await?;
     args.registration.check_grants(&client, output).await?;
     let request = v1::RegisterRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         agent: Some(args.registration.spec(&id, keys, SystemTime::now())?),
     };
-    let registered = order.send(client.register(request)).await?;
+    let registered = write.send(client.register(request)).await?;
     let view = ChangeView {
         agent: registered.agent.map(AgentView::from),
         held_killed: None,
         no_longer_suspended_by: Vec::new(),
-        committed: order.committed(registered.committed).await?,
+        committed: write.committed(registered.committed).await?,
     };
     output.record(&view, &COLUMNS)
 }
@@ -115,12 +115,12 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
     let spec = former
         .spec
         .ok_or_else(|| Failure::unexpected("registration"))?;
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let next = args
         .registration
         .change(&spec, &args.update, SystemTime::now())?;
-    // A repeated command may have been carried out already, and still needs its answer.
-    if next == spec && !order.is_repeated() {
+    // A retry with `--request-id` may have been applied already, and must still return its result.
+    if next == spec && !write.is_repeated() {
         return Err(Failure::usage(format_args!(
             "nothing to change: agent {} already has these settings",
             spec.id
@@ -132,24 +132,24 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
     }
     args.registration.check_grants(&client, output).await?;
     let request = v1::UpdateRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         agent: Some(next),
         keep_held: args.keep_tokens,
         changed_at: former.changed_at,
     };
-    let updated = order.send(client.update_agent(request)).await?;
+    let updated = write.send(client.update_agent(request)).await?;
     let view = ChangeView {
         agent: updated.agent.map(AgentView::from),
         held_killed: Some(updated.held_killed),
         no_longer_suspended_by: names(updated.no_longer_suspended_by),
-        committed: order.committed(updated.committed).await?,
+        committed: write.committed(updated.committed).await?,
     };
     output.record(&view, &COLUMNS)
 }
 
 pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let begin = || args.order.stop(&args.cluster, output);
+    let begin = || args.write.stop(&args.cluster, output);
     let id = agent_id_to_stop(&client, &begin()?, &args.id).await?;
     let call = |meta| {
         client.remove_agent(v1::RemoveRequest {

@@ -7,7 +7,7 @@ use std::{
 
 use chancery_admin::{
     Failure, Kind,
-    agent::{MAX_AGENTS, MAX_BYTES, get_agent, in_order},
+    agent::{MAX_AGENTS, MAX_BYTES, get_agent, normalized},
     key_file::public_key,
     write::CommittedView,
 };
@@ -31,8 +31,8 @@ use crate::{
 const MAX_FILE: usize = 256 << 20;
 /// The number of registrations that are read at once.
 const LOOKUPS: usize = 16;
-/// A registration may end this much earlier than the options say, seconds, and still count as the
-/// same: `--expires` may be a duration, and the command may have been interrupted and run again.
+/// How many seconds earlier an existing registration may expire and still match. A relative
+/// `--expires` yields a later time when an interrupted command is run again.
 const EXPIRY_TOLERANCE: u64 = 24 * 60 * 60;
 
 /// Arguments of `agent register-fleet`.
@@ -45,7 +45,7 @@ pub struct FleetArgs {
     #[command(flatten)]
     registration: RegistrationArgs,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -77,9 +77,10 @@ struct ListedAgent {
 pub async fn register(args: &FleetArgs, output: Output) -> Result<(), Failure> {
     let agents = args.agents()?;
     let count = agents.len();
-    let room = MAX_BYTES.saturating_sub(request(args.order.order()?.meta(), &[]).encoded_len());
-    let parts = parts(agents, room);
-    if parts.len() > 1 && args.order.order()?.is_repeated() {
+    let capacity =
+        MAX_BYTES.saturating_sub(request(args.write.request()?.meta(), &[]).encoded_len());
+    let parts = parts(agents, capacity);
+    if parts.len() > 1 && args.write.request()?.is_repeated() {
         return Err(Failure::usage(format_args!(
             "registering this fleet takes {} requests, but --request-id can identify only one \
              request",
@@ -114,7 +115,7 @@ pub async fn register(args: &FleetArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// Splits the agents, in their order, into parts that fit into one message each.
-fn parts(agents: Vec<ListedAgent>, room: usize) -> Vec<Vec<ListedAgent>> {
+fn parts(agents: Vec<ListedAgent>, capacity: usize) -> Vec<Vec<ListedAgent>> {
     let mut parts: Vec<Vec<ListedAgent>> = Vec::new();
     let mut used = 0;
     for agent in agents {
@@ -122,7 +123,7 @@ fn parts(agents: Vec<ListedAgent>, room: usize) -> Vec<Vec<ListedAgent>> {
         let size = agent.spec.encoded_len().saturating_add(4);
         used += size;
         match parts.last_mut() {
-            Some(part) if part.len() < MAX_AGENTS && used <= room => part.push(agent),
+            Some(part) if part.len() < MAX_AGENTS && used <= capacity => part.push(agent),
             _ => {
                 parts.push(vec![agent]);
                 used = size;
@@ -199,8 +200,8 @@ impl FleetArgs {
         }
     }
 
-    /// Registers a part, all of it or nothing, except the agents that are registered already with
-    /// the same keys, grants and limits. Returns the number of those.
+    /// Registers a batch atomically, skipping agents that are already registered identically.
+    /// Returns the number skipped.
     async fn register_part(
         &self,
         client: &Client,
@@ -221,16 +222,16 @@ impl FleetArgs {
     }
 
     async fn send(&self, client: &Client, part: &[ListedAgent]) -> Result<CommittedView, Failure> {
-        let order = self.order.order()?;
-        let request = request(order.meta(), part);
-        let registered = order
+        let write = self.write.request()?;
+        let request = request(write.meta(), part);
+        let registered = write
             .send(client.batch_register(request))
             .await
             .map_err(|failure| match line_of(&failure.message, part) {
                 Some(line) => self.at(line, failure),
                 None => failure,
             })?;
-        order.committed(registered.committed).await
+        write.committed(registered.committed).await
     }
 
     /// The agents that are not registered yet.
@@ -266,15 +267,15 @@ impl FleetArgs {
 
 /// The line of the agent that a refusal names by its id or its position.
 fn line_of(message: &str, part: &[ListedAgent]) -> Option<usize> {
-    let place = message
+    let index = message
         .split_once("agents[")
         .and_then(|(_, rest)| rest.split_once(']')?.0.parse::<usize>().ok());
-    let by_place = place.and_then(|place| part.get(place));
+    let by_index = index.and_then(|index| part.get(index));
     let named = part
         .iter()
         .filter(|agent| message.contains(&agent.spec.id))
         .max_by_key(|agent| agent.spec.id.len());
-    by_place.or(named).map(|agent| agent.line)
+    by_index.or(named).map(|agent| agent.line)
 }
 
 /// Whether a registration is the one that the file and the options give.
@@ -287,7 +288,7 @@ fn is_same_registration(known: &v1::AgentSpec, listed: &v1::AgentSpec) -> bool {
         expires_at: listed.expires_at,
         ..known.clone()
     };
-    ends_alike && in_order(known) == in_order(listed.clone())
+    ends_alike && normalized(known) == normalized(listed.clone())
 }
 
 #[cfg(test)]
@@ -306,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fleet_of_any_size_fits_into_its_messages_in_order() {
+    fn a_fleet_is_split_in_order_into_batches_within_the_message_limits() {
         for (count, description) in [(1, 0), (256, 0), (257, 0), (1000, 0), (1000, 900)] {
             let all = (1..=count).map(|line| listed(line, description)).collect();
             let parts = parts(all, MAX_BYTES);
@@ -323,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_about_the_line_of_the_agent_it_names() {
+    fn a_refusal_is_mapped_to_the_file_line_of_the_agent_it_names() {
         let part = [listed(1, 0), listed(12, 0), listed(30, 0)];
         let line = |message| line_of(message, &part);
         assert_eq!(
@@ -335,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_registration_is_told_from_another_of_the_same_name() {
+    fn registrations_differ_if_their_expiry_owners_or_keys_differ() {
         let listed = v1::AgentSpec {
             owners: vec!["b".to_owned(), "a".to_owned()],
             public_keys: vec![b"key".to_vec()],

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn agents_are_listed_as_people_and_spreadsheets_list_them() {
+    fn fleet_lines_accept_spaces_commas_semicolons_and_quotes() {
         for row in [
             "spiffe://a.example/x x/identity.pub",
             "  spiffe://a.example/x\tx/identity.pub  ",
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_agent_is_named() {
+    fn an_invalid_fleet_line_is_reported_with_its_number() {
         for (row, why) in [
             ("spiffe://a.example/y", "missing"),
             ("id,key", "not a SPIFFE ID"),

@@ -32,7 +32,7 @@ pub struct SecretArgs {
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
-    order: ReasonArgs,
+    write: ReasonArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -56,7 +56,7 @@ pub struct EndArgs {
     /// Instance number, as shown by `chancery agent instances`
     number: u64,
     #[command(flatten)]
-    order: StopWriteArgs,
+    write: StopWriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -73,7 +73,7 @@ pub struct InstancesArgs {
 #[derive(Serialize)]
 struct SecretView<'a> {
     agent: &'a str,
-    /// The text of the file; absent when it was written to one.
+    /// The enrolment secret, or `None` if it was written to a file.
     secret: Option<&'a str>,
 }
 
@@ -82,7 +82,7 @@ struct InstanceView {
     number: u64,
     agent: String,
     description: String,
-    /// How long it lasts unless it calls a node before.
+    /// The time until the instance expires, unless it calls a node first.
     ends_in: Option<String>,
     suspended: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -112,7 +112,7 @@ pub async fn secret(args: &SecretArgs, output: Output) -> Result<(), Failure> {
         &client,
         &args.cluster,
         &args.agent,
-        args.order.reason(),
+        args.write.reason(),
         valid,
         lasts,
     )
@@ -164,20 +164,20 @@ pub async fn enrol(args: &EnrolArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-fn whole_seconds(span: Duration) -> String {
-    DurationArg(Duration::from_secs(span.as_secs())).to_string()
+fn whole_seconds(duration: Duration) -> String {
+    DurationArg(Duration::from_secs(duration.as_secs())).to_string()
 }
 
 pub async fn end(args: &EndArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.stop(&args.cluster, output)?.may_remove_caller();
+    let write = args.write.stop(&args.cluster, output)?.may_remove_caller();
     let request = v1::EndInstanceRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         number: args.number,
     };
-    let ended = order
+    let ended = write
         .send(args.cluster.client()?.remove_instance(request))
         .await?;
-    let committed = order.committed(ended.committed).await?;
+    let committed = write.committed(ended.committed).await?;
     output.committed(&format!("instance {}", args.number), committed)
 }
 
@@ -197,7 +197,7 @@ pub async fn list(args: &InstancesArgs, output: Output) -> Result<(), Failure> {
             description: instance.description,
             ends_in: instance
                 .ends_in
-                .and_then(|span| Duration::try_from(span).ok())
+                .and_then(|duration| Duration::try_from(duration).ok())
                 .map(whole_seconds),
             suspended: instance.suspended,
             key_thumbprint: instance.key_thumbprint,
@@ -213,7 +213,7 @@ pub async fn list(args: &InstancesArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether there is such an agent; also if no answer comes.
+/// Whether the agent is registered. Returns true if the lookup fails for another reason.
 async fn is_registered(client: &Client, agent: &str) -> bool {
     let answer = client
         .get_agent(v1::GetRequest {

@@ -23,18 +23,18 @@ pub struct PublicKeyArgs {
     /// PEM file with the public key or certificate that the agent or service is registered with
     file: PathBuf,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
 pub async fn keep(args: &PublicKeyArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::KeepPublicKeyRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         public_key: public_key(&args.file)?,
     };
     let client = args.cluster.client()?;
-    let kept = order.send(client.keep_public_key(request)).await?;
-    output.record(&order.committed(kept.committed).await?, &KEPT)
+    let kept = write.send(client.keep_public_key(request)).await?;
+    output.record(&write.committed(kept.committed).await?, &KEPT)
 }

@@ -140,7 +140,7 @@ impl RegistrationArgs {
     }
 
     fn apply(&self, spec: &mut v1::AgentSpec, now: SystemTime) {
-        // Every field is named, so that a new one does not compile without its option.
+        // Exhaustive destructuring makes the compiler flag a new field that has no option.
         let v1::AgentSpec {
             id: _,
             public_keys: _,
@@ -229,7 +229,7 @@ pub const LIST_COLUMNS: [Column; 6] = [
 
 impl From<v1::Agent> for AgentView {
     fn from(agent: v1::Agent) -> Self {
-        // Every field is named, so that a new one does not compile unless it is shown.
+        // Exhaustive destructuring makes the compiler flag a new field that is not displayed.
         let v1::AgentSpec {
             id,
             public_keys: _,

@@ -85,20 +85,20 @@ pub struct RunArgs {
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
     #[command(flatten)]
-    order: ReasonArgs,
+    write: ReasonArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
 impl RunArgs {
-    fn instance_of(&self) -> EnrolmentOptions {
+    fn enrolment_options(&self) -> EnrolmentOptions {
         EnrolmentOptions {
             agent: self.agent.clone(),
             secret: self.secret.clone(),
             platform: self.platform.clone(),
             description: describe(self.description.as_ref(), self.command.first()),
             shares_key: true,
-            reason: self.order.reason().to_owned(),
+            reason: self.write.reason().to_owned(),
             cluster: ClusterAccess::clone(&self.cluster),
         }
     }
@@ -106,7 +106,7 @@ impl RunArgs {
 
 pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
     let options = RunOptions {
-        enrolment: args.instance_of(),
+        enrolment: args.enrolment_options(),
         command: args.command.clone(),
         dir: args.dir.clone(),
         dns_names: args.dns_names.clone(),

@@ -20,9 +20,9 @@ use crate::{
     output::{Column, Output},
 };
 
-/// Parts between the network and the disk.
+/// How many backup parts are buffered between the network and the writer.
 const PARTS_AHEAD: usize = 4;
-/// How long a node may be silent.
+/// The idle timeout of the backup stream.
 const SILENCE: Duration = Duration::from_secs(60);
 /// How many nodes are tried one after the other, if a backup breaks off.
 const TRIES: usize = 3;
@@ -68,7 +68,8 @@ const COLUMNS: [Column; 6] = [
 ];
 
 pub async fn run(args: &CreateArgs, output: Output) -> Result<(), Failure> {
-    // Read before a node is asked, and again for each try: the keys cannot be copied.
+    // Validate the recipients before calling a node. Each attempt reads them again, because they
+    // cannot be cloned.
     Recipients::read(&args.recipients).map_err(|error| {
         Failure::from(error).next(
             "set --for to a file of `age` public keys that are all of the same type; \
@@ -87,7 +88,8 @@ pub async fn run(args: &CreateArgs, output: Output) -> Result<(), Failure> {
                 return Ok(());
             }
             Ok(view) => return output.record(&view, &COLUMNS),
-            // Half a backup may be on its way through a pipe.
+            // A backup to standard output is not retried, because part of it may have been written
+            // already.
             Err(error) if error.kind == Kind::Outage && args.place != BackupLocation::Standard => {
                 failure = Some(error);
             }
@@ -137,7 +139,7 @@ async fn attempt(args: &CreateArgs, client: &Client) -> Result<CreatedView, Fail
     }
 }
 
-/// Writes the parts as they come.
+/// Encrypts and writes the backup's parts as they arrive.
 fn write(
     place: &BackupLocation,
     recipients: &Recipients,

@@ -10,7 +10,7 @@ use chancery_backup::Progress;
 /// How often the line is written.
 const EVERY: Duration = Duration::from_millis(200);
 
-/// The line.
+/// A progress line on the terminal, which is redrawn in place.
 pub struct ProgressLine {
     began: Instant,
     written: Option<Instant>,
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_says_how_far_how_fast_and_how_long() {
+    fn the_progress_line_shows_percentage_rate_and_remaining_time() {
         let progress = |rows, of| line(Progress { rows, of }, Duration::from_secs(2));
         assert_eq!(
             progress(1_000, 4_000),

@@ -65,7 +65,7 @@ pub struct ChangeArgs {
     #[arg(long, value_name = "NAME")]
     owner: Option<String>,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -110,11 +110,12 @@ impl BudgetCommand {
 }
 
 impl ChangeArgs {
-    /// The subject, and the words after it, which must have this form.
+    /// Splits the arguments into the budget's subject and `N` more words. `form` is the usage text
+    /// for errors.
     fn split<const N: usize>(&self, form: &str) -> Result<(Subject, &[String; N]), Failure> {
         let split = match (&self.owner, self.words.as_slice()) {
             (Some(owner), rest) => Some((Subject::Owner(owner.clone()), rest)),
-            // Also as `budget list` prints them.
+            // Accept the `owner:` and `agent:` prefixes that `budget list` prints.
             (None, [subject, rest @ ..]) => Some(match subject.split_once(':') {
                 Some(("owner", name)) => (Subject::Owner(name.to_owned()), rest),
                 Some(("agent", id)) => (Subject::Agent(id.to_owned()), rest),
@@ -161,7 +162,7 @@ async fn change(
         Some(Subject::Owner(name)) => same.owner.clone_from(name),
         None => {}
     }
-    // Before the change, so that it is also shown for one that waits for approval.
+    // Warn before sending, so that the warning also appears if the change has to wait for approval.
     if limit.is_some() && !has_known_subject(&client, &key).await? {
         output.note_always(&format!(
             "warning: {} is not registered, so check the name",
@@ -171,9 +172,9 @@ async fn change(
     let same = list_budgets(&client, same).await?;
     let previous = same.iter().find(|it| it.key.as_ref() == Some(&key));
     let (budget, previous_limit) = (describe(&key), previous.map(|it| it.limit));
-    let order = args.order.order()?;
-    let committed = send_budget(&client, &order, key, limit).await?;
-    let committed = order.committed(Some(committed)).await?;
+    let write = args.write.request()?;
+    let committed = send_budget(&client, &write, key, limit).await?;
+    let committed = write.committed(Some(committed)).await?;
     // Gateways are sent nothing if nothing has changed.
     let awaited = match previous_limit == limit {
         true => "",

@@ -49,7 +49,7 @@ pub struct BudgetView {
     unit: &'static str,
     period: &'static str,
     spent: u64,
-    /// The part of `left` that gateways hold.
+    /// The part of the remaining budget that gateways have leased.
     leased: u64,
     left: u64,
     resets_at: Option<String>,

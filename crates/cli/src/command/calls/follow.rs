@@ -67,7 +67,8 @@ pub async fn run(
 
 #[derive(Default)]
 struct Printed {
-    /// By the id of a record or a gap: when a poll last returned it, and a gap's count.
+    /// For each record or gap ID: when a poll last returned it and, for a gap, its number of lost
+    /// calls.
     ids: HashMap<String, (u64, u64)>,
     unanswered_nodes: BTreeSet<String>,
 }

@@ -1,4 +1,4 @@
-//! What a search may have missed.
+//! Warnings about calls that a search of the call log may have missed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

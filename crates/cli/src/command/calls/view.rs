@@ -115,7 +115,7 @@ pub struct GroupView {
 #[derive(Serialize)]
 pub struct SummaryView<'a> {
     pub total: u64,
-    /// The busiest first.
+    /// The groups of calls, largest first.
     pub groups: Vec<GroupView>,
     #[serde(flatten)]
     notes: &'a Notes,

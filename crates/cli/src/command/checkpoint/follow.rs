@@ -25,9 +25,9 @@ use crate::{
 const KEYS: &str = "keys";
 const CHECKPOINT: &str = "checkpoint";
 const CONTRADICTION: &str = "contradiction";
-/// For so long a node may lag behind another one, with time to spare.
-const MOST_LAG: Duration = Duration::from_secs(5);
-const ASK_AGAIN: Duration = Duration::from_millis(250);
+/// A generous bound on how long one node may lag behind another.
+const MAX_LAG: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Arguments of `checkpoint follow`.
 #[derive(Debug, Args)]
@@ -76,7 +76,7 @@ pub async fn run(args: &FollowArgs, output: Output) -> Result<(), Failure> {
         let nodes = args.cluster.refreshed().await?.client_per_node(TIMEOUT)?;
         match follow(&args.dir, &nodes, output).await {
             Ok(seen) => output.event(&seen, &COLUMNS)?,
-            // An outage passes; a contradiction does not.
+            // Keep following through outages, which are temporary. An inconsistent log is fatal.
             Err(failure) if !args.once && failure.reason == UNSIGNED => {
                 output.note_always(&failure.message);
             }
@@ -94,7 +94,7 @@ pub async fn run(args: &FollowArgs, output: Output) -> Result<(), Failure> {
 
 const UNSIGNED: &str = "CHECKPOINT_UNSIGNED";
 
-/// Compares the present checkpoint with the last one, and keeps it.
+/// Checks that the current checkpoint is consistent with the saved one, and saves it.
 async fn follow(
     directory: &Path,
     nodes: &[(String, Client)],
@@ -164,7 +164,8 @@ fn last(directory: &Path) -> Result<Option<(Note, Checkpoint)>, Failure> {
     read.map(Some).map_err(damaged)
 }
 
-/// The newest checkpoint. A node may lag behind the one that signed the last time, but not for long.
+/// Fetches the newest checkpoint. Retries briefly if it is older than the saved one, because a node
+/// may lag.
 async fn newest(
     nodes: &[(String, Client)],
     former: Option<&Checkpoint>,
@@ -183,16 +184,17 @@ async fn newest(
             };
             return signed_by_all(nodes, wanted).await;
         }
-        if asked.elapsed() > MOST_LAG {
+        if asked.elapsed() > MAX_LAG {
             return Ok(present);
         }
-        tokio::time::sleep(ASK_AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
 fn untrusted(directory: &Path, signed: &Signed, error: &Untrusted) -> Failure {
     let keys = directory.join(KEYS);
-    let failure = Failure::unwell(format_args!("the checkpoint cannot be trusted: {error}"));
+    let failure =
+        Failure::needs_attention(format_args!("the checkpoint cannot be trusted: {error}"));
     let (reason, next) = match error {
         Untrusted::TooFew { .. } => (
             UNSIGNED,
@@ -222,9 +224,10 @@ fn untrusted(directory: &Path, signed: &Signed, error: &Untrusted) -> Failure {
     .next(next)
 }
 
-/// The nodes may have signed the shorter log before the longer one: that proves nothing to others.
+/// The error for a log that has shrunk. It is no proof for third parties, because the shorter
+/// checkpoint could have been signed first.
 fn shorter(former: &Checkpoint, signed: &Signed) -> Failure {
-    let failure = Failure::unwell(format_args!(
+    let failure = Failure::needs_attention(format_args!(
         "THIS CLUSTER HAS LOST PART OF ITS LOG: the transparency log has {} entries, but an \
          earlier checkpoint had {}",
         signed.tree.size, former.tree.size
@@ -239,7 +242,8 @@ fn shorter(former: &Checkpoint, signed: &Signed) -> Failure {
     )
 }
 
-/// Keeps what contradicts the last checkpoint.
+/// Saves a checkpoint that contradicts the previous one as evidence, and returns the error to
+/// report.
 fn contradiction(
     directory: &Path,
     former: &Checkpoint,
@@ -247,7 +251,7 @@ fn contradiction(
 ) -> Result<Failure, Failure> {
     let path = directory.join(CONTRADICTION);
     replace_public(&path, signed.note.to_string().as_bytes())?;
-    let failure = Failure::unwell(format_args!(
+    let failure = Failure::needs_attention(format_args!(
         "THE LOG OF THIS CLUSTER WAS REWRITTEN: the transparency log has {} entries, and does not \
          start with the {} entries of an earlier checkpoint",
         signed.tree.size, former.tree.size

@@ -8,9 +8,9 @@ use chancery_transparency::{Checkpoint, Hash, LogKeys, Malformed, Note, TreeHead
 /// What a node is asked to prove with its checkpoint.
 #[derive(Debug, Clone, Default)]
 pub struct CheckpointQuery {
-    /// That the log begins with what it was when it had so many heads; 0: nothing.
+    /// The earlier tree size for which a consistency proof is requested; 0 for none.
     pub extends: u64,
-    /// That the log has the head at this place.
+    /// The index of the log head for which an inclusion proof is requested.
     pub head: Option<u64>,
     /// A consistency token: the nodes that are behind it catch up first.
     pub since: String,
@@ -22,7 +22,7 @@ pub struct Signed {
     pub note: Note,
     pub tree: TreeHead,
     pub origin: String,
-    /// The keys by which the nodes say that they sign.
+    /// The public keys that the nodes report as their checkpoint keys.
     pub keys: LogKeys,
     /// How many nodes have signed it.
     pub nodes: usize,
@@ -32,10 +32,11 @@ pub struct Signed {
     pub silent: Vec<String>,
 }
 
-/// The newest checkpoint of the first node that answers, signed by all that do.
+/// Fetches the newest checkpoint of the first reachable node, with the signatures of all reachable
+/// nodes.
 ///
 /// # Errors
-/// None answers, or two nodes have different pasts.
+/// No node responds, or two nodes have divergent logs.
 pub async fn signed_by_all(
     nodes: &[(String, Client)],
     wanted: CheckpointQuery,
@@ -79,7 +80,7 @@ pub async fn signed_by_all(
             Some((signed, _)) => {
                 return Err(Failure {
                     reason: "LOG_FORKED".to_owned(),
-                    ..Failure::unwell(format_args!(
+                    ..Failure::needs_attention(format_args!(
                         "the nodes disagree about the transparency log: {node} signed a different \
                          checkpoint than the nodes that were asked first. Those nodes \
                          signed:\n{}\nbut this node signed:\n{}",

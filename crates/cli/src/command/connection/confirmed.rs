@@ -1,5 +1,6 @@
-//! The settings of each connection that a profile has supplied or confirmed. A secret is never
-//! sealed to settings on a node's word alone: whoever changed the hosts would receive the secret.
+//! Remembers the connection settings that an operator has supplied or confirmed. A secret is never
+//! sealed to unconfirmed settings from a node, because an attacker who changed the hosts would
+//! receive it.
 
 use std::path::PathBuf;
 

@@ -67,7 +67,7 @@ pub struct RemoveArgs {
     /// Name of the connection
     name: String,
     #[command(flatten)]
-    order: StopWriteArgs,
+    write: StopWriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -89,7 +89,7 @@ impl ConnectionCommand {
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let begin = || args.order.stop(&args.cluster, output);
+    let begin = || args.write.stop(&args.cluster, output);
     let call = |meta| {
         client.remove_connection(v1::RemoveConnectionRequest {
             meta,

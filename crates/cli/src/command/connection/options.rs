@@ -9,7 +9,7 @@ use chancery_admin::{
 use chancery_connection::{Target, provider::Kind};
 use clap::Args;
 
-/// What stands for the setting `region` in a preset's hosts.
+/// The placeholder in a preset's hosts that the setting `region` replaces.
 const REGION: &str = "REGION";
 
 /// The description of an API.
@@ -109,7 +109,7 @@ impl ApiArgs {
         Ok(api)
     }
 
-    /// Errors quote no value, which may be a secret that was given by mistake.
+    /// Parses the `--set` options. Errors never quote a value, which may be a secret.
     fn settings(&self) -> Result<BTreeMap<String, String>, Failure> {
         let mut settings = BTreeMap::new();
         for setting in &self.settings {
@@ -139,7 +139,8 @@ impl ApiArgs {
         Ok(preset.connection)
     }
 
-    /// A host that the preset lacks gets the credential of the preset's first host.
+    /// Builds the upstreams. A host that is not in the preset receives the secret in the same way
+    /// as the preset's first host.
     fn upstreams<'a>(
         &'a self,
         mut hosts: Vec<&'a str>,

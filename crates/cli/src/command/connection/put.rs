@@ -45,7 +45,7 @@ pub struct AddArgs {
     #[command(flatten)]
     api: ApiArgs,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -62,7 +62,7 @@ pub struct RotateArgs {
     #[command(flatten)]
     sealing: SealingArgs,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -144,10 +144,10 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let spec = args.api.definition()?.spec(&args.name);
     let spec = spec.map_err(Failure::usage)?;
     let key = args.sealing.key_for(&spec, &args.cluster)?;
-    let change = Change::begin(&args.sealing, &args.order, &args.cluster).await?;
+    let change = Change::begin(&args.sealing, &args.write, &args.cluster).await?;
     let exists = change.registry.find(&args.name).is_some();
-    // A repeated command may have been applied already, and still needs its answer.
-    if exists && !args.replace && !args.order.order()?.is_repeated() {
+    // A retry with `--request-id` may have been applied already, and must still return its result.
+    if exists && !args.replace && !args.write.request()?.is_repeated() {
         return Err(
             Failure::refused(format_args!("connection `{}` already exists", args.name)).next(
                 "`chancery connection rotate` replaces its secret; add --replace to change its \
@@ -159,7 +159,7 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
         true => Vec::new(),
         false => grants::holders(&change.client, &audience(&args.name)).await,
     };
-    // Before the change, so that it is also shown for one that waits for approval.
+    // Warn before sending, so that the warning also appears if the change has to wait for approval.
     if !granted_to.is_empty() {
         output.note_always(&format!(
             "existing grants already name this connection, including those of {}",
@@ -185,7 +185,7 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A replacement keeps no setting that its options omit.
+/// Reports the settings that a replacement changes, because omitted options are not carried over.
 fn note_differences(previous: &v1::ConnectionSpec, spec: &v1::ConnectionSpec, output: Output) {
     let (previous, new) = (settings_of(previous), settings_of(spec));
     for (verb, these, others) in [("removes", &previous, &new), ("adds", &new, &previous)] {
@@ -197,7 +197,7 @@ fn note_differences(previous: &v1::ConnectionSpec, spec: &v1::ConnectionSpec, ou
 
 pub async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
     args.sealing.secret.refuse_arguments()?;
-    let change = Change::begin(&args.sealing, &args.order, &args.cluster).await?;
+    let change = Change::begin(&args.sealing, &args.write, &args.cluster).await?;
     let spec = change.registry.get(&args.name)?.spec.as_ref();
     let spec = spec.ok_or_else(|| Failure::unexpected("connection"))?;
     if !has_secret(spec) {
@@ -252,7 +252,7 @@ pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
 /// A change of one connection.
 struct Change<'a> {
     sealing: &'a SealingArgs,
-    order: &'a WriteArgs,
+    write: &'a WriteArgs,
     cluster: &'a ClusterAccess,
     client: Client,
     registry: Registry,
@@ -261,14 +261,14 @@ struct Change<'a> {
 impl<'a> Change<'a> {
     async fn begin(
         sealing: &'a SealingArgs,
-        order: &'a WriteArgs,
+        write: &'a WriteArgs,
         cluster: &'a ClusterAccess,
     ) -> Result<Self, Failure> {
         let client = cluster.client()?;
         let registry = Registry::read(&client, String::new()).await?;
         Ok(Self {
             sealing,
-            order,
+            write,
             cluster,
             client,
             registry,
@@ -301,22 +301,22 @@ impl<'a> Change<'a> {
             None => None,
         };
         let previous = self.registry.find(&spec.name).filter(|_| replaces);
-        // A request id expires, so it is drawn after the prompt.
-        let order = self.order.order()?;
+        // Request IDs expire, so this one is generated after prompting for the secret.
+        let write = self.write.request()?;
         let request = v1::PutConnectionRequest {
-            meta: order.meta(),
+            meta: write.meta(),
             spec: Some(spec.clone()),
             secret,
             replaces_revision: previous.map_or(0, |it| it.changed_revision),
         };
-        let sent = order.send(self.client.put_connection(request)).await;
+        let sent = write.send(self.client.put_connection(request)).await;
         if (sent.as_ref().err()).is_none_or(|it| it.reason == SECOND_PERSON_NEEDED) {
             if let Some(key) = &key {
                 sealing_key::remember(self.cluster, key, output);
             }
             confirmed::remember(self.cluster, spec, output);
         }
-        let committed = order.committed(sent?.committed).await?;
+        let committed = write.committed(sent?.committed).await?;
         if let (Some(other), Some(key_id)) = (previous.map(key_id_of), &key_id)
             && !other.is_empty()
             && other != key_id
@@ -328,8 +328,10 @@ impl<'a> Change<'a> {
         }
         let changed = Registry::read(&self.client, committed.consistency_token.clone()).await;
         let changed = changed.map_err(|_| {
-            Failure::unwell("the change was made, but the gateways could not be listed afterwards")
-                .next("run `chancery doctor` to check the nodes and the gateways")
+            Failure::needs_attention(
+                "the change was made, but the gateways could not be listed afterwards",
+            )
+            .next("run `chancery doctor` to check the nodes and the gateways")
         })?;
         let gateways = delivery::wait(&changed, &[&spec.name]).await;
         Ok(PutView {

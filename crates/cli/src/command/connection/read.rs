@@ -105,7 +105,7 @@ impl From<&v1::Connection> for ConnectionView {
     fn from(connection: &v1::Connection) -> Self {
         let spec = connection.spec.clone().unwrap_or_default();
         let hosts = hosts_of(&spec);
-        // Every field is named, so that a new one does not compile unless it is shown.
+        // Exhaustive destructuring makes the compiler flag a new field that is not displayed.
         let v1::ConnectionSpec {
             name,
             upstreams,

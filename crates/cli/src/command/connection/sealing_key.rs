@@ -38,8 +38,8 @@ impl SealingKeyArgs {
         }
     }
 
-    /// Refuses a key from the profile that may have been retired: neither the connection `name`
-    /// (if it is new, any connection) nor a reachable gateway has it.
+    /// Refuses the profile's sealing key if it looks retired: no reachable gateway has it, and
+    /// connection `name` (or, for a new name, any connection) does not use it.
     pub async fn require_current(
         &self,
         key: &PublicSealingKey,

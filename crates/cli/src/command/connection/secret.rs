@@ -20,7 +20,8 @@ use zeroize::Zeroizing;
 
 /// Enough for the longest secret in UTF-16.
 const MAX_INPUT_BYTES: usize = 32 << 10;
-/// Gateways overwrite the secret in responses, where a shorter one would match other text.
+/// The minimum length of a secret. Gateways redact it from responses, where a shorter one would
+/// match unrelated text.
 const MIN_SECRET_BYTES: usize = 8;
 
 /// Where a secret comes from.
@@ -159,7 +160,8 @@ fn check(secret: &str, spec: &v1::ConnectionSpec) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether the text is a line of an environment file. The padding of base64 is no value.
+/// Whether the text looks like `NAME=value`. Trailing base64 padding does not make it an
+/// assignment.
 fn is_assignment(text: &str) -> bool {
     let line = text.strip_prefix("export ").unwrap_or(text);
     line.split_once('=').is_some_and(|(name, value)| {
@@ -201,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_found_in_files_as_people_save_them() {
+    fn secret_files_may_have_surrounding_whitespace_a_bom_or_utf_16_encoding() {
         let utf16 = |bytes: fn(u16) -> [u8; 2]| {
             let units = "\u{feff}QUJDRA==\r\n".encode_utf16();
             units.flat_map(bytes).collect::<Vec<_>>()

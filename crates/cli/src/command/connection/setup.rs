@@ -20,7 +20,7 @@ use crate::{
 /// The instructions for one connection.
 #[derive(Debug, Serialize)]
 pub struct Setup {
-    /// For a provider that takes assertions.
+    /// The claims to trust, if the provider accepts assertions.
     #[serde(flatten)]
     claims: Option<Claims>,
     /// The trust policy of an IAM role.

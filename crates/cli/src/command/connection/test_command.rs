@@ -36,7 +36,7 @@ pub struct TestArgs {
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     #[command(flatten)]
-    order: ReasonArgs,
+    write: ReasonArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -67,7 +67,7 @@ pub async fn run(args: &TestArgs, output: Output) -> Result<(), Failure> {
         platform: None,
         description: describe(None, Some(&"connection test".into())),
         shares_key: true,
-        reason: args.order.reason().to_owned(),
+        reason: args.write.reason().to_owned(),
         cluster: ClusterAccess::clone(&args.cluster),
     };
     let task = async |agent: &Client| test(agent, args).await;
@@ -76,7 +76,7 @@ pub async fn run(args: &TestArgs, output: Output) -> Result<(), Failure> {
     let Some((view, error)) = views.iter().find_map(|it| Some((it, it.error.as_ref()?))) else {
         return Ok(());
     };
-    Err(Failure::unwell(format_args!(
+    Err(Failure::needs_attention(format_args!(
         "the test failed at gateway {}: {error}",
         view.gateway
     ))
@@ -108,9 +108,8 @@ async fn test(agent: &Client, args: &TestArgs) -> Result<Vec<TestView>, Failure>
         )));
     }
     if registry.gateways.is_empty() {
-        return Err(
-            Failure::unwell("no gateway is registered").next("see `chancery gateway --help`")
-        );
+        return Err(Failure::needs_attention("no gateway is registered")
+            .next("see `chancery gateway --help`"));
     }
     let identity = agent.identity();
     let identity = identity.ok_or_else(|| Failure::local("the instance has no key"))?;

@@ -218,14 +218,14 @@ impl DevGateway {
             addresses: vec![address.to_string()],
         };
         if known != Some(&gateway) {
-            let order = WriteRequest::step("chancery dev")?;
+            let write = WriteRequest::step("chancery dev")?;
             let request = v1::PutGatewayRequest {
-                meta: order.meta(),
+                meta: write.meta(),
                 name: gateway.name.clone(),
                 public_keys: vec![identity.public_key().to_vec()],
                 addresses: gateway.addresses.clone(),
             };
-            order.send(client.put_gateway(request)).await?;
+            write.send(client.put_gateway(request)).await?;
         }
         Ok((gateway, address))
     }

@@ -104,8 +104,7 @@ async fn run_cluster(args: &DevArgs, startup: &Startup) -> Result<(), Failure> {
     let output = startup.output;
     serve::harden()?;
     args.log.start()?;
-    // Before any file is made, so that a temporary directory is removed whichever signal ends the
-    // process.
+    // Handle signals before creating any file, so that a temporary directory is always removed.
     let stopped = signals::until_stopped().map_err(Failure::local)?;
     let directory = DevDirectory::of(args.dir.as_deref())?;
     if let Some(number) = args.serve_node {
@@ -228,7 +227,7 @@ fn request_node(number: u16, ports: Ports, directory: &DevDirectory) -> Result<(
             peer_listen: None,
             admin_listen: loopback(ports.admin),
         },
-        keeping: KeyStorageArgs::default(),
+        key_storage: KeyStorageArgs::default(),
     })?;
     Ok(())
 }
@@ -255,7 +254,7 @@ fn create_cluster(ports: Ports, directory: &DevDirectory) -> Result<(), Failure>
             ca: directory.path.join("ca"),
             profile: directory.profile(),
             admission: Some(bundle.clone()),
-            keeping: KeyStorageArgs::default(),
+            key_storage: KeyStorageArgs::default(),
             settings: SettingsArgs::default(),
         },
         SystemTime::now(),
@@ -297,9 +296,10 @@ async fn try_guide(
             }
         }
     }
-    // A cluster of an older release certifies nobody, and serves well without.
-    if let Ok(order) = WriteRequest::step("chancery dev") {
-        let _ = certify_nodes(&client, &directory.join("ca"), false, &order).await;
+    // Errors are ignored: a cluster of an older release cannot issue certificates, but is still
+    // usable.
+    if let Ok(write) = WriteRequest::step("chancery dev") {
+        let _ = certify_nodes(&client, &directory.join("ca"), false, &write).await;
     }
     let gateway = gateway.start(&client, startup).await?.map(|address| {
         format!(

@@ -11,7 +11,7 @@ use chancery_admission::{Admission, NodeKeys};
 use super::directory::DevDirectory;
 use crate::{
     command::{
-        node::{load_root, renew::ENOUGH},
+        node::{load_root, renew::RENEW_WITHIN},
         workload_root::{certify_nodes, is_due},
     },
     output::Output,
@@ -49,7 +49,7 @@ fn renew_servers(ca: &Path, nodes: &[PathBuf]) -> Result<(), Failure> {
         };
         let chain = &bundle.server_certificate_chain;
         if let Some(chain) =
-            root.renew_chain(chain, &bundle.name, &bundle.api_address, ENOUGH, now)?
+            root.renew_chain(chain, &bundle.name, &bundle.api_address, RENEW_WITHIN, now)?
         {
             let renewed = bundle.with_chain(chain, now)?;
             renewed.install(node, &NodeKeys::load(node)?, now)?;

@@ -10,7 +10,7 @@ const CACHE_CONTROL: &str = "public, max-age=60";
 /// How long a bucket may take for one document, including retries.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a web server serves at the issuer URL.
+/// The directory or bucket that is served at the issuer URL.
 #[derive(Debug, Clone)]
 pub enum Destination {
     Directory(PathBuf),

@@ -12,7 +12,7 @@ use v1::issuer::State;
 /// The paths below the issuer URL. Nodes serve their own documents at the same ones.
 pub const DISCOVERY_PATH: &str = ".well-known/openid-configuration";
 pub const JWKS_PATH: &str = ".well-known/jwks.json";
-/// As many keys as AWS reads.
+/// The most keys that AWS reads from a JWKS.
 const MAX_KEYS: usize = 100;
 
 /// What to do about an issuer URL that [`is_private`].
@@ -29,7 +29,7 @@ pub async fn settings(client: &Client) -> Result<v1::Settings, Failure> {
         .ok_or_else(|| Failure::unexpected("settings"))
 }
 
-/// What the documents are made from.
+/// The issuer URL and signing keys from which the discovery document and the JWKS are built.
 #[derive(Debug, PartialEq)]
 pub struct Issuer {
     pub url: String,
@@ -52,7 +52,8 @@ impl Issuer {
         format!("{}/{path}", self.url.trim_end_matches('/'))
     }
 
-    /// Has the members that IAM requires of an OpenID Connect provider.
+    /// Builds the discovery document, with the fields that AWS IAM requires of an OpenID Connect
+    /// provider.
     pub fn discovery_document(&self) -> String {
         let document = json!({
             "issuer": self.url,

@@ -139,7 +139,7 @@ async fn watch(client: &Client, destination: &Destination, output: Output) -> Re
                 if problem != Some(failure.kind) {
                     output.note_always(&format!("cannot publish, retrying: {}", failure.message));
                 }
-                // One of the two documents may have been replaced.
+                // The failed attempt may have replaced one document, so publish both again.
                 (published, problem) = (None, Some(failure.kind));
             }
         }

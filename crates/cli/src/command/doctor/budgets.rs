@@ -8,7 +8,7 @@ use chancery_client::{Client, v1};
 
 use super::finding::Finding;
 
-/// How many budgets are named.
+/// The most exhausted budgets that the report lists by name.
 const MAX_NAMED: usize = 10;
 
 /// A limit of 0 is deliberate, and is not reported.

@@ -60,7 +60,7 @@ pub(super) async fn check(client: &Client, published: Option<&Destination>) -> O
     }
 }
 
-/// The most serious difference.
+/// Compares the published documents with the cluster's keys, and returns the most serious problem.
 fn compare(issuer: &Issuer, metadata: &str, jwks: &str) -> Option<Finding> {
     let fault = |what: &str| Some(Finding::fault(None, what, PUBLISH));
     let is_right =

@@ -12,12 +12,13 @@ use v1::node::Standing;
 
 use super::{finding::Finding, providers};
 
-/// Clocks further apart than this end a node's service at 2 s.
+/// The clock skew that causes a warning. At 2 s, a node stops serving.
 const CLOCK_WARNING_MS: u64 = 500;
 const CLOCK_FAULT_MS: u64 = 2_000;
-/// A leader hears from its peers several times a second.
+/// How long a peer may be silent before that is reported. A leader normally hears from it several
+/// times a second.
 const SILENT_MS: u64 = 5_000;
-/// Log entries that a node may lack while it catches up.
+/// How many log entries a node may lag before that is reported.
 const FAR_BEHIND: u64 = 10_000;
 const DAY_S: f64 = 86_400.0;
 const MIB: f64 = 1_048_576.0;
@@ -26,14 +27,14 @@ pub const RENEW_EXPIRED: &str = "check this machine's clock; if the time is corr
     `chancery node renew BUNDLE` with the node's previous join bundle, and install the new bundle \
     with `chancery join`";
 
-/// What a node said of itself.
+/// The status and metrics that one node reported.
 pub struct NodeReport {
     pub endpoint: String,
     pub status: Option<v1::StatusResponse>,
     pub metrics: Metrics,
     pub providers: Vec<v1::PlatformStatus>,
     pub error: String,
-    /// Why the node, which answers, refuses the operator.
+    /// The error, if the node is reachable but refuses the operator.
     pub refused: Option<Failure>,
 }
 
@@ -73,7 +74,8 @@ impl NodeReport {
         }
     }
 
-    /// Whether the TLS handshake failed for that reason, which only the error's text says.
+    /// Whether the TLS handshake failed because the node's certificate has expired. Only the error
+    /// text shows that.
     pub fn has_expired_certificate(&self) -> bool {
         self.error.contains("certificate expired")
     }
@@ -86,7 +88,7 @@ impl NodeReport {
     }
 }
 
-/// What the connection or the node said, without advice for whoever changes something.
+/// The underlying error message, without the retry advice that is meant for writes.
 fn why(error: &Error) -> String {
     match error {
         Error::Unavailable { last, .. } | Error::Unknown { last } => last.clone(),
@@ -94,7 +96,7 @@ fn why(error: &Error) -> String {
     }
 }
 
-/// All that is wrong.
+/// Runs all checks on the nodes' reports, and returns the problems found.
 pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for node in nodes {
@@ -113,12 +115,12 @@ pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
         by_status(node.name(), status, &mut findings);
         by_metrics(node.name(), &node.metrics, &mut findings);
         findings.extend(super::slow_disks::finding(node, nodes));
-        by_keepers(node, status, &mut findings);
+        check_persistent_key(node, status, &mut findings);
         let listed = node.providers.iter().cloned();
         findings.extend(listed.filter_map(|it| providers::finding(node.name(), it)));
     }
     let answered = nodes.iter().filter_map(|node| node.status.as_ref());
-    together(&answered.collect::<Vec<_>>(), &mut findings);
+    check_cluster(&answered.collect::<Vec<_>>(), &mut findings);
     findings
 }
 
@@ -140,23 +142,24 @@ fn by_status(name: &str, status: &v1::StatusResponse, findings: &mut Vec<Finding
             "free up space on the node's disk, or use a faster disk",
         ));
     }
-    let seconds = |span: &Option<_>| {
-        let span: Option<Duration> = span.and_then(|span| Duration::try_from(span).ok());
-        span.unwrap_or_default().as_secs()
+    let seconds = |duration: &Option<_>| {
+        let duration: Option<Duration> =
+            duration.and_then(|duration| Duration::try_from(duration).ok());
+        duration.unwrap_or_default().as_secs()
     };
     let (reach, keep) = (
         seconds(&status.records_reach),
         seconds(&status.records_keep),
     );
-    // It is told early: what has been deleted does not come back.
+    // Warn early, because deleted issuance records cannot be recovered.
     if reach != 0 && reach < keep {
         findings.push(Finding::warning(
             name,
             format!(
                 "at the last hour's mint rate, the issuance log will cover only {} instead of \
                  the configured {}",
-                span(reach),
-                span(keep)
+                duration(reach),
+                duration(keep)
             ),
             "raise `records.keep_bytes` in the node's `node.toml`, or run `chancery records \
              archive` before records are deleted",
@@ -181,8 +184,8 @@ fn by_status(name: &str, status: &v1::StatusResponse, findings: &mut Vec<Finding
     }
 }
 
-/// In the unit in which people think of it.
-fn span(seconds: u64) -> String {
+/// Formats seconds as minutes, hours or days.
+fn duration(seconds: u64) -> String {
     match seconds {
         0..7_200 => format!("{} minutes", seconds / 60),
         7_200..172_800 => format!("{} hours", seconds / 3_600),
@@ -242,7 +245,8 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
         );
         let next = "free up disk space; the node reserves the last free space for suspensions and \
              revocations";
-        // The node keeps the last 256 MiB, or an eighth of a small disk, for stops.
+        // A node reserves the last 256 MiB, or an eighth of a small disk, for suspensions and
+        // revocations.
         let kept = (256.0 * MIB).min(total / 8.0);
         if free < 2.0 * kept {
             findings.push(Finding::fault(name, what, next));
@@ -284,9 +288,13 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Whether a restart would lose the key by which the node signs for verifiers that read the key set
-/// seldom.
-fn by_keepers(node: &NodeReport, status: &v1::StatusResponse, findings: &mut Vec<Finding>) {
+/// Reports a node that would lose its persistent signing key in a restart. Verifiers that rarely
+/// refresh the JWKS depend on that key.
+fn check_persistent_key(
+    node: &NodeReport,
+    status: &v1::StatusResponse,
+    findings: &mut Vec<Finding>,
+) {
     let minting = (status.nodes.iter())
         .filter(|it| matches!(it.standing(), Standing::Voter | Standing::Learner))
         .filter(|it| !it.check_only);
@@ -301,8 +309,8 @@ fn by_keepers(node: &NodeReport, status: &v1::StatusResponse, findings: &mut Vec
     }
 }
 
-/// What shows only when nodes are compared, or when the leader is asked about the others.
-fn together(answers: &[&v1::StatusResponse], findings: &mut Vec<Finding>) {
+/// Runs the cluster-wide checks, which compare nodes or use the leader's view of them.
+fn check_cluster(answers: &[&v1::StatusResponse], findings: &mut Vec<Finding>) {
     let builds: BTreeSet<&str> = answers.iter().map(|it| it.version.as_str()).collect();
     if builds.len() > 1 {
         let builds: Vec<_> = builds.into_iter().collect();

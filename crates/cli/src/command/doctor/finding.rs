@@ -6,9 +6,9 @@ use serde::Serialize;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Now: callers notice it, or the next failure stops the cluster.
+    /// Act now: callers are affected, or one more failure would stop the cluster.
     Fault,
-    /// In working hours.
+    /// Can wait until working hours.
     Warning,
 }
 

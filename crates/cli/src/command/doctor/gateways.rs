@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_problem_is_urgent_if_agents_notice_it() {
+    fn a_gateway_problem_is_a_fault_if_it_affects_agents_and_otherwise_a_warning() {
         let healthy = Some((true, "k1", 0));
         assert_eq!(severities(0, &[]), []);
         assert_eq!(severities(1, &[healthy]), []);

@@ -77,7 +77,7 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
     if (nodes.iter()).any(|node| node.status.is_some() && !is_other(node)) {
         nodes.retain(|node| !is_other(node));
     }
-    // The nodes are well: it is the operator's own key or profile.
+    // A refusal indicates a problem with the operator's key or profile, not with the nodes.
     if let Some(refused) = nodes.iter_mut().find_map(|node| node.refused.take()) {
         return Err(refused);
     }
@@ -120,7 +120,7 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
     }
     let urgent = findings.iter().filter(|it| it.severity == Severity::Fault);
     let urgent = urgent.count();
-    Err(Failure::unwell(format_args!(
+    Err(Failure::needs_attention(format_args!(
         "{urgent} urgent and {} non-urgent problems",
         findings.len() - urgent
     )))

@@ -4,7 +4,7 @@ use chancery_client::v1::{StatusResponse, node::Standing};
 
 use super::{examination::NodeReport, finding::Finding};
 
-/// Writes to the Raft log that take longer on average make changes slow.
+/// The mean Raft log sync time, in seconds, above which a disk is reported as slow.
 const SLOW_SYNC_S: f64 = 0.05;
 
 pub(super) fn finding(node: &NodeReport, all: &[NodeReport]) -> Option<Finding> {

@@ -11,7 +11,7 @@ const WELL: &str = "chancery_server_certificate_remaining_seconds 7000000\n\
     chancery_log_sync_seconds_sum 2\nchancery_log_sync_seconds_count 1000\n\
     chancery_sealing_key_keepers 2\nchancery_settings_broken 0\n";
 
-/// Three nodes that are well, of which the first leads.
+/// Reports of three healthy nodes, of which the first is the leader.
 fn cluster() -> Vec<NodeReport> {
     let node = |number: u64| Node {
         number,
@@ -45,7 +45,8 @@ fn cluster() -> Vec<NodeReport> {
     [1, 2, 3].map(examined).into()
 }
 
-/// The only finding after a change of the second node, and of what the leader says of it.
+/// Applies `change` to the second node's report and to the leader's view of it, and returns the
+/// single resulting finding.
 fn found(change: impl FnOnce(&mut NodeReport, &mut Node)) -> Finding {
     let mut nodes = cluster();
     let [leader, second, _] = nodes.as_mut_slice() else {
@@ -63,7 +64,7 @@ fn with(line: &str) -> Metrics {
 }
 
 #[test]
-fn nothing_is_found_in_a_cluster_that_is_well() {
+fn a_healthy_cluster_has_no_findings() {
     assert_eq!(examine(&cluster()), []);
 }
 
@@ -172,7 +173,7 @@ fn a_transfer_is_advised_only_from_a_slow_leader_to_a_fast_majority() {
 }
 
 #[test]
-fn a_disk_that_was_mended_is_not_held_against_its_node() {
+fn a_disk_that_is_no_longer_slow_is_not_reported() {
     let mut nodes = cluster();
     nodes[1].metrics =
         with("chancery_log_sync_seconds_sum 90\nchancery_log_sync_recent_seconds 0.001");
@@ -193,7 +194,7 @@ fn a_follower_with_a_read_lease_shows_that_there_is_a_leader() {
 }
 
 #[test]
-fn an_expired_certificate_is_to_be_renewed() {
+fn the_remedy_for_an_expired_certificate_is_node_renew() {
     let finding = found(|node, _| {
         node.status = None;
         node.error =

@@ -41,7 +41,7 @@ pub struct AddArgs {
     #[arg(long = "address", value_name = "HOST:PORT", required = true)]
     addresses: Vec<String>,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -61,7 +61,7 @@ pub struct RemoveArgs {
     /// Name of the gateway
     name: String,
     #[command(flatten)]
-    order: StopWriteArgs,
+    write: StopWriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -101,17 +101,17 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     for address in &args.addresses {
         check_address(address).map_err(Failure::usage)?;
     }
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let public_keys = args.public_keys.iter().map(|file| public_key(file));
     let request = v1::PutGatewayRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         name: args.name.clone(),
         public_keys: public_keys.collect::<Result<_, _>>()?,
         addresses: args.addresses.clone(),
     };
     let client = args.cluster.client()?;
     let gateways = Registry::read(&client, String::new()).await?.gateways;
-    // Before the change, so that it is also shown for one that waits for approval.
+    // Warn before sending, so that the warning also appears if the change has to wait for approval.
     if let Some(known) = gateways.iter().find(|it| it.name == args.name) {
         let keys = request.public_keys.iter();
         let keys: Vec<_> = keys
@@ -129,8 +129,8 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
             }
         }
     }
-    let added = order.send(client.put_gateway(request)).await?;
-    let committed = order.committed(added.committed).await?;
+    let added = write.send(client.put_gateway(request)).await?;
+    let committed = write.committed(added.committed).await?;
     output.committed(&args.name, committed)?;
     output
         .note("\nnext: on the gateway's machine, run `chancery gateway run DIR --listen IP:PORT`");
@@ -155,7 +155,7 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 
 pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let begin = || args.order.stop(&args.cluster, output);
+    let begin = || args.write.stop(&args.cluster, output);
     let call = |meta| {
         client.remove_gateway(v1::RemoveGatewayRequest {
             meta,

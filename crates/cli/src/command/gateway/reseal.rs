@@ -75,9 +75,9 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
             else {
                 return Ok(None);
             };
-            let order = args.reason.order()?;
-            request.meta = order.meta();
-            let put = order.send(admin.put_connection(request)).await?;
+            let write = args.reason.request()?;
+            request.meta = write.meta();
+            let put = write.send(admin.put_connection(request)).await?;
             Ok::<_, Failure>(put.committed)
         };
         let (result, detail) = match resealed.await {
@@ -103,7 +103,8 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
         sealing_key::remember(&args.cluster, &target, output);
     }
 
-    // Before the registry, so that a change that is approved meanwhile is seen in one of the two.
+    // Read pending changes before the registry, so that one that is approved in between is not
+    // missed.
     let is_pending = has_pending_changes(&admin).await?;
     let registry = Registry::read(&admin, last_change).await?;
     let (done, left): (Vec<_>, Vec<_>) = registry
@@ -127,7 +128,7 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
         return Err(failure.next(next));
     }
     if let Some(other) = left.first() {
-        return Err(Failure::unwell(format_args!(
+        return Err(Failure::needs_attention(format_args!(
             "connection `{}` changed meanwhile, and is sealed to another key",
             name_of(other)
         ))
@@ -159,7 +160,8 @@ async fn has_pending_changes(admin: &Client) -> Result<bool, Failure> {
     Ok((listed.commands.iter()).any(|it| it.command == "PUT_CONNECTION"))
 }
 
-/// Refuses a key that would interrupt a gateway, or that nobody is known to have.
+/// Refuses a new sealing key that a reachable gateway lacks, or whose private key is not known to
+/// exist.
 async fn check_target(
     admin: &Client,
     keys: &[SealingKey],

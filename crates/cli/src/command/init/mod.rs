@@ -60,7 +60,7 @@ pub struct InitArgs {
     pub admission: Option<PathBuf>,
     /// For the keys of both roots
     #[command(flatten)]
-    pub keeping: KeyStorageArgs,
+    pub key_storage: KeyStorageArgs,
     #[command(flatten)]
     pub settings: SettingsArgs,
 }
@@ -98,7 +98,8 @@ pub struct SettingsArgs {
     records_when_behind: Option<String>,
 }
 
-/// Clients compare the issuer octet for octet, and leave out a slash at its end.
+/// Refuses an issuer URL with a trailing slash, which many clients strip before comparing it
+/// exactly.
 pub fn check_issuer(url: &str) -> Result<(), Failure> {
     if url.ends_with('/') {
         return Err(
@@ -115,11 +116,11 @@ impl SettingsArgs {
     fn settings(&self, trust_domain: &str, issuer_url: &str) -> Result<BootstrapSettings, Failure> {
         check_issuer(issuer_url)?;
         let mut settings = BootstrapSettings::new(trust_domain, issuer_url)?;
-        if let Some(span) = self.freshness {
-            settings.freshness_ms = span.milliseconds("--freshness")?;
+        if let Some(duration) = self.freshness {
+            settings.freshness_ms = duration.milliseconds("--freshness")?;
         }
-        if let Some(span) = self.verifier_max_age {
-            let milliseconds = span.milliseconds("--verifier-max-age")?;
+        if let Some(duration) = self.verifier_max_age {
+            let milliseconds = duration.milliseconds("--verifier-max-age")?;
             (settings.v_default_ms, settings.v_max_ms) = (milliseconds, milliseconds);
         }
         for (given, flag, seconds) in [
@@ -133,8 +134,8 @@ impl SettingsArgs {
             ),
             (self.leeway, "--leeway", &mut settings.leeway_s),
         ] {
-            if let Some(span) = given {
-                *seconds = span.whole_seconds(flag)?;
+            if let Some(duration) = given {
+                *seconds = duration.whole_seconds(flag)?;
             }
         }
         if let Some(what) = &self.records_when_behind {
@@ -233,7 +234,7 @@ fn generate_root(
     let trust_domain = settings.checked()?.trust_domain;
     Ok(NewRoot::generate(
         &trust_domain,
-        &args.keeping.keeping()?,
+        &args.key_storage.storage()?,
         now,
     )?)
 }
@@ -251,7 +252,7 @@ fn store_cluster(
     let root = &new.root;
     let operator = Identity::generate().map_err(Failure::local)?;
     let admission = Admission {
-        lineage: draw_lineage(1)?,
+        lineage: random_cluster_id(1)?,
         trust_domain,
         node: NodeNumber(1),
         name: request.name().clone(),
@@ -299,17 +300,17 @@ fn must_be_free(path: &Path) -> Result<(), Failure> {
     )
 }
 
-/// A lineage that follows another. The generation counts seconds, so that of two that follow the same
-/// one the later is newer: verifiers go on with no older one.
-pub fn next_lineage(former: u64) -> Result<Lineage, Failure> {
+/// Generates the cluster ID for a restore. Its generation is a timestamp, so the later of two
+/// restores from one cluster is newer; verifiers never switch to an older ID.
+pub fn next_cluster_id(former: u64) -> Result<Lineage, Failure> {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
-    draw_lineage(now.as_secs().max(former.saturating_add(1)))
+    random_cluster_id(now.as_secs().max(former.saturating_add(1)))
 }
 
-/// A lineage that no other cluster has.
-fn draw_lineage(generation: u64) -> Result<Lineage, Failure> {
+/// Generates a random cluster ID with this generation.
+fn random_cluster_id(generation: u64) -> Result<Lineage, Failure> {
     let mut random = [0; 8];
     getrandom::fill(&mut random).map_err(|error| {
         Failure::local(format_args!(

@@ -25,7 +25,8 @@ use crate::{
     shell::shell_word,
 };
 
-/// The options that `chancery node request` has already taken for a node that joins with a bundle.
+/// The options that apply only with a join token. With a join bundle, `chancery node request` takes
+/// them.
 const TOKEN_OPTIONS: [&str; 6] = [
     "token",
     "api_listen",
@@ -55,7 +56,7 @@ pub struct JoinArgs {
     #[command(flatten)]
     listen: ListenArgs,
     #[command(flatten)]
-    keeping: KeyStorageArgs,
+    key_storage: KeyStorageArgs,
 }
 
 #[derive(Serialize)]

@@ -47,7 +47,7 @@ pub async fn join(
         api: token.api_address.clone(),
         peer: token.peer_address.clone(),
         listen: args.listen.clone(),
-        keeping: args.keeping.clone(),
+        key_storage: args.key_storage.clone(),
     })?;
     let message = token.request_message(&node.request)?;
     let (api, peer) = listen_addresses(args, &node)?;

@@ -92,8 +92,8 @@ impl NodeAdmin for NodeCommands<'_> {
                 .map(|name| option("san", name.to_string())),
         );
         let draft = arguments::<AdmissionArgs>(options)?.draft(self.cluster)?;
-        let order = WriteRequest::step("its pod is waiting")?;
-        let added = add::admit(client, &order, &draft.request, false).await?;
+        let write = WriteRequest::step("its pod is waiting")?;
+        let added = add::admit(client, &write, &draft.request, false).await?;
         let number = added.number;
         on_commit(added.committed.clone());
         draft.write(client, added, false).await?;
@@ -104,8 +104,8 @@ impl NodeAdmin for NodeCommands<'_> {
         if self.args.ca.join(WORKLOAD_ROOT_KEY_FILE).exists()
             && is_due(client, &self.args.ca).await?
         {
-            let order = WriteRequest::step("scheduled renewal")?;
-            certify_nodes(client, &self.args.ca, false, &order).await?;
+            let write = WriteRequest::step("scheduled renewal")?;
+            certify_nodes(client, &self.args.ca, false, &write).await?;
         }
         Ok(())
     }

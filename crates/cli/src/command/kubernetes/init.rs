@@ -41,7 +41,7 @@ pub struct InitArgs {
     #[command(flatten)]
     names: NamesArgs,
     #[command(flatten)]
-    keeping: KeyStorageArgs,
+    key_storage: KeyStorageArgs,
     #[command(flatten)]
     settings: SettingsArgs,
 }
@@ -59,7 +59,7 @@ pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
             ca: first.ca,
             profile: first.profile,
             admission: Some(first.bundle),
-            keeping: args.keeping.clone(),
+            key_storage: args.key_storage.clone(),
             settings: args.settings.clone(),
         };
         init::create_cluster(&init, SystemTime::now())

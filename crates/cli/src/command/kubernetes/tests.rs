@@ -39,7 +39,7 @@ fn reported_by(name: &str, namespace: &str, message: &str) -> Result<Request, St
 }
 
 #[test]
-fn a_request_counts_only_for_its_own_pod() {
+fn a_join_request_is_valid_only_for_the_pod_that_created_it() {
     let directory = tempfile::tempdir().unwrap();
     let message = report(directory.path());
     // Kubernetes truncates a termination message at 4096 bytes.

@@ -17,7 +17,7 @@ const FILE: &str = "login.json";
 pub struct ClientSettings {
     issuer: String,
     client_id: String,
-    /// 0: any free port.
+    /// The redirect listener's port; 0 means any free port.
     pub port: u16,
     pub secret: Option<ClientSecret>,
 }
@@ -67,7 +67,7 @@ impl ClientSettings {
 }
 
 fn secret_in(file: &Path) -> Result<ClientSecret, Failure> {
-    // The argument is not repeated, because it may be the secret itself.
+    // The error does not quote the argument, which may be the secret itself.
     if !file.exists() {
         return Err(
             Failure::usage("the file given with --client-secret-file does not exist")

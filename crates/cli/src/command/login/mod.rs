@@ -80,7 +80,7 @@ struct SignInView {
     operator: String,
     roles: Vec<&'static str>,
     role_names: Vec<&'static str>,
-    /// The only owners whose agents the operator manages; empty: all.
+    /// The owners whose agents the operator may manage; empty means all owners.
     owners: Vec<String>,
     expires_at: Option<String>,
 }
@@ -132,14 +132,14 @@ pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
         }
     };
     let advice = no_rule_advice(&provider::claims(&token)?);
-    let order = WriteRequest::step("")?;
-    let lasts = args.lasts.map(|span| span.0.try_into());
+    let write = WriteRequest::step("")?;
+    let lasts = args.lasts.map(|duration| duration.0.try_into());
     let request = v1::SignInRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         token,
         lasts: lasts.transpose().map_err(Failure::usage)?,
     };
-    let signed_in = order.send(client.sign_in(request)).await;
+    let signed_in = write.send(client.sign_in(request)).await;
     let signed_in = signed_in.map_err(|failure| match &*failure.reason {
         "PLATFORM_NO_RULE" => failure.next(advice),
         _ => failure,
@@ -179,7 +179,7 @@ fn no_rule_advice(claims: &Value) -> String {
     )
 }
 
-/// Where to sign in.
+/// Selects the identity provider to sign in with.
 async fn place(client: &Client, named: Option<&str>) -> Result<v1::SignInPlace, Failure> {
     let listed = client.list_sign_ins(v1::ListSignInsRequest {}).await?;
     let names: Vec<_> = listed
@@ -219,12 +219,12 @@ async fn place(client: &Client, named: Option<&str>) -> Result<v1::SignInPlace, 
 pub async fn logout(args: &LogoutArgs, output: Output) -> Result<(), Failure> {
     let directory = session::directory(&args.cluster)?;
     let client = args.cluster.client()?;
-    let order = WriteRequest::step("")?;
-    let request = v1::SignOutRequest { meta: order.meta() };
-    let signed_out = order.send(client.sign_out(request)).await;
+    let write = WriteRequest::step("")?;
+    let request = v1::SignOutRequest { meta: write.meta() };
+    let signed_out = write.send(client.sign_out(request)).await;
     match signed_out {
         Ok(signed_out) => {
-            // The key does not count any more, so there is nobody to ask how far that is enforced.
+            // The session's key is no longer valid, so this command cannot wait for enforcement.
             let committed = CommittedView::of(signed_out.committed)?;
             session::forget(&directory)?;
             output.record(&SignOutView { committed }, &COMMITTED)

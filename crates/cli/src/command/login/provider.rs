@@ -52,7 +52,7 @@ type OidcClient = oauth2::Client<
     BasicRevocationErrorResponse,
 >;
 
-/// What its metadata say (OpenID Connect Discovery 1.0 §3, RFC 8628 §4).
+/// The identity provider's metadata (OpenID Connect Discovery 1.0 §3, RFC 8628 §4).
 #[derive(Debug, Deserialize)]
 struct Metadata {
     issuer: String,
@@ -79,7 +79,7 @@ impl Metadata {
     }
 }
 
-/// The sign-in service, and what it is asked for.
+/// An OIDC provider, and the parameters of the authorization request.
 pub struct Provider {
     fetcher: Fetcher,
     metadata: Metadata,
@@ -123,7 +123,8 @@ impl Provider {
             )));
         }
         let known = &metadata.scopes_supported;
-        // A service that does not say which it knows has these, by the standard.
+        // If the provider lists no supported scopes, assume the standard ones, which exclude
+        // `groups`.
         let is_known = |scope: &&str| {
             known.iter().any(|it| it == scope) || known.is_empty() && *scope != "groups"
         };
@@ -244,7 +245,8 @@ impl Provider {
         self.id_token(tokens.map_err(|error| refused(&error, self.secret.as_ref()))?)
     }
 
-    /// The ID token, if it is for this machine's key. The cluster checks it, too, and says less.
+    /// Returns the ID token if its nonce matches this session's key. The cluster checks that too,
+    /// but gives a less helpful error.
     fn id_token(&self, tokens: Tokens) -> Result<String, Failure> {
         let token = tokens.extra_fields().id_token.clone();
         let token = token.ok_or_else(|| {
@@ -287,7 +289,7 @@ pub fn claims(token: &str) -> Result<Value, Failure> {
     decode("payload", token.split('.').nth(1).unwrap_or_default())
 }
 
-/// Says in either format what a person has to do.
+/// Prints an instruction for the user, even if the output format is JSON.
 pub fn tell(output: Output, text: &str) {
     match output.is_json() {
         true => output.note_always(text),

@@ -20,7 +20,7 @@ use super::provider::tell;
 use crate::{command::console::OpeningPage, output::Output};
 
 /// How long a person may take to sign in.
-const PATIENCE: Duration = Duration::from_secs(10 * 60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const LAST_PAGE: Duration = Duration::from_secs(1);
 /// The port of a pasted redirect unless one is given. Nothing is expected to listen there.
 const UNUSED_PORT: u16 = 47411;
@@ -35,14 +35,14 @@ pub struct Redirect {
 /// The authorization code, or the provider's error.
 type Answer = Result<String, String>;
 
-/// What an answer has to name.
+/// The `state` and issuer that an authorization response must match.
 struct Expected {
     state: String,
     issuer: String,
 }
 
 impl Redirect {
-    /// `port` 0: any that is free.
+    /// Listens for the redirect on a loopback port; 0 means any free port.
     pub async fn listen(port: u16) -> Result<Self, Failure> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
         let listener = listener.map_err(|error| {
@@ -151,9 +151,9 @@ async fn received_answer(listener: TcpListener, expected: Expected) -> Result<An
         let _ = stopped.await;
     });
     let serving = tokio::spawn(serving.into_future());
-    let answer = timeout(PATIENCE, answered.recv()).await;
+    let answer = timeout(WAIT_TIMEOUT, answered.recv()).await;
     drop(stop);
-    // The browser still gets its page.
+    // Give the server time to finish sending the result page to the browser.
     let _ = timeout(LAST_PAGE, serving).await;
     let answer = answer.map_err(|_| {
         Failure::refused("the sign-in was not completed within 10 minutes")
@@ -179,7 +179,7 @@ async fn come_back(
         }
         Err(_) => "You are not signed in. See the terminal for the reason.",
     };
-    // Only the first answer counts.
+    // Only the first authorization response is used.
     let _ = answers.try_send(answer);
     (StatusCode::OK, said)
 }
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pasted_address_must_answer_this_request() {
+    fn a_pasted_redirect_url_must_match_the_authorization_request() {
         let expected = Expected {
             state: "s".to_owned(),
             issuer: "own".to_owned(),

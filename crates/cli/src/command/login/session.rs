@@ -19,7 +19,7 @@ use crate::output::Output;
 const KEY_FILE: &str = "login.key";
 const ROOT_FILE: &str = "root.pem";
 
-/// The profile's directory. It has no key but that of a sign-in.
+/// The profile directory for the session. It must not contain a key other than an SSO session's.
 pub fn directory(cluster: &ClusterAccess) -> Result<PathBuf, Failure> {
     let directory = cluster.profile_to_make().ok_or_else(|| {
         Failure::usage("cannot find a home directory in which to save the profile")
@@ -42,7 +42,7 @@ pub fn directory(cluster: &ClusterAccess) -> Result<PathBuf, Failure> {
     }
 }
 
-/// A key that was made for a sign-in, as it is kept.
+/// The PEM private key and certificate of an SSO session.
 pub struct KeyFiles {
     private_key: Zeroizing<String>,
     certificate: String,
@@ -56,7 +56,7 @@ impl KeyFiles {
         }
     }
 
-    /// Keeps the key once it has signed in, and where the cluster is.
+    /// Saves the session's key and the cluster's endpoints after a successful sign-in.
     pub fn keep(&self, directory: &Path, endpoints: &[String], root: &str) -> Result<(), Failure> {
         create_private_directory(directory)?;
         let key = directory.join(KEY_FILE);
@@ -68,7 +68,7 @@ impl KeyFiles {
     }
 }
 
-/// Pins the profile to the cluster that committed the sign-in, and says so if it was another's.
+/// Pins the profile to the cluster that committed the sign-in, and reports if that changes the pin.
 pub fn pin(
     directory: &Path,
     committed: Option<&v1::Committed>,
@@ -87,7 +87,7 @@ pub fn pin(
     write_pin(directory, &ClusterPin::new(cluster))
 }
 
-/// Removes the key of a sign-in that has ended, and keeps where the cluster is.
+/// Deletes the session's key, and keeps the profile's endpoints for the next sign-in.
 pub fn forget(directory: &Path) -> Result<(), Failure> {
     let profile = Profile::read(directory).map_err(Failure::local)?;
     write_profile(directory, &profile.endpoints, None)?;

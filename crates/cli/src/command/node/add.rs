@@ -29,7 +29,7 @@ pub struct AddArgs {
     #[arg(long)]
     check_only: bool,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -62,14 +62,14 @@ pub async fn run(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let draft = args.admission.draft(&args.cluster)?;
     draft.check_path()?;
     let client = args.cluster.client()?;
-    let order = args.order.order()?;
+    let write = args.write.request()?;
 
     let request = &draft.request;
     let known = status(&client)
         .await
         .map_or_else(|_| Vec::new(), |it| it.nodes);
     note_shared_address(&known, request.peer_address(), output);
-    let added = admit(&client, &order, request, args.check_only).await?;
+    let added = admit(&client, &write, request, args.check_only).await?;
     let (number, committed) = (added.number, added.committed.clone());
     draft
         .write(&client, added, false)
@@ -118,26 +118,26 @@ pub(super) fn note_shared_address(nodes: &[v1::Node], peer_address: &str, output
 
 pub async fn admit(
     client: &Client,
-    order: &WriteRequest,
+    write: &WriteRequest,
     request: &NodeRequest,
     check_only: bool,
 ) -> Result<v1::AddNodeResponse, Failure> {
     let message = v1::AddNodeRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         name: request.name().to_string(),
         api_address: request.api_address().to_owned(),
         peer_address: request.peer_address().to_owned(),
         peer_public_key: request.peer_key().spki().to_vec(),
         check_only,
     };
-    order.send(client.add_node(message)).await
+    write.send(client.add_node(message)).await
 }
 
 pub(super) async fn status(client: &Client) -> Result<v1::StatusResponse, chancery_client::Error> {
     client.status(v1::StatusRequest::default()).await
 }
 
-/// Whether others talk to the node.
+/// Whether the node is a voter or a learner.
 pub fn is_member(node: &v1::Node) -> bool {
     use v1::node::Standing;
     matches!(node.standing(), Standing::Voter | Standing::Learner)
@@ -151,8 +151,8 @@ pub(super) fn as_of(consistency_token: Option<&String>) -> Result<Revision, Fail
         .ok_or_else(|| Failure::unexpected("consistency token"))
 }
 
-/// The failure when the node was admitted but its file was not written: the same command
-/// writes the file.
+/// The error for a node that was added, but whose join bundle was not written. Repeating the
+/// command writes it.
 pub(super) fn not_written(failure: Failure) -> Failure {
     Failure {
         kind: Kind::Unknown,

@@ -35,7 +35,7 @@ pub struct AdmissionArgs {
     admission: Option<PathBuf>,
 }
 
-/// An admission that is complete except for the cluster's answer.
+/// The parts of a join bundle that can be prepared before the cluster is called.
 pub struct Draft {
     pub request: NodeRequest,
     pub path: PathBuf,
@@ -97,16 +97,15 @@ pub fn check_root(root: &Root, ca: &Path, trusted: &Path) -> Result<(), Failure>
 }
 
 impl Draft {
-    /// Checks that the path of the admission file is free, or has the admission of this same
-    /// node from an earlier run of the command.
+    /// Checks that the join bundle's path is free, or holds this node's bundle from an earlier run.
     pub fn check_path(&self) -> Result<(), Failure> {
         self.existing().map(drop)
     }
 
-    /// The admission that an earlier run wrote for the node of the request.
+    /// The join bundle that an earlier run wrote for this node.
     ///
     /// # Errors
-    /// The path has something else, or an incomplete admission.
+    /// The path holds another file, or an incomplete bundle.
     fn existing(&self) -> Result<Option<Admission>, Failure> {
         if self.path.symlink_metadata().is_err() {
             return Ok(None);
@@ -130,7 +129,7 @@ impl Draft {
         }
     }
 
-    /// Writes the admission file, unless an earlier run wrote it.
+    /// Writes the join bundle, unless an earlier run wrote it.
     pub async fn write(
         &self,
         client: &Client,
@@ -199,8 +198,8 @@ pub(super) async fn bundle(
     })
 }
 
-/// The nodes by number, for their names and API addresses. These only make the admission
-/// easier to read, so an error is ignored.
+/// The nodes by number. Their names and API addresses only make the join bundle easier to read, so
+/// an error is ignored.
 async fn addresses(client: &Client) -> BTreeMap<u64, v1::Node> {
     let nodes = status(client).await.map(|status| status.nodes);
     let nodes = nodes.unwrap_or_default();

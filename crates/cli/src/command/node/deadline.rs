@@ -42,7 +42,7 @@ impl WaitArgs {
 }
 
 impl Deadline {
-    /// Without `wait` there is no limit.
+    /// A deadline that is `wait` from now, or no deadline if `wait` is `None`.
     pub fn ending(wait: Option<DurationArg>, output: Output) -> Self {
         Self {
             ends: wait.map(|wait| Instant::now() + wait.0),
@@ -85,7 +85,7 @@ mod tests {
     use crate::output::Format;
 
     #[tokio::test]
-    async fn patience_ends_with_what_was_waited_for() {
+    async fn waiting_past_the_deadline_returns_the_callers_error() {
         let args = WaitArgs {
             wait: Some(DurationArg(Duration::from_millis(30))),
         };

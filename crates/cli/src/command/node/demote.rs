@@ -17,7 +17,7 @@ pub struct DemoteArgs {
     /// Number of the voter, as listed by `chancery node list`
     node: u64,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -29,12 +29,12 @@ struct DemoteView {
 }
 
 pub async fn run(args: &DemoteArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::DemoteRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         number: args.node,
     };
-    let demoted = order
+    let demoted = write
         .send(args.cluster.client()?.demote_node(request))
         .await?;
     let committed = CommittedView::of(demoted.committed)?;

@@ -35,7 +35,7 @@ impl Dependents {
         ))
     }
 
-    /// Names the clients that would lose the cluster with the node.
+    /// Describes the clients that could no longer reach the cluster without this node.
     pub fn stranded(&self) -> Option<String> {
         let groups = [
             (Cause::OthersUnreachable, "cannot reach any other member"),
@@ -116,7 +116,7 @@ pub(super) async fn check(
         return Ok(());
     };
     let what = format!("removing node {node} would strand {stranded}");
-    // Outdated endpoints are an inference, which must not fail a correct script.
+    // Outdated endpoints are only a guess, so they do not fail a non-interactive run.
     let is_certain = dependents.names(Cause::OthersUnreachable).is_some();
     if force || !(is_certain || stdin().is_terminal()) {
         output.note_always(&what);

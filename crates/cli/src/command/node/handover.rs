@@ -4,7 +4,8 @@ use chancery_client::{Client, v1};
 
 use crate::output::Output;
 
-/// Looks for the gap that the cluster records for such a node.
+/// Warns if the call log records a gap for the removed node, which means that its logs were not
+/// handed over.
 pub(super) async fn warn_of_gap(client: &Client, node: u64, output: Output) {
     let request = v1::ListCallsRequest {
         page_size: 1,

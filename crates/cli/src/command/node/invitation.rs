@@ -16,7 +16,8 @@ use crate::output::{Output, print};
 
 const VALID_FOR: Duration = Duration::from_secs(15 * 60);
 const VALID_FOR_AT_MOST: Duration = Duration::from_secs(60 * 60);
-/// Longer than a member waits for the new node.
+/// The timeout for a relayed message. It exceeds the relaying member's own timeout for the new
+/// node.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The options that describe a node that joins with a token.
@@ -51,7 +52,8 @@ pub struct Invitee {
 }
 
 impl InviteeArgs {
-    /// `names`: the names for the server certificate, besides the host of the API address.
+    /// Validates the options. `names` are the server certificate's names besides the API address's
+    /// host.
     pub fn checked(&self, names: &[SubjectName]) -> Result<Invitee, Failure> {
         let addresses = match &self.host {
             Some(host) => Some((address(host, 7411), address(host, 7412))),
@@ -190,7 +192,8 @@ impl<'a> Invitation<'a> {
         }
     }
 
-    /// Each side uses the port that it must be able to reach anyway.
+    /// The new node's address: the peer port for a relaying member, or the API port for the
+    /// operator. Neither needs an extra firewall rule.
     fn address(&self) -> &str {
         match self.relay {
             Some(_) => &self.token.peer_address,

@@ -82,7 +82,7 @@ pub async fn run(args: &InviteArgs, output: Output) -> Result<(), Failure> {
     started.map_err(|failure| unfinished(failure, number))?;
 
     if !args.check_only {
-        certify_after_join(&client, &ca, &args.reason.order()?, output).await;
+        certify_after_join(&client, &ca, &args.reason.request()?, output).await;
     }
     let nodes = status(&client).await?.nodes;
     let voters = nodes.iter().filter(|it| it.standing() == Standing::Voter);
@@ -159,7 +159,7 @@ async fn add(
     request: &NodeRequest,
     output: Output,
 ) -> Result<v1::AddNodeResponse, Failure> {
-    let pending = match admit(client, &args.reason.order()?, request, args.check_only).await {
+    let pending = match admit(client, &args.reason.request()?, request, args.check_only).await {
         Err(failure) if failure.reason == SECOND_PERSON_NEEDED => failure,
         added => return added,
     };
@@ -169,7 +169,7 @@ async fn add(
         pending.next,
         request.peer_key().thumbprint()
     ));
-    // This keeps the node waiting after its token has expired.
+    // A `Pending` reply keeps the node waiting even after its join token expires.
     let answer = invitation.sign(request, &JoinAnswer::Pending)?;
     let mut is_delivered = false;
     loop {
@@ -177,7 +177,7 @@ async fn add(
         match is_approved(client, request).await {
             // For a node that was added before, the cluster repeats its first answer.
             Ok(true) => {
-                return admit(client, &args.reason.order()?, request, args.check_only).await;
+                return admit(client, &args.reason.request()?, request, args.check_only).await;
             }
             Err(failure) if failure.kind != Kind::Outage => return Err(failure),
             _ => tokio::time::sleep(APPROVAL_PAUSE).await,
@@ -186,7 +186,8 @@ async fn add(
 }
 
 async fn is_approved(client: &Client, request: &NodeRequest) -> Result<bool, Failure> {
-    // Read first: an approval ends the pending change and adds the node in one step.
+    // Read pending changes before nodes, because an approval atomically replaces the change with
+    // the node.
     let listed = client
         .list_pending(v1::ListPendingRequest::default())
         .await?;
@@ -225,7 +226,7 @@ async fn start(
             answer = None;
         }
         let problem = match args.votes() {
-            true => promotion_problem(client, &args.reason.order()?, number).await?,
+            true => promotion_problem(client, &args.reason.request()?, number).await?,
             false => catch_up_problem(client, number).await,
         };
         let Some(problem) = problem else {

@@ -26,7 +26,7 @@ pub struct PromoteArgs {
     #[command(flatten)]
     wait: WaitArgs,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -40,7 +40,7 @@ struct PromoteView {
 pub async fn run(args: &PromoteArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let mut deadline = args.wait.begin(output);
-    let committed = promote(&client, &args.order, args.node, &mut deadline).await?;
+    let committed = promote(&client, &args.write, args.node, &mut deadline).await?;
     output.record(
         &PromoteView {
             node: args.node,
@@ -50,16 +50,16 @@ pub async fn run(args: &PromoteArgs, output: Output) -> Result<(), Failure> {
     )
 }
 
-/// Repeats the command until the learner has caught up. The refusals before that change
-/// nothing and are not in the history.
+/// Retries the promotion until the learner has caught up. Earlier refusals change nothing, and are
+/// not in the audit log.
 pub(super) async fn promote(
     client: &Client,
-    order: &WriteArgs,
+    write: &WriteArgs,
     node: u64,
     deadline: &mut Deadline,
 ) -> Result<CommittedView, Failure> {
     loop {
-        let failure = match once(client, &order.order()?, node).await {
+        let failure = match once(client, &write.request()?, node).await {
             Ok(committed) => return Ok(committed),
             Err(failure) if failure.reason == reasons::CATCHING_UP => failure,
             Err(failure) => return Err(failure),
@@ -78,10 +78,10 @@ pub(super) async fn promote(
 /// Tries once to promote a learner. Returns why that is not possible yet, if it is not.
 pub(super) async fn promotion_problem(
     client: &Client,
-    order: &WriteRequest,
+    write: &WriteRequest,
     node: u64,
 ) -> Result<Option<String>, Failure> {
-    match once(client, order, node).await {
+    match once(client, write, node).await {
         Ok(_) => Ok(None),
         Err(failure) if failure.reason == reasons::CATCHING_UP => Ok(Some(cause(&failure))),
         Err(failure) => Err(failure),
@@ -106,13 +106,13 @@ fn cause(failure: &Failure) -> String {
 
 async fn once(
     client: &Client,
-    order: &WriteRequest,
+    write: &WriteRequest,
     number: u64,
 ) -> Result<CommittedView, Failure> {
     let request = v1::PromoteRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         number,
     };
-    let promoted = order.send(client.promote_node(request)).await?;
+    let promoted = write.send(client.promote_node(request)).await?;
     CommittedView::of(promoted.committed)
 }

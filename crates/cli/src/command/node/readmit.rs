@@ -26,7 +26,7 @@ pub struct ReadmitArgs {
     #[command(flatten)]
     admission: AdmissionArgs,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -57,13 +57,13 @@ pub async fn run(args: &ReadmitArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let nodes = status(&client).await?.nodes;
     check_request(nodes.iter().find(|node| node.number == args.node), &draft)?;
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::ReadmitNodeRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         number: args.node,
         peer_public_key: draft.request.peer_key().spki().to_vec(),
     };
-    let readmitted = order.send(client.readmit_node(request)).await?;
+    let readmitted = write.send(client.readmit_node(request)).await?;
     let admitted = readmitted
         .admitted
         .ok_or_else(|| Failure::unexpected("admission"))?;

@@ -34,7 +34,7 @@ pub struct RemoveArgs {
     #[command(flatten)]
     wait: WaitArgs,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -98,7 +98,7 @@ const COLUMNS: [Column; 4] = [
 
 pub async fn run(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let mut deadline = if args.order.is_bounded() || args.cluster.is_bounded() {
+    let mut deadline = if args.write.is_bounded() || args.cluster.is_bounded() {
         args.wait.begin(output)
     } else {
         args.wait.begin_stop(output)
@@ -109,7 +109,7 @@ pub async fn run(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     .await?;
     let until_done = !deadline.is_bounded();
     let which = (args.node, args.how.departure());
-    let begin = || args.order.stop(until_done, output);
+    let begin = || args.write.stop(until_done, output);
     let removing = remove(&client, begin, which, &mut deadline);
     let committed = if until_done {
         tokio::select! {
@@ -149,10 +149,10 @@ pub(super) async fn remove(
     deadline: &mut Deadline,
 ) -> Result<CommittedView, Failure> {
     loop {
-        let order = begin()?;
-        let answer = match once(client, &order, node, how).await {
+        let write = begin()?;
+        let answer = match once(client, &write, node, how).await {
             // Steps are idempotent, so a new request id is safe.
-            Err(failure) if order.is_too_old(&failure) => continue,
+            Err(failure) if write.is_too_old(&failure) => continue,
             // Another change is in progress, maybe this one, sent before to another node.
             Err(failure) if failure.reason == reasons::CATCHING_UP => {
                 let what = failure.message.clone();
@@ -163,10 +163,10 @@ pub(super) async fn remove(
         };
         if answer.done && how == Departure::Compromised {
             // Its tokens are revoked, so gateways have to cut their streams.
-            return order.committed(answer.committed).await;
+            return write.committed(answer.committed).await;
         }
         if answer.done {
-            return order.view(answer.committed);
+            return write.view(answer.committed);
         }
         let wait = answer
             .again_after
@@ -188,16 +188,16 @@ pub(super) async fn remove(
 
 async fn once(
     client: &Client,
-    order: &Stop,
+    write: &Stop,
     number: u64,
     how: Departure,
 ) -> Result<v1::RemoveNodeResponse, Failure> {
     let request = v1::RemoveNodeRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         number,
         how: how.into(),
     };
-    order
+    write
         .send(client.remove_node(request.clone()))
         .await
         .map_err(|failure: Failure| match failure.kind {
@@ -229,7 +229,8 @@ pub(super) async fn forget_endpoint(
     let nodes = status(client).await?.nodes;
     let (removed, others): (Vec<_>, Vec<_>) =
         nodes.into_iter().partition(|known| known.number == node);
-    // Another node may be there: one that took its place, or one whose address it was given by mistake.
+    // Keep the address if another member uses it: a replacement, or a node whose address was given
+    // by mistake.
     let is_used = |address: &str| {
         let mut members = others.iter().filter(|other| is_member(other));
         members.any(|other| other.api_address == address)

@@ -69,8 +69,8 @@ const COLUMNS: [Column; 3] = [
     ("admission", "/admission"),
 ];
 
-/// A certificate that is valid for longer stays.
-pub const ENOUGH: Duration = Duration::from_secs(60 * 86_400);
+/// A certificate with more remaining validity than this is not renewed.
+pub const RENEW_WITHIN: Duration = Duration::from_secs(60 * 86_400);
 /// How long one node may take to answer.
 const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(10));
 
@@ -78,7 +78,7 @@ const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(10));
 struct NodeView {
     endpoint: String,
     name: String,
-    /// `renewed`, `valid`, or why neither.
+    /// `renewed`, `valid`, or an error message.
     state: String,
 }
 
@@ -158,12 +158,18 @@ async fn all(args: &RenewArgs, root: &Root, output: Output) -> Result<(), Failur
 /// The node's name, and what was done.
 type Outcome = Result<(String, &'static str), Failure>;
 
-/// Renews the certificate of `member`, or else of the node that answers, if it ends soon.
+/// Renews the certificate of `member`, or else of the responding node, if it expires soon.
 async fn renew(root: &Root, client: &Client, member: Option<u64>) -> Outcome {
     let present = send(client, member, String::new()).await?;
     let name = (present.name.parse()).map_err(|_| Failure::unexpected("usable name"))?;
     let address = &present.api_address;
-    let renewed = root.renew_chain(&present.chain, &name, address, ENOUGH, SystemTime::now())?;
+    let renewed = root.renew_chain(
+        &present.chain,
+        &name,
+        address,
+        RENEW_WITHIN,
+        SystemTime::now(),
+    )?;
     let Some(chain) = renewed else {
         return Ok((present.name, "valid"));
     };
@@ -215,7 +221,7 @@ async fn file(
     Ok(())
 }
 
-/// Replaces the peers in the admission by the cluster's present nodes.
+/// Replaces the peers in the join bundle with the cluster's current nodes.
 async fn name_present_nodes(admission: &mut Admission, client: &Client) -> Result<(), Failure> {
     let status = add::status(client).await?;
     let others = status.nodes.into_iter();

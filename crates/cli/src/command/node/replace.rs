@@ -47,7 +47,7 @@ pub struct ReplaceArgs {
     #[command(flatten)]
     wait: WaitArgs,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -80,13 +80,13 @@ pub async fn run(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
 
     let number = admitted(args, &client, &draft, &old, output).await?;
     if old.standing() == v1::node::Standing::Voter {
-        promote(&client, &args.order, number, &mut deadline).await?;
+        promote(&client, &args.write, number, &mut deadline).await?;
     } else if old.standing() != v1::node::Standing::Removed {
         caught_up(args, number, &mut deadline).await?;
     }
     if !old.check_only {
-        let order = WriteRequest::step("a node is being replaced")?;
-        certify_after_join(&client, &args.admission.ca, &order, output).await;
+        let write = WriteRequest::step("a node is being replaced")?;
+        certify_after_join(&client, &args.admission.ca, &write, output).await;
     }
     output.note(&format!(
         "node {number} is ready; removing node {}",
@@ -97,7 +97,7 @@ pub async fn run(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
         .check_clients(&client, args.old, &mut deadline, output))
     .await?;
     let which = (args.old, args.how.departure());
-    let begin = || args.order.stop(false, output);
+    let begin = || args.write.stop(false, output);
     // Large logs can take longer to hand over than the default limit.
     let mut deadline = args.wait.begin_stop(output);
     let committed = remove(&client, begin, which, &mut deadline).await?;
@@ -138,9 +138,9 @@ async fn admitted(
         );
     }
     draft.check_path()?;
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     // For a node that was admitted before, the cluster repeats its first answer.
-    let added = admit(client, &order, &draft.request, old.check_only).await?;
+    let added = admit(client, &write, &draft.request, old.check_only).await?;
     let number = added.number;
     draft
         .write(client, added, false)

@@ -17,7 +17,7 @@ use crate::{
     output::{Column, Output},
 };
 
-/// The name of the node's configuration file, in the same directory.
+/// The name of the configuration file in a node's directory.
 pub const CONFIG_FILE: &str = "node.toml";
 
 /// Arguments of `node request`.
@@ -38,7 +38,7 @@ pub struct RequestArgs {
     #[command(flatten)]
     pub listen: ListenArgs,
     #[command(flatten)]
-    pub keeping: KeyStorageArgs,
+    pub key_storage: KeyStorageArgs,
 }
 
 /// The addresses on which a new node listens.
@@ -150,7 +150,10 @@ impl NewNode {
         let keys = if args.dir.join(PEER_KEY_FILE).exists() {
             NodeKeys::load(&args.dir)?
         } else {
-            NodeKeys::generate_kept(&args.dir, &args.keeping.keeping()?.role(args.name.as_str()))?
+            NodeKeys::generate_kept(
+                &args.dir,
+                &args.key_storage.storage()?.role(args.name.as_str()),
+            )?
         };
         let (api, peer) = (args.api.clone(), args.peer.clone());
         let request = NodeRequest::new(args.name.clone(), api, peer, &keys)?;
@@ -180,9 +183,8 @@ pub(super) fn same_address(address: &str) -> Failure {
     .next("give --peer another port, such as 7412")
 }
 
-/// The address on which a node listens that others reach at `address`. That may not be an
-/// address of this machine (NAT), so the node listens on all interfaces, unless it is a loopback
-/// address.
+/// The listen address for the advertised `address`: all interfaces, because of possible NAT, unless
+/// it is a loopback address.
 fn listen_for(address: &str) -> Result<SocketAddr, Failure> {
     let host = host_of(address)?.to_string();
     let port = address
@@ -202,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loopback_stays_loopback_and_the_rest_listens_everywhere() {
+    fn a_node_listens_on_all_interfaces_unless_its_address_is_loopback() {
         for (address, listen) in [
             ("127.0.0.1:7411", "127.0.0.1:7411"),
             ("[::1]:7411", "[::1]:7411"),

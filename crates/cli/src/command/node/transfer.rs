@@ -17,7 +17,7 @@ pub struct TransferArgs {
     /// Number of the voter to make the leader [default: chosen by the cluster]
     node: Option<u64>,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -36,12 +36,12 @@ const COLUMNS: [Column; 3] = [
 ];
 
 pub async fn run(args: &TransferArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::TransferRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         number: args.node.unwrap_or(0),
     };
-    let transferred = order
+    let transferred = write
         .send(args.cluster.client()?.transfer_leadership(request))
         .await?;
     let leader = (transferred.leader != 0).then_some(transferred.leader);

@@ -39,7 +39,7 @@ pub struct TrustArgs {
     #[arg(long, conflicts_with = "add")]
     pub(super) replace: bool,
     #[command(flatten)]
-    pub(super) order: WriteArgs,
+    pub(super) write: WriteArgs,
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,
 }
@@ -193,7 +193,7 @@ pub struct RemoveArgs {
     /// Name of the identity provider
     pub(super) name: String,
     #[command(flatten)]
-    pub(super) order: WriteArgs,
+    pub(super) write: WriteArgs,
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,
 }

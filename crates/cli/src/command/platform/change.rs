@@ -9,15 +9,15 @@ use super::rule;
 /// What happens to the rules that a command does not repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// They are removed if the command is evidently an edit of the present rules.
+    /// Omitted rules are removed if the command is evidently an edit of the existing rules.
     Edit,
-    /// They stay.
+    /// Omitted rules are kept.
     Add,
-    /// They are removed.
+    /// Omitted rules are removed.
     Replace,
 }
 
-/// The platform to put in place of `present`.
+/// Merges `new` into the existing identity provider, according to `mode`.
 pub fn combine(
     present: &v1::Platform,
     new: v1::Platform,
@@ -42,7 +42,7 @@ pub fn combine(
     }
 }
 
-/// The present platform with further rules, and with the settings that the command gives.
+/// The existing identity provider, with the rules and settings of `new` added.
 fn add(present: &v1::Platform, new: v1::Platform) -> Result<v1::Platform, Failure> {
     if new.issuer != present.issuer {
         return Err(Failure::usage(format_args!(
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_edit_goes_through_and_names_what_it_removes() {
+    fn editing_provider_rules_succeeds_and_lists_the_removed_rules() {
         let present = platform(&[("a", "1"), ("b", "2")]);
         for (edit, removed) in [
             (("a", "1"), &["b sub=2"][..]),

@@ -98,9 +98,9 @@ struct PlatformView {
     issuer: String,
     audience: String,
     rules: Vec<String>,
-    /// How many of its public keys the node that answered has.
+    /// How many of the provider's public keys the responding node has.
     keys: u32,
-    /// Why it has none, or could not renew them.
+    /// Why the node could not fetch or refresh the provider's keys.
     #[serde(skip_serializing_if = "String::is_empty")]
     problem: String,
 }
@@ -114,7 +114,7 @@ const COLUMNS: [Column; 6] = [
     ("problem", "/problem"),
 ];
 
-/// The answer to a command that changed a platform.
+/// The result of a command that changed an identity provider.
 #[derive(Serialize)]
 struct ChangedView {
     name: String,
@@ -177,7 +177,7 @@ async fn put(
 ) -> Result<(), Failure> {
     let client = trust.cluster.client()?;
     let domain = who_am_i(&client).await?.trust_domain;
-    let order = trust.order.order()?;
+    let write = trust.write.request()?;
     let is_for_operators = rules.iter().any(|rule| rule.operators.is_some());
     let is_for_people = rules.iter().all(|rule| rule.people.is_some());
     let read = |file: &Option<PathBuf>| file.as_deref().map(chancery_admission::read).transpose();
@@ -212,11 +212,12 @@ async fn put(
         }
     }
     let request = v1::PutPlatformRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         platform: Some(platform),
     };
-    let put = order.send(client.put_platform(request)).await;
-    // The change may still be approved, or its outcome may be unknown.
+    let put = write.send(client.put_platform(request)).await;
+    // List the removed rules in the error too, because a pending or unconfirmed change may still
+    // take effect.
     let put = put.map_err(|mut failure| {
         if !removed.is_empty() {
             let rules = removed.join("; ");
@@ -227,7 +228,7 @@ async fn put(
         }
         failure
     })?;
-    show_change(name, removed, order.committed(put.committed).await?, output)?;
+    show_change(name, removed, write.committed(put.committed).await?, output)?;
     if is_for_operators {
         output.note(
             "\nnext: each operator runs `chancery login --endpoint HOST:PORT --root \
@@ -251,7 +252,7 @@ async fn put(
     Ok(())
 }
 
-/// The platform of this name, if there is one.
+/// The identity provider with this name, if any.
 async fn present(client: &Client, name: &str) -> Result<Option<v1::Platform>, Failure> {
     let listed = client.list_platforms(v1::ListPlatformsRequest::default());
     let mut platforms = (listed.await?.platforms.into_iter()).filter_map(|it| it.platform);
@@ -284,7 +285,7 @@ fn message(rule: &Rule, domain: &str) -> v1::PlatformRule {
             None => id(&rule.agent),
         },
         like: rule.like.as_deref().map(id).unwrap_or_default(),
-        instance_lasts: rule.lasts.and_then(|span| span.0.try_into().ok()),
+        instance_lasts: rule.lasts.and_then(|duration| duration.0.try_into().ok()),
         people: rule.people.as_ref().map(|people| v1::People {
             grant_set: people.grant_set.clone(),
             agents: people.agents.iter().map(|agent| id(agent)).collect(),
@@ -324,14 +325,14 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::RemovePlatformRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         name: args.name.clone(),
     };
     let client = args.cluster.client()?;
     let present = present(&client, &args.name).await?.unwrap_or_default();
-    let removed = order.send(client.remove_platform(request)).await?;
-    let committed = order.committed(removed.committed).await?;
+    let removed = write.send(client.remove_platform(request)).await?;
+    let committed = write.committed(removed.committed).await?;
     show_change(&args.name, removed_rules(&present, &[]), committed, output)
 }

@@ -9,7 +9,8 @@ use clap::ValueEnum as _;
 use super::rule::{Rule, begin};
 use crate::command::operator::RoleName;
 
-/// Operators in one argument: `{email} [CLAIM=VALUE...] role=ROLE... [owner=NAME...] [lasts=DURATION]`.
+/// An SSO rule for operators:
+/// `{email} [CLAIM=VALUE...] role=ROLE... [owner=NAME...] [lasts=DURATION]`.
 #[derive(Debug, Clone)]
 pub struct OperatorRule(pub Rule);
 
@@ -31,7 +32,7 @@ impl FromStr for OperatorRule {
                     operators.roles.push(known.role());
                 }
                 Some(("owner", owner)) => operators.owners.push(owner.to_owned()),
-                Some(("lasts", span)) => rule.lasts = Some(span.parse()?),
+                Some(("lasts", duration)) => rule.lasts = Some(duration.parse()?),
                 _ => rule.take_claim(&word)?,
             }
         }
@@ -61,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operators_are_one_argument() {
+    fn an_operator_rule_parses_with_its_claims_roles_and_owners() {
         let typed = "{email} groups=payments role=registrar role=responder owner=payments lasts=8h";
         let OperatorRule(rule) = typed.parse().unwrap();
         let operators = rule.operators.unwrap();

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use super::rule::{People, Rule, begin};
 
-/// People in one argument: `people/{sub} [CLAIM=VALUE...] grant-set=NAME [agent=AGENT...]`.
+/// A rule for people: `people/{sub} [CLAIM=VALUE...] grant-set=NAME [agent=AGENT...]`.
 #[derive(Debug, Clone)]
 pub struct PeopleRule(pub Rule);
 
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_are_one_argument() {
+    fn a_people_rule_parses_with_its_grant_set_and_agents() {
         let typed = "people/{sub} hd=example.com grant-set=staff agent=assistant agent=planner";
         let PeopleRule(rule) = typed.parse().unwrap();
         assert_eq!((&*rule.agent, rule.claims.len()), ("people/{sub}", 1));

@@ -10,18 +10,18 @@ use crate::command::operator::role_name;
 /// A rule in one argument: `AGENT CLAIM=VALUE... [like=AGENT] [lasts=DURATION]`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rule {
-    /// Its path in the trust domain, or its whole SPIFFE ID.
+    /// The agent's path in the trust domain, or its full SPIFFE ID.
     pub agent: String,
     pub claims: BTreeMap<String, String>,
     pub like: Option<String>,
     pub lasts: Option<DurationArg>,
-    /// If it is one for people.
+    /// Set if the rule identifies people on whose behalf agents act.
     pub people: Option<People>,
-    /// If it is one for operators.
+    /// Set if the rule signs in operators.
     pub operators: Option<v1::OperatorRule>,
 }
 
-/// What agents may do for the people of a rule.
+/// Which agents may act on behalf of the people that a rule matches, and with which grant set.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct People {
     pub grant_set: String,
@@ -101,18 +101,19 @@ impl Rule {
         }
     }
 
-    /// Whether the word is an option of the rule, which then has it.
+    /// Applies `word` to the rule if it is an option, and returns whether it was.
     pub(super) fn take_option(&mut self, word: &str) -> Result<bool, String> {
         match word.split_once('=') {
             Some(("like", agent)) => self.like = Some(agent.to_owned()),
-            Some(("lasts", span)) => self.lasts = Some(span.parse()?),
+            Some(("lasts", duration)) => self.lasts = Some(duration.parse()?),
             _ => return Ok(false),
         }
         Ok(true)
     }
 }
 
-/// Pods that are one agent: `AGENT NAMESPACE/SERVICE-ACCOUNT [like=AGENT] [lasts=DURATION]`.
+/// A rule that maps a service account's pods to an agent:
+/// `AGENT NAMESPACE/SERVICE-ACCOUNT [like=AGENT] [lasts=DURATION]`.
 #[derive(Debug, Clone)]
 pub struct Pods(pub Rule);
 
@@ -156,11 +157,11 @@ impl FromStr for Pods {
     }
 }
 
-/// The claims of GitHub Actions that nobody can take over. Names of owners and repositories can be
-/// given up, and taken by others.
+/// The immutable ID claims of GitHub Actions. Owner and repository names are unsafe, because others
+/// can claim them after a rename.
 const GITHUB_IDS: [&str; 2] = ["repository_id", "repository_owner_id"];
 
-/// Jobs of GitHub Actions that are one agent: a [`Rule`] that compares an id.
+/// A [`Rule`] that maps GitHub Actions jobs to an agent. It must match a repository or owner ID.
 #[derive(Debug, Clone)]
 pub struct Jobs(pub Rule);
 
@@ -181,7 +182,7 @@ impl FromStr for Jobs {
     }
 }
 
-/// `billing /kubernetes.io/namespace=prod`, as it can be typed again.
+/// Formats a rule in command-line syntax, such as `billing /kubernetes.io/namespace=prod`.
 pub fn text(rule: &v1::PlatformRule) -> String {
     let mut claims: Vec<_> = rule.claims.iter().collect();
     claims.sort();
@@ -218,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_is_one_argument() {
+    fn a_provider_rule_parses_with_its_agent_claims_and_options() {
         let text = "ci/{repository_id} repository_owner_id=7 ref=refs/heads/main like=ci lasts=1h";
         let rule: Rule = text.parse().unwrap();
         assert_eq!(rule.agent, "ci/{repository_id}");
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_are_named_by_their_service_account() {
+    fn a_pod_rule_matches_a_namespace_and_a_service_account() {
         let Pods(rule) = "billing prod/billing lasts=10m".parse().unwrap();
         assert_eq!(rule.claims["/kubernetes.io/namespace"], "prod");
         assert_eq!(rule.claims["/kubernetes.io/serviceaccount/name"], "billing");
@@ -258,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_are_named_by_ids_that_nobody_can_take_over() {
+    fn a_github_rule_requires_an_immutable_id_claim() {
         assert!(
             "ci repository_id=42 environment=prod"
                 .parse::<Jobs>()

@@ -7,7 +7,8 @@ use chancery_records::{NotedHead, RecordsHead, SumsHead};
 
 const PAGE: u32 = 1_000;
 
-/// The heads that a node noted until `until_ms`, milliseconds since the Unix epoch.
+/// The issuance log heads that a node committed up to `until_ms`, in milliseconds since the Unix
+/// epoch.
 pub async fn noted_heads(
     cluster: &ClusterAccess,
     node: NodeNumber,
@@ -51,7 +52,7 @@ fn noted(entry: &v1::HistoryEntry) -> Option<NotedHead> {
                     hash,
                 })
             }),
-            // The files are held against the chain.
+            // The files are checked against the hash chain only, so no Merkle root is needed.
             tree: None,
         },
         at_ms: entry.log_time_ms,

@@ -82,7 +82,8 @@ pub fn unreadable(directory: &Path, error: &io::Error) -> Failure {
     )
 }
 
-/// `directory`, after the logs of removed nodes in it that have records. Reports those with a gap.
+/// The directories to search: the non-empty logs inherited from removed nodes, then `directory`.
+/// Warns about incomplete logs.
 pub fn with_inherited(directory: &Path, output: Output) -> Result<Vec<PathBuf>, Failure> {
     let mut directories = Vec::new();
     for (log, _) in inherited(directory, output)? {
@@ -134,7 +135,8 @@ pub fn damaged(directory: &Path, damage: &[Damage]) -> Result<(), Failure> {
     .next("keep the damaged files, and compare them with an earlier copy"))
 }
 
-/// A SPIFFE ID as it is, and a short name as a path: the files say of which trust domain.
+/// Validates an agent filter. A short name becomes a path, because only the log files know the
+/// trust domain.
 fn sought_agent(name: &str) -> Result<String, SpiffeIdError> {
     if name.starts_with("spiffe://") {
         return Ok(name.parse::<SpiffeId>()?.to_string());

@@ -123,7 +123,7 @@ pub fn run(args: &SumsArgs, output: Output) -> Result<(), Failure> {
     intact
 }
 
-/// The files do not say whose agents were refused. Their tokens do.
+/// Fills in the owners of refusal rollups, which store none, from the same agents' token rollups.
 fn add_owners(sums: &mut [(HourSum, u64)]) {
     let of_tokens = sums.iter().filter(|(sum, _)| !sum.owners.is_empty());
     let owners: BTreeMap<String, Vec<String>> = of_tokens
@@ -164,7 +164,7 @@ impl SumsArgs {
 }
 
 impl By {
-    /// What a sum counts for. Each of several owners gets it whole.
+    /// The groups to which a rollup is added. An agent with several owners counts in full for each.
     fn keys(self, sum: &HourSum) -> Vec<String> {
         let or_none = |name: &Option<String>| vec![name.clone().unwrap_or_default()];
         match self {

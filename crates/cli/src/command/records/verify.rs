@@ -65,7 +65,8 @@ pub struct VerifyArgs {
 #[derive(Serialize)]
 struct ReportView {
     intact: bool,
-    /// How many states of the files, as the cluster's log has them, were found; absent without --log.
+    /// How many of the heads committed to the Raft log were found in the files; absent without
+    /// `--log`.
     #[serde(skip_serializing_if = "Option::is_none")]
     heads_found: Option<u64>,
     records: u64,
@@ -83,7 +84,7 @@ struct ReportView {
 #[derive(Serialize)]
 struct InheritedView {
     node: u64,
-    /// Whether the node handed over all of it.
+    /// Whether the removed node handed over its whole log.
     complete: bool,
     directory: String,
     gap_count: usize,
@@ -181,7 +182,8 @@ pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
             .has_segments()
             .map_err(|it| unreadable(directory, &it))?
         {
-            // An incomplete copy is known not to reach the last head.
+            // An incomplete copy cannot reach the last committed head, so it is not compared with
+            // the heads.
             true => verify(args, directory, args.log && complete).await?.0,
             false if complete && !log.has_expired(1).unwrap_or(false) => Report {
                 damage: vec![Damage {

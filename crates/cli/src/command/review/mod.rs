@@ -57,13 +57,13 @@ pub struct ReviewArgs {
     cluster: ClusterArgs,
 }
 
-/// An agent, and what it did not use.
+/// An agent and its unused grants.
 #[derive(Serialize)]
 struct ReviewView {
     agent: String,
     last: Option<String>,
     grants: usize,
-    /// As they are typed.
+    /// The unused grants, in command-line syntax.
     unused: Vec<String>,
     narrowed: bool,
     last_call: Option<String>,
@@ -78,7 +78,7 @@ struct ReviewView {
 
 #[derive(Serialize)]
 struct GrantVerdict {
-    /// As it is typed.
+    /// The grant, in command-line syntax.
     grant: String,
     #[serde(flatten)]
     verdict: Verdict,
@@ -140,7 +140,8 @@ fn now() -> u64 {
     now.unwrap_or_default().as_secs()
 }
 
-/// Names the grants that were minted but never called, and counts those that only mints vouch for.
+/// Notes that list the grants that were minted but never called, and count those whose only
+/// evidence of use is a mint.
 fn basis_notes(views: &[ReviewView]) -> Vec<String> {
     let (mut notes, mut by_mints) = (Vec::new(), 0);
     for view in views {
@@ -174,7 +175,8 @@ pub async fn of_owner(client: &Client, owner: &str) -> Result<Vec<v1::Agent>, Fa
     Ok(pages::all(client, request).await?)
 }
 
-/// What an agent used since a time, if that can be judged. Also since when activity is known.
+/// Reviews which grants an agent has used since `since`, if there is enough data. Also returns when
+/// the activity data begins.
 async fn review(
     client: &Client,
     agent: v1::Agent,
@@ -234,7 +236,7 @@ fn as_typed(grant: &v1::Grant) -> String {
     GrantView::from(grant.clone()).to_string()
 }
 
-/// Takes the unused grants from an agent. Looks again before: it may have used one meanwhile.
+/// Removes an agent's unused grants, after checking again that they are still unused.
 async fn narrow(
     client: &Client,
     args: &ReviewArgs,
@@ -248,14 +250,14 @@ async fn narrow(
     };
     spec.grants
         .retain(|grant| !view.unused.contains(&as_typed(grant)));
-    let order = args.reason.order()?;
+    let write = args.reason.request()?;
     let request = v1::UpdateRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         agent: Some(spec),
         keep_held: true,
         changed_at: view.registered.changed_at,
     };
-    order.send(client.update_agent(request)).await?;
+    write.send(client.update_agent(request)).await?;
     view.narrowed = true;
     Ok(())
 }
@@ -267,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_output_says_what_each_verdict_rests_on() {
+    fn the_review_shows_whether_each_verdict_is_based_on_calls_or_mints() {
         let grant = |audience: &str| v1::Grant {
             audience: audience.to_owned(),
             ..v1::Grant::default()

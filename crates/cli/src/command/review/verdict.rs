@@ -3,10 +3,10 @@
 use chancery_client::v1;
 use serde::Serialize;
 
-/// No token is valid for longer, in seconds.
+/// The maximum lifetime of a token, in seconds.
 const LONGEST_TOKEN_S: u64 = 3_600;
 
-/// What a verdict rests on.
+/// The evidence from which a grant is classified as used or unused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Basis {
@@ -22,7 +22,8 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Judges the grant for `audience`. Times are in seconds since the Unix epoch.
+    /// Decides whether the grant for `audience` was used. Times are in seconds since the Unix
+    /// epoch.
     pub fn of(audience: &str, uses: &[v1::AgentUse], since: u64, now: u64) -> Self {
         let find = |kind: &str| (uses.iter()).find(|it| it.kind == kind && it.name == audience);
         let grant = find("grant").cloned().unwrap_or_default();

@@ -138,10 +138,14 @@ impl ChangeArgs {
     }
 }
 
-fn seconds(what: &str, span: Option<DurationArg>) -> Result<Option<u64>, Failure> {
-    span.map(|span| span.whole_seconds(what)).transpose()
+fn seconds(what: &str, duration: Option<DurationArg>) -> Result<Option<u64>, Failure> {
+    duration
+        .map(|duration| duration.whole_seconds(what))
+        .transpose()
 }
 
-fn milliseconds(what: &str, span: Option<DurationArg>) -> Result<Option<u64>, Failure> {
-    span.map(|span| span.milliseconds(what)).transpose()
+fn milliseconds(what: &str, duration: Option<DurationArg>) -> Result<Option<u64>, Failure> {
+    duration
+        .map(|duration| duration.milliseconds(what))
+        .transpose()
 }

@@ -75,7 +75,7 @@ pub struct SetArgs {
     #[command(flatten)]
     change: ChangeArgs,
     #[command(flatten)]
-    order: WriteArgs,
+    write: WriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -285,7 +285,7 @@ fn option_of(setting: &str) -> Option<&'static str> {
     Some(option)
 }
 
-/// The option of each setting that a text names.
+/// Says which command-line option corresponds to each setting named in `text`.
 fn options_in(text: &str) -> String {
     let is_of_a_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
     let words: Vec<_> = text.split(|letter: char| !is_of_a_name(letter)).collect();
@@ -315,16 +315,16 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
     }
     let client = args.cluster.client()?;
     let former = current(&client, String::new()).await?;
-    let order = args.order.order()?;
+    let write = args.write.request()?;
     let request = v1::SetSettingsRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         change: Some(change),
     };
-    let changed = order
+    let changed = write
         .send(client.set_settings(request))
         .await
         .map_err(with_options)?;
-    let committed = order.committed(changed.committed).await?;
+    let committed = write.committed(changed.committed).await?;
     let view = SettingsView::of(changed.settings, changed.spans, Some(committed))?;
     if output.is_json() {
         return output.record(&view, &COLUMNS);
@@ -353,7 +353,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_options_of_a_rule_are_told() {
+    fn setting_names_in_a_message_are_mapped_to_their_options() {
         let text = "ttl_default_s is 300, and must be at most ttl_cap_s = 60";
         assert_eq!(
             options_in(text),
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn every_option_of_a_rule_is_one_of_the_command_line() {
+    fn the_table_of_setting_options_matches_the_command_line() {
         let command = <ChangeArgs as Args>::augment_args(clap::Command::new("set"));
         let known: Vec<_> = command
             .get_arguments()

@@ -25,7 +25,8 @@ pub struct InspectArgs {
 
 #[derive(Serialize)]
 pub struct InspectView {
-    /// Always false, for programs, which do not see the warning.
+    /// Always false. It tells JSON consumers, which see no warning, that the token was not
+    /// verified.
     verified: bool,
     /// Whether a node could parse the token.
     well_formed: bool,
@@ -34,7 +35,7 @@ pub struct InspectView {
     claims: Value,
     issued: Option<String>,
     expires: Option<String>,
-    /// Who acts for the subject, the last one first: the nested `act`.
+    /// The delegation chain from the nested `act` claims, most recent actor first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     actors: Vec<String>,
 }
@@ -119,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_it_shows_is_marked_as_unverified() {
+    fn an_inspected_token_is_marked_as_unverified() {
         let part = |json: &str| URL_SAFE_NO_PAD.encode(json);
         let token = format!(
             "{}.{}.{}",

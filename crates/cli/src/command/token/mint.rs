@@ -58,7 +58,7 @@ pub async fn run(args: &MintArgs, output: Output) -> Result<(), Failure> {
     args.out.show(&minted, output)
 }
 
-/// Warns if the token is bound to a certificate that ends with this process.
+/// Warns if the token is bound to a temporary certificate, which is lost when this process exits.
 pub fn note_lost_certificate(cluster: &ClusterAccess, output: Output) -> Result<(), Failure> {
     let Some(key) = cluster.key_without_certificate()? else {
         return Ok(());

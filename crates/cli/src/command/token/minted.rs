@@ -34,7 +34,7 @@ const COLUMNS: [Column; 3] = [
 ];
 
 impl OutArgs {
-    /// To be called before a token is made.
+    /// Checks that the output file can be created. Call it before minting.
     pub fn check(&self) -> Result<(), Failure> {
         self.out.as_deref().map_or(Ok(()), check_is_new)
     }
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_token_is_printed_as_a_token() {
+    fn only_a_compact_jws_is_accepted_for_printing() {
         assert!(is_compact_jws("eyJhbGciOiJFZERTQSJ9.e30.c2ln"));
         for bad in ["", "a.b", "a.b.c.d", "a.b.\u{1b}[2J", "a.b.c\n"] {
             assert!(!is_compact_jws(bad), "{bad:?}");

@@ -75,8 +75,8 @@ impl RequestArgs {
     }
 }
 
-/// Notices a method that stands in the wrong place, or is not written as in a request. Methods of HTTP are
-/// compared as they are written, and names of tools too.
+/// Detects a swapped method and target, or an HTTP method in the wrong case. Methods and tool names
+/// are case-sensitive.
 pub fn check_method(method: &str, target: &str) -> Result<(), Failure> {
     let upper = method.to_ascii_uppercase();
     let is_http = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"].contains(&&*upper);

@@ -22,7 +22,7 @@ pub struct RevokeArgs {
     #[arg(long, value_name = "TOKEN_ID", conflicts_with = "from")]
     id: Option<String>,
     #[command(flatten)]
-    order: StopWriteArgs,
+    write: StopWriteArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -30,12 +30,12 @@ pub struct RevokeArgs {
 #[derive(Serialize)]
 struct RevokeView {
     token_id: String,
-    /// The issuer of a token that was given by its id: nothing else is known of it.
+    /// The signing key of a token that was given by ID, which reveals nothing else about the token.
     issuer: Option<IssuerView>,
     committed: CommittedView,
 }
 
-/// The issuer that a token's id names.
+/// The signing key that a token ID refers to.
 #[derive(Serialize)]
 struct IssuerView {
     number: u32,
@@ -81,15 +81,15 @@ pub async fn run(args: &RevokeArgs, output: Output) -> Result<(), Failure> {
         Some(id) => Credential::TokenId(id.clone()),
         None => Credential::Token(token(args)?),
     };
-    let order = args.order.stop(&args.cluster, output)?;
+    let write = args.write.stop(&args.cluster, output)?;
     let request = v1::RevokeRequest {
-        meta: order.meta(),
+        meta: write.meta(),
         credential: Some(credential),
     };
-    let revoked = order
+    let revoked = write
         .send(args.cluster.client()?.revoke_token(request))
         .await?;
-    let committed = order.committed(revoked.committed).await?;
+    let committed = write.committed(revoked.committed).await?;
     let view = RevokeView {
         token_id: revoked.token_id,
         issuer: revoked.issuer.map(IssuerView::from),

@@ -27,17 +27,17 @@ pub struct TreeArgs {
 #[derive(Serialize)]
 struct TokenView {
     token_id: String,
-    /// The tokens that it came from, the first one first.
+    /// The IDs of the tokens from which this one was exchanged, oldest first.
     ancestors: Vec<String>,
-    /// What its node recorded; absent if that is not in the files.
+    /// The token's issuance record, if it is in the searched logs.
     record: Option<RecordView>,
 }
 
 #[derive(Serialize)]
 struct RecordView {
-    /// Who uses it.
+    /// The agent that holds the token.
     agent: String,
-    /// Whom it stands for.
+    /// The subject on whose behalf the token acts.
     subject: String,
     audience: String,
     issued: Option<String>,
@@ -48,7 +48,7 @@ struct RecordView {
 /// A line of the table.
 #[derive(Serialize)]
 struct Row<'a> {
-    /// The id, after two spaces for each token that it came from.
+    /// The token ID, indented by two spaces for each ancestor.
     token: String,
     #[serde(flatten)]
     view: &'a TokenView,
@@ -64,7 +64,7 @@ const COLUMNS: [Column; 7] = [
     ("node", "/record/node"),
 ];
 
-/// The tokens of a chain by their place in it: the ids of those that each came from, and its own.
+/// The tokens of a delegation tree, keyed by path: the ancestors' IDs, then the token's own.
 type Chain = BTreeMap<Vec<TokenId>, Option<Found>>;
 
 pub fn run(args: &TreeArgs, output: Output) -> Result<(), Failure> {
@@ -82,21 +82,21 @@ pub fn run(args: &TreeArgs, output: Output) -> Result<(), Failure> {
     };
     let mut chain = Chain::new();
     search(&logs, &derived, &mut broken, |found| {
-        chain.insert(place(&found), Some(found));
+        chain.insert(path(&found), Some(found));
     })?;
     let Some(to_it) = (chain.keys().next())
-        .and_then(|place| place.get(..=place.iter().position(|other| *other == id)?))
+        .and_then(|path| path.get(..=path.iter().position(|other| *other == id)?))
         .map(<[_]>::to_vec)
     else {
         output.note("the token is not in these issuance logs; each node logs only the tokens that it minted");
         return broken;
     };
-    // Also those that are not in the files, since the others name them.
-    let places: Vec<_> = chain.keys().cloned().collect();
-    for place in places {
-        for end in 1..=place.len() {
+    // Add the ancestors that have no record in these logs, but are named by their descendants.
+    let paths: Vec<_> = chain.keys().cloned().collect();
+    for path in paths {
+        for end in 1..=path.len() {
             chain
-                .entry(place.get(..end).unwrap_or_default().to_vec())
+                .entry(path.get(..end).unwrap_or_default().to_vec())
                 .or_default();
         }
     }
@@ -106,11 +106,11 @@ pub fn run(args: &TreeArgs, output: Output) -> Result<(), Failure> {
             ..Filter::default()
         };
         search(&logs, &itself, &mut broken, |found| {
-            chain.insert(place(&found), Some(found));
+            chain.insert(path(&found), Some(found));
         })?;
     }
     let views: Vec<_> = (chain.iter())
-        .map(|(place, found)| TokenView::of(place, found.as_ref()))
+        .map(|(path, found)| TokenView::of(path, found.as_ref()))
         .collect();
     if output.is_json() {
         output.list(&views, &[])?;
@@ -121,7 +121,8 @@ pub fn run(args: &TreeArgs, output: Output) -> Result<(), Failure> {
     broken
 }
 
-/// Passes what the filter finds in all directories, and keeps the first damage.
+/// Calls `found` for each matching record in `logs`, and stores the first corruption error in
+/// `broken`.
 fn search(
     logs: &[PathBuf],
     filter: &Filter,
@@ -142,7 +143,7 @@ fn search(
     Ok(())
 }
 
-fn place(found: &Found) -> Vec<TokenId> {
+fn path(found: &Found) -> Vec<TokenId> {
     [&*found.ancestors, &[found.id]].concat()
 }
 
@@ -157,8 +158,8 @@ impl<'a> Row<'a> {
 }
 
 impl TokenView {
-    fn of(place: &[TokenId], found: Option<&Found>) -> Self {
-        let (id, ancestors) = place.split_last().unzip();
+    fn of(path: &[TokenId], found: Option<&Found>) -> Self {
+        let (id, ancestors) = path.split_last().unzip();
         let ancestors = ancestors.unwrap_or_default();
         Self {
             token_id: id.map(ToString::to_string).unwrap_or_default(),

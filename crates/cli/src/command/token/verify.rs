@@ -63,18 +63,18 @@ struct ClaimsView {
     revision: u64,
     bound_to: Option<String>,
     key_id: String,
-    /// The key that it is bound to, in place of a certificate.
+    /// The key that the token is bound to, if it is not bound to a certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     bound_to_key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     may_act: Option<String>,
-    /// How many more agents may act one after the other.
+    /// How many more times the token may be delegated.
     #[serde(skip_serializing_if = "Option::is_none")]
     depth: Option<u32>,
-    /// The only calls of tools that it allows.
+    /// The tool calls to which the token is limited.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tools: Vec<String>,
-    /// The one request that it is for.
+    /// The single request to which the token is bound.
     #[serde(skip_serializing_if = "Option::is_none")]
     request: Option<String>,
 }
@@ -141,7 +141,7 @@ pub fn show(answer: v1::VerifyResponse, next: &str, output: Output) -> Result<()
     })
 }
 
-/// What the user may have forgotten, by the reason of the rejection.
+/// A hint on what the user may have omitted, for this rejection reason.
 fn next(reason: &str, args: &VerifyArgs) -> &'static str {
     match (reason, &args.certificate) {
         ("PROOF_MISSING", None) => {
