@@ -96,6 +96,7 @@ pub use budget::{
 pub use chancery_transparency::RecordsTree;
 pub use cluster::restore::first_node_after;
 pub use cluster::{CalendarRecord, ClockRecord, FormerCalendar, MetaRecord, VersionRecord};
+pub use command::about_kind::AboutKind;
 pub use command::dry_run::DryRun;
 pub use command::event::{Answer, Event};
 pub use command::idempotency::{RequestKey, RequestRecord};

@@ -5,6 +5,7 @@ use std::fmt;
 
 use chancery_credential::KeyThumbprint;
 
+use crate::AboutKind;
 use crate::agent::AgentSpec;
 use crate::command::Command;
 use crate::command::details::Details;
@@ -162,97 +163,94 @@ impl Command {
         }
     }
 
-    /// The subjects of the command, each as `kind:name`: `agent:<SPIFFE ID>`, `owner:<name>`,
-    /// `grant-set:<name>`, `operator:<name>`, `service:<name>`, `token:<id>`, `issuer:<number>`,
-    /// `epoch:<number>`, `node:<number or name>`, `audience:<aud>`, `platform:<name>`, `pending:<number>`,
-    /// `trust-domain:<name>`, `gateway:<name>`, `connection:<name>`, `everything`.
+    /// The subjects of the command: `everything`, or `kind:name` with an [`AboutKind`].
     #[must_use]
     pub fn about(&self) -> Vec<String> {
-        let one = |kind: &str, name: &dyn fmt::Display| vec![format!("{kind}:{name}")];
+        let one = |kind: AboutKind, name: &dyn fmt::Display| vec![kind.subject(name)];
         match self {
             Self::RegisterAgent(spec) | Self::UpdateAgent { spec, .. } => {
-                let agent = std::iter::once(format!("agent:{}", spec.id));
+                let agent = std::iter::once(AboutKind::Agent.subject(&spec.id));
                 agent.chain(owners_and_sets(spec)).collect()
             }
             Self::RegisterAgents(specs) => {
-                let agents = specs.iter().map(|spec| format!("agent:{}", spec.id));
+                let agents = specs.iter().map(|spec| AboutKind::Agent.subject(&spec.id));
                 // The agents of a fleet share a few owners and grant sets.
                 let owners_and_sets: BTreeSet<String> =
                     specs.iter().flat_map(owners_and_sets).collect();
                 agents.chain(owners_and_sets).collect()
             }
-            Self::RemoveAgent(id) => one("agent", id),
+            Self::RemoveAgent(id) => one(AboutKind::Agent, id),
             Self::Suspend(subject) | Self::Resume(subject) | Self::RevokeTokens(subject) => {
                 vec![subject.to_string()]
             }
             Self::RevokeToken { token, agent } => {
-                let agent = agent.iter().map(|id| format!("agent:{id}"));
-                std::iter::once(format!("token:{token}"))
+                let agent = agent.iter().map(|id| AboutKind::Agent.subject(id));
+                std::iter::once(AboutKind::Token.subject(token))
                     .chain(agent)
                     .collect()
             }
-            Self::AddOwner { name, .. } => one("owner", name),
+            Self::AddOwner { name, .. } => one(AboutKind::Owner, name),
             Self::PutGrantSet { name, .. }
             | Self::RemoveGrantSet(name)
-            | Self::ShareGrantSet { name, .. } => one("grant-set", name),
-            Self::SignIn(sign_in) => one("operator", &sign_in.name),
-            Self::AddOperator(spec) => one("operator", &spec.name),
-            Self::UpdateOperator(change) => one("operator", &change.name),
-            Self::UpdateService(change) => one("service", &change.name),
-            Self::RemoveOperator(name) => one("operator", name),
-            Self::AddService(spec) => one("service", &spec.name),
-            Self::RemoveService(name) => one("service", name),
+            | Self::ShareGrantSet { name, .. } => one(AboutKind::GrantSet, name),
+            Self::SignIn(sign_in) => one(AboutKind::Operator, &sign_in.name),
+            Self::AddOperator(spec) => one(AboutKind::Operator, &spec.name),
+            Self::UpdateOperator(change) => one(AboutKind::Operator, &change.name),
+            Self::UpdateService(change) => one(AboutKind::Service, &change.name),
+            Self::RemoveOperator(name) => one(AboutKind::Operator, name),
+            Self::AddService(spec) => one(AboutKind::Service, &spec.name),
+            Self::RemoveService(name) => one(AboutKind::Service, name),
             Self::OpenIssuer(request) => {
                 vec![
-                    format!("node:{}", request.node),
-                    format!("epoch:{}", request.epoch),
+                    AboutKind::Node.subject(request.node),
+                    AboutKind::Epoch.subject(request.epoch),
                 ]
             }
             Self::RetireIssuer(number)
             | Self::ExpireIssuer(number)
-            | Self::RevokeIssuer(number) => one("issuer", number),
-            Self::RevokeEpoch(number) => one("epoch", number),
+            | Self::RevokeIssuer(number) => one(AboutKind::Issuer, number),
+            Self::RevokeEpoch(number) => one(AboutKind::Epoch, number),
             Self::RevokeNode(number)
             | Self::RetireNode(number)
             | Self::RemoveNode { node: number, .. }
             | Self::SeatNode { node: number, .. }
             | Self::ReadmitNode { node: number, .. }
             | Self::OfferIssuingCa { node: number, .. }
-            | Self::NoteRecords(RecordsHead { node: number, .. }) => one("node", number),
+            | Self::NoteRecords(RecordsHead { node: number, .. }) => one(AboutKind::Node, number),
             Self::CertifyIssuingCas(certification) => {
                 let nodes = certification.certificates.iter();
-                nodes.map(|it| format!("node:{}", it.node)).collect()
+                nodes.map(|it| AboutKind::Node.subject(it.node)).collect()
             }
-            Self::AdmitNode(spec) => one("node", &spec.name),
-            Self::SlowAgent { agent, .. } => one("agent", agent),
+            Self::AdmitNode(spec) => one(AboutKind::Node, &spec.name),
+            Self::SlowAgent { agent, .. } => one(AboutKind::Agent, agent),
             Self::RaiseFinding(spec) => {
                 let agent = spec.agent.iter();
-                agent.map(|agent| format!("agent:{agent}")).collect()
+                agent.map(|agent| AboutKind::Agent.subject(agent)).collect()
             }
-            Self::CloseFinding { number, .. } => one("finding", number),
-            Self::Approve(number) | Self::Decline(number) => one("pending", number),
-            Self::AddEnrolment(spec) => one("agent", &spec.agent),
+            Self::CloseFinding { number, .. } => one(AboutKind::Finding, number),
+            Self::Approve(number) | Self::Decline(number) => one(AboutKind::Pending, number),
+            Self::AddEnrolment(spec) => one(AboutKind::Agent, &spec.agent),
             Self::EndInstance(number)
             | Self::BeginRun {
                 instance: number, ..
             } => vec![number.subject().to_string()],
             Self::PutAudience { audience, .. } | Self::RemoveAudience(audience) => {
-                one("audience", audience)
+                one(AboutKind::Audience, audience)
             }
-            Self::PutPlatform(spec) => one("platform", &spec.name),
-            Self::RemovePlatform(name) => one("platform", name),
-            Self::PutTrustDomain(spec) => one("trust-domain", &spec.name),
-            Self::RemoveTrustDomain(name) => one("trust-domain", name),
-            Self::RenewTrustBundle(renewal) => one("trust-domain", &renewal.trust_domain),
-            Self::PutGateway(spec) => one("gateway", &spec.name),
-            Self::RemoveGateway(name) => one("gateway", name),
-            Self::PutConnection { connection, .. } => one("connection", &connection.spec.name),
-            Self::RemoveConnection(name) => one("connection", name),
+            Self::PutPlatform(spec) => one(AboutKind::Platform, &spec.name),
+            Self::RemovePlatform(name) => one(AboutKind::Platform, name),
+            Self::PutTrustDomain(spec) => one(AboutKind::TrustDomain, &spec.name),
+            Self::RemoveTrustDomain(name) => one(AboutKind::TrustDomain, name),
+            Self::RenewTrustBundle(renewal) => one(AboutKind::TrustDomain, &renewal.trust_domain),
+            Self::PutGateway(spec) => one(AboutKind::Gateway, &spec.name),
+            Self::RemoveGateway(name) => one(AboutKind::Gateway, name),
+            Self::PutConnection { connection, .. } => one(AboutKind::Connection, &connection.spec.name),
+            Self::RemoveConnection(name) => one(AboutKind::Connection, name),
             Self::PutBudget { key, .. } | Self::RemoveBudget(key) => {
-                let connection = format!("connection:{}", key.connection);
+                let connection = AboutKind::Connection.subject(&key.connection);
                 vec![key.subject.to_string(), connection]
             }
-            Self::KeepPublicKey(spki) => vec![format!("key:{}", KeyThumbprint::of_spki(spki))],
+            Self::KeepPublicKey(spki) => vec![AboutKind::Key.subject(KeyThumbprint::of_spki(spki))],
             Self::Bootstrap(_)
             | Self::Tick
             | Self::OpenEpoch { .. }
@@ -399,7 +397,7 @@ impl Command {
 
 /// The owners and the grant sets of an agent.
 fn owners_and_sets(spec: &AgentSpec) -> impl Iterator<Item = String> {
-    let owners = (spec.terms.owners.iter()).map(|name| format!("owner:{name}"));
+    let owners = (spec.terms.owners.iter()).map(|name| AboutKind::Owner.subject(name));
     let sets = spec.terms.grant_sets.iter();
-    owners.chain(sets.map(|name| format!("grant-set:{name}")))
+    owners.chain(sets.map(|name| AboutKind::GrantSet.subject(name)))
 }

@@ -5,6 +5,7 @@
 //! which `idempotency` records for retries. `precheck` and `dry_run` predict the outcome. `audit`
 //! and `details` describe a command for the audit log.
 
+pub(crate) mod about_kind;
 mod audit;
 pub(crate) mod details;
 pub(crate) mod dry_run;

@@ -37,8 +37,9 @@ pub struct HistoryArgs {
     #[arg(long, value_name = "ACTOR")]
     actor: Option<String>,
     /// Show only commands that affect this subject: agent:NAME, owner:NAME, grant-set:NAME,
-    /// operator:NAME, service:NAME, gateway:NAME, connection:NAME, instance:NUMBER, token:ID,
-    /// issuer:NUMBER, epoch:NUMBER, node:NUMBER or everything
+    /// operator:NAME, service:NAME, gateway:NAME, connection:NAME, platform:NAME,
+    /// trust-domain:NAME, audience:AUDIENCE, instance:NUMBER, token:ID, key:THUMBPRINT,
+    /// issuer:NUMBER, epoch:NUMBER, node:NUMBER, finding:NUMBER, pending:NUMBER or everything
     #[arg(long, value_name = "KIND:NAME")]
     about: Option<String>,
     /// Show only commands that were received by the node with this number
@@ -196,6 +197,21 @@ impl HistoryArgs {
                 .before
                 .map(|before| before.to_string())
                 .unwrap_or_default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_help_of_about_lists_every_kind_of_subject() {
+        let command = HistoryArgs::augment_args(clap::Command::new("history"));
+        let about = command.get_arguments().find(|arg| arg.get_id() == "about");
+        let help = about.unwrap().get_help().unwrap().to_string();
+        for kind in chancery_authority::AboutKind::ALL {
+            assert!(help.contains(&format!(" {}:", kind.prefix())), "{kind:?}");
         }
     }
 }

@@ -3,18 +3,13 @@
 
 use std::{fmt::Display, str::FromStr};
 
-use chancery_authority::Command;
-use chancery_credential::{
-    ConnectionName, GrantSetName, OwnerName, PrincipalName, SpiffeId, TokenId,
-};
+use chancery_authority::{AboutKind, Command};
+use chancery_credential::{PrincipalName, SpiffeId};
 use chancery_server_replica::parse;
 use chancery_wire::v1;
 use tonic::Status;
 
 const ACTORS: &str = "operator:NAME, agent:SPIFFE-ID, service:NAME, node:NUMBER, birth";
-const SUBJECTS: &str = "agent:SPIFFE-ID, owner:NAME, grant-set:NAME, operator:NAME, service:NAME, \
-                        gateway:NAME, connection:NAME, token:ID, issuer:NUMBER, epoch:NUMBER, \
-                        node:NUMBER, finding:NUMBER, everything";
 
 /// Checks that an entry can match each filter.
 ///
@@ -45,19 +40,19 @@ fn actor(text: &str) -> Result<(), String> {
 }
 
 fn about(text: &str) -> Result<(), String> {
-    match text.split_once(':') {
-        None if matches!(text, "" | "everything") => Ok(()),
-        Some(("agent", id)) => parsed::<SpiffeId>(id),
-        Some(("owner", name)) => parsed::<OwnerName>(name),
-        Some(("grant-set", name)) => parsed::<GrantSetName>(name),
-        // A node is admitted by its name, and known by its number from then on.
-        Some(("operator" | "service" | "gateway" | "node", name)) => parsed::<PrincipalName>(name),
-        Some(("connection", name)) => parsed::<ConnectionName>(name),
-        Some(("token", id)) => parsed::<TokenId>(id),
-        Some(("issuer", number)) => parsed::<u32>(number),
-        Some(("epoch" | "finding", number)) => parsed::<u64>(number),
-        _ => Err(format!("`{text}` is not one of: {SUBJECTS}")),
+    if matches!(text, "" | "everything") {
+        return Ok(());
     }
+    if let Some((prefix, name)) = text.split_once(':')
+        && let Some(kind) = AboutKind::ALL.iter().find(|kind| kind.prefix() == prefix)
+    {
+        return kind.check_name(name);
+    }
+    let kinds: Vec<_> = AboutKind::ALL.iter().map(|kind| kind.syntax()).collect();
+    Err(format!(
+        "`{text}` is not one of: {}, everything",
+        kinds.join(", ")
+    ))
 }
 
 fn command(text: &str) -> Result<(), String> {
@@ -84,6 +79,20 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn subjects_that_the_audit_log_shows_are_accepted_as_filters() {
+        let commands = [
+            Command::RemovePlatform("ci".parse().unwrap()),
+            Command::RemoveAudience("https://deploy.example".parse().unwrap()),
+            Command::RemoveTrustDomain("partner.example".parse().unwrap()),
+        ];
+        let key = chancery_credential::KeyThumbprint::of_spki(b"key");
+        let others = [format!("key:{key}"), "pending:7".to_owned()];
+        for subject in commands.iter().flat_map(Command::about).chain(others) {
+            assert_eq!(about(&subject), Ok(()), "{subject}");
+        }
+    }
 
     #[test]
     fn valid_filters_are_accepted() {
