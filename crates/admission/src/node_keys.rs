@@ -35,8 +35,8 @@ impl NodeKeys {
         Self::generate_kept(directory, &KeyStorage::Plain)
     }
 
-    /// Generates both keys, stored as `key_storage` specifies. In a hardware token their names end with
-    /// `-peer` and `-server`.
+    /// Generates both keys, stored as `key_storage` specifies. In a hardware token their names end
+    /// with `-peer` and `-server`.
     ///
     /// # Errors
     /// As [`Self::generate_in`], and [`AdmissionError::Key`].

@@ -281,7 +281,7 @@ impl Directory {
 
     /// Rises whenever a caller may have lost its authorization, after the loss can be looked up. A
     /// stream that reads another number than last time calls [`standing`](Self::standing) again. A
-    /// registration that ends by time does not change the number.
+    /// registration that expires does not change the number.
     #[must_use]
     pub fn standing_generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)

@@ -4,8 +4,8 @@ use crate::algorithm::Algorithm;
 use crate::p256_key::P256PublicKey;
 use crate::public_key::{Ed25519PublicKey, KeyId};
 
-/// A public key of an issuer. Its kind decides the algorithm, never the token's header (RFC 8725
-/// §3.1).
+/// A public key that verifies tokens. Its kind decides the algorithm, never the token's header (RFC
+/// 8725 §3.1).
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub enum TokenKey {
     /// For [`Algorithm::EdDsa`].

@@ -105,7 +105,7 @@ pub struct Gap {
 /// Why a snapshot was not installed. The view is unchanged.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InstallError {
-    /// The snapshot is of another cluster ID, so its revisions are those of another log.
+    /// The snapshot has another cluster ID, so its revisions are those of another log.
     #[error(
         "the snapshot has cluster ID {snapshot} and the local revocation state has {view}, \
          because the cluster was restored: discard this view and create a new one"

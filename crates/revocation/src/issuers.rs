@@ -34,12 +34,12 @@ pub struct Issuer {
     pub opened_at: Revision,
     /// The public keys that its tokens are verified with.
     pub keys: IssuerKeys,
-    /// Whether it is open, retired or revoked.
+    /// Whether it is active, retired or revoked.
     pub state: IssuerState,
 }
 
 impl Issuer {
-    /// Whether its tokens can verify: it is open or retired, and its keys belong in the JWKS.
+    /// Whether its tokens can verify: it is active or retired, and its keys belong in the JWKS.
     #[must_use]
     pub const fn verifies(&self) -> bool {
         !matches!(self.state, IssuerState::Revoked)
@@ -172,8 +172,8 @@ impl Issuers {
     }
 
     /// Adds a signing key, unless `before` includes its number: then it was added before, and may
-    /// have expired since. Call [`mark_assigned`](Self::mark_assigned) only afterwards: a reader that finds
-    /// no signing key under a number that was assigned takes it for expired.
+    /// have expired since. Call [`mark_assigned`](Self::mark_assigned) only afterwards: a reader
+    /// that finds no signing key under a number that was assigned takes it for expired.
     pub(crate) fn open(&self, issuer: Issuer, before: AssignedIssuers) {
         let number = issuer.number;
         if before.includes(number) || self.get(number).is_some() {

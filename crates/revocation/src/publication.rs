@@ -88,7 +88,7 @@ impl View {
     ///
     /// # Errors
     ///
-    /// [`InstallError`], and nothing is changed, when it is of another cluster ID or older than the
+    /// [`InstallError`], and nothing is changed, when it has another cluster ID or older than the
     /// view.
     pub fn publish_snapshot(&self, snapshot: &Snapshot) -> Result<(), InstallError> {
         let (view, snapshot_lineage) = (self.lineage(), snapshot.lineage);

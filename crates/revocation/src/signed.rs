@@ -15,7 +15,7 @@ use crate::view::View;
 
 /// A token whose signature verified with the key of its `kid`. That stays true for ever, so the
 /// signature is not checked again. Everything else can change and is validated each time, also
-/// whether the issuer is still there.
+/// whether the signing key is still valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedToken {
     /// The key that the signature verified with.

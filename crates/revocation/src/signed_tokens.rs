@@ -32,7 +32,7 @@ const SIGNATURE_CHARS: usize = 86;
 /// Tokens whose signatures verified, found by their whole text, signature included, so a changed
 /// token is never found. Whether a token is valid is validated each time.
 ///
-/// Only tokens that verified are stored, so a caller without an issuer's key cannot fill the cache.
+/// Only tokens that verified are stored, so a caller without a signing key cannot fill the cache.
 /// When it is full, the least useful tokens are dropped.
 pub struct SignedTokens {
     tokens: Cache<Text, Arc<SignedToken>, ByWeight, RandomState>,

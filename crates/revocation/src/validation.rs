@@ -117,8 +117,8 @@ impl<'v> Validation<'v> {
         Ok(found.and_then(|(signer, key)| Some((signer, key?))))
     }
 
-    /// The issuer that a certificate's id names, if it belongs to `node`, and its key; `None` if the
-    /// view does not know it.
+    /// The signing key that a certificate's id names, if it belongs to `node`; `None` if the view
+    /// does not know it.
     pub(crate) fn find_certifier(
         &self,
         id: &TokenId,

@@ -38,8 +38,8 @@ pub struct Standing {
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub enum Behind {
     /// The token's `rev` is higher than the view's revision. From [`judge`] and [`check`] this
-    /// means that the signature verified. If the view is still behind after the wait, an issuer's
-    /// key was stolen: raise an alarm.
+    /// means that the signature verified. If the view is still behind after the wait, a signing key
+    /// was stolen: raise an alarm.
     ///
     /// [`judge`]: crate::judge
     /// [`check`]: crate::check

@@ -125,8 +125,8 @@ impl View {
         self.issuer(self.issuers.number_of(key)?)
     }
 
-    /// Every issuer that has not expired, in order of number. The JWKS has the keys of those that
-    /// [verify](Issuer::verifies).
+    /// Every signing key that has not expired, in order of number. The JWKS has the keys of those
+    /// that [verify](Issuer::verifies).
     #[must_use]
     pub fn issuers(&self) -> Vec<Issuer> {
         let issuers = self.issuers.list(false).into_iter();

@@ -79,9 +79,9 @@ pub struct AgentSpec {
 pub struct AgentRecord {
     /// Keys, owners and grant sets are sorted and without duplicates.
     pub spec: AgentSpec,
-    /// Never after `changed_at`.
+    /// The revision that registered the agent. Never after `changed_at`.
     pub registered_at: Revision,
-    /// Never after the applied revision.
+    /// The revision of the last change. Never after the applied revision.
     pub changed_at: Revision,
     /// The template that the agent was created from, then the template of that one, and so on.
     /// Suspending any of them suspends the agent. From cluster version 12 on.

@@ -22,7 +22,7 @@ pub struct AudienceRecord {
     pub algorithm: Algorithm,
     /// Whether each token names a status list, for verifiers that know nothing but the JWKS.
     pub status_list: bool,
-    /// Never after the applied revision.
+    /// The revision of the last change. Never after the applied revision.
     pub changed_at: Revision,
     /// Requests made before this time do not change the record, in milliseconds since the Unix
     /// epoch.

@@ -15,9 +15,9 @@ use chancery_credential::{Lineage, Revision};
 pub struct MetaRecord {
     /// Fixed when the cluster is created.
     pub lineage: Lineage,
-    /// Greater than every number assigned.
+    /// The next signing key's number. Greater than every number assigned.
     pub next_issuer: u32,
-    /// Greater than every number assigned.
+    /// The next node's number. Greater than every number assigned.
     pub next_node: u64,
     /// Tokens with an earlier `rev` are refused. Only rises; never after
     /// `view_revision`, so that a token minted now is above it.
@@ -35,7 +35,7 @@ pub struct MetaRecord {
 pub struct VersionRecord {
     /// At least 2, and at most [`CLUSTER_VERSION`](crate::CLUSTER_VERSION).
     pub number: u32,
-    /// Never after the applied revision.
+    /// The revision that raised the version. Never after the applied revision.
     pub raised_at: Revision,
 }
 

@@ -515,21 +515,21 @@ pub struct OpenIssuer {
     pub process: u64,
     /// The node's newest signing key, even if it has expired; absent for the first.
     pub former: Option<IssuerNumber>,
-    /// The issuer's public key; exactly one.
+    /// The new Ed25519 public key; exactly one.
     pub keys: Vec<Ed25519PublicKey>,
     /// The signature of the node's peer key over
     /// [`open_issuer_message`](crate::open_issuer_message), ECDSA P-256 with SHA-256, ASN.1 DER.
     pub peer_signature: Vec<u8>,
     /// The signature of each of `keys` over the same message, 64 bytes each.
     pub key_signatures: Vec<Vec<u8>>,
-    /// The issuer's key for ES256. From cluster version 4 on.
+    /// The new public key for ES256. From cluster version 4 on.
     pub p256: Option<ProvedP256Key>,
     /// Whether the key is persistent, so that the node may still sign with it after a restart.
     /// Requires `p256`. From cluster version 7 on.
     pub lasting: bool,
 }
 
-/// A P-256 key of an issuer, with its proof of possession.
+/// A new P-256 signing key, with its proof of possession.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProvedP256Key {
     /// The key.

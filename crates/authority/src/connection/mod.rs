@@ -122,9 +122,11 @@ pub struct ConnectionRecord {
     pub name: ConnectionName,
     /// The connection, which has the same name; `None` once it is removed.
     pub current: Option<Connection>,
-    /// Never after the revision that new tokens are minted with.
+    /// The revision that created the connection. Never after the revision that new tokens are
+    /// minted with.
     pub created_at: Revision,
-    /// Not before `created_at`, and never after the applied revision.
+    /// The revision of the last change. Not before `created_at`, and never after the applied
+    /// revision.
     pub changed_at: Revision,
 }
 

@@ -76,7 +76,7 @@ pub enum PlatformKeys {
 pub struct PlatformRecord {
     /// The configuration, which was validated before it was stored.
     pub spec: PlatformSpec,
-    /// Never after the applied revision.
+    /// The revision of the last change. Never after the applied revision.
     pub changed_at: Revision,
     /// Requests made before this time do not change the record, in milliseconds since the Unix
     /// epoch.

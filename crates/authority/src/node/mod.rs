@@ -28,7 +28,7 @@ pub struct NodeSpec {
 /// A node that was admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeRecord {
-    /// Below the next number to assign.
+    /// The sequential id. Below the next number to assign.
     pub number: NodeNumber,
     /// What it was admitted with; its key changes when it is readmitted.
     pub spec: NodeSpec,
@@ -45,7 +45,7 @@ pub struct NodeRecord {
     pub lead_asked_at: Option<Revision>,
     /// The highest-numbered signing key that the node registered, even if it has expired.
     pub newest_issuer: Option<IssuerNumber>,
-    /// Never after the applied revision.
+    /// The revision that added the node. Never after the applied revision.
     pub admitted_at: Revision,
     /// The revision at which it was removed from the cluster permanently; such a node is retiring
     /// or quarantined too. Its name is free for another node; its number and its key are not.

@@ -155,7 +155,7 @@ impl Principal {
     }
 }
 
-/// Whether something that ends at `expires_at` (0: never) has expired at `now_s`.
+/// Whether a registration with the expiry `expires_at` (0: never) has expired at `now_s`.
 pub(crate) const fn has_ended(expires_at: u64, now_s: u64) -> bool {
     expires_at != 0 && expires_at <= now_s
 }

@@ -53,7 +53,7 @@ pub struct OperatorChange {
 pub struct OperatorRecord {
     /// Its keys are sorted and without duplicates.
     pub spec: OperatorSpec,
-    /// Never after the applied revision.
+    /// The revision that created the record. Never after the applied revision.
     pub added_at: Revision,
     /// Requests made before this time do not change the record, in milliseconds since the Unix
     /// epoch.

@@ -9,7 +9,7 @@ pub struct OwnerRecord {
     pub name: OwnerName,
     /// At most 256 bytes.
     pub description: Box<str>,
-    /// Never after the applied revision.
+    /// The revision that created the record. Never after the applied revision.
     pub added_at: Revision,
 }
 
@@ -20,7 +20,7 @@ pub struct GrantSetRecord {
     pub name: GrantSetName,
     /// At most 64.
     pub grants: Box<[Grant]>,
-    /// Never after the applied revision.
+    /// The revision of the last change. Never after the applied revision.
     pub changed_at: Revision,
     /// Requests made before this time do not change the record, in milliseconds since the Unix
     /// epoch.

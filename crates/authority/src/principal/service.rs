@@ -40,7 +40,7 @@ pub struct ServiceChange {
 pub struct ServiceRecord {
     /// Its audiences and keys are sorted and without duplicates.
     pub spec: ServiceSpec,
-    /// Never after the applied revision.
+    /// The revision that created the record. Never after the applied revision.
     pub added_at: Revision,
     /// Requests made before this time do not change the record, in milliseconds since the Unix
     /// epoch.

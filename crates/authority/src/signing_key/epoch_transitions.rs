@@ -85,8 +85,8 @@ impl Transition<'_> {
 }
 
 impl State {
-    /// The log time from which the leader's maintenance may open the next epoch, in milliseconds
-    /// since the Unix epoch.
+    /// The log time from which the leader may start the next epoch, in milliseconds since the Unix
+    /// epoch.
     #[must_use]
     pub fn epoch_due_ms(&self) -> u64 {
         let length_s = self.settings().map_or(0, |settings| settings.epoch_s);

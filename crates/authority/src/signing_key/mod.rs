@@ -13,11 +13,11 @@ use chancery_credential::{EpochNumber, IssuerKeys, IssuerNumber, NodeNumber, Rev
 /// An issuer: a numbered signing key of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IssuerRecord {
-    /// Below the next number to assign; never assigned twice.
+    /// The sequential id. Below the next number to assign; never assigned twice.
     pub number: IssuerNumber,
-    /// In the table of nodes.
+    /// The node that holds the private key. In the table of nodes.
     pub node: NodeNumber,
-    /// Not after the newest epoch.
+    /// The key's epoch. Not after the newest epoch.
     pub epoch: EpochNumber,
     /// The process that registered the key. A node's active, non-persistent keys all have the same
     /// process and different epochs.
@@ -27,8 +27,8 @@ pub struct IssuerRecord {
     /// Tokens with an earlier `rev` are refused.
     pub opened_at: Revision,
     /// How long after its retirement all tokens that it signed have expired, in milliseconds by the
-    /// clock of the leader's maintenance: the longest time that the settings have demanded since it
-    /// was opened.
+    /// leader's monotonic clock: the longest time that the settings have demanded since it was
+    /// opened.
     pub expiry_ms: u64,
     /// Its present status.
     pub standing: IssuerStanding,
@@ -52,9 +52,9 @@ pub enum IssuerStanding {
 /// The newest epoch.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct EpochRecord {
-    /// Counts from 1.
+    /// The sequential id. Counts from 1.
     pub number: EpochNumber,
-    /// Never after the applied revision.
+    /// The revision that started the epoch. Never after the applied revision.
     pub opened_at: Revision,
     /// Log time at that revision, in milliseconds. Never after log time.
     pub opened_at_ms: u64,

@@ -129,8 +129,8 @@ impl Transition<'_> {
         Ok(())
     }
 
-    /// The new keys, after checking that no other issuer has one of them, and that each of them and
-    /// the node's peer key signed the request.
+    /// The new keys, after checking that none is already registered, and that each of them and the
+    /// node's peer key signed the request.
     fn verify_key_signatures(
         &self,
         node: &NodeRecord,

@@ -51,7 +51,7 @@ impl Transition<'_> {
         Ok(self.revoke_where(|issuer| issuer.number == number))
     }
 
-    /// Revokes each matching issuer that is not revoked yet. All of its tokens become invalid,
+    /// Revokes each matching signing key that is not revoked yet. All of its tokens become invalid,
     /// whatever their `rev`, which a thief of the key could choose.
     pub(crate) fn revoke_where(&mut self, which: impl Fn(&IssuerRecord) -> bool) -> Answer {
         let not_revoked =

@@ -476,8 +476,8 @@ impl State {
     }
 
     /// How long it takes until every token that was signed before has expired, in milliseconds by
-    /// the clock of the leader's maintenance: the longest expiry by the current settings and of any
-    /// signing key that has not expired.
+    /// the leader's monotonic clock: the longest expiry by the current settings and of any signing
+    /// key that has not expired.
     #[must_use]
     pub fn longest_expiry_ms(&self) -> u64 {
         let present = self.settings().map(|settings| settings.issuer_expiry_ms());

@@ -630,7 +630,7 @@ const fn sum_index(table: Table) -> usize {
     (table as usize).saturating_sub(1)
 }
 
-/// When the registration in a row ends, and the principal; none if it has no expiry.
+/// When the registration in a row expires, and the principal; none if it has no expiry.
 fn end_of(row: &Row) -> Option<(u64, Holder)> {
     let (at, holder) = match row {
         Row::Agent(agent) => (agent.expires_at, Holder::Agent(agent.id.clone())),

@@ -98,10 +98,10 @@ impl Transition<'_> {
         self.revoke_kept_tokens(subject);
     }
 
-    /// Drops enrolment secrets of the agents that a subject covers: whoever has copied one could
-    /// otherwise use it after the resumption. The secrets from before a suspension stay until then,
-    /// so that their processes are told of the suspension. In cluster version 11 only the suspension
-    /// of the agent itself does this.
+    /// Drops enrolment secrets of the agents that a subject covers: an attacker who copied one
+    /// could otherwise use it after the resumption. The secrets from before a suspension stay until
+    /// then, so that their processes are told of the suspension. In cluster version 11 only the
+    /// suspension of the agent itself does this.
     fn drop_enrolments(&mut self, subject: &Subject, is_void: impl Fn(Revision) -> bool) {
         let (state, tables) = (&*self.state, &self.state.tables);
         let covered: Vec<_> = match subject {

@@ -44,7 +44,7 @@ pub struct WorkloadRootRecord {
     pub certificate: Box<[u8]>,
     /// Its newest revocation list, DER.
     pub crl: Box<[u8]>,
-    /// Never after the applied revision.
+    /// The revision of the last change. Never after the applied revision.
     pub changed_at: Revision,
 }
 
