@@ -68,7 +68,8 @@ impl Search {
                 } else if form.starts_with("hex") {
                     2 * PART
                 } else {
-                    // 11 characters are 66 bits.
+                    // Eleven Base64 characters hold 66 bits, just over the eight bytes that count
+                    // as a leak.
                     11
                 };
                 for part in text.windows(length) {

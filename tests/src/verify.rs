@@ -21,7 +21,7 @@ pub async fn verdict(
     verdict_for(cluster, position, &agent.identity(), token, min_revision).await
 }
 
-/// The same, presented with the certificate of `caller`.
+/// Like [`verdict`], with the certificate of `caller`.
 pub async fn verdict_for(
     cluster: &Cluster,
     position: usize,

@@ -18,7 +18,7 @@ use proptest::{
     test_runner::{Config, TestRunner},
 };
 
-/// The number of random inputs for each target.
+/// The number of random inputs that each fuzz target is tested with.
 const CASES: u32 = 384;
 
 /// A fuzz target.

@@ -26,7 +26,7 @@ impl Rig {
     }
 
     pub(super) async fn disk_hangs(&self, leader: usize, hold: Duration) -> String {
-        // Longer than the fault lasts.
+        // Make syncs hang until the fault is lifted.
         self.syncs[leader].sync_takes(HOUR);
         tokio::time::sleep(hold).await;
         self.syncs[leader].sync_takes(Duration::ZERO);

@@ -17,7 +17,7 @@ pub enum Fault {
     NodeMute,
     /// Two nodes are cut off from each other, while a third reaches both.
     LinkCut,
-    /// SIGKILL.
+    /// A node is killed with SIGKILL.
     NodeKilled,
     /// SIGKILL of the leader.
     LeaderKilled,

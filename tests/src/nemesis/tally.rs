@@ -27,9 +27,9 @@ pub struct Tally {
     pub read: u64,
     /// Commands that were acknowledged.
     pub acknowledged: u64,
-    /// Those of them that were enforced on every node.
+    /// Acknowledged commands that were enforced on every node.
     pub enforced: u64,
-    /// Those of them that were also enforced in every subscribed verifier.
+    /// Acknowledged commands that were also enforced in every subscribed verifier.
     #[serde(default)]
     pub enforced_in_verifiers: u64,
     /// Commands whose outcome is unknown.

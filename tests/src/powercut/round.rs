@@ -35,7 +35,7 @@ const NODES: usize = 3;
 /// time.
 const CONFIGURATION: &str = "snapshot_every = 150\nhistory_mib = 1\n\n[records]\n\
                              segment_bytes = 1048576\nkeep_bytes = 16777216\n";
-/// Many writes, few reads.
+/// A write-heavy load.
 const INTERVALS: Intervals = Intervals {
     check: Duration::from_millis(100),
     mint: Duration::from_millis(15),
@@ -212,7 +212,7 @@ impl Rig {
         };
         let lost = self.cut(&cut, &mut rng);
         if !all {
-            // The other nodes are a majority.
+            // Let the remaining majority run briefly before the restart.
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
         for position in &cut {

@@ -29,7 +29,7 @@ use v1::revocation_service_client::RevocationServiceClient;
 
 /// The number of idle connections: more than the TLS handshakes that a node runs at once.
 const IDLE: usize = 1_500;
-/// The number of addresses from which they connect.
+/// The number of source addresses of the idle connections.
 const ADDRESSES: usize = 10;
 /// The limit on the node's memory growth from all abusive clients, in KiB: a tenth of their
 /// unbounded cost.
@@ -107,7 +107,7 @@ async fn idle_clients_and_slow_subscribers_cost_little_and_do_not_block_others()
         unread.push(feed.await);
     }
     let idle = connect_idle(&cluster, IDLE).await;
-    // A new agent on a new connection, whose registration is not sent to the watchers.
+    // A new agent must be able to connect and mint. Its registration sends nothing to the watchers.
     let newcomer = Agent::register(&cluster, "newcomer").await;
     mint(&newcomer.at(&cluster, &[0])).await.unwrap();
     mint(&existing).await.unwrap();

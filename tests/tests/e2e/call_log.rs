@@ -72,7 +72,7 @@ async fn calls_are_listed_once_after_retries_and_the_loss_of_a_node() {
         report(&nodes[node], &batches[1]).await.unwrap();
     }
     cluster.nodes[1].kill();
-    // The first node prefers the dead one for its copies.
+    // The first node would normally replicate its calls to the node that was killed.
     with_two_copies(0, &batches[2]).await;
     with_two_copies(0, &batches[3]).await;
 

@@ -110,7 +110,7 @@ fn a_file_may_vanish_if_its_directory_was_not_synced() {
 }
 
 #[test]
-fn an_unsynced_tail_is_kept_lost_or_zeroed() {
+fn an_unsynced_append_may_be_kept_lost_or_zeroed_by_a_power_loss() {
     let mut rig = Rig::new();
     rig.create(1_000_001, "new");
     rig.sync_root();

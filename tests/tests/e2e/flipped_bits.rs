@@ -39,8 +39,8 @@ enum Reaction {
     Silent,
 }
 
-/// The kind of a file, by its name; `None` for files that the node does not read and for those that
-/// operators write.
+/// Classifies a node's file by its name. Returns `None` for files that the node does not read or
+/// that operators write.
 fn kind(below: &Path) -> Option<String> {
     let name = below.file_name()?.to_str()?;
     let below = below.strip_prefix("data").unwrap_or(below);

@@ -94,7 +94,7 @@ async fn settings_are_described_validated_with_a_calculation_and_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_history_is_filtered_by_subject_actor_node_and_time() {
+async fn the_audit_log_is_filtered_by_subject_actor_node_and_time() {
     let mut cluster = Cluster::of(1).await;
     for name in ["billing", "mailing"] {
         Agent::register(&cluster, name).await;

@@ -6,7 +6,7 @@ use chancery_testing::Lease;
 use chancery_tests::network::Subnet;
 
 #[test]
-fn a_number_has_one_holder_until_its_lease_is_dropped() {
+fn a_leased_number_is_exclusive_until_the_lease_is_dropped() {
     let kind = format!("number of process {}", std::process::id());
     let take = || Lease::any(&kind, 0..50, |_| true);
     let mut held: Vec<_> = (0..50).map(|_| take()).collect();

@@ -36,7 +36,8 @@ async fn a_client_assertion_is_single_use_and_valid_only_for_this_cluster() {
 
     keep_public_key(&cluster.operator(), &identity).await;
     let first = assertion(ISSUER);
-    // The grant binds tokens to a key, and this client has no certificate.
+    // This fails after authentication: the grant needs a key-bound token, and the client has no
+    // certificate.
     let (status, said) = post(&first).await;
     assert_eq!(
         (status, &said["error"]),
@@ -130,7 +131,8 @@ async fn a_lagging_node_recognizes_a_newly_registered_key() {
         );
         let asked = [0, 1, 2].map(|at| ask(&cluster, at, None, "/oauth/token", &form));
         for answer in futures::future::join_all(asked).await {
-            // The grant binds tokens to a key, and the client has no certificate.
+            // `invalid_request` shows that authentication passed: the client only lacks a
+            // certificate to bind the token to.
             assert_eq!(body(&answer)["error"], "invalid_request", "{}", answer.body);
         }
     }
@@ -305,7 +307,8 @@ async fn a_client_assertion_cannot_be_replayed_after_a_restart() {
         let signed = assertion(&identity, &agent.id, ISSUER, now_s());
         format!("{TOKEN_FORM}{BY_ASSERTION}{signed}")
     };
-    // The grant binds tokens to a key, and this client has no certificate.
+    // Status 400 shows that the assertion was accepted: the client only lacks a certificate to bind
+    // the token to.
     let before = until("an assertion counted", || async {
         let form = form();
         (token(&cluster, None, &form).await.0 == 400).then_some(form)

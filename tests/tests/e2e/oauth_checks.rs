@@ -121,7 +121,7 @@ async fn a_partitioned_node_fails_introspection_instead_of_reporting_inactive() 
     let server = service.identity();
     let ask =
         async |cluster: &Cluster| ask(cluster, 0, Some(&server), "/oauth/introspect", &form).await;
-    // While the cluster is healthy, the token is inactive for a service with another audience.
+    // With a quorum, the node reports the token as inactive: the service has another audience.
     assert_eq!(body(&ask(&cluster).await), object!({ "active": false }));
     for node in &mut cluster.nodes[1..] {
         node.kill();

@@ -225,7 +225,7 @@ async fn a_poll_cursor_from_another_cluster_resets_and_an_unknown_revision_is_re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn https_returns_the_same_changes_to_the_same_callers() {
+async fn polling_over_https_matches_grpc_in_results_and_permissions() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "polled").await;
     let service = Service::register(&cluster).await;

@@ -82,7 +82,7 @@ impl Api {
 }
 
 #[test]
-fn every_message_field_and_method_is_still_there() {
+fn every_released_protobuf_field_and_method_still_exists() {
     let now = Api::default()
         .read(FILE_DESCRIPTOR_SET)
         .read(PEER_FILE_DESCRIPTOR_SET);

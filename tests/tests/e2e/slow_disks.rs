@@ -24,7 +24,7 @@ async fn transfer(cluster: &Cluster, number: u64) -> Result<u64, Error> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_leader_is_replaced() {
+async fn a_failed_leader_is_replaced_on_slow_disks() {
     let files = tempfile::tempdir().unwrap();
     let (mut cluster, disks) = with_slow_disks(files.path()).await;
     let leader = cluster.leader(&[0, 1, 2]).await;

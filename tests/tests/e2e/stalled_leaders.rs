@@ -22,7 +22,7 @@ use v1::subject::Subject;
 
 /// The longest time until a suspension is enforced or no more tokens are minted.
 const BOUND: Duration = Duration::from_secs(10);
-/// Longer than the test.
+/// A sync delay that outlasts the test.
 pub(crate) const FOREVER: Duration = Duration::from_secs(3_600);
 
 /// Three voters whose disks can be slow.

@@ -15,7 +15,7 @@ use chancery_tests::{
 use parking_lot::Mutex;
 
 pub const KEY: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
-/// Each has a finding, raised in this order.
+/// The agents for which findings are raised, in this order.
 const AGENTS: [&str; 3] = ["rejected", "crashing", "accepted"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

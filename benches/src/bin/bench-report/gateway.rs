@@ -33,7 +33,7 @@ const REQUESTS: usize = 16_000;
 const TIMED_REQUESTS: usize = 1_000;
 const STREAMS: usize = 1_000;
 const MIB: usize = 1 << 20;
-/// The upstream's name without HTTP/2, which nginx does not speak to upstream servers.
+/// The upstream host name that offers only HTTP/1.1, because nginx does not use HTTP/2 upstream.
 const HTTP1: &str = "http1.test";
 const HTTP2: &str = "api.test";
 

@@ -12,11 +12,11 @@ use super::buffer::BufferedCalls;
 const BATCH_BYTES: usize = 63 * 1024;
 /// The maximum number of bytes that a field's tag and length add to it.
 const FIELD_BYTES: usize = 4;
-/// The number of `ReportCallsRequest.tokens`.
+/// The protobuf field number of `ReportCallsRequest.tokens`.
 const TOKENS_FIELD: u32 = 4;
-/// The number of `TokenCalls.token`.
+/// The protobuf field number of `TokenCalls.token`.
 const TOKEN_FIELD: u32 = 1;
-/// The number of `TokenCalls.calls`.
+/// The protobuf field number of `TokenCalls.calls`.
 const CALLS_FIELD: u32 = 2;
 
 #[derive(Default)]

@@ -46,13 +46,13 @@ pub(super) struct BufferedCalls {
     pub(super) tokens: Vec<Token>,
     records: Vec<Record>,
     pub(super) dropped: u64,
-    /// How often the buffer has been taken.
+    /// How many times the reporter has drained the buffer.
     pub(super) round: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct Token {
-    /// A `CallToken`.
+    /// The byte range of the encoded `CallToken`.
     pub(super) encoded: Range<usize>,
     newest: usize,
     records: usize,
@@ -63,7 +63,7 @@ pub(super) struct Record {
     pub(super) time_ms: u64,
     pub(super) span_ms: u32,
     pub(super) count: u32,
-    /// The other fields of a `CallCount`.
+    /// The byte range of the `CallCount`'s other fields, already encoded.
     pub(super) attributes: Range<usize>,
     /// The index of the same token's previous record.
     previous: Option<usize>,

@@ -144,7 +144,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_list_that_repeats_the_seeds_needs_no_file() {
+    fn a_member_list_equal_to_the_seeds_is_not_saved() {
         assert!(!list("n1 n2", "n1 n2", "").differs_from(None));
         assert!(list("n1", "n1 n2", "").differs_from(None));
         assert!(list("n1 n2", "n2", "n1").differs_from(None));

@@ -32,7 +32,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Progress {
     Started,
-    /// It has learned and saved the members, or is no longer worth waiting for.
+    /// The tracker has fetched and saved the members, or callers should stop waiting for that.
     Asked,
     /// It has probed the members, and chosen one.
     Chosen,

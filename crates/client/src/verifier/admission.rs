@@ -48,13 +48,14 @@ pub enum RequiredToken {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RecordCall {
-    /// At once.
+    /// The call is recorded immediately.
     #[default]
     Now,
     /// Only if the call is refused. You record other calls with [`Verifier::record`] or
     /// [`Verifier::record_calls`], once you know their tool and outcome.
     IfRefused,
-    /// Never, and it is not throttled either: this checks a call again that was admitted earlier.
+    /// The call is neither recorded nor throttled. Use this to recheck a call that was admitted
+    /// earlier.
     Recheck,
 }
 

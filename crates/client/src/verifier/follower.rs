@@ -106,7 +106,8 @@ pub(super) struct Follower {
     acknowledge: Acknowledge,
     /// The revision that the last ping reported.
     reported: Revision,
-    /// See [`report_soon`](Self::report_soon).
+    /// The revision to acknowledge without waiting for the ping interval
+    /// ([`report_soon`](Self::report_soon)).
     to_report: Revision,
     /// See [`take_affected`](Self::take_touched).
     affected: Affected,

@@ -44,13 +44,13 @@ const PATIENT: Duration = Duration::from_secs(15);
 /// The intervals between requests.
 #[derive(Debug, Clone, Copy)]
 pub struct Intervals {
-    /// Checks at each node.
+    /// The interval between token checks at each node.
     pub check: Duration,
-    /// Mints at each node.
+    /// The interval between mints at each node.
     pub mint: Duration,
-    /// Registrations.
+    /// The interval between registrations.
     pub register: Duration,
-    /// Revocations, of which every third is of a whole subject.
+    /// The interval between revocations. Every third one revokes all tokens of a subject.
     pub revoke: Duration,
 }
 

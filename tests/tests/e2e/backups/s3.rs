@@ -24,7 +24,7 @@ async fn an_s3_backup_round_trips_and_needs_valid_credentials() {
     let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     make_key(&home);
-    // More than one part of an upload.
+    // Make the backup large enough for a multipart upload.
     let operator = cluster.operator();
     let filler = "x".repeat(250);
     for part in 0..200 {

@@ -102,7 +102,7 @@ async fn lists(cluster: &Cluster) -> String {
     lists
 }
 
-/// SPIFFE Trust Domain and Bundle §4.
+/// The bundle's format is defined in SPIFFE Trust Domain and Bundle §4.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_spiffe_bundle_has_the_keys_that_verify_agents() {
     let cluster = certifying_cluster().await;

@@ -121,7 +121,7 @@ mod interop {
         let other = agent(&cluster, "billing-2").await;
         let suspended = agent(&cluster, "suspended").await;
         let kept = certify(&cluster, &suspended, 0).await;
-        // Before the first request for the CRL, which the node caches for a second.
+        // Suspend before the CRL is first requested, because the node caches it for a second.
         suspend(&cluster.operator(), Subject::Agent(suspended.id.clone())).await;
         let of_suspended = directory(&cluster, &kept).await;
         let of_billing = directory(&cluster, &certify(&cluster, &billing, 0).await).await;

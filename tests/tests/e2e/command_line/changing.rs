@@ -25,7 +25,7 @@ fn thumbprint(cluster: &Cluster, list: &str, name: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_changes_keys_without_being_locked_out_and_loses_a_role_at_once() {
+async fn an_operator_can_rotate_keys_without_lockout_and_role_removal_is_immediate() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let command = |arguments: &[&str]| succeed(&home, &as_root(arguments));
@@ -92,7 +92,7 @@ async fn an_operator_changes_keys_without_being_locked_out_and_loses_a_role_at_o
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_gets_another_audience_and_another_key() {
+async fn a_services_audience_and_key_can_be_changed() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let command = |arguments: &[&str]| succeed(&home, &as_root(arguments));

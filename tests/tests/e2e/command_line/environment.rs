@@ -181,7 +181,8 @@ async fn a_copied_or_moved_cluster_directory_uses_its_own_data() {
     );
     assert_eq!(moved.stop(), Some(0));
 
-    // As a service, from another working directory.
+    // Run the copy with `chancery serve` from another working directory, as a service manager
+    // would.
     let mut serve = std::process::Command::new(binary());
     serve.args(["serve", "--config"]);
     let child = serve

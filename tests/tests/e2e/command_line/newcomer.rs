@@ -311,7 +311,7 @@ async fn agent_details_show_which_suspensions_apply() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn invalid_history_filters_are_refused() {
+async fn invalid_audit_log_filters_are_refused() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let history = |filter: &[&'static str], words: &[&str]| {
@@ -353,7 +353,7 @@ async fn invalid_history_filters_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_history_of_an_agent_is_found_by_its_short_name() {
+async fn the_audit_log_can_be_filtered_by_an_agents_short_name() {
     let cluster = Cluster::of(1).await;
     let billing = Agent::register(&cluster, "billing").await;
     Agent::register(&cluster, "search").await;

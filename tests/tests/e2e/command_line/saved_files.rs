@@ -16,7 +16,7 @@ use chancery_tests::{
 
 use super::shell::stderr;
 
-/// A form in which a file is saved: its description, and a function that converts a text to it.
+/// A text encoding: its description, and a function that encodes text in it.
 type Form = (&'static str, fn(&str) -> Vec<u8>);
 
 const FORMS: [Form; 5] = [
@@ -69,7 +69,7 @@ async fn every_command_reads_files_in_every_text_encoding() {
     let api = cluster.nodes[0].api();
     let address = cluster.nodes[0].address.to_string();
     succeed(&home, &["owner", "add", "payments", "--profile", "profile"]);
-    // Each form adds nodes that never start.
+    // The run for each encoding adds nodes that never start.
     let signers = run(&home, &["checkpoint", "keys", "--profile", "profile"]);
     assert!(signers.status.success(), "{}", stderr(&signers));
     let signers = String::from_utf8(signers.stdout).unwrap();

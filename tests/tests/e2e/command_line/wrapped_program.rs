@@ -137,7 +137,7 @@ async fn the_wrapper_mirrors_its_programs_startup_and_exit_status() {
         let status = start("ulimit -Sn 500; exec nohup", inherits).exit().await;
         assert!(status.success(), "{wrapper}: {status}");
 
-        // Nobody can create a directory there.
+        // The wrapper must work even if `XDG_RUNTIME_DIR` is not writable.
         let status = start("XDG_RUNTIME_DIR=/proc", "true").exit().await;
         assert!(status.success(), "{wrapper}: {status}");
 

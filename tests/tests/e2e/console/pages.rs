@@ -49,7 +49,7 @@ pub fn follow_every_link(browser: &Browser, console: &Console) -> BTreeSet<Strin
     while let Some(address) = queue.pop() {
         let page = browser.value(&format!("({INSPECT})({})", json!(address)));
         assert_eq!(page["faults"], json!([]), "{address}");
-        // A sorted page links only to further orders of the same rows.
+        // Skip sorted pages: they link only to other sort orders of the same rows.
         if address.contains("sort") {
             continue;
         }

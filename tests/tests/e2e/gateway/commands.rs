@@ -83,7 +83,7 @@ async fn secret_sent(deployment: &Deployment, caller: &Caller) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mistakes_are_explained_and_change_nothing() {
+async fn invalid_gateway_and_connection_commands_are_explained_and_change_nothing() {
     let (d, _) = deploy(1).await;
     let home = d.cluster.path();
     write_secret(&home.join("two.secret"), &format!("{NEW_SECRET}\nmore"));

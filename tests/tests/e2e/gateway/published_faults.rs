@@ -137,7 +137,7 @@ async fn dns_rebinding_does_not_reach_a_private_address() {
 
 /// Seen in sandbox-runtime, where a null byte passed a suffix test.
 #[tokio::test]
-async fn a_host_name_is_not_parsed_in_two_ways() {
+async fn a_host_name_with_ambiguous_parsing_is_refused() {
     let lookalikes = ["api.test.other.test:443", "xapi.test:443", "api.test:444"];
     let upstream = Upstream::start();
     let flags = lookalikes.map(|host| format!("--connect-to={host}={}", upstream.address));

@@ -93,7 +93,7 @@ async fn a_stream_survives_only_the_removal_of_other_grants() {
 }
 
 #[tokio::test]
-async fn a_stream_follows_its_grant_into_a_grant_set() {
+async fn a_stream_survives_when_its_grant_moves_into_a_grant_set() {
     let deployment = Deployment::start(&[]).await;
     let agent = deployment.agent("a", &[API]).await;
     deployment.succeed(&["grant-set", "put", "s", "--grant", API, "--grant", WIKI]);
@@ -106,7 +106,7 @@ async fn a_stream_follows_its_grant_into_a_grant_set() {
 }
 
 #[tokio::test]
-async fn a_stream_outlasts_its_token_but_not_a_grant_or_a_registration() {
+async fn a_stream_survives_token_expiry_but_not_the_end_of_its_grant_or_registration() {
     let deployment = Deployment::start(&[]).await;
     let helper = deployment.agent("helper", &[BRIEF]).await;
     let mut lasting = Stream::open(&deployment, &[&helper]).await;

@@ -23,7 +23,7 @@ const GUIDE: &str = include_str!("../../../../docs/guides/workload-identity.md")
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn the_documented_step_runs_a_program_as_the_agent() {
+async fn the_documented_github_actions_step_runs_a_program_as_the_agent() {
     let (github, cluster) = (IdentityProvider::start().await, Cluster::create(&[]).await);
     let home = cluster.path();
     fs::write(home.join("jwks.json"), github.jwks()).unwrap();

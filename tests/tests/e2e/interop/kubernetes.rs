@@ -132,7 +132,7 @@ async fn a_refusal_names_the_wrong_claim(setup: &Setup) {
         .assert_refused(&token, "PLATFORM_NO_RULE", &parts)
         .await;
 
-    // The audience of the token that every pod has by default.
+    // A pod's default token has the API server's audience, and must be refused.
     let token = kubernetes.create_pod("prod", "billing", "default-token", &kubernetes.issuer);
     let parts = ["`aud`", &kubernetes.issuer, ISSUER];
     setup

@@ -112,7 +112,8 @@ async fn a_budget_is_not_exceeded_when_gateways_and_the_leader_fail() {
         load.reach(3_000).await;
         load.deployment.cluster.nodes[leader].kill();
 
-        // The slices of the lost gateways stay leased for a minute, so the callers would go on.
+        // Callers would keep retrying, because the lost gateways' budget slices stay leased for a
+        // minute.
         let (operator, healthy) = (load.deployment.cluster.operator(), &load.client.gateways[0]);
         let last = until("only the slices of lost gateways were left", || async {
             let usage = Some(usage(&operator, &load.key).await)

@@ -55,7 +55,7 @@ async fn a_connection_without_a_secret_needs_no_sealing_key_but_a_published_jwks
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_test_fails_if_the_provider_issues_nothing_and_a_new_token_url_needs_confirmation() {
+async fn connection_test_fails_without_a_credential_and_a_new_token_url_needs_confirmation() {
     let (d, _) = deploy(1).await;
     let add = "connection add crm --preset oauth --host api.test --secret-file new.secret \
                --set client-id=c --set token-url=https://api.test";
@@ -81,7 +81,7 @@ async fn a_test_fails_if_the_provider_issues_nothing_and_a_new_token_url_needs_c
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_keys_in_a_bucket_follow_a_revocation() {
+async fn a_jwks_published_to_a_bucket_is_updated_after_a_key_revocation() {
     let ((d, _), bucket) = (deploy(1).await, BucketServer::start("issuer").await);
     let mut watch = d.command(&words("discovery publish s3://issuer/prod --watch"));
     let _watch = Process(watch.envs(bucket.environment()).spawn().unwrap());

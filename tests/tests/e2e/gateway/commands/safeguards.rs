@@ -29,7 +29,7 @@ async fn a_secret_is_sealed_only_to_confirmed_settings_and_a_current_key() {
     let replaced = expect(&d, &replace, 0, "removes key-variables API_KEY");
     assert!(replaced.contains("adds other.test"), "{replaced}");
 
-    // The missing file shows that the secret is not read.
+    // The secret file does not exist, which proves that the command refuses before reading it.
     let unread = "connection rotate api --secret-file missing";
     let refusal = expect(&d, unread, REFUSED, "other.test (header authorization");
     let (_, digest) = refusal.split_once("rotate api --confirm ").unwrap();

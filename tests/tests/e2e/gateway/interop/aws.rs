@@ -168,7 +168,7 @@ fn cli(clients: &mut Clients<'_>, aws: &str) {
     }
 }
 
-/// Each search also has to find something that is there, which shows that the search works.
+/// Asserts that no secret appears outside the gateway. Each search has a positive control.
 fn assert_secrets_stayed_in_the_gateway(
     deployment: &Deployment,
     running: &Program,

@@ -180,7 +180,7 @@ async fn real_clients_work_unmodified_and_no_secret_leaves_the_gateway() {
     assert_secrets_stayed_in_the_gateway(&deployment, &secrets);
 }
 
-/// Each search also has to find something that is there, which shows that the search works.
+/// Asserts that no secret appears outside the gateway. Each search has a positive control.
 fn assert_secrets_stayed_in_the_gateway(deployment: &Deployment, secrets: &AhoCorasick) {
     let host = AhoCorasick::new(["api.github.com"]).unwrap();
     let home = deployment.cluster.path();

@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 pub const CLIENT_SECRET: &str = "oauth+secret/6b1d94e07a3c52f8";
 /// The client secret as RFC 6749 §2.3.1 encodes it for Basic authentication.
 const ENCODED_SECRET: &str = "oauth%2Bsecret%2F6b1d94e07a3c52f8";
-/// What a token endpoint says while it refuses.
+/// The error description that a token endpoint returns while it is set to refuse.
 pub const COMPLAINT: &str = "the administrator has disabled this client";
 
 struct Issued {
@@ -119,7 +119,7 @@ impl Endpoints {
 
 type Shared = State<Arc<Endpoints>>;
 
-/// RFC 6749 §5.2.
+/// An OAuth error response (RFC 6749 §5.2).
 fn refusal(description: &str) -> Response {
     let body = json!({ "error": "invalid_grant", "error_description": description });
     (StatusCode::BAD_REQUEST, Json(body)).into_response()
@@ -137,7 +137,7 @@ fn has_beta(headers: &HeaderMap, flag: &str) -> bool {
     flags.any(|it| it.trim() == flag)
 }
 
-/// RFC 6749 §4.4.2.
+/// The client credentials token endpoint (RFC 6749 §4.4.2).
 async fn oauth(State(endpoints): Shared, headers: HeaderMap, body: String) -> Response {
     let basic = STANDARD.encode(format!("nightly:{ENCODED_SECRET}"));
     assert_eq!(header(&headers, "authorization"), format!("Basic {basic}"));

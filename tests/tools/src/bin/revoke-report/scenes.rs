@@ -50,7 +50,7 @@ const WATCH_AFTER: Duration = Duration::from_millis(300);
 pub struct Measurements {
     /// From the sending of each revocation to the beginning of the last acceptance at any node.
     pub last_acceptance: Durations,
-    /// The same for acceptances in verifiers.
+    /// From sending each revocation to the start of the last acceptance in any verifier.
     pub in_verifiers: Durations,
     /// From the sending to the response.
     pub answer: Durations,

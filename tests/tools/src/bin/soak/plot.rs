@@ -119,7 +119,7 @@ pub fn verdict(samples: &[Sample], length: Duration) -> bool {
         let early = mean(&part(series, length, 1, sixths));
         let late = mean(&part(series, length, sixths - 1, sixths));
         let bound = early * (1.0 + TENTH) + BESIDES_KIB;
-        // NaN, from no samples, is not flat.
+        // Without samples the values are NaN, and this check fails.
         let is_flat = late <= bound;
         println!(
             "{name} {:.1} MiB, {:.1} MiB; at most {:.1} MiB (10 % and 16 MiB more): {}",
