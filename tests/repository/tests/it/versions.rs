@@ -1,6 +1,6 @@
 //! The manifests, the deployment files and the README agree on the versions of Chancery and Rust.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use cargo_metadata::{MetadataCommand, Package};
 
@@ -32,6 +32,28 @@ fn no_locked_dependency_needs_a_newer_rust_than_the_workspace() {
             dependency.rust_version <= supported,
             "`{}` needs Rust {}",
             dependency.name,
+            dependency.rust_version.unwrap()
+        );
+    }
+}
+
+#[test]
+fn no_locked_dependency_of_the_sdk_needs_a_newer_rust_than_the_sdk() {
+    // Unlike `cargo metadata`, `cargo tree` resolves only the features of the selected packages.
+    let tree = Command::new(env!("CARGO"))
+        .args(["tree", "-p", "chancery-client", "-p", "chancery-workload"])
+        .args(["--all-features", "--edges", "no-dev", "--prefix", "none"])
+        .output()
+        .unwrap();
+    assert!(tree.status.success(), "{tree:?}");
+    let tree = String::from_utf8(tree.stdout).unwrap();
+    let supported = package("chancery-client").rust_version;
+    let resolved = MetadataCommand::new().current_dir(root()).exec().unwrap();
+    for dependency in resolved.packages {
+        let name = format!("{} v{}", dependency.name, dependency.version);
+        assert!(
+            dependency.rust_version <= supported || !tree.contains(&format!("\n{name}")),
+            "the SDK uses {name}, which needs Rust {}: lock an earlier version",
             dependency.rust_version.unwrap()
         );
     }
