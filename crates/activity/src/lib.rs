@@ -27,7 +27,7 @@ pub use calls::{CallEvidence, CallKind, Calls};
 pub use pace::{Pace, RateWindow, Spans};
 pub use reporting::{Reporting, Reports};
 pub use signal::{Level, Signal};
-pub use table::{Activity, Noticed, Uses};
+pub use table::{Activity, AgentAnomaly, Uses};
 pub use used_resource::{Kind, Use, UsedResource};
 
 const HOUR_S: u64 = 3_600;

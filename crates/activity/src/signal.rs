@@ -148,7 +148,7 @@ pub(crate) fn call_rate_signal(calls: &AgentActivity, now: u64) -> Option<Signal
 impl Signal {
     /// Whether the signal with this [name](Self::name) rests on what services report.
     #[must_use]
-    pub fn rests_on_reports(name: &str) -> bool {
+    pub fn is_based_on_call_reports(name: &str) -> bool {
         matches!(name, CALL_PACE | REFUSED_CALLS)
     }
 

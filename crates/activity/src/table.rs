@@ -64,7 +64,7 @@ impl Uses {
 
     /// An entry that reports a call with a key that was removed from the agent.
     #[must_use]
-    pub fn by_former_key(agent: SpiffeId, network: ArcStr, at: u64) -> Self {
+    pub fn by_removed_key(agent: SpiffeId, network: ArcStr, at: u64) -> Self {
         Self {
             agent,
             audience: None,
@@ -96,7 +96,7 @@ impl Uses {
 
 /// An anomaly, and the agent that caused it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Noticed {
+pub struct AgentAnomaly {
     /// The agent.
     pub agent: SpiffeId,
     /// What it did.
@@ -160,7 +160,7 @@ const KEPT_AGENTS: usize = MAX_AGENTS * 9 / 10;
 impl Activity {
     /// Adds a node's report, and returns the anomalies in it. `now` is in seconds since the Unix
     /// epoch.
-    pub fn add(&mut self, report: &[Uses], now: u64) -> Vec<Noticed> {
+    pub fn add(&mut self, report: &[Uses], now: u64) -> Vec<AgentAnomaly> {
         let mut noticed = Vec::new();
         let mut active = BTreeSet::new();
         for uses in report {
@@ -171,7 +171,7 @@ impl Activity {
             };
             if let Some((instance, address)) = uses.instance {
                 let signal = self.instances.add(instance, address, uses.at);
-                noticed.extend(signal.map(|signal| Noticed {
+                noticed.extend(signal.map(|signal| AgentAnomaly {
                     agent: uses.agent.clone(),
                     signal,
                     mostly: None,
@@ -180,7 +180,7 @@ impl Activity {
             }
             let agent = self.agents.entry(uses.agent.clone()).or_default();
             agent.add(uses, &mut |signal| {
-                noticed.push(Noticed {
+                noticed.push(AgentAnomaly {
                     agent: uses.agent.clone(),
                     signal,
                     mostly: None,
@@ -193,7 +193,7 @@ impl Activity {
             let agent = self.agents.get(&id);
             if let Some(signal) = agent.and_then(|agent| signal::mint_rate_signal(agent, now)) {
                 let mostly = mostly.get_or_insert_with(|| by_audience(report));
-                noticed.push(Noticed {
+                noticed.push(AgentAnomaly {
                     mostly: mostly.get(&id).and_then(most),
                     agent: id,
                     signal,
@@ -205,7 +205,7 @@ impl Activity {
 
     /// Adds calls that services reported, and returns the anomalies among them. They change no
     /// figure or signal that is based on mints. `now`: seconds since the Unix epoch.
-    pub fn add_calls(&mut self, report: &[Calls], now: u64) -> Vec<Noticed> {
+    pub fn add_calls(&mut self, report: &[Calls], now: u64) -> Vec<AgentAnomaly> {
         let mut signals = BTreeMap::new();
         for calls in report {
             let at = calls.at.min(now);
@@ -234,7 +234,7 @@ impl Activity {
                 _ => &mut accepted,
             };
             let sums = sums.get_or_insert_with(|| calls_by_audience(report, kind));
-            Noticed {
+            AgentAnomaly {
                 agent: agent.clone(),
                 signal,
                 mostly: sums.get(agent).and_then(most),

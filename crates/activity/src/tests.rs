@@ -31,7 +31,7 @@ fn steady() -> Activity {
     activity
 }
 
-fn names(noticed: &[Noticed]) -> Vec<&'static str> {
+fn names(noticed: &[AgentAnomaly]) -> Vec<&'static str> {
     noticed.iter().map(|it| it.signal.name()).collect()
 }
 
@@ -40,7 +40,7 @@ fn exceeding_the_peak_rate_raises_a_notice_and_tripling_it_an_alert() {
     let mut activity = steady();
     assert_eq!(activity.add(&[uses("a", NOW, 140)], NOW), []);
     let noticed = activity.add(&[uses("a", NOW + 1, 15)], NOW + 1);
-    let [Noticed { signal, .. }] = &noticed[..] else {
+    let [AgentAnomaly { signal, .. }] = &noticed[..] else {
         panic!("{noticed:?}");
     };
     assert_eq!(signal.level(), Level::Alert);

@@ -98,7 +98,11 @@ impl Admission {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn begin_lineage(self, directory: &Path, lineage: Lineage) -> Result<Self, AdmissionError> {
+    pub fn adopt_cluster_id(
+        self,
+        directory: &Path,
+        lineage: Lineage,
+    ) -> Result<Self, AdmissionError> {
         let alone = Self {
             lineage,
             peers: Vec::new(),

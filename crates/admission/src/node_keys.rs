@@ -32,7 +32,7 @@ impl NodeKeys {
     /// # Errors
     /// [`AdmissionError::Exists`] when the directory has a key already.
     pub fn generate_in(directory: &Path) -> Result<Self, AdmissionError> {
-        Self::generate_kept(directory, &KeyStorage::Plain)
+        Self::generate_with_storage(directory, &KeyStorage::Plain)
     }
 
     /// Generates both keys, stored as `key_storage` specifies. In a hardware token their names end
@@ -40,7 +40,7 @@ impl NodeKeys {
     ///
     /// # Errors
     /// As [`Self::generate_in`], and [`AdmissionError::Key`].
-    pub fn generate_kept(
+    pub fn generate_with_storage(
         directory: &Path,
         key_storage: &KeyStorage,
     ) -> Result<Self, AdmissionError> {

@@ -96,7 +96,7 @@ pub(super) fn certificate_file(
 
 impl Root {
     /// Replaces the root CA in `directory`, storing the new key as `key_storage` specifies. Clients
-    /// that trust only the previous root keep working until [`Self::retire_former`].
+    /// that trust only the previous root keep working until [`Self::retire_previous`].
     ///
     /// # Errors
     /// The previous root of this one has not been retired, or as [`NewRoot::generate`].
@@ -139,7 +139,7 @@ impl Root {
     ///
     /// # Errors
     /// [`AdmissionError::Write`].
-    pub fn retire_former(directory: &Path) -> Result<bool, AdmissionError> {
+    pub fn retire_previous(directory: &Path) -> Result<bool, AdmissionError> {
         let path = directory.join(FORMER_FILE);
         if !path.exists() {
             return Ok(false);

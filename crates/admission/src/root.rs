@@ -11,7 +11,7 @@ use std::{
 };
 
 use chancery_credential::{PeerPublicKey, PrincipalName, TrustDomain};
-use chancery_keystore::{CertificateKey, KeptKey, KeyStorage, StoredKey};
+use chancery_keystore::{CertificateKey, KeyStorage, KeyWithFile, StoredKey};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyUsagePurpose, SerialNumber, SubjectPublicKeyInfo,
@@ -79,7 +79,7 @@ impl NewRoot {
         key_storage: &KeyStorage,
         now: SystemTime,
     ) -> Result<Self, AdmissionError> {
-        let KeptKey { key, file } = key_storage.generate()?;
+        let KeyWithFile { key, file } = key_storage.generate()?;
         let key = key.for_certificates()?;
         let mut params = params_for(name)?;
         params.not_before = (now - BACKDATED).into();

@@ -8,7 +8,7 @@ use std::{fmt, path::Path, time::SystemTime};
 
 use chancery_authority::{IssuingCaCertificate, WorkloadCertification};
 use chancery_credential::{NodeNumber, PeerPublicKey, TrustDomain};
-use chancery_keystore::{CertificateKey, KeptKey, KeyStorage, StoredKey};
+use chancery_keystore::{CertificateKey, KeyStorage, KeyWithFile, StoredKey};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, DnValue, IsCa,
     Issuer, KeyIdMethod, KeyUsagePurpose, RevocationReason, RevokedCertParams, SanType,
@@ -80,7 +80,7 @@ impl WorkloadRoot {
         } else {
             KeyStorage::Plain
         };
-        let KeptKey { key, file } = key_storage.generate()?;
+        let KeyWithFile { key, file } = key_storage.generate()?;
         let root = Self::certified(key.for_certificates()?, trust_domain, now)?;
         create_private_directory(directory)?;
         // Write the certificate first. After a crash before the key is written, both are generated

@@ -39,7 +39,7 @@ pub const MAX_NODE_ISSUERS: usize = 32;
 pub const MAX_LIVE_EPOCHS: usize = 16;
 /// How many of [`MAX_LIVE_EPOCHS`] scheduled rotation may use. The rest are reserved for emergency
 /// rotations.
-pub const KEPT_EPOCHS: usize = MAX_LIVE_EPOCHS - 2;
+pub const MAX_SCHEDULED_EPOCHS: usize = MAX_LIVE_EPOCHS - 2;
 /// Maximum number of revoked token ids per signing key, which take about 100 MB. Three nodes can
 /// then have more than ten million.
 pub const MAX_REVOKED_TOKENS: usize = 1 << 22;
@@ -86,7 +86,7 @@ pub const MAX_CRL_BYTES: usize = 1_024 * 1_024;
 /// Maximum number of serial numbers that are kept of an issuing CA's certificates.
 pub const MAX_CA_SERIALS: usize = 64;
 /// The first cluster version with persistent signing keys, which survive a restart.
-pub const LASTING_ISSUERS_SINCE: u32 = 7;
+pub const PERSISTENT_KEYS_SINCE: u32 = 7;
 /// The longest that a persistent signing key stays active, in milliseconds of log time: two days.
 /// Its node replaces it after one day.
 pub const PERSISTENT_KEY_LIFETIME_MS: u64 = 2 * 24 * 3_600 * 1_000;

@@ -31,7 +31,7 @@ use crate::state::key_holders::Holder;
 #[derive(Default)]
 pub struct Directory {
     tables: ArcSwap<Tables>,
-    /// See [`standing_generation`](Self::standing_generation).
+    /// See [`authorization_generation`](Self::authorization_generation).
     generation: AtomicU64,
 }
 
@@ -97,7 +97,10 @@ impl Directory {
     }
 
     /// The instances that called since they were last renewed, and that `is_due` accepts.
-    pub fn heard_instances(&self, is_due: impl Fn(&InstanceRecord) -> bool) -> Vec<InstanceNumber> {
+    pub fn active_instances(
+        &self,
+        is_due: impl Fn(&InstanceRecord) -> bool,
+    ) -> Vec<InstanceNumber> {
         let tables = self.tables.load();
         let instances = tables.instances.pin();
         let heard = instances
@@ -127,7 +130,7 @@ impl Directory {
     /// Why it is not authorized.
     pub fn standing(&self, key: &KeyThumbprint, now_s: u64) -> Result<Principal, AccessDenial> {
         let principal = self.principal(key).ok_or(AccessDenial::Unknown)?;
-        self.check_standing(&principal, now_s)?;
+        self.check_authorized(&principal, now_s)?;
         Ok(principal)
     }
 
@@ -136,7 +139,7 @@ impl Directory {
     ///
     /// # Errors
     /// Why it is not authorized.
-    pub fn check_standing(&self, principal: &Principal, now_s: u64) -> Result<(), AccessDenial> {
+    pub fn check_authorized(&self, principal: &Principal, now_s: u64) -> Result<(), AccessDenial> {
         match principal {
             Principal::Agent(agent) => self.check_agent(agent, now_s),
             Principal::Operator(_) | Principal::Service(_) if principal.has_ended(now_s) => {
@@ -283,7 +286,7 @@ impl Directory {
     /// stream that reads another number than last time calls [`standing`](Self::standing) again. A
     /// registration that expires does not change the number.
     #[must_use]
-    pub fn standing_generation(&self) -> u64 {
+    pub fn authorization_generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
 }
@@ -299,7 +302,7 @@ impl Directory {
         // Several events can name the same key, which is published once.
         let keys = events.iter().flat_map(|event| keys_of(state, event));
         tables.publish_keys(state, keys.collect::<BTreeSet<_>>());
-        if events.contains(&Event::StandingLost) {
+        if events.contains(&Event::AuthorizationLost) {
             self.generation.fetch_add(1, Ordering::AcqRel);
         }
     }
@@ -376,7 +379,7 @@ impl Tables {
             | Event::NodeChanged(_)
             | Event::EpochOpened { .. }
             | Event::TimeWentBack
-            | Event::StandingLost
+            | Event::AuthorizationLost
             | Event::OnlyGrantsNarrowed
             | Event::Answer { .. } => {}
         }

@@ -95,7 +95,7 @@ pub use budget::{
 };
 pub use chancery_transparency::RecordsTree;
 pub use cluster::restore::first_node_after;
-pub use cluster::{CalendarRecord, ClockRecord, FormerCalendar, MetaRecord, VersionRecord};
+pub use cluster::{CalendarRecord, ClockRecord, MetaRecord, PreviousClockOffset, VersionRecord};
 pub use command::about_kind::AboutKind;
 pub use command::dry_run::DryRun;
 pub use command::event::{Answer, Event};
@@ -120,11 +120,11 @@ pub use finding::{
 };
 pub use identity_provider::rule::{People, PlatformClaim, PlatformRule};
 pub use identity_provider::{
-    PASSED_STOPS_SINCE, PlatformEnrolment, PlatformKeys, PlatformRecord, PlatformSpec,
+    PROVIDER_SUSPENSIONS_SINCE, PlatformEnrolment, PlatformKeys, PlatformRecord, PlatformSpec,
     PlatformTokenRecord,
 };
 pub use instance::{EnrolmentRecord, EnrolmentSpec, InstanceRecord, Run};
-pub use node::issuance_log_head::{RECORDS_HEADS_SINCE, RecordsHead, SumsHead};
+pub use node::issuance_log_head::{ISSUANCE_LOG_HEADS_SINCE, RecordsHead, SumsHead};
 pub use node::{NodeRecord, NodeSpec};
 pub use principal::keys::KeyChange;
 pub use principal::operator::{MAX_OPERATOR_OWNERS, OperatorChange, OperatorRecord, OperatorSpec};
@@ -138,7 +138,7 @@ pub use revocation::ViewCursor;
 pub use settings::inequality::Inequality;
 pub use settings::{FormerSpans, ParseWhenBehindError, Settings, SettingsChange, WhenBehind};
 pub use signing_key::registration_transitions::open_issuer_message;
-pub use signing_key::{EpochRecord, IssuerRecord, IssuerStanding};
+pub use signing_key::{EpochRecord, IssuerRecord, SigningKeyStatus};
 pub use sso::{
     LONGEST_SIGN_IN_MS, NONCE, Operators, SHORTEST_SIGN_IN_MS, SIGN_INS_SINCE, SignIn, SignInTerms,
     SignedIn,

@@ -8,7 +8,7 @@ use std::{
 
 use chancery_credential::{CertificateThumbprint, KeyThumbprint};
 use chancery_files::{
-    FileError, MAX_KEY_FILE, PrivateKey, certificate_places, certificates, read, read_secret,
+    FileError, MAX_KEY_FILE, PrivateKey, certificate_paths, certificates, read, read_secret,
 };
 use chancery_wire::headers::RUN_PRODUCT;
 use rcgen::{CertificateParams, KeyPair, PublicKeyData};
@@ -83,7 +83,7 @@ impl Identity {
     pub fn from_file(key: &Path) -> Result<Self, InvalidIdentity> {
         let text = read_secret(key)?;
         let pair = key_pair(&text)?;
-        for place in certificate_places(key) {
+        for place in certificate_paths(key) {
             // A certificate with another name than the key may belong to another key.
             let is_its_own = place != key && place.file_stem() == key.file_stem();
             match certificate_in(&place, &pair) {

@@ -33,7 +33,7 @@ use crate::{
 
 /// How long a shutdown waits until nothing keeps the storage open.
 const RELEASE_LIMIT: Duration = Duration::from_secs(10);
-/// How long each step of [`Consensus::give_back`] may take.
+/// How long each step of [`Consensus::release_leadership_and_leases`] may take.
 const GIVE_BACK_LIMIT: Duration = Duration::from_millis(1_500);
 
 /// A handle to this node's Raft instance. Cheap to clone. The node stops on
@@ -282,8 +282,8 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Unproved`] when none came within the time.
-    pub fn prove_now(&self, within: Duration) -> BoxFuture<'_, Result<(), Unproved>> {
-        async move { self.inner.read_leases.prove_now(within).await }.boxed()
+    pub fn renew_lease_now(&self, within: Duration) -> BoxFuture<'_, Result<(), Unproved>> {
+        async move { self.inner.read_leases.renew_lease_now(within).await }.boxed()
     }
 
     /// Waits for a read lease that begins after this call: that of the next tick, or, if the tick
@@ -291,8 +291,8 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Unproved`] when none came within the time.
-    pub fn next_proof(&self, within: Duration) -> BoxFuture<'_, Result<(), Unproved>> {
-        async move { self.inner.read_leases.next_proof(within).await }.boxed()
+    pub fn next_read_lease(&self, within: Duration) -> BoxFuture<'_, Result<(), Unproved>> {
+        async move { self.inner.read_leases.next_read_lease(within).await }.boxed()
     }
 
     /// On the leader: starts to compare the nodes' states, at the newest revision with a digest. A
@@ -399,7 +399,7 @@ impl Consensus {
     /// can take it, then this node's read leases. The node serves nothing afterwards, so call this
     /// once its requests have finished. Each step has a timeout; whatever is not released expires
     /// by itself.
-    pub fn give_back(&self) -> BoxFuture<'_, ()> {
+    pub fn release_leadership_and_leases(&self) -> BoxFuture<'_, ()> {
         async move {
             self.inner
                 .members

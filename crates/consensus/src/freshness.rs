@@ -412,7 +412,7 @@ impl ReadLeases {
 
     /// Requests a lease, and waits for one that begins after this call. Callers that wait at the
     /// same time share it.
-    pub(crate) async fn prove_now(&self, within: Duration) -> Result<(), Unproved> {
+    pub(crate) async fn renew_lease_now(&self, within: Duration) -> Result<(), Unproved> {
         let lease = self.lease_from_now_on(within);
         self.requested.notify_one();
         lease.await
@@ -420,7 +420,7 @@ impl ReadLeases {
 
     /// Waits for a lease that begins after this call: that of the next tick or, if the tick is
     /// long, one that is requested after [`REQUEST_DELAY`]. Callers that wait at the same time share it.
-    pub(crate) fn next_proof(
+    pub(crate) fn next_read_lease(
         &self,
         within: Duration,
     ) -> impl Future<Output = Result<(), Unproved>> + Send + use<> {

@@ -111,7 +111,7 @@ pub use outcome::{Outcome, Proposal, ProposeError};
 pub use peer_record::PeerRecord;
 pub use peers::{
     book::Admission,
-    slot_pool::{PoolSlot, SlotPool, owned_as_one},
+    slot_pool::{PoolSlot, SlotPool, client_network},
     tls::PeerIdentity,
     transport::{Connection, Later, TcpTransport, Transport},
 };

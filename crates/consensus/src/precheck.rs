@@ -118,7 +118,7 @@ impl Precheck {
         };
         if !doubtful
             || own.has_another()
-            || self.read_leases.next_proof(LEASE_WAIT).await.is_err()
+            || self.read_leases.next_read_lease(LEASE_WAIT).await.is_err()
             || own.has_another()
         {
             return None;

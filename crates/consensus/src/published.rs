@@ -128,7 +128,7 @@ impl Published {
         let state = self.state.read();
         let mut events = entries.iter().flat_map(|entry| &entry.events);
         if events.any(|event| matches!(event, Event::TimeWentBack)) {
-            self.view.tell_time(state.announced_time_s());
+            self.view.set_wall_clock(state.announced_time_s());
         }
         for entry in entries {
             self.directory.publish(&state, &entry.events);
@@ -161,7 +161,8 @@ impl Published {
         }
         // Installing a snapshot only moves the view's wall clock forward, so set the time
         // explicitly.
-        self.view.tell_time(self.state.read().announced_time_s());
+        self.view
+            .set_wall_clock(self.state.read().announced_time_s());
         self.view.publish_revision(revision);
         self.applied.send_replace(revision);
         self.settings.send_replace(());

@@ -63,7 +63,7 @@ impl Conditions {
 
     /// Whether the grant is active at `now_s`, in seconds since the Unix epoch.
     #[must_use]
-    pub const fn count_at(&self, now_s: u64) -> bool {
+    pub const fn are_active_at(&self, now_s: u64) -> bool {
         self.from <= now_s && (self.until == 0 || now_s < self.until)
     }
 

@@ -19,7 +19,7 @@
 //! - keys: [`SigningKey`] and [`P256SigningKey`] in their [`KeyMemory`], [`TokenKey`],
 //!   [`PeerSigningKey`], [`Jwks`];
 //! - the token: [`Claims`], [`UnverifiedToken`], [`Verified`];
-//! - where its status can be read: [`StatusPlace`], [`StatusReference`];
+//! - where its status can be read: [`StatusPosition`], [`StatusReference`];
 //! - what narrows it: [`Restrictions`], [`ToolCalls`], [`Transaction`];
 //! - proofs that come with it: [`DpopProof`], [`DpopNonce`].
 
@@ -108,7 +108,7 @@ pub use scope::{Scope, ScopeError, ScopePattern, Scopes};
 pub use seen_proofs::SeenProofs;
 pub use signing_key::SigningKey;
 pub use spiffe::{SpiffeId, SpiffeIdError, TrustDomain};
-pub use status_list::{StatusListId, StatusListIdError, StatusPlace, StatusReference};
+pub use status_list::{StatusListId, StatusListIdError, StatusPosition, StatusReference};
 pub use subject::{Subject, SubjectError};
 pub use thumbprint::{CertificateThumbprint, KeyThumbprint, SecretHash};
 pub use token::{MAX_TOKEN_BYTES, UnverifiedToken};

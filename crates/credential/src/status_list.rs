@@ -47,14 +47,14 @@ impl FromStr for StatusListId {
 
 /// A token's position in a status list. It is encoded in the token's id.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
-pub struct StatusPlace {
+pub struct StatusPosition {
     /// The list.
     pub list: StatusListId,
     /// From 0, and below [`LIST_LENGTH`](Self::LIST_LENGTH).
     pub index: u32,
 }
 
-impl StatusPlace {
+impl StatusPosition {
     /// Tokens in a list, which has 16 KiB before it is compressed.
     pub const LIST_LENGTH: u32 = 1 << 17;
 
@@ -106,14 +106,14 @@ mod tests {
     #[test]
     fn a_token_id_encodes_its_status_list_position_and_signing_key() {
         let random = TokenId::new(IssuerNumber(9), [0xab; 12]);
-        for count in [0, 1, StatusPlace::LIST_LENGTH, u32::MAX] {
-            let place = StatusPlace::new(IssuerNumber(17), count);
+        for count in [0, 1, StatusPosition::LIST_LENGTH, u32::MAX] {
+            let place = StatusPosition::new(IssuerNumber(17), count);
             let id = place.put_into(random);
-            assert_eq!(StatusPlace::of(&id), place);
+            assert_eq!(StatusPosition::of(&id), place);
             assert_eq!(id.issuer(), IssuerNumber(9));
             assert!(id.as_bytes().ends_with(&[0xab; 4]));
         }
-        let second = StatusPlace::new(IssuerNumber(17), StatusPlace::LIST_LENGTH + 5);
+        let second = StatusPosition::new(IssuerNumber(17), StatusPosition::LIST_LENGTH + 5);
         assert_eq!(
             (second.list.to_string().as_str(), second.index),
             ("17-1", 5)

@@ -48,7 +48,7 @@ pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, InvalidC
 /// Kubernetes and step-ca (`tls.crt`) write it; and under the names that ACME clients give
 /// it beside `privkey.pem`.
 #[must_use]
-pub fn certificate_places(key: &Path) -> Vec<PathBuf> {
+pub fn certificate_paths(key: &Path) -> Vec<PathBuf> {
     let endings = ["pem", "crt", "cert", "cer"];
     let beside = endings.iter().map(|ending| key.with_extension(ending));
     let named = ["fullchain.pem", "cert.pem"];

@@ -9,7 +9,7 @@
 //! - [`read_secret`]: the text of a private key or a token, unless others may read it too.
 //! - [`PrivateKey`]: any form of private key, as PKCS#8.
 //! - [`certificates`]: the certificates in a PEM text.
-//! - [`certificate_places`]: the paths at which the certificate of a key is looked for.
+//! - [`certificate_paths`]: the paths at which the certificate of a key is looked for.
 //! - [`durable`]: atomic file replacement, for every crate that writes files.
 
 #![forbid(unsafe_code)]
@@ -32,7 +32,7 @@ mod identity_files;
 mod private_key;
 mod text;
 
-pub use certificate::{InvalidCertificate, certificate_places, certificates};
+pub use certificate::{InvalidCertificate, certificate_paths, certificates};
 pub use file::{FileError, MAX_KEY_FILE, read, read_secret, read_text_from};
 pub use identity_files::IdentityFiles;
 pub use private_key::{InvalidKey, PrivateKey, is_encrypted};

@@ -30,7 +30,7 @@ pub enum KeyStorage {
 
 /// A key, and the text of the file from which it is opened again. The text is a secret.
 #[derive(Debug)]
-pub struct KeptKey {
+pub struct KeyWithFile {
     /// The key.
     pub key: StoredKey,
     /// The text of its file.
@@ -68,7 +68,7 @@ impl KeyStorage {
     ///
     /// # Errors
     /// The token cannot make the key, or lacks the existing one.
-    pub fn generate(&self) -> Result<KeptKey, KeyError> {
+    pub fn generate(&self) -> Result<KeyWithFile, KeyError> {
         match self {
             Self::Token(uri) => return Ok(in_token(TokenKey::generate(uri)?)),
             Self::ExistingInToken(uri) => return Ok(in_token(TokenKey::open(uri)?)),
@@ -85,7 +85,7 @@ impl KeyStorage {
     ///
     /// # Errors
     /// As [`Self::generate`]; some tokens take no keys from outside.
-    pub fn keep(&self, key: PrivateKey) -> Result<KeptKey, KeyError> {
+    pub fn keep(&self, key: PrivateKey) -> Result<KeyWithFile, KeyError> {
         let file = match self {
             Self::Token(uri) => return Ok(in_token(TokenKey::import(uri, key.pkcs8_der())?)),
             Self::ExistingInToken(uri) => {
@@ -97,15 +97,15 @@ impl KeyStorage {
                 Zeroizing::new(encrypted.map_err(|error| KeyError::Crypto(error.to_string()))?)
             }
         };
-        Ok(KeptKey {
+        Ok(KeyWithFile {
             key: StoredKey::Readable(key),
             file,
         })
     }
 }
 
-fn in_token(key: TokenKey) -> KeptKey {
-    KeptKey {
+fn in_token(key: TokenKey) -> KeyWithFile {
+    KeyWithFile {
         file: Zeroizing::new(format!("{}\n", key.uri())),
         key: StoredKey::InToken(Arc::new(key)),
     }

@@ -25,7 +25,7 @@ mod token;
 mod uri;
 
 pub use error::KeyError;
-pub use key_storage::{KeptKey, KeyStorage};
+pub use key_storage::{KeyStorage, KeyWithFile};
 pub use passphrase::{PASSPHRASE_FILE, Passphrase, disable_prompts};
 pub use stored::{CertificateKey, StoredKey};
 pub use token::TokenKey;

@@ -12,7 +12,7 @@ use super::{Damage, read::SegmentReader};
 
 /// A head of the issuance log, and when it was committed to the Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NotedHead {
+pub struct CommittedHead {
     /// The end of the issuance log at that time.
     pub head: RecordsHead,
     /// Milliseconds since the Unix epoch, by the cluster wall clock.
@@ -23,7 +23,7 @@ pub struct NotedHead {
 #[derive(Debug, Default)]
 pub(super) struct HeadChecker<'a> {
     /// The heads that have not been reached yet, keyed by segment and length.
-    left: BTreeMap<(u64, u64), &'a NotedHead>,
+    left: BTreeMap<(u64, u64), &'a CommittedHead>,
     /// The number of heads that matched the files.
     pub(super) found: u64,
     /// The segments that differ from their committed heads. Each is reported only once.
@@ -33,8 +33,8 @@ pub(super) struct HeadChecker<'a> {
 }
 
 impl<'a> HeadChecker<'a> {
-    pub(super) fn new(heads: &'a [NotedHead]) -> Self {
-        let key = |noted: &NotedHead| (noted.head.segment, noted.head.length);
+    pub(super) fn new(heads: &'a [CommittedHead]) -> Self {
+        let key = |noted: &CommittedHead| (noted.head.segment, noted.head.length);
         Self {
             left: heads.iter().map(|noted| (key(noted), noted)).collect(),
             ..Self::default()
@@ -93,7 +93,7 @@ impl<'a> HeadChecker<'a> {
         self.damage
     }
 
-    fn add(&mut self, noted: &NotedHead, offset: u64, what: &str) {
+    fn add(&mut self, noted: &CommittedHead, offset: u64, what: &str) {
         let RecordsHead {
             segment,
             length,

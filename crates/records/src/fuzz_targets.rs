@@ -218,7 +218,7 @@ mod corpus {
 
     use super::*;
     use crate::{
-        Cause, HourSum, Issued, Network, Refused,
+        Cause, HourlyRollupKey, Issued, Network, Refused,
         disk::SegmentFile,
         format::{Ending, MARK_BYTES, SegmentEnd, frame_bytes},
         refusals::Refusals,
@@ -418,7 +418,7 @@ mod corpus {
         };
         keep("sums_header", "ok-second", &header.encode());
         keep("sums_header", "bad-magic", &[0; 84]);
-        let sum = |refusal: Option<&str>| HourSum {
+        let sum = |refusal: Option<&str>| HourlyRollupKey {
             hour: 1_800_000_000 / 3_600 * 3_600,
             agent: "spiffe://example.org/billing".to_owned(),
             owners: vec!["payments".to_owned()],

@@ -14,7 +14,7 @@
 //!   record is enqueued;
 //! - `writer`, `recover`: write the files, and determine at startup where they end and what is
 //!   missing;
-//! - [`verify()`], [`find()`]: for auditors, from the files alone; [`verify_noted()`] also checks
+//! - [`verify()`], [`find()`]: for auditors, from the files alone; [`verify_against_heads()`] also checks
 //!   them against the heads that the node recorded in the Raft log;
 //! - [`InheritedLog`]: the copy of a removed node's log;
 //! - [`next_head()`], [`prove()`]: the Merkle tree over the records of each head, and the inclusion
@@ -69,7 +69,7 @@ mod writer;
 pub use archive::{Archived, archive, copied_at};
 pub use boot::BootId;
 pub use chancery_authority::{RecordsHead, SumsHead};
-pub use committed_heads::NotedHead;
+pub use committed_heads::CommittedHead;
 pub use find::{Filter, Found, find, is_agent};
 pub use format::{Cause, Gap};
 pub use inherited::{InheritedLog, LogFile, Receipt, inherited_directory, inherited_nodes};
@@ -79,10 +79,10 @@ pub use network::Network;
 pub use proving::{next_head, prove};
 pub use recorder::{RecordError, Recorder};
 pub use refusals::Refused;
-pub use rollups::{HourSum, ROLLUPS_KEEP_MS, sums};
+pub use rollups::{HourlyRollupKey, ROLLUPS_KEEP_MS, sums};
 pub use start::RecordsError;
 pub use start::{Records, WriterIdentity, start};
-pub use verify::{Report, SegmentReport, node_of, verify, verify_noted};
+pub use verify::{Report, SegmentReport, node_of, verify, verify_against_heads};
 pub use walk::{Damage, Standing};
 
 /// The directory of a node's records, within its data directory.

@@ -5,7 +5,7 @@ use std::{io, ops::ControlFlow, path::Path};
 use chancery_credential::{Lineage, NodeNumber};
 
 use super::{
-    Damage, Gap, NotedHead, Standing,
+    CommittedHead, Damage, Gap, Standing,
     committed_heads::HeadChecker,
     read::{Opening, SegmentReader},
     rollups,
@@ -63,7 +63,7 @@ pub struct Report {
 /// When the directory or a file cannot be read, or there are no segments. Damage is part of the
 /// report.
 pub fn verify(directory: &Path) -> io::Result<Report> {
-    verify_noted(directory, &[])
+    verify_against_heads(directory, &[])
 }
 
 /// Like [`verify`], and also checks the segments against the heads that the node committed to the
@@ -71,13 +71,13 @@ pub fn verify(directory: &Path) -> io::Result<Report> {
 ///
 /// # Errors
 /// Those of [`verify`].
-pub fn verify_noted(directory: &Path, heads: &[NotedHead]) -> io::Result<Report> {
+pub fn verify_against_heads(directory: &Path, heads: &[CommittedHead]) -> io::Result<Report> {
     // After `chancery recover` a node starts a new log, so ignore heads with another cluster ID.
     let lineage = newest(directory)?.map(|opening| opening.header.lineage);
     let own = heads
         .iter()
         .filter(|committed| Some(committed.head.lineage) == lineage);
-    let own: Vec<NotedHead> = own.copied().collect();
+    let own: Vec<CommittedHead> = own.copied().collect();
     let is_strange = own.is_empty() && !heads.is_empty();
     let mut verification = Verification {
         report: Report::default(),

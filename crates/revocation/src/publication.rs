@@ -42,7 +42,7 @@ impl View {
 
     /// Sets log time to `seconds`, also to an earlier time than before: the cluster wall clock was
     /// corrected. Revocation does not depend on it, only expiry.
-    pub fn tell_time(&self, seconds: u64) {
+    pub fn set_wall_clock(&self, seconds: u64) {
         self.time.publish(seconds);
     }
 

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
-use chancery_activity::{AgentActivity, Kind, Level, Noticed, Signal};
+use chancery_activity::{AgentActivity, AgentAnomaly, Kind, Level, Signal};
 use chancery_authority::{
     Actor, Command, Evidence, FINDINGS_SINCE, FindingRecord, FindingSpec, IDLE, MAX_FINDING_BYTES,
     MAX_FINDINGS, Slowing, State,
@@ -31,7 +31,7 @@ const PROPOSAL_WAIT: Duration = Duration::from_secs(2);
 const DAY_S: u64 = 86_400;
 
 /// Anomalies that have not been raised yet, with their detection times.
-type Waiting = Vec<(u64, Noticed)>;
+type Waiting = Vec<(u64, AgentAnomaly)>;
 
 /// Decides what becomes a finding.
 #[derive(Default)]
@@ -47,7 +47,7 @@ impl Detector {
         &mut self,
         consensus: &Consensus,
         known: &AgentsActivity,
-        noticed: Vec<Noticed>,
+        noticed: Vec<AgentAnomaly>,
         now: u64,
     ) {
         self.waiting
@@ -69,7 +69,7 @@ impl Detector {
             consensus.read_state(|state| has_room(state.findings().map(|it| &**it), spec))
         };
         let (reported, observed): (Vec<_>, Vec<_>) =
-            (specs.into_iter()).partition(|spec| Signal::rests_on_reports(&spec.signal));
+            (specs.into_iter()).partition(|spec| Signal::is_based_on_call_reports(&spec.signal));
         let observed = observed.into_iter().filter(is_news).take(AT_ONCE);
         let reported = reported.into_iter().filter(is_news).filter(is_within_quota);
         for mut spec in observed.chain(reported.take(REPORTED_AT_ONCE)) {
@@ -84,14 +84,14 @@ impl Detector {
     }
 
     fn specs(&mut self, known: &AgentsActivity, waiting: Waiting, now: u64) -> Vec<FindingSpec> {
-        let mut strongest: BTreeMap<(&'static str, SpiffeId), Noticed> = BTreeMap::new();
+        let mut strongest: BTreeMap<(&'static str, SpiffeId), AgentAnomaly> = BTreeMap::new();
         for (at, noticed) in waiting {
             let name = noticed.signal.name();
             let of_kind = self.recent.entry(name).or_default();
             of_kind.insert(noticed.agent.clone(), at);
             let key = (name, noticed.agent.clone());
             let is_weaker = strongest.get(&key).is_some_and(|other| {
-                let rank = |it: &Noticed| (it.signal.level(), it.signal.strength());
+                let rank = |it: &AgentAnomaly| (it.signal.level(), it.signal.strength());
                 rank(other) > rank(&noticed)
             });
             if !is_weaker {
@@ -131,7 +131,7 @@ fn has_room<'a>(findings: impl Iterator<Item = &'a FindingRecord>, spec: &Findin
     for known in findings {
         let is_closed = known.closed.is_some();
         kept += usize::from(!is_closed || *known.signal == *IDLE);
-        if !is_closed && Signal::rests_on_reports(&known.signal) {
+        if !is_closed && Signal::is_based_on_call_reports(&known.signal) {
             open_reported += 1;
             is_open |= known.agent == spec.agent && known.signal == spec.signal;
         }
@@ -165,7 +165,7 @@ fn instant(seconds: u64) -> impl std::fmt::Display {
     humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + Duration::from_secs(seconds))
 }
 
-fn of_one(noticed: &Noticed, agent: &AgentActivity, now: u64) -> FindingSpec {
+fn of_one(noticed: &AgentAnomaly, agent: &AgentActivity, now: u64) -> FindingSpec {
     let mut what = noticed.signal.describe();
     // Writing to a string does not fail.
     if let Some((audience, percent)) = &noticed.mostly {
@@ -255,8 +255,8 @@ mod tests {
 
     use super::*;
 
-    fn noticed(agent: usize) -> Noticed {
-        Noticed {
+    fn noticed(agent: usize) -> AgentAnomaly {
+        AgentAnomaly {
             agent: format!("spiffe://example.org/{agent}").parse().unwrap(),
             signal: Signal::Pace {
                 span: RateWindow::Hour,
@@ -297,8 +297,8 @@ mod tests {
         );
     }
 
-    fn call_alert(agent: usize) -> Noticed {
-        Noticed {
+    fn call_alert(agent: usize) -> AgentAnomaly {
+        AgentAnomaly {
             signal: Signal::CallPace {
                 span: RateWindow::Hour,
                 calls: 900,
@@ -329,7 +329,7 @@ mod tests {
 
     #[test]
     fn findings_from_reports_have_a_quota_and_evict_no_open_finding() {
-        let open = |noticed: Noticed| FindingRecord {
+        let open = |noticed: AgentAnomaly| FindingRecord {
             number: Revision(1),
             agent: Some(noticed.agent),
             signal: noticed.signal.name().into(),

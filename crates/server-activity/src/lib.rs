@@ -29,7 +29,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_activity::{Activity, Noticed, Uses};
+use chancery_activity::{Activity, AgentAnomaly, Uses};
 use chancery_consensus::{Consensus, PeerContext, PeerHandler};
 use chancery_credential::{KeyThumbprint, NodeNumber, SpiffeId};
 use chancery_machine::SystemClock;
@@ -84,7 +84,7 @@ pub struct AgentsActivity {
     /// Other nodes' reports that are not merged yet.
     waiting: Mutex<VecDeque<(NodeNumber, pb::ShareActivityRequest)>>,
     /// Detected anomalies that the detector has not processed yet.
-    noticed: Mutex<Vec<Noticed>>,
+    noticed: Mutex<Vec<AgentAnomaly>>,
     strangers: Mutex<UnknownKeys>,
     /// The calls that services reported to this node since the last tick.
     calls: Mutex<CallSums>,

@@ -82,7 +82,7 @@ fn search(
         for used in agent.of(Kind::Key) {
             if let Some(address) = keys.get(&used.thing) {
                 let network = Network::of(*address).to_string().into();
-                found.push(Uses::by_former_key(id.clone(), network, now));
+                found.push(Uses::by_removed_key(id.clone(), network, now));
             }
         }
     }

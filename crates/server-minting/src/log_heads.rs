@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_authority::{Actor, Command, Evidence, RECORDS_HEADS_SINCE, RecordsHead, State};
+use chancery_authority::{Actor, Command, Evidence, ISSUANCE_LOG_HEADS_SINCE, RecordsHead, State};
 use chancery_consensus::{Consensus, Proposal};
 use chancery_records::{Recorder, next_head};
 use tokio::{
@@ -80,7 +80,7 @@ impl LogHeads {
     /// # Errors
     /// The Raft log is unavailable, or the records cannot be read.
     pub async fn note(&self, urgency: Urgency) -> Result<(), String> {
-        let is_known = self.consensus.read_state(State::version) >= RECORDS_HEADS_SINCE;
+        let is_known = self.consensus.read_state(State::version) >= ISSUANCE_LOG_HEADS_SINCE;
         let Some(present) = self.recorder.head().filter(|_| is_known) else {
             return Ok(());
         };

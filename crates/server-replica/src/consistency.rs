@@ -96,7 +96,7 @@ impl Replica {
         Box::pin(async {
             tokio::select! {
                 true = self.consensus.wait_revision(revision, LEASE_WAIT) => Ok(()),
-                proved = self.next_proof() => proved,
+                proved = self.next_read_lease() => proved,
                 else => Err(stale()),
             }
         })
@@ -104,15 +104,15 @@ impl Replica {
     }
 
     /// Waits for the node's next read lease that begins after this call.
-    pub async fn next_proof(&self) -> Result<(), Status> {
-        let proof = self.consensus.next_proof(LEASE_WAIT);
+    pub async fn next_read_lease(&self) -> Result<(), Status> {
+        let proof = self.consensus.next_read_lease(LEASE_WAIT);
         proof.await.map_err(|_| stale())
     }
 
     /// Requests a read lease now, and waits for it.
     pub async fn prove(&self) -> Result<(), Status> {
         self.consensus
-            .prove_now(LEASE_WAIT)
+            .renew_lease_now(LEASE_WAIT)
             .await
             .map_err(|_| stale())
     }
@@ -149,7 +149,7 @@ impl Replica {
         if let Some(found) = find() {
             return Ok(Some(found));
         }
-        self.next_proof().await?;
+        self.next_read_lease().await?;
         Ok(find())
     }
 
@@ -163,7 +163,7 @@ impl Replica {
         if found.0.is_some() {
             return Ok(found);
         }
-        self.next_proof().await?;
+        self.next_read_lease().await?;
         self.read_state(&find).await
     }
 

@@ -22,7 +22,7 @@ pub async fn run(consensus: Consensus) {
         let log_ms = consensus.read_state(chancery_authority::State::log_time_ms);
         let due = consensus
             .directory()
-            .heard_instances(|instance| instance.is_renewal_due(log_ms));
+            .active_instances(|instance| instance.is_renewal_due(log_ms));
         for part in due.chunks(MAX_RENEWED_AT_ONCE) {
             renew(&consensus, part).await;
         }

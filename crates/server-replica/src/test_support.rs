@@ -20,7 +20,7 @@ const LINEAGE: Lineage = Lineage {
     generation: 1,
     random: 5,
 };
-/// The time of every command until [`StateFixture::pass_to`] moves it, milliseconds since the Unix
+/// The time of every command until [`StateFixture::advance_time_to`] moves it, milliseconds since the Unix
 /// epoch.
 pub const NOW_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: u64 = 3_600_000;
@@ -144,7 +144,7 @@ impl StateFixture {
     }
 
     /// Moves the time to `now_ms`, and applies a tick.
-    pub fn pass_to(&mut self, now_ms: u64) -> Vec<Event> {
+    pub fn advance_time_to(&mut self, now_ms: u64) -> Vec<Event> {
         self.now_ms = now_ms;
         self.node(Command::Tick)
     }

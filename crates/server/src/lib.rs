@@ -5,7 +5,7 @@
 //!
 //! - [`serve`] with a [`Config`]: run a node.
 //! - [`forbid_dumps`]: to be called first in the process that runs the node.
-//! - [`serve_drawing`]: as [`serve`], but the caller supplies the seeds of signing keys.
+//! - [`serve_with_seed_source`]: as [`serve`], but the caller supplies the seeds of signing keys.
 
 #![forbid(unsafe_code)]
 
@@ -31,10 +31,10 @@ pub use chancery_machine::{cpu_time, resident_bytes};
 pub use chancery_server_api::ReflectionError;
 pub use chancery_server_federation::fetch::Fetcher;
 pub use chancery_server_federation::identity_providers::escape_address;
-pub use chancery_server_minting::signing_keys::DrawSeed;
+pub use chancery_server_minting::signing_keys::SeedSource;
 pub use config::{Config, ConfigError, made_in};
 pub use metrics::{MetricsError, set_build_commit};
-pub use node::{serve, serve_drawing, serve_error::ServeError};
+pub use node::{serve, serve_error::ServeError, serve_with_seed_source};
 pub use process::{
     hardening::{HardeningError, forbid_dumps},
     open_files::raise_open_files,

@@ -34,7 +34,7 @@ impl Registry for Principals {
         };
         // At time 0, so that the expiry is not checked here but by the layer, which knows the
         // time.
-        let barred = directory.check_standing(&principal, 0).err();
+        let barred = directory.check_authorized(&principal, 0).err();
         let exclusive = match &principal {
             Principal::Agent(agent) => (agent.instance.as_ref())
                 .and_then(|instance| instance.record.run.as_ref()?.exclusive),
@@ -93,8 +93,8 @@ impl Registry for Principals {
         judge_certificate(certificate, certified, None, limits, view, &SystemClock)
     }
 
-    fn standing_generation(&self) -> u64 {
-        self.0.directory().standing_generation()
+    fn authorization_generation(&self) -> u64 {
+        self.0.directory().authorization_generation()
     }
 
     fn revision(&self) -> Revision {
@@ -106,7 +106,7 @@ impl Registry for Principals {
     }
 
     fn catch_up(&self) -> BoxFuture<'_, bool> {
-        let proof = self.0.next_proof(PROOF_WAIT);
+        let proof = self.0.next_read_lease(PROOF_WAIT);
         Box::pin(async { proof.await.is_ok() })
     }
 }
@@ -170,7 +170,7 @@ pub(crate) async fn revalidate_streams(consensus: Consensus, callers: Callers) {
         match events.next().await {
             Err(Missed::Closed) => return,
             Ok(Step::Applied { events, .. }) => {
-                if events.contains(&chancery_authority::Event::StandingLost) {
+                if events.contains(&chancery_authority::Event::AuthorizationLost) {
                     callers.authorization_changed();
                 }
             }

@@ -11,7 +11,7 @@ use std::{
 
 use chancery_admin::{Failure, Notes};
 use chancery_client::Client;
-use chancery_workload::{Access, Agent, Checking, Identities, serve};
+use chancery_workload::{Access, Agent, Identities, VerifierSlot, serve};
 use futures::future::join;
 use tokio::{
     net::UnixListener,
@@ -213,7 +213,7 @@ impl Endpoint {
         let stop = CancellationToken::new();
         let identities = Identities {
             agent: agent.subscribe(),
-            verifier: Checking::default(),
+            verifier: VerifierSlot::default(),
         };
         tokio::spawn(serve(listener, Access::of([]), identities, stop.clone()));
         Ok(Self {

@@ -25,12 +25,12 @@ pub struct Identities {
     /// with [`Agent::publish`].
     pub agent: watch::Receiver<Option<Arc<Agent>>>,
     /// Validates the tokens and certificates that callers of a service present.
-    pub verifier: Checking,
+    pub verifier: VerifierSlot,
 }
 
 /// Holds the verifier, which is set once a profile turns out to belong to a service.
 #[derive(Clone, Debug, Default)]
-pub struct Checking(Arc<State>);
+pub struct VerifierSlot(Arc<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -41,7 +41,7 @@ struct State {
     has_started: AtomicBool,
 }
 
-impl Checking {
+impl VerifierSlot {
     /// An empty slot, to be filled if one of `profiles` unidentified profiles belongs to a service.
     #[must_use]
     pub fn awaited(profiles: usize) -> Self {
@@ -85,12 +85,12 @@ impl Checking {
     }
 
     /// Records that one profile belongs to an agent, and so will not provide a verifier.
-    pub fn is_not_for_one(&self) {
+    pub fn record_agent_profile(&self) {
         self.0.unknown.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl From<Option<Verifier>> for Checking {
+impl From<Option<Verifier>> for VerifierSlot {
     fn from(verifier: Option<Verifier>) -> Self {
         let checking = Self::default();
         if let Some(verifier) = verifier {
@@ -235,10 +235,10 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn a_request_waits_only_while_a_verifier_may_be_starting() {
-        let checking = Checking::awaited(1);
+        let checking = VerifierSlot::awaited(1);
         let mut started = std::pin::pin!(checking.started(Duration::from_secs(60)));
         assert!(started.as_mut().now_or_never().is_none());
-        checking.is_not_for_one();
+        checking.record_agent_profile();
         assert!(checking.started(Duration::MAX).now_or_never().is_some());
     }
 

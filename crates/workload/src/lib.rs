@@ -28,6 +28,6 @@ pub mod fuzz_targets {
 }
 
 pub use access::{Access, Refused};
-pub use identities::{Agent, Checking, Identities};
+pub use identities::{Agent, Identities, VerifierSlot};
 pub use server::serve;
 pub use socket_file::{BindError, SocketFile};

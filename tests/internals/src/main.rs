@@ -6,7 +6,7 @@
 
 use std::{io, os::fd::AsFd, path::PathBuf, process::ExitCode};
 
-use chancery_server::{Config, DrawSeed, serve_drawing};
+use chancery_server::{Config, SeedSource, serve_with_seed_source};
 use rustix::{
     process::{Resource, Rlimit, setrlimit},
     thread::{CapabilitySet, capabilities, set_capabilities},
@@ -43,7 +43,7 @@ fn main() -> ExitCode {
         let shutdown = async {
             terminate.recv().await;
         };
-        serve_drawing(config, seeds_from_stdin(), shutdown).await
+        serve_with_seed_source(config, seeds_from_stdin(), shutdown).await
     });
     if let Err(error) = served {
         tracing::error!(%error, "the node failed");
@@ -56,7 +56,7 @@ fn main() -> ExitCode {
 }
 
 /// Reads each seed without a buffer, like entropy from the system.
-fn seeds_from_stdin() -> DrawSeed {
+fn seeds_from_stdin() -> SeedSource {
     Box::new(|seed| {
         let mut filled = 0;
         while let Some(room) = seed.get_mut(filled..).filter(|room| !room.is_empty()) {

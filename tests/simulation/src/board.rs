@@ -162,7 +162,7 @@ impl Board {
         let board = self.clone();
         let job: Job = Box::new(move |consensus| {
             Box::pin(async move {
-                consensus.give_back().await;
+                consensus.release_leadership_and_leases().await;
                 // The server takes some time for the rest of its shutdown.
                 tokio::time::sleep(Duration::from_millis(700)).await;
                 consensus.shutdown().await;

@@ -246,7 +246,7 @@ impl Oracle {
 
     /// Checks that the signing keys of an earlier process are closed once a later process has one.
     fn check_issuers(&mut self, node: u64, state: &State) {
-        use chancery_authority::IssuerStanding::Open;
+        use chancery_authority::SigningKeyStatus::Open;
         let mut processes: BTreeMap<u64, u64> = BTreeMap::new();
         let open = state.issuers().filter(|issuer| issuer.standing == Open);
         for issuer in open {

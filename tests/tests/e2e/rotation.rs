@@ -30,7 +30,7 @@ const EPOCH: Duration = Duration::from_secs(10);
 /// The shortest test in which signing keys also expire.
 const LONG: Duration = Duration::from_secs(240);
 /// The maximum number of epochs that scheduled rotations keep alive.
-const KEPT_EPOCHS: u64 = 14;
+const MAX_SCHEDULED_EPOCHS: u64 = 14;
 /// How long a verifier caches the published keys.
 const MAX_AGE: Duration = Duration::from_secs(2);
 /// How often a verifier asks for the keys while no node serves them.
@@ -404,7 +404,7 @@ async fn tokens_verify_until_they_expire_while_keys_rotate_and_leaders_are_kille
     );
     // A signing key for each node in each epoch that is kept, and one for each restart, with two
     // keys each.
-    let bound = 2 * (3 * KEPT_EPOCHS + restarts);
+    let bound = 2 * (3 * MAX_SCHEDULED_EPOCHS + restarts);
     let most = Counts::get(&counts.most_keys);
     assert!(
         most <= bound,

@@ -1,5 +1,5 @@
 use super::{CallKind::*, *};
-use crate::{Activity, DAY_S, Level, Noticed, Reports, Uses};
+use crate::{Activity, AgentAnomaly, DAY_S, Level, Reports, Uses};
 
 /// Noon.
 const NOW: u64 = 20_000 * DAY_S + 12 * HOUR_S;
@@ -16,7 +16,7 @@ fn call(
     (agent, audience): (&str, &str),
     (kind, count): (CallKind, u32),
     at: u64,
-) -> Vec<Noticed> {
+) -> Vec<AgentAnomaly> {
     let calls = Calls {
         agent: id(agent),
         audience: audience.into(),
@@ -27,7 +27,7 @@ fn call(
     table.add_calls(&[calls], at)
 }
 
-fn mint(table: &mut Activity, audience: &str, requests: u32, at: u64) -> Vec<Noticed> {
+fn mint(table: &mut Activity, audience: &str, requests: u32, at: u64) -> Vec<AgentAnomaly> {
     let uses = Uses {
         agent: id("a"),
         audience: Some(audience.into()),
@@ -72,7 +72,7 @@ fn a_burst_of_calls_is_an_alert_and_changes_nothing_about_mints() {
     let before = agent(&table).clone();
     assert_eq!(call(&mut table, ("a", LEDGER), (Blocked, 9_000), NOW), []);
     let noticed = call(&mut table, ("a", MAIL), (Accepted, 2_000), NOW);
-    let [Noticed { signal, mostly, .. }] = &noticed[..] else {
+    let [AgentAnomaly { signal, mostly, .. }] = &noticed[..] else {
         panic!("{noticed:?}");
     };
     assert_eq!((signal.name(), signal.level()), ("call-pace", Level::Alert));

@@ -262,7 +262,7 @@ impl State {
             };
         };
         let is_own =
-            (self.present_instance(number)).is_some_and(|instance| instance.agent == agent.id);
+            (self.current_instance(number)).is_some_and(|instance| instance.agent == agent.id);
         if !is_own || enrols {
             return Err(Rejection::new(Reason::ActorKeyNotTheirs, &meta.actor));
         }

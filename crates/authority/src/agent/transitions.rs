@@ -134,7 +134,7 @@ impl Transition<'_> {
             }
         }
         if narrowed {
-            self.emit(Event::StandingLost);
+            self.emit(Event::AuthorizationLost);
         }
         Ok(Answer::TokensRevoked(revokes))
     }
@@ -151,7 +151,7 @@ impl Transition<'_> {
         }
         self.drop_agent(&former, true);
         self.revoke_tokens_of(Subject::Agent(id.clone()));
-        self.emit(Event::StandingLost);
+        self.emit(Event::AuthorizationLost);
         Ok(Answer::Nothing)
     }
 

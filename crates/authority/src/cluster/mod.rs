@@ -45,7 +45,7 @@ pub struct CalendarRecord {
     /// Log time minus the cluster wall clock, in milliseconds.
     pub ahead_ms: i64,
     /// The recent previous offsets, in the order in which they ended.
-    pub former: Box<[FormerCalendar]>,
+    pub former: Box<[PreviousClockOffset]>,
     /// The revision at which the cluster wall clock last went back so far that consumers have to
     /// discard the time that they were sent before; 0: never. Never after the applied revision.
     pub back_at: Revision,
@@ -53,7 +53,7 @@ pub struct CalendarRecord {
 
 /// An offset that the cluster wall clock had.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
-pub struct FormerCalendar {
+pub struct PreviousClockOffset {
     /// Log time minus the cluster wall clock, in milliseconds.
     pub ahead_ms: i64,
     /// The log time at which it ended, in milliseconds.

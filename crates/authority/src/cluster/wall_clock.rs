@@ -13,7 +13,7 @@
 use chancery_credential::Revision;
 
 use crate::bounds::REQUEST_WINDOW_MS;
-use crate::cluster::{CalendarRecord, FormerCalendar};
+use crate::cluster::{CalendarRecord, PreviousClockOffset};
 
 /// How far the nodes' clocks may differ from the cluster wall clock before it is adjusted, in
 /// milliseconds.
@@ -61,7 +61,7 @@ impl CalendarRecord {
     /// The first record: at log time `log_ms` most clocks say `calendar_ms`.
     pub(crate) fn beginning(log_ms: u64, calendar_ms: u64) -> Self {
         // Until now log time was the cluster wall clock.
-        let former = FormerCalendar {
+        let former = PreviousClockOffset {
             ahead_ms: 0,
             until_ms: log_ms,
         };
@@ -84,11 +84,12 @@ impl CalendarRecord {
             return None;
         }
         let ahead_ms = ahead(log_ms, clocks_ms);
-        let since = |former: &FormerCalendar| log_ms.saturating_sub(former.until_ms);
+        let since = |former: &PreviousClockOffset| log_ms.saturating_sub(former.until_ms);
         // Request ids that were recorded with such an offset are rejected for their time now, so no
         // retry needs it.
-        let is_far =
-            |former: &FormerCalendar| former.ahead_ms.abs_diff(ahead_ms) > 2 * REQUEST_WINDOW_MS;
+        let is_far = |former: &PreviousClockOffset| {
+            former.ahead_ms.abs_diff(ahead_ms) > 2 * REQUEST_WINDOW_MS
+        };
         let mut former: Vec<_> = self.former.to_vec();
         former.retain(|former| since(former) < GRACE_MS);
         if former.len() >= MAX_PREVIOUS_OFFSETS {
@@ -98,7 +99,7 @@ impl CalendarRecord {
             let place = forgettable.map(|(place, _)| place)?;
             former.remove(place);
         }
-        former.push(FormerCalendar {
+        former.push(PreviousClockOffset {
             ahead_ms: self.ahead_ms,
             until_ms: log_ms,
         });
@@ -112,7 +113,8 @@ impl CalendarRecord {
     /// The wall clock time that has passed under every offset of the last week, at log time
     /// `log_ms`, in milliseconds since the Unix epoch.
     pub(crate) fn ended_ms(&self, log_ms: u64) -> u64 {
-        let recent = |former: &&FormerCalendar| log_ms.saturating_sub(former.until_ms) < GRACE_MS;
+        let recent =
+            |former: &&PreviousClockOffset| log_ms.saturating_sub(former.until_ms) < GRACE_MS;
         let former = self.former.iter().filter(recent);
         let most = former.map(|former| former.ahead_ms).max();
         let ahead_ms = most.map_or(self.ahead_ms, |most| most.max(self.ahead_ms));
@@ -122,7 +124,7 @@ impl CalendarRecord {
     /// The smallest offset of the last two minutes, including `ahead_ms`. Converting with it never
     /// dates a request later than it was made.
     pub(crate) fn least_ahead_ms(&self, ahead_ms: i64, log_ms: u64) -> i64 {
-        let recent = |former: &&FormerCalendar| {
+        let recent = |former: &&PreviousClockOffset| {
             log_ms.saturating_sub(former.until_ms) <= 2 * REQUEST_WINDOW_MS
         };
         let former = self.former.iter().filter(recent);

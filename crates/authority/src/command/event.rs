@@ -51,7 +51,7 @@ pub enum Event {
     /// The cluster wall clock went back: consumers have to discard the time that they were sent.
     TimeWentBack,
     /// A caller may have lost its authorization: open streams have to check theirs again.
-    StandingLost,
+    AuthorizationLost,
     /// The command revoked tokens only because it took grants away. A gateway's open stream may
     /// continue if the remaining grants allow it.
     OnlyGrantsNarrowed,

@@ -28,7 +28,7 @@ use chancery_credential::{
 use crate::agent::{AgentSpec, CONDITIONS_SINCE, have_conditions};
 use crate::approval::APPROVALS_SINCE;
 use crate::audience::{ALGORITHMS_SINCE, STATUS_LISTS_SINCE};
-use crate::bounds::LASTING_ISSUERS_SINCE;
+use crate::bounds::PERSISTENT_KEYS_SINCE;
 use crate::budget::{BudgetKey, SliceReport};
 use crate::connection::Connection;
 use crate::connection::gateway::{GATEWAYS_SINCE, GatewaySpec};
@@ -36,7 +36,7 @@ use crate::finding::{FINDINGS_SINCE, FindingSpec, IDLE_SUSPENSIONS_SINCE, Slowin
 use crate::identity_provider::{PEOPLE_SINCE, PLATFORMS_SINCE, PlatformEnrolment, PlatformSpec};
 use crate::instance::{EXCLUSIVE_RUNS_SINCE, EnrolmentSpec, INSTANCES_SINCE, RUNS_SINCE};
 use crate::node::NodeSpec;
-use crate::node::issuance_log_head::{RECORDS_HEADS_SINCE, RecordsHead};
+use crate::node::issuance_log_head::{ISSUANCE_LOG_HEADS_SINCE, RecordsHead};
 use crate::principal::operator::{OperatorChange, OperatorSpec};
 use crate::principal::service::{ServiceChange, ServiceSpec};
 use crate::public_key::PUBLIC_KEYS_SINCE;
@@ -378,7 +378,7 @@ impl Command {
             }
             | Self::RemoveAudience(_) => ALGORITHMS_SINCE,
             Self::PutAudience { .. } => STATUS_LISTS_SINCE,
-            Self::OpenIssuer(request) if request.lasting => LASTING_ISSUERS_SINCE,
+            Self::OpenIssuer(request) if request.lasting => PERSISTENT_KEYS_SINCE,
             Self::OpenIssuer(request) if request.p256.is_some() => ALGORITHMS_SINCE,
             Self::SignIn(_) | Self::SignOut | Self::ShareGrantSet { .. } => SIGN_INS_SINCE,
             Self::PutPlatform(spec) if spec.has_operators() => SIGN_INS_SINCE,
@@ -408,7 +408,7 @@ impl Command {
             Self::PutTrustDomain(_) | Self::RemoveTrustDomain(_) | Self::RenewTrustBundle(_) => {
                 TRUST_DOMAINS_SINCE
             }
-            Self::NoteRecords(_) => RECORDS_HEADS_SINCE,
+            Self::NoteRecords(_) => ISSUANCE_LOG_HEADS_SINCE,
             Self::RaiseFinding(spec) if spec.hold => IDLE_SUSPENSIONS_SINCE,
             Self::RaiseFinding(_) | Self::CloseFinding { .. } | Self::SlowAgent { .. } => {
                 FINDINGS_SINCE
@@ -448,7 +448,7 @@ impl Command {
     /// Whether the command adds rows and can be refused while the disk is nearly full.
     /// Registrations fill disks; suspensions do not.
     #[must_use]
-    pub const fn needs_room(&self) -> bool {
+    pub const fn needs_disk_space(&self) -> bool {
         matches!(
             self,
             Self::RegisterAgent(_)

@@ -63,7 +63,7 @@ impl Transition<'_> {
             .collect();
         if !lost.is_empty() {
             self.keys_changed(&lost);
-            self.emit(Event::StandingLost);
+            self.emit(Event::AuthorizationLost);
         }
         Ok(Answer::Nothing)
     }
@@ -76,7 +76,7 @@ impl Transition<'_> {
         self.change_meta(|meta| meta.gateway_removed_at = Some(revision));
         self.emit(Event::ServiceChanged(name.clone()));
         self.keys_changed(&record.keys);
-        self.emit(Event::StandingLost);
+        self.emit(Event::AuthorizationLost);
         Ok(Answer::Nothing)
     }
 

@@ -202,7 +202,7 @@ impl Transition<'_> {
         if used.barred || is_suspended {
             return Err(Rejection::new(Reason::PlatformTokenBarred, used.instance));
         }
-        Ok(self.state.present_instance(used.instance).cloned())
+        Ok(self.state.current_instance(used.instance).cloned())
     }
 
     /// What has to be registered before an instance of the agent can enrol; `None` when it is
@@ -213,7 +213,7 @@ impl Transition<'_> {
         rule: &PlatformRule,
     ) -> Result<Option<AgentSpec>, Rejection> {
         let suspended = |id: &SpiffeId| {
-            let suspended = self.state.is_enrolling_suspended(id);
+            let suspended = self.state.is_enrolment_suspended(id);
             let templates = self
                 .state
                 .agent(id)

@@ -32,7 +32,7 @@ pub(crate) const PEOPLE_SINCE: u32 = 5;
 
 /// The first cluster version in which an identity provider can suspend the agents that its tokens
 /// enrol.
-pub const PASSED_STOPS_SINCE: u32 = 8;
+pub const PROVIDER_SUSPENSIONS_SINCE: u32 = 8;
 
 /// The claims that identify one pod or job across its tokens: those of Kubernetes, GitHub Actions and
 /// GitLab CI.
@@ -360,7 +360,7 @@ impl State {
             return false;
         };
         let mut rules = platform.spec.rules.iter();
-        self.version() >= PASSED_STOPS_SINCE && rules.any(|rule| rule.may_name(id))
+        self.version() >= PROVIDER_SUSPENSIONS_SINCE && rules.any(|rule| rule.may_name(id))
     }
 
     /// The templates of the rules that would register this agent if it did not exist.

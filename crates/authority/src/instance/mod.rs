@@ -209,7 +209,7 @@ impl State {
 
     /// An instance that belongs to the current registration of its agent.
     #[must_use]
-    pub fn present_instance(&self, number: InstanceNumber) -> Option<&Arc<InstanceRecord>> {
+    pub fn current_instance(&self, number: InstanceNumber) -> Option<&Arc<InstanceRecord>> {
         let instance = self.instance(number)?;
         let agent = self.agent(&instance.agent)?;
         (agent.registered_at.0 <= number.0).then_some(instance)
@@ -217,7 +217,7 @@ impl State {
 
     /// Whether there are instances or enrolment secrets that have expired and can be dropped.
     #[must_use]
-    pub fn has_ended_instances(&self) -> bool {
+    pub fn has_expired_instances(&self) -> bool {
         let mut ended = self.tables.ended_by_log_time(self.log_time_ms());
         ended.next().is_some()
     }
@@ -259,7 +259,7 @@ impl State {
 
     /// Whether enrolment is blocked because the agent or the whole cluster is suspended.
     #[must_use]
-    pub fn is_enrolling_suspended(&self, agent: &SpiffeId) -> bool {
+    pub fn is_enrolment_suspended(&self, agent: &SpiffeId) -> bool {
         self.is_agent_suspended(agent) || self.is_suspended(&Subject::Everything)
     }
 

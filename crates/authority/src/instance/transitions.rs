@@ -81,7 +81,7 @@ impl Transition<'_> {
             return Err(Rejection::new(Reason::InstancesCount, numbers.len()));
         }
         for number in numbers {
-            let Some(instance) = self.state.present_instance(*number).cloned() else {
+            let Some(instance) = self.state.current_instance(*number).cloned() else {
                 continue;
             };
             let ends_ms = self.now.log_ms.saturating_add(instance.lifetime_ms);
@@ -106,7 +106,7 @@ impl Transition<'_> {
         run: Run,
     ) -> Result<Answer, Rejection> {
         let number = run.number;
-        let known = self.state.present_instance(instance).cloned();
+        let known = self.state.current_instance(instance).cloned();
         let record = known.ok_or_else(|| Rejection::new(Reason::InstanceUnknown, instance))?;
         if let Some(last) = &record.run {
             if last.number == number {
@@ -138,7 +138,7 @@ impl Transition<'_> {
     /// Removes an instance and revokes its tokens. Unless the instance removed itself, its identity
     /// provider token is blocked from enrolling again.
     pub(crate) fn end_instance(&mut self, number: InstanceNumber) -> Result<Answer, Rejection> {
-        let known = self.state.present_instance(number).cloned();
+        let known = self.state.current_instance(number).cloned();
         let instance = known.ok_or_else(|| Rejection::new(Reason::InstanceUnknown, number))?;
         if !matches!(self.actor, Actor::Agent(_)) {
             self.block_provider_token(&instance);
@@ -152,7 +152,7 @@ impl Transition<'_> {
     pub(crate) fn remove_instance(&mut self, instance: &InstanceRecord) {
         self.drop_instance(instance);
         self.revoke_tokens_of(instance.number.subject());
-        self.emit(Event::StandingLost);
+        self.emit(Event::AuthorizationLost);
     }
 
     /// Drops expired instances and enrolment secrets, earliest first. It sets no watermark: an
@@ -171,7 +171,7 @@ impl Transition<'_> {
             }
         }
         if !ended.is_empty() {
-            self.emit(Event::StandingLost);
+            self.emit(Event::AuthorizationLost);
         }
         Answer::Expired(u32::try_from(ended.len()).unwrap_or(u32::MAX))
     }
@@ -180,7 +180,7 @@ impl Transition<'_> {
     /// that can enrol by itself would otherwise be back without the suspension. Cluster version 3
     /// drops it.
     fn expire_instance(&mut self, instance: &Arc<InstanceRecord>) {
-        let is_present = self.state.present_instance(instance.number).is_some();
+        let is_present = self.state.current_instance(instance.number).is_some();
         let is_suspended = self.state.is_suspended(&instance.number.subject());
         if is_present && is_suspended && self.state.version() > INSTANCES_SINCE {
             self.put(Row::Instance(Arc::new(InstanceRecord {

@@ -125,7 +125,7 @@ impl Transition<'_> {
             return Err(Rejection::new(Reason::NodeRemoved, number));
         }
         let open: Vec<_> = (self.state.issuers_of(number))
-            .filter(|issuer| issuer.standing == crate::signing_key::IssuerStanding::Open)
+            .filter(|issuer| issuer.standing == crate::signing_key::SigningKeyStatus::Open)
             .cloned()
             .collect();
         for issuer in &open {

@@ -26,7 +26,7 @@ impl Transition<'_> {
             count += 1;
         }
         if count > 0 {
-            self.emit(Event::StandingLost);
+            self.emit(Event::AuthorizationLost);
         }
         Answer::Expired(count)
     }

@@ -19,7 +19,7 @@ impl KeyChange {
     ///
     /// # Errors
     /// [`Reason::KeyNotTheirs`] when a key is to be removed that is not there.
-    pub(crate) fn made_to(
+    pub(crate) fn applied_to(
         &self,
         former: &[KeyThumbprint],
     ) -> Result<Vec<KeyThumbprint>, Rejection> {

@@ -98,7 +98,7 @@ impl OperatorChange {
     ///
     /// # Errors
     /// [`Reason::KeyNotTheirs`].
-    pub(crate) fn made_to(&self, former: &OperatorSpec) -> Result<OperatorSpec, Rejection> {
+    pub(crate) fn applied_to(&self, former: &OperatorSpec) -> Result<OperatorSpec, Rejection> {
         let Self {
             name,
             roles,
@@ -109,7 +109,7 @@ impl OperatorChange {
         Ok(OperatorSpec {
             name: name.clone(),
             roles: roles.unwrap_or(former.roles),
-            keys: keys.made_to(&former.keys)?,
+            keys: keys.applied_to(&former.keys)?,
             expires_at: expires_at.unwrap_or(former.expires_at),
             owners: owners.as_ref().unwrap_or(&former.owners).clone(),
         })

@@ -74,7 +74,7 @@ impl ServiceChange {
     ///
     /// # Errors
     /// [`Reason::KeyNotTheirs`](crate::Reason::KeyNotTheirs).
-    pub(crate) fn made_to(&self, former: &ServiceSpec) -> Result<ServiceSpec, Rejection> {
+    pub(crate) fn applied_to(&self, former: &ServiceSpec) -> Result<ServiceSpec, Rejection> {
         let Self {
             name,
             audiences,
@@ -83,7 +83,7 @@ impl ServiceChange {
         Ok(ServiceSpec {
             name: name.clone(),
             audiences: (audiences.clone()).unwrap_or_else(|| former.audiences.clone()),
-            keys: keys.made_to(&former.keys)?,
+            keys: keys.applied_to(&former.keys)?,
         })
     }
 

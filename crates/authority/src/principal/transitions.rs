@@ -145,7 +145,7 @@ impl Transition<'_> {
         if former.signed_in.is_some() {
             return Err(Rejection::new(Reason::OperatorSignedIn, name));
         }
-        let spec = change.made_to(&former)?;
+        let spec = change.applied_to(&former)?;
         self.check_operator(&spec, Some(&Holder::Operator(name.clone())))?;
         if !spec.is_permanent_admin() {
             self.must_leave_an_admin(name)?;
@@ -153,7 +153,7 @@ impl Transition<'_> {
         let asked_ms = self.asked_ms_to_record().max(former.asked_ms);
         self.keys_changed(&change.keys.removed);
         self.put_operator_since(&spec, former.added_at, asked_ms);
-        self.emit(Event::StandingLost);
+        self.emit(Event::AuthorizationLost);
         Ok(Answer::Nothing)
     }
 
@@ -178,7 +178,7 @@ impl Transition<'_> {
         self.erase(RowKey::Operator(name.clone()));
         self.emit(Event::OperatorChanged(name.clone()));
         self.keys_changed(&record.keys);
-        self.emit(Event::StandingLost);
+        self.emit(Event::AuthorizationLost);
         Ok(Answer::Nothing)
     }
 
@@ -215,12 +215,12 @@ impl Transition<'_> {
         let unknown = || Rejection::new(Reason::ServiceUnknown, name);
         let former = self.state.service(name).cloned().ok_or_else(unknown)?;
         self.check_not_outdated(former.asked_ms, format_args!("service {name}"))?;
-        let spec = change.made_to(&former)?;
+        let spec = change.applied_to(&former)?;
         self.check_service(&spec, Some(&Holder::Service(name.clone())))?;
         let asked_ms = self.asked_ms_to_record().max(former.asked_ms);
         self.keys_changed(&change.keys.removed);
         self.put_service(&spec, former.added_at, asked_ms);
-        self.emit(Event::StandingLost);
+        self.emit(Event::AuthorizationLost);
         Ok(Answer::Nothing)
     }
 
@@ -231,7 +231,7 @@ impl Transition<'_> {
         self.erase(RowKey::Service(name.clone()));
         self.emit(Event::ServiceChanged(name.clone()));
         self.keys_changed(&record.keys);
-        self.emit(Event::StandingLost);
+        self.emit(Event::AuthorizationLost);
         Ok(Answer::Nothing)
     }
 }

@@ -7,7 +7,7 @@ use chancery_revocation::Change;
 
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
-use crate::signing_key::{IssuerRecord, IssuerStanding};
+use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::State;
 use crate::transition::Transition;
 
@@ -32,7 +32,7 @@ impl State {
     /// The greatest revision up to `at_most` to which it is worth raising the garbage-collection
     /// horizon, because watermarks can then be dropped.
     #[must_use]
-    pub fn floor_due(&self, at_most: Revision) -> Option<Revision> {
+    pub fn gc_horizon_due(&self, at_most: Revision) -> Option<Revision> {
         let candidate = self.floor_candidate(at_most)?;
         let droppable = (Bound::Excluded(self.floor()), Bound::Included(candidate));
         (self.tables.watermark_at.range(droppable).next()).map(|_| candidate)
@@ -59,8 +59,8 @@ impl State {
 
 fn view_changes(issuer: &IssuerRecord) -> impl Iterator<Item = Revision> + use<> {
     let ended = match issuer.standing {
-        IssuerStanding::Open => None,
-        IssuerStanding::Retired(at) | IssuerStanding::Revoked(at) => Some(at),
+        SigningKeyStatus::Open => None,
+        SigningKeyStatus::Retired(at) | SigningKeyStatus::Revoked(at) => Some(at),
     };
     [Some(issuer.opened_at), ended].into_iter().flatten()
 }

@@ -12,7 +12,7 @@ use std::ops::Bound;
 use chancery_credential::{IssuerNumber, Subject, TokenId};
 use chancery_revocation::{Change, Snapshot};
 
-use crate::signing_key::{IssuerRecord, IssuerStanding};
+use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::State;
 
 /// A position in the ordered list of changes that build a view.
@@ -146,9 +146,9 @@ fn changes_of(issuer: &IssuerRecord) -> impl Iterator<Item = (ViewCursor, Change
         keys: Box::new(issuer.keys),
     };
     let ended = match issuer.standing {
-        IssuerStanding::Open => None,
-        IssuerStanding::Retired(retired_at) => Some(Change::IssuerRetired { number, retired_at }),
-        IssuerStanding::Revoked(_) => Some(Change::IssuerRevoked(number)),
+        SigningKeyStatus::Open => None,
+        SigningKeyStatus::Retired(retired_at) => Some(Change::IssuerRetired { number, retired_at }),
+        SigningKeyStatus::Revoked(_) => Some(Change::IssuerRevoked(number)),
     };
     let after = ViewCursor::Issuer(number);
     let before = ViewCursor::Issuer(IssuerNumber(number.0.saturating_sub(1)));

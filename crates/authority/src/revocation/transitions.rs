@@ -7,7 +7,7 @@ use crate::bounds::{MAX_REVOKED_TOKENS, RESERVED_REVOKED_TOKENS};
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
-use crate::signing_key::IssuerStanding;
+use crate::signing_key::SigningKeyStatus;
 use crate::state::row::Row;
 use crate::transition::Transition;
 
@@ -19,7 +19,7 @@ impl Transition<'_> {
         let Some(issuer) = self.state.issuer(number) else {
             return Err(Rejection::new(Reason::IssuerUnknown, number));
         };
-        let is_revoked = matches!(issuer.standing, IssuerStanding::Revoked(_));
+        let is_revoked = matches!(issuer.standing, SigningKeyStatus::Revoked(_));
         if is_revoked || self.state.is_revoked(&token) {
             return Ok(Answer::Nothing);
         }

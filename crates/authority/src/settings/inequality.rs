@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::bounds::KEPT_EPOCHS;
+use crate::bounds::MAX_SCHEDULED_EPOCHS;
 use crate::settings::{FormerSpans, Settings};
 
 /// Longest issuer URL, in bytes.
@@ -197,7 +197,7 @@ impl Settings {
         let epoch = self.epoch_s.saturating_mul(1_000);
         // An epoch must last two rotation lead times: one until the new keys sign, and another
         // until the leader retires the old keys of processes that did not rotate.
-        let followed = self.followed_ms();
+        let followed = self.rotation_complete_ms();
         let arithmetic = format!(
             "is {}, and must be at least 2*max(v_max_ms*kappa, W + jwks_max_age_s*kappa) = \
              2*max({}, {} + {}) = {followed} ms{}",
@@ -213,10 +213,10 @@ impl Settings {
         let arithmetic = format!(
             "is {}, so (2*lead + W + kappa*(ttl_cap_s + leeway_s))/epoch_s + 1 = \
              {unexpired}/{epoch} + 1 = {live} epochs can have unexpired signing keys at once, and \
-             the limit is {KEPT_EPOCHS}",
+             the limit is {MAX_SCHEDULED_EPOCHS}",
             self.epoch_s,
         );
-        rules.push("epoch_s", live <= KEPT_EPOCHS as u64, arithmetic);
+        rules.push("epoch_s", live <= MAX_SCHEDULED_EPOCHS as u64, arithmetic);
     }
 }
 

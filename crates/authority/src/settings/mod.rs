@@ -140,7 +140,7 @@ macro_rules! define {
             /// Applies the change to `present`, and keeps the previous durations that may still be
             /// in use. The result is not validated.
             #[must_use]
-            pub fn made_to(&self, present: &Settings) -> Settings {
+            pub fn applied_to(&self, present: &Settings) -> Settings {
                 let mut made = Settings {
                     former: FormerSpans::default(),
                     trust_domain: present.trust_domain.clone(),
@@ -323,7 +323,7 @@ impl Settings {
     /// milliseconds: twice the rotation lead time. By then no previous setting is in use either,
     /// even by a process that waits for a previous lead time.
     #[must_use]
-    pub fn followed_ms(&self) -> u64 {
+    pub fn rotation_complete_ms(&self) -> u64 {
         self.rotation_lead_ms().saturating_mul(2)
     }
 

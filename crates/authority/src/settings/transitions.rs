@@ -8,7 +8,7 @@ use crate::approval::{ADMINS_TO_APPROVE, MAX_SENSITIVE};
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::settings::{FormerSpans, Settings, SettingsChange};
-use crate::signing_key::{IssuerRecord, IssuerStanding};
+use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::row::Row;
 use crate::transition::Transition;
 
@@ -17,7 +17,7 @@ impl Transition<'_> {
         let Some(present) = self.state.settings() else {
             return Err(Rejection::new(Reason::NotBootstrapped, ""));
         };
-        let mut settings = change.made_to(present);
+        let mut settings = change.applied_to(present);
         check_settings(&settings)?;
         if settings.sensitive.len() > MAX_SENSITIVE {
             return Err(Rejection::new(
@@ -70,7 +70,7 @@ impl Transition<'_> {
     /// may sign by the new settings until it learns of the retirement.
     fn lengthen_expiry(&mut self, expiry_ms: u64) {
         let shorter: Vec<_> = (self.state.issuers())
-            .filter(|issuer| !matches!(issuer.standing, IssuerStanding::Revoked(_)))
+            .filter(|issuer| !matches!(issuer.standing, SigningKeyStatus::Revoked(_)))
             .filter(|issuer| issuer.expiry_ms < expiry_ms)
             .cloned()
             .collect();

@@ -31,7 +31,7 @@ pub struct IssuerRecord {
     /// opened.
     pub expiry_ms: u64,
     /// Its present status.
-    pub standing: IssuerStanding,
+    pub standing: SigningKeyStatus,
     /// Set for a persistent signing key: the log time in milliseconds until which only its own node
     /// may retire it. A persistent key always supports ES256.
     pub lasts_until_ms: Option<u64>,
@@ -40,7 +40,7 @@ pub struct IssuerRecord {
 /// The status of a signing key. It only advances through the variants in order, until the key
 /// expires and is deleted.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
-pub enum IssuerStanding {
+pub enum SigningKeyStatus {
     /// The key is active and signs tokens.
     Open,
     /// Its tokens with a `rev` up to this revision are valid. Not before `opened_at`.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chancery_credential::NodeNumber;
 
 use crate::bounds::PERSISTENT_KEY_LIFETIME_MS;
-use crate::signing_key::{IssuerRecord, IssuerStanding};
+use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::State;
 
 impl IssuerRecord {
@@ -27,21 +27,21 @@ impl IssuerRecord {
 
 impl State {
     /// A node's active persistent signing keys, in order.
-    pub fn lasting_issuers_of(
+    pub fn persistent_keys_of(
         &self,
         node: NodeNumber,
     ) -> impl DoubleEndedIterator<Item = &Arc<IssuerRecord>> {
         let issuers = self.tables.issuers.values();
         issuers.filter(move |issuer| {
-            issuer.node == node && issuer.is_lasting() && issuer.standing == IssuerStanding::Open
+            issuer.node == node && issuer.is_lasting() && issuer.standing == SigningKeyStatus::Open
         })
     }
 
     /// A node's newest active signing key that is not persistent. It identifies the node's current
     /// process.
     #[must_use]
-    pub fn present_issuer(&self, node: NodeNumber) -> Option<&Arc<IssuerRecord>> {
-        let open = |issuer: &&Arc<IssuerRecord>| issuer.standing == IssuerStanding::Open;
+    pub fn current_issuer(&self, node: NodeNumber) -> Option<&Arc<IssuerRecord>> {
+        let open = |issuer: &&Arc<IssuerRecord>| issuer.standing == SigningKeyStatus::Open;
         (self.issuers_of(node).filter(open))
             .filter(|issuer| !issuer.is_lasting())
             .last()

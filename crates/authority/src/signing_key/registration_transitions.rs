@@ -10,7 +10,7 @@ use crate::command::OpenIssuer;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::node::NodeRecord;
-use crate::signing_key::{IssuerRecord, IssuerStanding};
+use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::row::Row;
 use crate::transition::Transition;
 
@@ -65,7 +65,7 @@ impl Transition<'_> {
         let keys = self.verify_key_signatures(&node, request)?;
         let number = self.next_issuer(&node)?;
         let replaced = if request.lasting {
-            let open = self.state.lasting_issuers_of(node.number);
+            let open = self.state.persistent_keys_of(node.number);
             open.rev().skip(1).cloned().collect()
         } else {
             self.replaced_by(request)
@@ -84,7 +84,7 @@ impl Transition<'_> {
                 .state
                 .settings()
                 .map_or(0, |settings| settings.issuer_expiry_ms()),
-            standing: IssuerStanding::Open,
+            standing: SigningKeyStatus::Open,
             lasts_until_ms: (request.lasting)
                 .then(|| self.now.log_ms.saturating_add(PERSISTENT_KEY_LIFETIME_MS)),
         })));

@@ -8,7 +8,7 @@ use chancery_revocation::Change;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
-use crate::signing_key::{IssuerRecord, IssuerStanding};
+use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::row::{Row, RowKey};
 use crate::transition::Transition;
 
@@ -38,7 +38,7 @@ impl Transition<'_> {
     /// each.
     pub(crate) fn expire_issuer(&mut self, number: IssuerNumber) -> Result<Answer, Rejection> {
         let issuer = self.known_issuer(number)?;
-        if issuer.standing == IssuerStanding::Open {
+        if issuer.standing == SigningKeyStatus::Open {
             return Err(Rejection::new(Reason::IssuerStillOpen, number));
         }
         self.erase(RowKey::Issuer(number));
@@ -55,14 +55,14 @@ impl Transition<'_> {
     /// whatever their `rev`, which a thief of the key could choose.
     pub(crate) fn revoke_where(&mut self, which: impl Fn(&IssuerRecord) -> bool) -> Answer {
         let not_revoked =
-            |issuer: &IssuerRecord| !matches!(issuer.standing, IssuerStanding::Revoked(_));
+            |issuer: &IssuerRecord| !matches!(issuer.standing, SigningKeyStatus::Revoked(_));
         let issuers: Vec<_> = (self.state.issuers())
             .filter(|issuer| not_revoked(issuer) && which(issuer))
             .cloned()
             .collect();
         let mut numbers = Vec::with_capacity(issuers.len());
         for issuer in issuers {
-            self.set_issuer_status(&issuer, IssuerStanding::Revoked(self.revision));
+            self.set_issuer_status(&issuer, SigningKeyStatus::Revoked(self.revision));
             self.emit(Event::View(Change::IssuerRevoked(issuer.number)));
             numbers.push(issuer.number);
         }
@@ -71,9 +71,9 @@ impl Transition<'_> {
 
     /// Retires the signing key if it is active.
     pub(crate) fn retire(&mut self, issuer: &IssuerRecord) {
-        if issuer.standing == IssuerStanding::Open {
+        if issuer.standing == SigningKeyStatus::Open {
             let retired_at = self.revision;
-            self.set_issuer_status(issuer, IssuerStanding::Retired(retired_at));
+            self.set_issuer_status(issuer, SigningKeyStatus::Retired(retired_at));
             self.emit(Event::View(Change::IssuerRetired {
                 number: issuer.number,
                 retired_at,
@@ -81,7 +81,7 @@ impl Transition<'_> {
         }
     }
 
-    fn set_issuer_status(&mut self, issuer: &IssuerRecord, standing: IssuerStanding) {
+    fn set_issuer_status(&mut self, issuer: &IssuerRecord, standing: SigningKeyStatus) {
         self.put(Row::Issuer(Arc::new(IssuerRecord {
             standing,
             ..issuer.clone()

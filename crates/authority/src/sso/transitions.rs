@@ -117,7 +117,7 @@ impl Transition<'_> {
         self.erase(RowKey::Operator(operator.name.clone()));
         self.emit(Event::OperatorChanged(operator.name.clone()));
         self.keys_changed(&operator.keys);
-        self.emit(Event::StandingLost);
+        self.emit(Event::AuthorizationLost);
     }
 
     /// Sets the owners whose teams may assign the grant set to their agents.

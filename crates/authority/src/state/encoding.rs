@@ -14,7 +14,7 @@ use crate::command::idempotency::{RequestKey, RequestRecord};
 use crate::command::stamped::Actor;
 use crate::principal::owner_and_grant_set::GrantSetRecord;
 use crate::settings::{Settings, WhenBehind};
-use crate::signing_key::{IssuerRecord, IssuerStanding};
+use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::row::Row;
 use crate::suspension::SuspendedBy;
 
@@ -309,9 +309,9 @@ impl Canonical {
         self.u64(issuer.opened_at.0);
         self.u64(issuer.expiry_ms);
         let (standing, since) = match issuer.standing {
-            IssuerStanding::Open => (1, 0),
-            IssuerStanding::Retired(at) => (2, at.0),
-            IssuerStanding::Revoked(at) => (3, at.0),
+            SigningKeyStatus::Open => (1, 0),
+            SigningKeyStatus::Retired(at) => (2, at.0),
+            SigningKeyStatus::Revoked(at) => (3, at.0),
         };
         self.u8(standing);
         self.u64(since);

@@ -229,7 +229,7 @@ impl State {
 
     /// Whether there are registrations that have expired and can be dropped.
     #[must_use]
-    pub fn has_ended_registrations(&self) -> bool {
+    pub fn has_expired_registrations(&self) -> bool {
         self.ended().next().is_some()
     }
 
@@ -261,7 +261,7 @@ impl State {
             Holder::Operator(name) => self.operator(name).map(|operator| operator.expires_at),
             Holder::Service(_) | Holder::Node(_) => None,
             // An instance of a previous registration.
-            Holder::Instance(number) => return self.present_instance(*number).is_none(),
+            Holder::Instance(number) => return self.current_instance(*number).is_none(),
         };
         self.version() > 1
             && expires_at.is_some_and(|at| has_ended(at, now_ms / 1_000))
@@ -441,7 +441,7 @@ impl State {
     /// The node that an admin last asked to lead, and the revision of that request. Only the leader
     /// of that time acts on it.
     #[must_use]
-    pub fn lead_asked(&self) -> Option<(NodeNumber, Revision)> {
+    pub fn requested_leader(&self) -> Option<(NodeNumber, Revision)> {
         let asked = self.nodes().filter_map(|node| {
             let at = node.lead_asked_at?;
             Some((node.number, at))

@@ -15,7 +15,7 @@ use crate::bounds::{
 };
 use crate::cluster::MetaRecord;
 use crate::node::NodeRecord;
-use crate::signing_key::{IssuerRecord, IssuerStanding};
+use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::State;
 use crate::state::digest::RowSetHash;
 use crate::state::key_holders::Holder;
@@ -342,13 +342,14 @@ impl State {
             !node.check_only || issuers.is_empty(),
             format!("node {number} is check-only, but has a signing key"),
         )?;
-        let revoked = |issuer: &IssuerRecord| matches!(issuer.standing, IssuerStanding::Revoked(_));
+        let revoked =
+            |issuer: &IssuerRecord| matches!(issuer.standing, SigningKeyStatus::Revoked(_));
         ensure(
             !node.barred || issuers.iter().all(|issuer| revoked(issuer)),
             format!("node {number} is quarantined, but has a signing key that is not revoked"),
         )?;
         let open: Vec<_> = (issuers.iter())
-            .filter(|issuer| issuer.standing == IssuerStanding::Open)
+            .filter(|issuer| issuer.standing == SigningKeyStatus::Open)
             .collect();
         ensure(
             !node.retiring || open.is_empty(),
@@ -402,8 +403,8 @@ impl State {
             format!("signing key {number} belongs to an epoch that does not exist"),
         )?;
         let since = match issuer.standing {
-            IssuerStanding::Open => issuer.opened_at,
-            IssuerStanding::Retired(at) | IssuerStanding::Revoked(at) => at,
+            SigningKeyStatus::Open => issuer.opened_at,
+            SigningKeyStatus::Retired(at) | SigningKeyStatus::Revoked(at) => at,
         };
         let dated = issuer.opened_at <= since && since <= meta.view_revision;
         ensure(
@@ -415,7 +416,7 @@ impl State {
             format!("signing key {number} is persistent, but has no ES256 key"),
         )?;
         let present = (self.settings()).map_or(0, |settings| settings.issuer_expiry_ms());
-        let outlives = issuer.expiry_ms >= present || issuer.standing != IssuerStanding::Open;
+        let outlives = issuer.expiry_ms >= present || issuer.standing != SigningKeyStatus::Open;
         ensure(
             outlives,
             format!("signing key {number} expires before its tokens"),

@@ -30,7 +30,7 @@ impl State {
     /// name or a previous one, or `platform` was changed since it checked the token with these
     /// claims.
     #[must_use]
-    pub fn is_person_barred(
+    pub fn is_person_blocked(
         &self,
         person: &SpiffeId,
         platform: &PlatformRecord,

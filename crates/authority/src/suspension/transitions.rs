@@ -38,7 +38,7 @@ impl Transition<'_> {
         for subject in self.with_siblings(subject) {
             self.put_suspension(&subject);
         }
-        self.emit(Event::StandingLost);
+        self.emit(Event::AuthorizationLost);
         Ok(Answer::Nothing)
     }
 
@@ -163,7 +163,7 @@ impl Transition<'_> {
     /// run is accepted. An exclusive run is kept.
     fn forget_run(&mut self, subject: &Subject) {
         let number = self.state.instance_of(subject);
-        let instance = number.and_then(|number| self.state.present_instance(number).cloned());
+        let instance = number.and_then(|number| self.state.current_instance(number).cloned());
         if let Some(instance) = instance
             .filter(|instance| (instance.run.as_ref()).is_some_and(|run| run.exclusive.is_none()))
         {
@@ -186,7 +186,7 @@ impl Transition<'_> {
             Subject::Owner(name) => (self.state.owner(name).is_some(), Reason::OwnerUnknown),
             Subject::GrantSet(name) => match self.state.instance_of(subject) {
                 Some(number) => (
-                    self.state.present_instance(number).is_some(),
+                    self.state.current_instance(number).is_some(),
                     Reason::InstanceUnknown,
                 ),
                 None => (
@@ -218,7 +218,7 @@ impl Transition<'_> {
             Subject::Agent(id) => self.state.is_agent_suspended(id),
             other => {
                 let instance = self.state.instance_of(other);
-                let instance = instance.and_then(|number| self.state.present_instance(number));
+                let instance = instance.and_then(|number| self.state.current_instance(number));
                 self.state.is_suspended(other)
                     || instance
                         .is_some_and(|instance| self.state.is_agent_suspended(&instance.agent))

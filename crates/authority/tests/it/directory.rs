@@ -56,7 +56,7 @@ fn authorization_is_lost_at_once_and_raises_the_generation() {
         let standing = world.consumers.directory.standing(&key(name), NOW_S);
         standing.map(|_| ()).map_err(|refusal| refusal.code())
     };
-    let generation = |world: &World| world.consumers.directory.standing_generation();
+    let generation = |world: &World| world.consumers.directory.authorization_generation();
     let mut last = generation(&world);
     let mut rose = |world: &World| {
         let now = generation(world);

@@ -212,7 +212,7 @@ fn only_instances_that_made_calls_are_due_for_renewal() {
     let due = |fleet: &Fleet| {
         let log_ms = fleet.world.state.log_time_ms();
         let directory = &fleet.world.consumers.directory;
-        directory.heard_instances(|instance| instance.is_renewal_due(log_ms))
+        directory.active_instances(|instance| instance.is_renewal_due(log_ms))
     };
     fleet.token_of("p1");
     assert_eq!(due(&fleet), [], "too early");

@@ -188,13 +188,13 @@ fn a_node_record_stores_the_raft_role_that_an_admin_requested() {
     }
     world.must("root", seat(2, Seat::Voter));
     assert!(votes(&world, 2) && !votes(&world, 3));
-    assert_eq!(world.state.lead_asked(), None);
+    assert_eq!(world.state.requested_leader(), None);
     world.must("root", seat(2, Seat::Leader));
     let asked = (NodeNumber(2), world.state.revision());
-    assert_eq!(world.state.lead_asked(), Some(asked));
+    assert_eq!(world.state.requested_leader(), Some(asked));
     world.must("root", seat(1, Seat::Leader));
     assert_eq!(
-        world.state.lead_asked().unwrap().0,
+        world.state.requested_leader().unwrap().0,
         NodeNumber(1),
         "the last"
     );

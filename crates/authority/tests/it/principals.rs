@@ -375,11 +375,11 @@ fn authorization_is_lost_when_a_registration_expires() {
     let expire = || Command::ExpireRegistrations;
     let events = world.by("node:1", expire()).unwrap();
     assert_eq!(crate::support::answer(&events), Answer::Expired(0));
-    assert!(!events.contains(&Event::StandingLost));
+    assert!(!events.contains(&Event::AuthorizationLost));
     world.now_ms += 60_000;
     let events = world.by("node:1", expire()).unwrap();
     assert_eq!(crate::support::answer(&events), Answer::Expired(1));
-    assert!(events.contains(&Event::StandingLost));
+    assert!(events.contains(&Event::AuthorizationLost));
     assert!(world.state.operator(&principal("visitor")).is_none());
 }
 

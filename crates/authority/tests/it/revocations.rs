@@ -350,7 +350,7 @@ fn an_added_key_revokes_nothing_and_a_removed_one_does() {
     );
     assert_eq!(fixture.judged(), ["VALID"; 3]);
     let directory = &fixture.world.consumers.directory;
-    let generation = directory.standing_generation();
+    let generation = directory.authorization_generation();
     assert!(directory.principal(&key("b-2")).is_some());
 
     spec.keys = [key("b-2")].into();
@@ -367,7 +367,7 @@ fn an_added_key_revokes_nothing_and_a_removed_one_does() {
     assert_eq!(fixture.judged(), ["VALID", "AGENT_REVOKED", "VALID"]);
     let directory = &fixture.world.consumers.directory;
     assert!(directory.principal(&key("b")).is_none());
-    assert!(directory.standing_generation() > generation);
+    assert!(directory.authorization_generation() > generation);
 }
 
 #[test]

@@ -350,8 +350,12 @@ fn the_gc_horizon_advances_only_to_revisions_that_changed_the_view() {
         assert_eq!(reason, Reason::FloorNotAChange, "{quiet}");
     }
     assert_eq!(world.state.floor_candidate(registered), Some(opened));
-    assert_eq!(world.state.floor_due(registered), None, "it frees nothing");
-    assert_eq!(world.state.floor_due(revoked_at), Some(revoked_at));
+    assert_eq!(
+        world.state.gc_horizon_due(registered),
+        None,
+        "it frees nothing"
+    );
+    assert_eq!(world.state.gc_horizon_due(revoked_at), Some(revoked_at));
     world.must("node:1", raise(opened));
     assert_eq!(world.state.floor_candidate(opened), None, "it is there");
     assert_eq!(

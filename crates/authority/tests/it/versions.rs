@@ -143,7 +143,7 @@ fn clocks_that_run_ahead_drop_no_registration() {
     let ahead_ms = (90 * DAY_MS).cast_signed();
     let tick = cluster.asked("node:1", Command::Tick, ahead_ms);
     cluster.world.apply(tick).unwrap();
-    assert!(!cluster.state().has_ended_registrations());
+    assert!(!cluster.state().has_expired_registrations());
     let drop = Command::ExpireRegistrations;
     let mut drop = cluster.asked("node:1", drop, ahead_ms);
     drop.meta.request.time_ms += 90 * DAY_MS;
@@ -153,7 +153,7 @@ fn clocks_that_run_ahead_drop_no_registration() {
     // The registration still expires at the correct time.
     cluster.pass_ms(DAY_MS + 1_000);
     cluster.by("node:1", Command::Tick).unwrap();
-    assert!(cluster.state().has_ended_registrations());
+    assert!(cluster.state().has_expired_registrations());
 }
 
 /// Log time stands still while the cluster is off.
@@ -170,7 +170,7 @@ fn registrations_that_expired_during_downtime_can_be_replaced() {
     cluster.by("rita", register(ends(1))).unwrap();
     cluster.world.pass_ms(14 * HOUR_MS);
     cluster.by("node:1", Command::Tick).unwrap();
-    assert!(!cluster.state().has_ended_registrations());
+    assert!(!cluster.state().has_expired_registrations());
     // First the same name is registered again, then the same key under another name.
     cluster.by("rita", register(ends(15))).unwrap();
     cluster.world.pass_ms(2 * HOUR_MS);
@@ -219,7 +219,7 @@ fn an_expired_agent_is_retained_while_its_owner_is_suspended() {
     cluster.by("rob", Command::Suspend(alice())).unwrap();
     cluster.pass_ms(120_000);
     cluster.by("node:1", Command::Tick).unwrap();
-    assert!(!cluster.state().has_ended_registrations());
+    assert!(!cluster.state().has_expired_registrations());
     let mut freed = agent_spec("a");
     freed.terms_mut().owners = [owner("bob")].into();
     let refused = cluster
@@ -227,7 +227,7 @@ fn an_expired_agent_is_retained_while_its_owner_is_suspended() {
         .unwrap_err();
     assert_eq!(refused, Reason::AgentExists);
     cluster.by("rob", Command::Resume(alice())).unwrap();
-    assert!(cluster.state().has_ended_registrations());
+    assert!(cluster.state().has_expired_registrations());
 }
 
 #[test]

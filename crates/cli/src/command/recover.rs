@@ -101,7 +101,7 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     let previous_id = ClusterId(survivor.identity().lineage);
     let restorer = restorer(args.profile.as_deref());
     let (restored, former) = recover(survivor, &data, lineage, &reason, restorer)?;
-    let admission = admission.begin_lineage(&args.dir, lineage)?;
+    let admission = admission.adopt_cluster_id(&args.dir, lineage)?;
     let mut begun = NewClusterView::new(&admission, &restored, time);
     if let Some(profile) = &args.profile
         && let Some(endpoints) = remaining_endpoints(profile, previous_id, &successor)

@@ -130,7 +130,7 @@ async fn retire(args: &RetireArgs, output: Output) -> Result<(), Failure> {
     if args.ca.join(FORMER_FILE).exists() {
         check_nodes(args).await?;
     }
-    if !Root::retire_former(&args.ca)? {
+    if !Root::retire_previous(&args.ca)? {
         return Err(Failure::usage(format_args!(
             "there is no previous root to retire: `{}` has not replaced another root",
             args.ca.join(ROOT_CERTIFICATE_FILE).display()

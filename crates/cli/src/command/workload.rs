@@ -14,7 +14,7 @@ use chancery_supervisor::{
     EnrolmentOptions, Instance, InstanceDir, InstanceSession, describe,
     program::{Launcher, Program, Signals, endpoint_url, exit_like},
 };
-use chancery_workload::{Access, Agent, BindError, Checking, Identities, SocketFile, serve};
+use chancery_workload::{Access, Agent, BindError, Identities, SocketFile, VerifierSlot, serve};
 use clap::Args;
 use tokio::{net::UnixListener, sync::watch, task::JoinSet, time::MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
@@ -122,7 +122,7 @@ pub async fn run(args: &WorkloadArgs, output: Output) -> Result<(), Failure> {
     let agent = watch::Sender::new(None);
     let identities = Identities {
         agent: agent.subscribe(),
-        verifier: Checking::awaited(args.profiles.len()),
+        verifier: VerifierSlot::awaited(args.profiles.len()),
     };
     let held = agent.subscribe();
     let mut profile_tasks = JoinSet::new();
@@ -209,7 +209,7 @@ impl WorkloadArgs {
 async fn follow_profile(
     client: Client,
     agent: watch::Sender<Option<Arc<Agent>>>,
-    checking: Checking,
+    checking: VerifierSlot,
     report_calls: ReportCalls,
     output: Output,
 ) {
@@ -219,7 +219,7 @@ async fn follow_profile(
         let pause = match who_am_i(&client).await {
             Ok(who) if who.principal.starts_with("agent:") => {
                 if !std::mem::replace(&mut is_agent, true) {
-                    checking.is_not_for_one();
+                    checking.record_agent_profile();
                 }
                 Agent::publish(&agent, &client, Ok(&who));
                 POLL_INTERVAL

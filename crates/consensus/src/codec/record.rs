@@ -2,9 +2,9 @@
 //! so that a new field does not compile until it is stored.
 
 use chancery_authority::{
-    CLUSTER_VERSION, CalendarRecord, EpochRecord, FormerCalendar, GrantSetRecord, IssuerRecord,
-    IssuerStanding, MetaRecord, NodeRecord, NodeSpec, OwnerRecord, RequestKey, RequestRecord,
-    VersionRecord,
+    CLUSTER_VERSION, CalendarRecord, EpochRecord, GrantSetRecord, IssuerRecord, MetaRecord,
+    NodeRecord, NodeSpec, OwnerRecord, PreviousClockOffset, RequestKey, RequestRecord,
+    SigningKeyStatus, VersionRecord,
 };
 use chancery_credential::{EpochNumber, IssuerKeys, IssuerNumber, NodeNumber, Revision};
 use chancery_wire::log as pb;
@@ -192,9 +192,9 @@ pub(super) fn issuer(record: &IssuerRecord) -> pb::Issuer {
         lasts_until_ms,
     } = record;
     let standing = match standing {
-        IssuerStanding::Open => Standing::Open(true),
-        IssuerStanding::Retired(revision) => Standing::RetiredAt(revision.0),
-        IssuerStanding::Revoked(revision) => Standing::RevokedAt(revision.0),
+        SigningKeyStatus::Open => Standing::Open(true),
+        SigningKeyStatus::Retired(revision) => Standing::RetiredAt(revision.0),
+        SigningKeyStatus::Revoked(revision) => Standing::RevokedAt(revision.0),
     };
     pb::Issuer {
         number: number.0,
@@ -216,9 +216,9 @@ pub(super) fn read_issuer(row: &pb::Issuer) -> Result<IssuerRecord, Undecodable>
         .standing
         .ok_or(Undecodable::Unknown("an issuer's standing"))?
     {
-        Standing::Open(_) => IssuerStanding::Open,
-        Standing::RetiredAt(revision) => IssuerStanding::Retired(Revision(revision)),
-        Standing::RevokedAt(revision) => IssuerStanding::Revoked(Revision(revision)),
+        Standing::Open(_) => SigningKeyStatus::Open,
+        Standing::RetiredAt(revision) => SigningKeyStatus::Retired(Revision(revision)),
+        Standing::RevokedAt(revision) => SigningKeyStatus::Revoked(Revision(revision)),
     };
     Ok(IssuerRecord {
         number: IssuerNumber(row.number),
@@ -293,7 +293,7 @@ pub(super) fn read_cluster_version(number: u32) -> Result<u32, Undecodable> {
 }
 
 pub(super) fn calendar(record: &CalendarRecord) -> pb::Calendar {
-    let former = |former: &FormerCalendar| pb::calendar::Former {
+    let former = |former: &PreviousClockOffset| pb::calendar::Former {
         ahead_ms: former.ahead_ms,
         until_ms: former.until_ms,
     };
@@ -305,7 +305,7 @@ pub(super) fn calendar(record: &CalendarRecord) -> pb::Calendar {
 }
 
 pub(super) fn read_calendar(row: &pb::Calendar) -> CalendarRecord {
-    let former = |former: &pb::calendar::Former| FormerCalendar {
+    let former = |former: &pb::calendar::Former| PreviousClockOffset {
         ahead_ms: former.ahead_ms,
         until_ms: former.until_ms,
     };

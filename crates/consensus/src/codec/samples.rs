@@ -208,7 +208,7 @@ fn settings() -> impl Strategy<Value = Settings> {
                 second_person,
                 hold_idle_days,
                 sensitive: grants.into_iter().map(|grant| grant.audience).collect(),
-                ..numbers.made_to(&settings)
+                ..numbers.applied_to(&settings)
             }
         },
     )

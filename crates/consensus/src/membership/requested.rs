@@ -73,7 +73,7 @@ pub(super) fn check_requested(
             NotRequested::Vote(number),
         ),
         (MembershipChange::Transfer(_), Plan::HandOver(number)) => {
-            let asked = state.lead_asked();
+            let asked = state.requested_leader();
             let asks = asked.is_some_and(|(node, at)| node == number && at > led_since);
             require(Some(asks), NotRequested::Lead(number))
         }

@@ -23,7 +23,7 @@ use tonic::transport::server::Connected;
 
 use crate::peers::{
     book::PeerBook,
-    slot_pool::{PoolSlot, SlotPool, owned_as_one},
+    slot_pool::{PoolSlot, SlotPool, client_network},
     transport::{Connection, Later, Transport},
 };
 
@@ -176,7 +176,7 @@ async fn accept(
         let (acceptor, sender, slots) = (acceptor.clone(), sender.clone(), slots.clone());
         let stopping = stopping.clone();
         while tasks.try_join_next().is_some() {}
-        let handshake = handshakes.take(owned_as_one(from));
+        let handshake = handshakes.take(client_network(from));
         tasks.spawn(async move {
             let Some(stream) = complete_handshake(acceptor, connection, handshake).await else {
                 return;

@@ -96,7 +96,7 @@ impl<K: Clone + Eq + Hash> SlotPool<K> {
 /// The address that a limit applies to: an IPv4 address, or the /64 network of an IPv6 address,
 /// since a client that controls one address of it controls them all.
 #[must_use]
-pub fn owned_as_one(address: IpAddr) -> IpAddr {
+pub fn client_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() & (u128::MAX << 64))),
         v4 => v4,

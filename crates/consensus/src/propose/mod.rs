@@ -231,7 +231,8 @@ impl Proposer {
         if let Some(why) = self.leadership.stalled() {
             return Err(AttemptError::Retry(why.to_string()));
         }
-        if encoded.command.needs_room() && self.room.is_short(self.own, voters_of(&self.raft)) {
+        if encoded.command.needs_disk_space() && self.room.is_short(self.own, voters_of(&self.raft))
+        {
             return Err(AttemptError::Failed(ProposeError::NoRoom));
         }
         if let Some(outcome) = self.version_outcome(&encoded.command) {

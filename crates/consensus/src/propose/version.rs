@@ -61,7 +61,11 @@ impl Proposer {
             return None;
         }
         // The version may have been raised just now. Without a lease the answer stays the same.
-        let _ = self.precheck.read_leases().next_proof(LEASE_WAIT).await;
+        let _ = self
+            .precheck
+            .read_leases()
+            .next_read_lease(LEASE_WAIT)
+            .await;
         is_too_low().then(|| Outcome {
             revision: self.published.state.read().revision(),
             verdict: Err(Rejection::new(Reason::VersionTooLow, needed)),

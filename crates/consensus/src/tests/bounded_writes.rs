@@ -5,11 +5,11 @@ use std::{sync::Arc, time::Duration};
 use chancery_authority::{
     Actor, AgentSpec, AgentTerms, Answer, Bootstrap, BudgetKey, BudgetLedger, BudgetPeriod,
     BudgetRecord, BudgetSubject, BudgetUnit, CLUSTER_VERSION, Command, Connection, ConnectionSpec,
-    Event, GatewaySpec, IssuerRecord, IssuerStanding, Limits, MAX_AGENT_GRANT_SETS,
-    MAX_AGENT_OWNERS, MAX_BUDGETS, MAX_CIPHERTEXT_BYTES, MAX_DESCRIPTION_BYTES, MAX_KEYS,
-    MAX_NODE_ISSUERS, MAX_NODES, MAX_SLICE_REPORTS, MAX_SLICES, MAX_UPSTREAMS, Meta, NodeRecord,
-    NodeSpec, OperatorSpec, Reason, Rejection, RequestId, RequestKey, RequestRecord, Role, Roles,
-    Row, SWEPT_ROWS, SealedSecret, Settings, Slice, SliceReport, Stamp, Stamped, State, Upstream,
+    Event, GatewaySpec, IssuerRecord, Limits, MAX_AGENT_GRANT_SETS, MAX_AGENT_OWNERS, MAX_BUDGETS,
+    MAX_CIPHERTEXT_BYTES, MAX_DESCRIPTION_BYTES, MAX_KEYS, MAX_NODE_ISSUERS, MAX_NODES,
+    MAX_SLICE_REPORTS, MAX_SLICES, MAX_UPSTREAMS, Meta, NodeRecord, NodeSpec, OperatorSpec, Reason,
+    Rejection, RequestId, RequestKey, RequestRecord, Role, Roles, Row, SWEPT_ROWS, SealedSecret,
+    Settings, SigningKeyStatus, Slice, SliceReport, Stamp, Stamped, State, Upstream,
     UpstreamCredential,
 };
 use chancery_credential::{
@@ -205,7 +205,7 @@ impl World {
                     keys: SigningKey::from_seed(&seed).public().into(),
                     opened_at: Revision(1),
                     expiry_ms: 1,
-                    standing: IssuerStanding::Retired(Revision(1)),
+                    standing: SigningKeyStatus::Retired(Revision(1)),
                     lasts_until_ms: None,
                 };
                 self.state.load_row(Row::Issuer(Arc::new(record)));
@@ -255,7 +255,7 @@ fn the_revocation_of_a_whole_epoch_is_bounded() {
     world.add_expired_requests(2 * SWEPT_ROWS);
     let written = world.by_root(Command::RevokeEpoch(EpochNumber(1)));
     let revoked = |issuer: &Arc<IssuerRecord>| {
-        matches!(issuer.standing, IssuerStanding::Revoked(_)) && issuer.epoch == EpochNumber(1)
+        matches!(issuer.standing, SigningKeyStatus::Revoked(_)) && issuer.epoch == EpochNumber(1)
     };
     let count = world
         .state

@@ -162,7 +162,7 @@ async fn a_node_that_released_its_leases_does_not_delay_enforcement() {
     settled(&cluster).await;
     let leader = cluster.leader().await;
     let leaves = another_than(leader);
-    cluster.nodes[&leaves].give_back().await;
+    cluster.nodes[&leaves].release_leadership_and_leases().await;
     assert!(!serves(&cluster, leaves), "it serves nothing from then on");
     let revision = cluster.add_owner(leader, "first").await;
     let enforcement = so_far(&cluster, leader, revision).await;
@@ -186,7 +186,7 @@ async fn a_graceful_leader_shutdown_does_not_delay_enforcement() {
     let mut cluster = Cluster::of_three().await;
     settled(&cluster).await;
     let leaves = cluster.leader().await;
-    cluster.nodes[&leaves].give_back().await;
+    cluster.nodes[&leaves].release_leadership_and_leases().await;
     let next = cluster.leader_among(leaves).await;
     assert_ne!(next, leaves);
     cluster.stop(leaves).await;

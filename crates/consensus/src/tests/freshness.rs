@@ -58,10 +58,10 @@ async fn a_leader_without_a_quorum_gets_no_read_lease() {
     let cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let node = cluster.nodes[&leader].clone();
-    node.prove_now(TIMEOUT).await.unwrap();
+    node.renew_lease_now(TIMEOUT).await.unwrap();
     cluster.board.isolate(leader);
     eventually("stale", async || !is_fresh(node.view())).await;
-    let proof = node.prove_now(Duration::from_millis(500)).await;
+    let proof = node.renew_lease_now(Duration::from_millis(500)).await;
     assert!(proof.is_err(), "a leader does not rely on a lease");
     cluster.end().await;
 }
@@ -104,7 +104,11 @@ async fn delayed_responses_do_not_confirm_a_deposed_leader() {
     cluster.add_owner(one, "meanwhile").await;
     let decided = SystemClocks.boot();
     // The old leader sends more requests, which are held back.
-    assert!(node.prove_now(Duration::from_millis(150)).await.is_err());
+    assert!(
+        node.renew_lease_now(Duration::from_millis(150))
+            .await
+            .is_err()
+    );
 
     board.release(leader, one, Direction::Backward);
     // On a busy machine its connections may have ended meanwhile.
@@ -115,7 +119,7 @@ async fn delayed_responses_do_not_confirm_a_deposed_leader() {
     eventually("one answer came", is_gone).await;
     board.release(leader, other, Direction::Backward);
     for _ in 0..20 {
-        let _ = node.prove_now(Duration::from_millis(25)).await;
+        let _ = node.renew_lease_now(Duration::from_millis(25)).await;
         let leadership = &node.inner.read_leases.leadership;
         let (heartbeat_wait, limit) = (Duration::from_millis(15), Duration::from_millis(5));
         let read_index = leadership.read_index_by_heartbeat(heartbeat_wait, limit);
@@ -138,7 +142,7 @@ async fn a_requested_lease_starts_after_the_request() {
     for number in [1, 2, 3] {
         let node = &cluster.nodes[&number];
         let before = SystemClocks.boot();
-        let askers = (0..8).map(|_| node.prove_now(TIMEOUT));
+        let askers = (0..8).map(|_| node.renew_lease_now(TIMEOUT));
         for answer in futures::future::join_all(askers).await {
             answer.unwrap();
         }
@@ -156,7 +160,10 @@ async fn a_node_with_a_new_lease_sees_all_acknowledged_writes() {
         let name = format!("owner-{round}");
         cluster.add_owner(1, &name).await;
         for number in [2, 3] {
-            cluster.nodes[&number].prove_now(TIMEOUT).await.unwrap();
+            cluster.nodes[&number]
+                .renew_lease_now(TIMEOUT)
+                .await
+                .unwrap();
             assert!(
                 cluster.knows_owner(number, &name),
                 "node {number}, round {round}"
@@ -192,7 +199,7 @@ async fn a_shortened_renewal_interval_takes_effect_immediately() {
     let mut current_tick = node.inner.read_leases.current_tick.subscribe();
     let long = current_tick.wait_for(|tick| *tick == Duration::from_millis(600_000));
     tokio::time::timeout(TIMEOUT, long).await.unwrap().unwrap();
-    let waited = node.next_proof(TIMEOUT).await;
+    let waited = node.next_read_lease(TIMEOUT).await;
     assert!(
         waited.is_ok(),
         "a caller that waits for a proof does not wait for a long tick"

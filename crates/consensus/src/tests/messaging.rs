@@ -46,7 +46,7 @@ async fn two_nodes() -> Cluster {
     let mut cluster = Cluster::bootstrapped().await;
     cluster.handlers = || PeerHandlers::default().with(Arc::new(Echo));
     cluster.join(2).await;
-    cluster.nodes[&2].prove_now(TIMEOUT).await.unwrap();
+    cluster.nodes[&2].renew_lease_now(TIMEOUT).await.unwrap();
     cluster
 }
 
@@ -63,7 +63,7 @@ async fn a_handler_gets_the_sender_and_its_response_or_error_is_returned() {
     let send = || cluster.nodes[&1].send(NodeNumber(2), Message::default(), TIMEOUT);
     assert_eq!(send().await.unwrap().list.unwrap().compressed, "1 to 2");
 
-    cluster.nodes[&2].give_back().await;
+    cluster.nodes[&2].release_leadership_and_leases().await;
     let error = send().await.unwrap_err();
     assert_eq!(error.to_string(), "the node's state may be stale");
     assert_eq!(status::<()>(Err(error)).code(), Code::Unavailable);

@@ -1,7 +1,7 @@
 //! The first frame of a segment: who wrote it, and which segment it follows.
 
 use bytes::{Buf, BufMut, TryGetError};
-use chancery_authority::RECORDS_HEADS_SINCE;
+use chancery_authority::ISSUANCE_LOG_HEADS_SINCE;
 use chancery_credential::{Lineage, NodeNumber};
 
 use super::{DecodeError, frame::Hash};
@@ -22,7 +22,7 @@ impl Version {
     /// The newest format that every build of a cluster version reads. A node can be rolled back to
     /// any of those builds.
     pub(crate) const fn for_cluster_version(cluster_version: u32) -> Self {
-        if cluster_version < RECORDS_HEADS_SINCE {
+        if cluster_version < ISSUANCE_LOG_HEADS_SINCE {
             Self::First
         } else {
             Self::Second

@@ -4,7 +4,7 @@ use std::{collections::HashMap, io, path::Path};
 
 use foldhash::quality::RandomState;
 
-use super::{HourSum, Rollups};
+use super::{HourlyRollupKey, Rollups};
 use crate::{
     format::{NameKind, Names, RollupRow},
     read::{OpenError, SegmentReader, Step},
@@ -93,10 +93,10 @@ pub(super) fn count(
 }
 
 /// A row with names in place of their numbers.
-pub(super) fn named(row: &RollupRow, names: &Names) -> Option<HourSum> {
+pub(super) fn named(row: &RollupRow, names: &Names) -> Option<HourlyRollupKey> {
     let text = |kind, number| names.text(kind, number).map(str::to_owned);
     let owners = names.texts(NameKind::Owner, row.owners)?;
-    Some(HourSum {
+    Some(HourlyRollupKey {
         hour: u64::from(row.hour) * HOUR_S,
         agent: text(NameKind::Agent, row.agent)?,
         owners: owners.into_iter().map(str::to_owned).collect(),

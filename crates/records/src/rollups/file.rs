@@ -12,11 +12,11 @@ use chancery_files::durable::{self, if_present};
 use zstd::Decoder;
 
 use super::{
-    HourSum, Rollups,
+    HourlyRollupKey, Rollups,
     count::{HOUR_S, named},
 };
 use crate::{
-    Damage, NotedHead, archive,
+    CommittedHead, Damage, archive,
     files::compress,
     format::{Chain, Hash, Kind, NameKind, NameTable, Names, Piece, RollupHeader, RollupRow},
 };
@@ -131,7 +131,7 @@ impl RollupFile {
         }))
     }
 
-    pub(super) fn rows(&self) -> impl Iterator<Item = (HourSum, u64)> + '_ {
+    pub(super) fn rows(&self) -> impl Iterator<Item = (HourlyRollupKey, u64)> + '_ {
         let named = |row: &RollupRow| Some((named(row, &self.names)?, row.requests));
         self.rows.iter().filter_map(named)
     }
@@ -189,7 +189,7 @@ pub(crate) fn encode(header: &RollupHeader, sums: &Rollups) -> (Vec<u8>, Hash) {
     (out, chain.hash())
 }
 
-fn row(sum: &HourSum, requests: u64, names: &mut NameTable) -> RollupRow {
+fn row(sum: &HourlyRollupKey, requests: u64, names: &mut NameTable) -> RollupRow {
     let mut number = |kind, name: &Option<String>| {
         name.as_ref()
             .map_or(0, |name| names.number(kind, name.as_bytes()))
@@ -255,7 +255,7 @@ pub(super) fn damaged(number: u64, what: &str) -> Damage {
 ///
 /// # Errors
 /// When a file cannot be read.
-pub(crate) fn check(directory: &Path, heads: &[NotedHead]) -> io::Result<Vec<Damage>> {
+pub(crate) fn check(directory: &Path, heads: &[CommittedHead]) -> io::Result<Vec<Damage>> {
     let mut damage = Vec::new();
     let mut previous: Option<SumsHead> = None;
     let noted: BTreeSet<(u64, Hash)> = (heads.iter())

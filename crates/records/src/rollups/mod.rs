@@ -29,7 +29,7 @@ use super::{
 
 /// What an agent did in an hour, for one audience, under one grant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct HourSum {
+pub struct HourlyRollupKey {
     /// When the hour began, in seconds since the Unix epoch.
     pub hour: u64,
     /// The tokens' subject.
@@ -44,7 +44,7 @@ pub struct HourSum {
     pub refusal: Option<String>,
 }
 
-impl HourSum {
+impl HourlyRollupKey {
     fn text_bytes(&self) -> usize {
         let names = [&self.audience, &self.grant, &self.refusal];
         let names = names.into_iter().flatten().chain(&self.owners);
@@ -53,7 +53,7 @@ impl HourSum {
 }
 
 /// Request counts by hour, agent, audience and grant.
-type Rollups = BTreeMap<HourSum, u64>;
+type Rollups = BTreeMap<HourlyRollupKey, u64>;
 
 /// Whether `frames` parse as a rollup file. If so, asserts that they round-trip.
 #[cfg(any(test, fuzzing))]
@@ -81,7 +81,10 @@ pub(crate) fn round_trips_as_rollups(frames: &[u8]) -> bool {
 ///
 /// # Errors
 /// When the directory or a file cannot be read.
-pub fn sums(directory: &Path, each: &mut dyn FnMut(&HourSum, u64)) -> io::Result<Vec<Damage>> {
+pub fn sums(
+    directory: &Path,
+    each: &mut dyn FnMut(&HourlyRollupKey, u64),
+) -> io::Result<Vec<Damage>> {
     let (mut through, mut last_file) = (0, None);
     let mut damage = Vec::new();
     loop {

@@ -10,7 +10,7 @@ use chancery_credential::NodeNumber;
 use tracing::error;
 
 use super::{
-    HourSum, Rollups,
+    HourlyRollupKey, Rollups,
     count::count,
     file::{self, RollupFile},
 };
@@ -104,7 +104,7 @@ impl RollupWriter {
         (self.added, self.added_ms) = (segment, span.ended_ms);
         let (_, since_ms) = *self.from.get_or_insert((segment, span.begun_ms));
         let is_due = span.ended_ms.saturating_sub(since_ms) >= EVERY_MS;
-        let text: usize = self.sums.keys().map(HourSum::text_bytes).sum();
+        let text: usize = self.sums.keys().map(HourlyRollupKey::text_bytes).sum();
         match is_due || self.sums.len() >= MAX_ROWS || text >= MAX_TEXT {
             true => self.write(segment, span.ended_ms),
             false => Ok(()),

@@ -74,7 +74,7 @@ fn a_changed_byte_of_a_compressed_segment_changes_no_record() {
 /// Every request of a directory, by agent and refusal.
 fn summed(node: &TestNode) -> BTreeMap<(String, Option<String>), u64> {
     let mut all = BTreeMap::new();
-    let mut add = |sum: &crate::HourSum, requests: u64| {
+    let mut add = |sum: &crate::HourlyRollupKey, requests: u64| {
         let key = (sum.agent.clone(), sum.refusal.clone());
         *all.entry(key).or_default() += requests;
     };
@@ -168,7 +168,7 @@ fn rollups_are_exact_while_retention_deletes_segments() {
             rollup_writer.add_all_now(1).unwrap();
         }
         let mut total = 0;
-        let mut add = |_: &crate::HourSum, requests: u64| {
+        let mut add = |_: &crate::HourlyRollupKey, requests: u64| {
             if total == 0 {
                 rollup_writer.add_all_now(3).unwrap();
                 (1..=2).for_each(|segment| crate::files::remove(node.path(), segment).unwrap());

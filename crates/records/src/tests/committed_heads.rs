@@ -1,10 +1,10 @@
 //! Committed heads detect what the hash chain alone cannot: a rewritten chain and a truncated end.
 
 use super::*;
-use crate::{NotedHead, RecordsHead, verify_noted};
+use crate::{CommittedHead, RecordsHead, verify_against_heads};
 
 /// A node that stopped, and the heads that it committed while it ran.
-fn noted() -> (TestNode, Vec<NotedHead>) {
+fn noted() -> (TestNode, Vec<CommittedHead>) {
     let node = TestNode::with(RecordLimits {
         segment_bytes: 8 << 10,
         ..plain()
@@ -25,7 +25,7 @@ fn noted() -> (TestNode, Vec<NotedHead>) {
     close(records);
     heads.extend(recorder.head());
     assert!(heads.last().unwrap().segment > 2, "{heads:?}");
-    let noted = |head| NotedHead {
+    let noted = |head| CommittedHead {
         head,
         at_ms: 1_800_000_000_000,
     };
@@ -40,14 +40,14 @@ fn header(segment: &[u8]) -> usize {
     8 + u32::from_be_bytes([0, a, b, c]) as usize + 32
 }
 
-fn damage(node: &TestNode, heads: &[NotedHead]) -> Vec<Damage> {
-    verify_noted(node.path(), heads).unwrap().damage
+fn damage(node: &TestNode, heads: &[CommittedHead]) -> Vec<Damage> {
+    verify_against_heads(node.path(), heads).unwrap().damage
 }
 
 #[test]
 fn committed_heads_still_match_after_more_mints() {
     let (node, heads) = noted();
-    let report = verify_noted(node.path(), &heads).unwrap();
+    let report = verify_against_heads(node.path(), &heads).unwrap();
     assert_eq!(
         (report.damage, report.heads_found),
         (vec![], heads.len() as u64)

@@ -2,7 +2,7 @@
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 
-use chancery_authority::{RECORDS_HEADS_SINCE, State};
+use chancery_authority::{ISSUANCE_LOG_HEADS_SINCE, State};
 use chancery_credential::TokenId;
 use chancery_records::{InheritedLog, Recorder};
 use chancery_server_listener::caller::{Refusal, refuse};
@@ -130,12 +130,12 @@ impl ProofService for Proofs {
     ) -> Result<Response<v1::ProveMintResponse>, Status> {
         let token: TokenId = parse::field("token_id", &request.into_inner().token_id)?;
         self.replica.read(|| ())?;
-        if self.replica.consensus.read_state(State::version) < RECORDS_HEADS_SINCE {
+        if self.replica.consensus.read_state(State::version) < ISSUANCE_LOG_HEADS_SINCE {
             return Err(refuse(
                 Code::FailedPrecondition,
                 "VERSION_TOO_LOW",
                 format!(
-                    "proofs of issuance require cluster version {RECORDS_HEADS_SINCE} or later"
+                    "proofs of issuance require cluster version {ISSUANCE_LOG_HEADS_SINCE} or later"
                 ),
                 "upgrade every node, then raise the version with `chancery cluster upgrade`",
             ));

@@ -65,7 +65,7 @@ impl Calls {
             return Ok(Vec::new());
         }
         // The audience may have been added through another node a moment ago.
-        self.replica.next_proof().await?;
+        self.replica.next_read_lease().await?;
         let foreign = self.foreign_audiences(caller, report);
         let mut lost = 0;
         for entry in &mut report.tokens {

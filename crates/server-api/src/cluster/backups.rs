@@ -61,7 +61,7 @@ impl BackupService for Backups {
     ) -> Result<Response<Self::CreateStream>, Status> {
         let turn = self.turn()?;
         let consensus = &self.replica.consensus;
-        let proved = consensus.next_proof(PROOF_LIMIT).await;
+        let proved = consensus.next_read_lease(PROOF_LIMIT).await;
         proved.map_err(|unproved| {
             refuse(
                 Code::Unavailable,

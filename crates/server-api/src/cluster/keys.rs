@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_authority::{Answer, Command, IssuerRecord, IssuerStanding};
+use chancery_authority::{Answer, Command, IssuerRecord, SigningKeyStatus};
 use chancery_credential::{EpochNumber, IssuerKeys, IssuerNumber, NodeNumber};
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::v1::{self, key_service_server::KeyService, revoke_key_request::Keys as Which};
@@ -116,9 +116,9 @@ fn duration(milliseconds: u64) -> Option<prost_types::Duration> {
 fn issuer(record: &IssuerRecord) -> v1::Issuer {
     use v1::issuer::State;
     let (state, retired_at) = match record.standing {
-        IssuerStanding::Open => (State::Open, 0),
-        IssuerStanding::Retired(at) => (State::Retired, at.0),
-        IssuerStanding::Revoked(_) => (State::Revoked, 0),
+        SigningKeyStatus::Open => (State::Open, 0),
+        SigningKeyStatus::Retired(at) => (State::Retired, at.0),
+        SigningKeyStatus::Revoked(_) => (State::Revoked, 0),
     };
     let IssuerKeys { ed25519, p256 } = record.keys;
     v1::Issuer {

@@ -84,7 +84,7 @@ impl Membership {
                 let chosen = self
                     .replica
                     .consensus
-                    .read_state(|state| state.lead_asked());
+                    .read_state(|state| state.requested_leader());
                 let (chosen, _) = chosen.ok_or(status)?;
                 record(chosen).await?;
                 chosen

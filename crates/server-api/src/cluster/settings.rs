@@ -42,7 +42,7 @@ impl SettingsService for SettingsHandler {
             .wait_for_min_revision(&message.min_revision)
             .await?;
         let (current_settings, consistency_token) = self.current_settings()?;
-        let settings = change(message.change.unwrap_or_default())?.made_to(&current_settings);
+        let settings = change(message.change.unwrap_or_default())?.applied_to(&current_settings);
         Ok(Response::new(v1::ExplainSettingsResponse {
             consistency_token,
             settings: Some(settings_message(&settings)),

@@ -47,7 +47,7 @@ impl ProviderTokens {
     ) -> Result<InstanceNumber, Status> {
         let is_enrolled = |state: &State| {
             let used = state.platform_token(&shown.hash)?;
-            let instance = state.present_instance(used.instance)?;
+            let instance = state.current_instance(used.instance)?;
             (instance.key == key).then_some(used.instance)
         };
         // The response to an earlier attempt was lost.
@@ -117,7 +117,7 @@ impl ProviderTokens {
         let present = || {
             self.replica.consensus.read_state(|state| {
                 let used = state.platform_token(&shown.hash)?;
-                let instance = state.present_instance(used.instance)?;
+                let instance = state.current_instance(used.instance)?;
                 Some((instance.key == key, agent.as_ref() == Some(&instance.agent)))
             })
         };
@@ -254,7 +254,7 @@ impl ProviderTokens {
                 let reason = Reason::PlatformTokenBarred;
                 return Some(Rejection::new(reason, used.instance));
             }
-            if state.is_enrolling_suspended(&agent) {
+            if state.is_enrolment_suspended(&agent) {
                 return Some(Rejection::new(
                     Reason::ActorSuspended,
                     format_args!("agent:{agent}"),

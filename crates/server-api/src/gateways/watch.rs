@@ -51,7 +51,7 @@ pub(super) async fn connections(
     caller: Caller,
 ) -> Result<impl Stream<Item = Result<v1::WatchConnectionsResponse, Status>> + use<>, Status> {
     // A gateway that comes from another node must not go back to an older secret.
-    service.replica.next_proof().await?;
+    service.replica.next_read_lease().await?;
     let mut watcher = Watcher {
         replica: service.replica.clone(),
         latest: service.latest.clone(),

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use chancery_authority::{IssuerRecord, IssuerStanding, NodeRecord, State};
+use chancery_authority::{IssuerRecord, NodeRecord, SigningKeyStatus, State};
 use chancery_consensus::{Consensus, HistoryQuery, Status};
 use chancery_credential::{IssuerNumber, Revision};
 use chancery_machine::SystemClock;
@@ -109,7 +109,7 @@ fn others<'a>(
     state.issuers().filter(move |issuer| {
         let serves =
             |node: &Arc<NodeRecord>| !node.barred && !node.retiring && node.removed_at.is_none();
-        issuer.standing == IssuerStanding::Open
+        issuer.standing == SigningKeyStatus::Open
             && issuer.lasts_until_ms.is_none()
             && issuer.node != status.node
             && state.node(issuer.node).is_some_and(serves)

@@ -99,7 +99,7 @@ impl OauthContext {
         if key.is_none() {
             may_wait()?;
             // The key may have been registered a moment ago, through another node.
-            self.replica.next_proof().await?;
+            self.replica.next_read_lease().await?;
             key = signer();
         }
         let key = key.ok_or_else(|| match &*keys() {

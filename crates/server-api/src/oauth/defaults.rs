@@ -15,7 +15,7 @@ fn grants(agent: &AgentEntry, directory: &Directory, now_s: u64) -> Vec<Grant> {
     let connections = directory.connections();
     let is_usable = |grant: &Grant| {
         let connection = (grant.audience.connection_name()).and_then(|name| connections.get(name));
-        grant.conditions().count_at(now_s)
+        grant.conditions().are_active_at(now_s)
             && connection.is_none_or(|connection| connection.is_opened_by(grant))
     };
     all.filter(is_usable).collect()

@@ -58,7 +58,7 @@ async fn answer(context: &OauthContext, request: &mut OauthRequest) -> Result<St
     let is_stopped = |state: &Registry, name: &str| {
         let id: Option<SpiffeId> = name.parse().ok();
         let id = id.filter(|id| id.is_member_of(&settings.trust_domain));
-        id.is_some_and(|id| state.is_enrolling_suspended(&id))
+        id.is_some_and(|id| state.is_enrolment_suspended(&id))
     };
     let find = |state: &Registry| {
         let agents = question.agents.iter();

@@ -296,7 +296,7 @@ impl AgentService for Agents {
             Subject::GrantSet(name) => {
                 let instance = InstanceNumber::from_set_name(name);
                 state.grant_set(name).is_some()
-                    || instance.is_some_and(|number| state.present_instance(number).is_some())
+                    || instance.is_some_and(|number| state.current_instance(number).is_some())
             }
             Subject::Everything => true,
         });

@@ -73,7 +73,7 @@ impl InstanceService for Instances {
                 Some(record) if *agent == record.agent => Some(Enrolling::Done(record)),
                 // The secret is valid, but this key is already enrolled for another agent.
                 Some(_) => Some(Enrolling::Elsewhere),
-                None if state.is_enrolling_suspended(agent) => None,
+                None if state.is_enrolment_suspended(agent) => None,
                 None => Some(Enrolling::For(agent.clone())),
             }
         };
@@ -288,7 +288,7 @@ impl Instances {
 
 fn instance_of_key(state: &State, key: &KeyThumbprint) -> Option<Arc<InstanceRecord>> {
     match state.holder(key) {
-        Some(Holder::Instance(number)) => state.present_instance(number).cloned(),
+        Some(Holder::Instance(number)) => state.current_instance(number).cloned(),
         _ => None,
     }
 }

@@ -44,7 +44,7 @@ pub(super) async fn require_responder(replica: &Replica, command: &Command) -> R
     if !takes_away {
         return Ok(());
     }
-    replica.next_proof().await?;
+    replica.next_read_lease().await?;
     let now = SystemClock::wall_ms() / 1_000;
     let worse = replica
         .consensus

@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use chancery_authority::{
-    Command, IssuerStanding, KeyChange, OperatorChange, OperatorRecord, OperatorSpec, OwnerRecord,
-    Role, Roles, ServiceChange, ServiceRecord, ServiceSpec, State,
+    Command, KeyChange, OperatorChange, OperatorRecord, OperatorSpec, OwnerRecord, Role, Roles,
+    ServiceChange, ServiceRecord, ServiceSpec, SigningKeyStatus, State,
 };
 use chancery_credential::{GrantSetName, InstanceNumber, OwnerName, PrincipalName, Subject};
 use chancery_server_listener::{
@@ -279,8 +279,8 @@ impl Principals {
             let terms = agent.map(|agent| agent.terms.clone()).unwrap_or_default();
             let templates = agent.into_iter().flat_map(|agent| &agent.templates);
             let revoked_issuers = state.issuers().filter_map(|issuer| match issuer.standing {
-                IssuerStanding::Revoked(at) => Some(at),
-                IssuerStanding::Open | IssuerStanding::Retired(_) => None,
+                SigningKeyStatus::Revoked(at) => Some(at),
+                SigningKeyStatus::Open | SigningKeyStatus::Retired(_) => None,
             });
             [Subject::Everything, Subject::Agent(id.clone())]
                 .into_iter()

@@ -83,7 +83,7 @@ pub(super) async fn check_batch(
     let mut verdicts = validate_each(checker, &expected, &stated, each, pace).await;
     if verdicts.iter().any(is_behind) {
         pace.pause().await;
-        let is_proved = checker.replica.next_proof().await.is_ok();
+        let is_proved = checker.replica.next_read_lease().await.is_ok();
         // All are validated again: what was valid before the wait may be revoked by now.
         verdicts = validate_each(checker, &expected, &stated, each, pace).await;
         for (verdict, stated) in verdicts.iter_mut().zip(&stated) {
@@ -111,7 +111,7 @@ async fn recheck_audiences(
     foreign: Vec<ForeignToken>,
     stated: &mut [Result<ParsedCredential, Status>],
 ) {
-    let proved = checker.replica.next_proof().await;
+    let proved = checker.replica.next_read_lease().await;
     for ForeignToken {
         at,
         token,

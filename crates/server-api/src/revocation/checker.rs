@@ -132,7 +132,7 @@ impl Checker {
     async fn catch_up(&self, behind: Behind) -> Result<(), Status> {
         match behind {
             Behind::Revision(revision) => self.replica.catch_up_to(revision).await,
-            Behind::Issuer(_) => self.replica.next_proof().await,
+            Behind::Issuer(_) => self.replica.next_read_lease().await,
         }
     }
 

@@ -80,7 +80,7 @@ impl Tokens {
             id_jag.map_or(Ok(()), |id_jag| id_jag.check(&wanted))?;
             let is_barred = || {
                 let check = |state: &State| {
-                    state.is_person_barred(&id, &platform, &shown.claims, &wanted.audience)
+                    state.is_person_blocked(&id, &platform, &shown.claims, &wanted.audience)
                 };
                 self.0.replica.consensus.read_state(check)
             };

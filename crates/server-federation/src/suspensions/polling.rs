@@ -10,7 +10,7 @@ use std::{
 };
 
 use chancery_authority::{
-    Actor, Command, Evidence, PASSED_STOPS_SINCE, PlatformKeys as Source, PlatformRecord,
+    Actor, Command, Evidence, PROVIDER_SUSPENSIONS_SINCE, PlatformKeys as Source, PlatformRecord,
     PlatformSpec, State,
 };
 use chancery_consensus::{Consensus, EnforcementState, Proposal, Wait};
@@ -87,7 +87,7 @@ impl Node {
             return Vec::new();
         }
         self.consensus.read_state(|state| {
-            if state.version() < PASSED_STOPS_SINCE {
+            if state.version() < PROVIDER_SUSPENSIONS_SINCE {
                 return Vec::new();
             }
             let platforms = state

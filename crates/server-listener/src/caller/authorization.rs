@@ -59,7 +59,7 @@ impl Authorization {
         quota_key: QuotaKey,
     ) -> Result<Self, Refusal> {
         // Read before the look-up, so that a change between the two is noticed.
-        let generation = shared.registry.standing_generation();
+        let generation = shared.registry.authorization_generation();
         let by = certified.as_deref();
         let authorized = authorize(route, &evidence, by, &*shared.registry, shared.now())?;
         if !route.begins_run() {
@@ -109,7 +109,7 @@ impl Authorization {
         if self.route.who.is_anyone() {
             return Ok(());
         }
-        let generation = self.shared.registry.standing_generation();
+        let generation = self.shared.registry.authorization_generation();
         let expires_at = self.expires_at.load(Ordering::Relaxed);
         let unchanged = generation == self.generation.load(Ordering::Relaxed);
         if unchanged && (expires_at == NEVER || self.shared.now() < expires_at) {

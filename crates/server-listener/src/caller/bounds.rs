@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use chancery_consensus::owned_as_one;
+use chancery_consensus::client_network;
 use foldhash::quality::RandomState;
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -130,7 +130,7 @@ impl QuotaKey {
     }
 
     pub fn at(address: IpAddr) -> Self {
-        Self::Address(owned_as_one(address))
+        Self::Address(client_network(address))
     }
 }
 

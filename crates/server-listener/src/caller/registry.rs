@@ -46,7 +46,7 @@ pub trait Registry: Send + Sync + 'static {
     fn report_unknown(&self, key: KeyThumbprint, address: IpAddr);
 
     /// A number that changes each time that a principal loses its authorization.
-    fn standing_generation(&self) -> u64;
+    fn authorization_generation(&self) -> u64;
 
     /// The revision up to which the registry has been published.
     fn revision(&self) -> Revision;

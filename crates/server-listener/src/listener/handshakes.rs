@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use chancery_consensus::{PoolSlot, SlotPool, owned_as_one};
+use chancery_consensus::{PoolSlot, SlotPool, client_network};
 
 use super::limits::Limits;
 
@@ -21,7 +21,7 @@ impl Handshakes {
 
     pub(super) fn begin(&self, address: IpAddr) -> Handshake {
         metrics::gauge!("chancery_handshakes").increment(1.0);
-        Handshake(self.0.take(owned_as_one(address)))
+        Handshake(self.0.take(client_network(address)))
     }
 }
 

@@ -26,7 +26,7 @@ mod sealed;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use chancery_authority::{
-    EpochRecord, IssuerRecord, LASTING_ISSUERS_SINCE, MAX_REVOKED_TOKENS, NodeRecord, State,
+    EpochRecord, IssuerRecord, MAX_REVOKED_TOKENS, NodeRecord, PERSISTENT_KEYS_SINCE, State,
 };
 use chancery_credential::{IssuerNumber, KeyBytes, NodeNumber, SigningKey};
 use chancery_machine::SystemClock;
@@ -41,7 +41,7 @@ use self::{
     protocol::{EscrowRequest, EscrowResponse, Parties, SealingKey, exchange_keys},
     sealed::{Files, KeyBinding, Sealed},
 };
-use crate::signing_keys::{DrawSeed, IssuerCommands, PersistentIssuer, Signer};
+use crate::signing_keys::{IssuerCommands, PersistentIssuer, SeedSource, Signer};
 
 pub use escrow::Escrow;
 
@@ -72,7 +72,7 @@ pub struct PersistentIssuers {
     commands: IssuerCommands,
     signer: Arc<Signer>,
     escrow: Arc<Escrow<SystemClock>>,
-    draw_seed: DrawSeed,
+    draw_seed: SeedSource,
     outside_key: Option<Zeroizing<Vec<u8>>>,
     files: Files,
     held: Vec<LoadedKey>,
@@ -127,10 +127,10 @@ impl Facts {
             .nodes()
             .filter(|peer| peer.number != node && mints(peer));
         Self {
-            is_allowed: state.version() >= LASTING_ISSUERS_SINCE
+            is_allowed: state.version() >= PERSISTENT_KEYS_SINCE
                 && state.node(node).is_some_and(|node| mints(node)),
-            open: state.lasting_issuers_of(node).cloned().collect(),
-            filling: (state.lasting_issuers_of(node).map(|record| record.number))
+            open: state.persistent_keys_of(node).cloned().collect(),
+            filling: (state.persistent_keys_of(node).map(|record| record.number))
                 .filter(|number| state.revoked_tokens(*number) > MAX_REVOKED_TOKENS / 2)
                 .collect(),
             peers: peers.map(|peer| peer.number).collect(),
@@ -159,7 +159,7 @@ impl PersistentIssuers {
         commands: IssuerCommands,
         signer: Arc<Signer>,
         escrow: Arc<Escrow<SystemClock>>,
-        draw_seed: DrawSeed,
+        draw_seed: SeedSource,
         sealing: Sealing,
     ) -> Self {
         // Wait for a persistent key by default: JWKS-only verifiers would not know this process's
@@ -203,7 +203,7 @@ impl PersistentIssuers {
 
     async fn keep(&mut self) {
         while self.commands.consensus.view().freshness().is_none() {
-            let _ = self.commands.consensus.prove_now(PEER_WAIT).await;
+            let _ = self.commands.consensus.renew_lease_now(PEER_WAIT).await;
         }
         let restarted = self.escrow.restarted.clone();
         loop {

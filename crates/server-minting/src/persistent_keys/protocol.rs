@@ -16,7 +16,7 @@ use chancery_revocation::Clock;
 use chancery_wire::peer as pb;
 use tonic::Status;
 
-use super::escrow::{Escrow, MAX_JWKS_KEYS};
+use super::escrow::{Escrow, MAX_KEYS};
 
 /// The key-encryption key of one persistent signing key. It decrypts only a file on that node's
 /// disk.
@@ -106,8 +106,8 @@ struct Issuers {
 impl Issuers {
     fn of(state: &State, node: NodeNumber) -> Self {
         Self {
-            persistent: state.lasting_issuers_of(node).cloned().collect(),
-            current: state.present_issuer(node).cloned(),
+            persistent: state.persistent_keys_of(node).cloned().collect(),
+            current: state.current_issuer(node).cloned(),
         }
     }
 
@@ -118,14 +118,18 @@ impl Issuers {
         request: &pb::ExchangeSealingKeysRequest,
     ) -> EscrowRequest {
         let leaving = request.leaving;
-        let kept = request.kept.iter().take(MAX_KEYS).filter_map(|message| {
-            let key = read(message)?;
-            let mut issuers = self.persistent.iter();
-            let issuer = issuers.find(|issuer| issuer.number == key.issuer)?;
-            let signed = parties.kept_message(&key, leaving);
-            let is_proved = issuer.keys.p256?.verify(&signed, &message.proof);
-            is_proved.then(|| (key, message.proof.to_vec()))
-        });
+        let kept = request
+            .kept
+            .iter()
+            .take(MAX_KEYS)
+            .filter_map(|message| {
+                let key = read(message)?;
+                let mut issuers = self.persistent.iter();
+                let issuer = issuers.find(|issuer| issuer.number == key.issuer)?;
+                let signed = parties.kept_message(&key, leaving);
+                let is_proved = issuer.keys.p256?.verify(&signed, &message.proof);
+                is_proved.then(|| (key, message.proof.to_vec()))
+            });
         let wanted: Vec<_> = request.wanted.iter().copied().map(IssuerNumber).collect();
         let signed = parties.wanted_message(&wanted);
         let is_proved = self
@@ -140,7 +144,11 @@ impl Issuers {
             kept: kept.collect(),
             leaving,
             wanted: match is_proved {
-                true => wanted.into_iter().filter(is_own).take(MAX_KEYS).collect(),
+                true => wanted
+                    .into_iter()
+                    .filter(is_own)
+                    .take(MAX_KEYS)
+                    .collect(),
                 false => Vec::new(),
             },
             proof: request.proof.to_vec(),

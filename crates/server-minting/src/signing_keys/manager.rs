@@ -3,7 +3,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use chancery_authority::{ALGORITHMS_SINCE, Event, IssuerStanding, NodeRecord, State};
+use chancery_authority::{ALGORITHMS_SINCE, Event, NodeRecord, SigningKeyStatus, State};
 use chancery_consensus::{Events, Missed, Step};
 use chancery_credential::{EpochNumber, IssuerNumber, NoKey, P256SigningKey, SigningKey};
 use chancery_machine::SystemClock;
@@ -24,7 +24,7 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 /// Draws the 32 bytes that a signing key is made of (RFC 8032 §5.1.5), directly into the memory
 /// of the key, so that no copy is made. The source is an argument, so that a test can choose
 /// the bytes and look for the key.
-pub type DrawSeed = Box<dyn Fn(&mut [u8; 32]) -> io::Result<()> + Send + Sync>;
+pub type SeedSource = Box<dyn Fn(&mut [u8; 32]) -> io::Result<()> + Send + Sync>;
 
 /// The normal number of unexpired signing keys of a node, after rotations and some restarts. More
 /// suggest a crash loop. Each further key then requires a longer uptime, so that the loop never
@@ -36,7 +36,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(64);
 pub struct IssuerManager {
     pub commands: IssuerCommands,
     pub signer: Arc<Signer>,
-    pub draw_seed: DrawSeed,
+    pub draw_seed: SeedSource,
     pub started: BootTime,
 }
 
@@ -92,7 +92,7 @@ impl IssuerManager {
     /// previous key of a stale state.
     async fn wait_until_fresh(&self) {
         while self.commands.consensus.view().freshness().is_none() {
-            let _ = self.commands.consensus.prove_now(PROPOSAL_WAIT).await;
+            let _ = self.commands.consensus.renew_lease_now(PROPOSAL_WAIT).await;
         }
     }
 
@@ -168,7 +168,7 @@ impl IssuerManager {
             self.commands.consensus.read_state(|state| {
                 state
                     .issuer(number)
-                    .is_some_and(|issuer| issuer.standing == IssuerStanding::Open)
+                    .is_some_and(|issuer| issuer.standing == SigningKeyStatus::Open)
             })
         };
         if waiting

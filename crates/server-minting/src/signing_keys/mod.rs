@@ -17,6 +17,6 @@ mod signer;
 
 pub use commands::IssuerCommands;
 pub(crate) use manager::key_page;
-pub use manager::{DrawSeed, IssuerManager};
+pub use manager::{IssuerManager, SeedSource};
 pub(crate) use signer::PersistentIssuer;
 pub use signer::{ActiveIssuer, Signer};

@@ -22,7 +22,7 @@ use std::{
 use bytes::Bytes;
 use chancery_authority::State;
 use chancery_consensus::Consensus;
-use chancery_credential::{IssuerNumber, NodeNumber, Revision, StatusListId, StatusPlace};
+use chancery_credential::{IssuerNumber, NodeNumber, Revision, StatusListId, StatusPosition};
 use chancery_machine::SystemClock;
 use chancery_records::Filter;
 use chancery_revocation::{BootTime, Issuer, IssuerState, Stale, View};
@@ -79,12 +79,12 @@ impl StatusLists {
 
     /// Allocates a unique status list index. `issuer` is this process's in-memory signing key,
     /// which no other process ever uses.
-    pub(crate) fn next_place(&self, issuer: IssuerNumber) -> StatusPlace {
+    pub(crate) fn next_place(&self, issuer: IssuerNumber) -> StatusPosition {
         if self.first.load(Ordering::Relaxed) > issuer.0 {
             self.first.fetch_min(issuer.0, Ordering::Relaxed);
         }
         // The signing key rotates before the counter can wrap at 2^32.
-        StatusPlace::new(issuer, self.count.fetch_add(1, Ordering::Relaxed))
+        StatusPosition::new(issuer, self.count.fetch_add(1, Ordering::Relaxed))
     }
 
     /// The cached list, if nothing was revoked since it was built. It shows later tokens as valid,
@@ -144,7 +144,7 @@ impl StatusLists {
             listed: true,
             ..Filter::default()
         };
-        let list_of = |id: &_| StatusPlace::of(id).list;
+        let list_of = |id: &_| StatusPosition::of(id).list;
         (self.issued).recall(records, filter, list_of, now_s, now)
     }
 
@@ -193,10 +193,10 @@ fn made(
             return Ok(None);
         };
         let revoked = tokens.iter().filter(|token| token.is_revoked(view, &clock));
-        let places = revoked.map(|token| StatusPlace::of(&token.id).index);
+        let places = revoked.map(|token| StatusPosition::of(&token.id).index);
         Ok::<_, Stale>(Some(StatusList {
             revision: serving.revision(),
-            compressed: compressed(StatusPlace::LIST_LENGTH, places).into(),
+            compressed: compressed(StatusPosition::LIST_LENGTH, places).into(),
         }))
     })?;
     Ok(made)
@@ -210,7 +210,7 @@ pub fn all_revoked(view: &View, node: NodeNumber) -> Option<StatusList> {
     let is_revoked = |issuer: &Issuer| issuer.node != node || issuer.state == IssuerState::Revoked;
     issuers.iter().all(is_revoked).then(|| StatusList {
         revision,
-        compressed: compressed(StatusPlace::LIST_LENGTH, 0..StatusPlace::LIST_LENGTH).into(),
+        compressed: compressed(StatusPosition::LIST_LENGTH, 0..StatusPosition::LIST_LENGTH).into(),
     })
 }
 

@@ -437,7 +437,7 @@ fn missing(
         if wanted.narrowed.may_act.is_some() && conditions.depth == Some(0) {
             return Some(GrantMismatch::Delegation);
         }
-        if !conditions.count_at(now) {
+        if !conditions.are_active_at(now) {
             return Some(GrantMismatch::Time(conditions.from, conditions.until));
         }
     }

@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 use chancery_authority::{AgentEntry, Directory, Principal, Settings, WhenBehind};
 use chancery_credential::{
     Algorithm, Audience, CertificateThumbprint, Claims, GrantSetName, KeyThumbprint, Restrictions,
-    Revision, Scopes, SpiffeId, StatusPlace, StatusReference, TokenId,
+    Revision, Scopes, SpiffeId, StatusPosition, StatusReference, TokenId,
 };
 use chancery_records::{GrantUsed, Issued, Network, RecordError, Recorder, Refused};
 use chancery_revocation::{
@@ -144,7 +144,7 @@ struct Signed {
     grant: GrantUsed,
     when_behind: WhenBehind,
     /// The token's status list and index.
-    place: Option<StatusPlace>,
+    place: Option<StatusPosition>,
 }
 
 /// Mints from this node's own state.

@@ -52,7 +52,7 @@ pub fn authorize_stream(
     }
     let reserved = token.set.iter().filter(|it| state.grant_set(it).is_none());
     for number in reserved.filter_map(InstanceNumber::from_set_name) {
-        if state.present_instance(number).is_none() || state.is_suspended(&number.subject()) {
+        if state.current_instance(number).is_none() || state.is_suspended(&number.subject()) {
             return Err(StreamRefusal::Instance(number));
         }
     }

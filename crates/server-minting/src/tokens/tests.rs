@@ -2,7 +2,7 @@
 
 use chancery_authority::{Command, SettingsChange, WhenBehind};
 use chancery_credential::{
-    Algorithm, Conditions, Grant, Restrictions, StatusPlace, Subject, ToolCalls, UnverifiedToken,
+    Algorithm, Conditions, Grant, Restrictions, StatusPosition, Subject, ToolCalls, UnverifiedToken,
 };
 use chancery_revocation::{Now, Proof, Reason, Verdict, judge};
 use chancery_server_replica::test_support::{agent, grant, key};
@@ -77,7 +77,7 @@ fn a_status_list_token_revoked_during_its_mint_is_not_returned() {
     });
     let token = node.mint(&wanted(LEDGER, "ledger:read")).unwrap();
     let claims = UnverifiedToken::parse(&token).unwrap().claims().clone();
-    let (minter, list) = (&node.minter, StatusPlace::of(&claims.jti).list);
+    let (minter, list) = (&node.minter, StatusPosition::of(&claims.jti).list);
     let track = || minter.track_for_revocation(&minter.status_lists.issued, list, &claims);
     assert_eq!(track(), Ok(()));
     let subject = Subject::Agent(node.agent.clone());

@@ -136,7 +136,7 @@ impl VerifierSession {
             tokio::select! {
                 ping = self.pings.next(), if !is_pending => self.receive(ping?)?,
                 // The ping cannot be answered until this node has proved that its state is recent.
-                _ = consensus.next_proof(LEASE_WAIT), if is_pending => {}
+                _ = consensus.next_read_lease(LEASE_WAIT), if is_pending => {}
                 () = consensus.wait_past(sent) => return Ok(Wake::Changes),
                 _ = self.settings.changed() => self.may_be_outdated = true,
             }

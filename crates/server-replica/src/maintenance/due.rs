@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use chancery_authority::{
-    Command, IssuerRecord, IssuerStanding, KEPT_EPOCHS, LONGEST_STREAM_MS, MAX_NODE_ISSUERS,
-    Settings, State,
+    Command, IssuerRecord, LONGEST_STREAM_MS, MAX_NODE_ISSUERS, MAX_SCHEDULED_EPOCHS, Settings,
+    SigningKeyStatus, State,
 };
 use chancery_revocation::BootTime;
 
@@ -28,17 +28,21 @@ pub(super) fn due(state: &State, times: &StepTimes, wall_ms: u64, now: BootTime)
     }
     issuers_due(state, settings, times, now, &mut commands);
     let former = settings.former.since;
-    if times.has_outlived_former(former, Duration::from_millis(settings.followed_ms()), now) {
+    if times.has_outlived_former(
+        former,
+        Duration::from_millis(settings.rotation_complete_ms()),
+        now,
+    ) {
         commands.push(Command::ForgetFormer(former));
     }
-    if state.has_ended_registrations() {
+    if state.has_expired_registrations() {
         commands.push(Command::ExpireRegistrations);
     }
-    if state.has_ended_instances() && times.may_end_instances(state.log_time_ms(), now) {
+    if state.has_expired_instances() && times.may_end_instances(state.log_time_ms(), now) {
         commands.push(Command::ExpireInstances);
     }
     let old = times.view_before(expiry(state), now);
-    if let Some(floor) = old.and_then(|revision| state.floor_due(revision)) {
+    if let Some(floor) = old.and_then(|revision| state.gc_horizon_due(revision)) {
         commands.push(Command::RaiseFloor(floor));
     }
     commands
@@ -56,7 +60,7 @@ fn epoch_is_due(
     let span = Duration::from_secs(settings.epoch_s);
     let has_run = (state.epoch()).is_some_and(|newest| times.has_run(newest.number, span, now));
     let log_time_ms = state.log_time_ms().max(wall_ms);
-    has_run && log_time_ms >= state.epoch_due_ms() && state.live_epochs() < KEPT_EPOCHS
+    has_run && log_time_ms >= state.epoch_due_ms() && state.live_epochs() < MAX_SCHEDULED_EPOCHS
 }
 
 fn issuers_due(
@@ -66,15 +70,15 @@ fn issuers_due(
     now: BootTime,
     commands: &mut Vec<Command>,
 ) {
-    let follows = Duration::from_millis(settings.followed_ms());
+    let follows = Duration::from_millis(settings.rotation_complete_ms());
     for record in state.issuers() {
         let number = record.number;
         let expiry = Duration::from_millis(record.expiry_ms);
         match record.standing {
-            IssuerStanding::Open if is_over(record, state, times, follows, now) => {
+            SigningKeyStatus::Open if is_over(record, state, times, follows, now) => {
                 commands.push(Command::RetireIssuer(number));
             }
-            IssuerStanding::Retired(_) | IssuerStanding::Revoked(_)
+            SigningKeyStatus::Retired(_) | SigningKeyStatus::Revoked(_)
                 if times.was_closed(number, expiry + stream_grace(record, state), now) =>
             {
                 commands.push(Command::ExpireIssuer(number));
@@ -89,8 +93,8 @@ fn issuers_due(
 /// reach them. Rotations and restarts come first if the keys near their limits.
 fn stream_grace(issuer: &IssuerRecord, state: &State) -> Duration {
     let is_kept = state.has_gateways()
-        && matches!(issuer.standing, IssuerStanding::Retired(_))
-        && state.live_epochs() < KEPT_EPOCHS - 1
+        && matches!(issuer.standing, SigningKeyStatus::Retired(_))
+        && state.live_epochs() < MAX_SCHEDULED_EPOCHS - 1
         && state.issuers_of(issuer.node).count() < MAX_NODE_ISSUERS / 2;
     Duration::from_millis(if is_kept { LONGEST_STREAM_MS } else { 0 })
 }

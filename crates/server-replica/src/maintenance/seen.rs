@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_authority::{Event, IssuerStanding, State};
+use chancery_authority::{Event, SigningKeyStatus, State};
 use chancery_credential::{EpochNumber, IssuerNumber, Revision};
 use chancery_revocation::{BootTime, Change};
 
@@ -65,7 +65,7 @@ impl StepTimes {
     pub(super) fn catch_up(&mut self, state: &State, now: BootTime) {
         let closed = state
             .issuers()
-            .filter(|record| record.standing != IssuerStanding::Open);
+            .filter(|record| record.standing != SigningKeyStatus::Open);
         let known: BTreeMap<_, _> = closed
             .map(|record| record.number)
             .map(|number| (number, self.closed.get(&number).copied().unwrap_or(now)))

@@ -7,7 +7,7 @@ mod roots;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use chancery_authority::IssuerStanding;
+use chancery_authority::SigningKeyStatus;
 use chancery_consensus::Consensus;
 use chancery_credential::Subject;
 use chancery_machine::SystemClock;
@@ -149,9 +149,9 @@ impl Gauges {
         let agents = self.consensus.read_state(|state| {
             for issuer in state.issuers() {
                 match issuer.standing {
-                    IssuerStanding::Open => open += 1,
-                    IssuerStanding::Retired(_) => retired += 1,
-                    IssuerStanding::Revoked(_) => revoked += 1,
+                    SigningKeyStatus::Open => open += 1,
+                    SigningKeyStatus::Retired(_) => retired += 1,
+                    SigningKeyStatus::Revoked(_) => revoked += 1,
                 }
                 tokens = tokens.saturating_add(state.revoked_tokens(issuer.number));
             }

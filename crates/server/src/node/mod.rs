@@ -18,7 +18,7 @@ use chancery_authority::MAX_NODES;
 use chancery_machine::SystemClock;
 use chancery_server_api::LocalCalls;
 use chancery_server_minting::{
-    persistent_keys::Escrow, signing_keys::DrawSeed, status_lists::StatusLists, tokens::SingleUse,
+    persistent_keys::Escrow, signing_keys::SeedSource, status_lists::StatusLists, tokens::SingleUse,
 };
 use chancery_server_replica::feed::recent::Recent;
 use tokio::runtime::Runtime;
@@ -36,7 +36,7 @@ pub async fn serve(
     config: Config,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
-    serve_drawing(config, start::seeds(), shutdown).await
+    serve_with_seed_source(config, start::seeds(), shutdown).await
 }
 
 /// As [`serve`], with seeds of its signing keys that the caller draws: a test that knows them
@@ -44,9 +44,9 @@ pub async fn serve(
 ///
 /// # Errors
 /// As [`serve`].
-pub async fn serve_drawing(
+pub async fn serve_with_seed_source(
     config: Config,
-    draw_seed: DrawSeed,
+    draw_seed: SeedSource,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
     serve_boxed(config, draw_seed, Box::pin(shutdown)).await
@@ -58,7 +58,7 @@ type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// program that serves.
 fn serve_boxed(
     config: Config,
-    draw_seed: DrawSeed,
+    draw_seed: SeedSource,
     shutdown: Boxed<'_, ()>,
 ) -> Boxed<'_, Result<(), ServeError>> {
     Box::pin(async move {
@@ -121,7 +121,7 @@ fn runtime(
 async fn run(
     config: &Config,
     installed: InstalledNode,
-    draw_seed: DrawSeed,
+    draw_seed: SeedSource,
     threads: &Threads,
     shutdown: Boxed<'_, ()>,
 ) -> Result<(), ServeError> {
@@ -170,7 +170,7 @@ async fn run(
         }
     };
     running.drain().await;
-    consensus.give_back().await;
+    consensus.release_leadership_and_leases().await;
     consensus.shutdown().await;
     info!("stopped");
     removed.map_or(Ok(()), |removed| Err(ServeError::Removed(removed)))

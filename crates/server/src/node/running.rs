@@ -34,7 +34,7 @@ use chancery_server_minting::{
     checkpoint_key::CheckpointKey,
     log_heads::{LogHeads, Urgency},
     persistent_keys::{PersistentIssuers, Sealing},
-    signing_keys::{DrawSeed, IssuerCommands, IssuerManager, Signer},
+    signing_keys::{IssuerCommands, IssuerManager, SeedSource, Signer},
     tokens::{Minter, SingleUse, throttle::Throttles},
 };
 use chancery_server_replica::{Replica, instance_renewal, maintenance};
@@ -87,7 +87,7 @@ impl Running {
         config: &Config,
         installed: &InstalledNode,
         process: u64,
-        draw_seed: DrawSeed,
+        draw_seed: SeedSource,
         consensus: &Consensus,
         Followers {
             recent,

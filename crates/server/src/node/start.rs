@@ -13,7 +13,7 @@ use chancery_machine::SystemClock;
 use chancery_server_activity::AgentsActivity;
 use chancery_server_api::{ForwardedRequests, HandoverRequests, LocalCalls};
 use chancery_server_minting::{
-    persistent_keys::Escrow, signing_keys::DrawSeed, status_lists::StatusLists, tokens::SingleUse,
+    persistent_keys::Escrow, signing_keys::SeedSource, status_lists::StatusLists, tokens::SingleUse,
 };
 use chancery_server_replica::feed::{recent::Recent, subscriptions::Subscriptions};
 use chancery_wire::peer::{
@@ -54,7 +54,7 @@ pub(crate) fn draw_process() -> Result<u64, ServeError> {
 }
 
 /// Draws the seeds of signing keys from the system's entropy.
-pub(crate) fn seeds() -> DrawSeed {
+pub(crate) fn seeds() -> SeedSource {
     Box::new(|seed| Ok(getrandom::fill(seed)?))
 }
 

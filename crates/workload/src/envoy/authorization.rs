@@ -23,7 +23,7 @@ use super::{
     route::Requirement,
 };
 use crate::{
-    identities::{Checking, Identities},
+    identities::{Identities, VerifierSlot},
     spiffe::{Authorities, Cached, Credentials},
 };
 
@@ -44,7 +44,7 @@ pub(super) fn routes(identities: &Identities, credentials: &Credentials) -> Rout
 }
 
 struct Authorizer {
-    verifier: Checking,
+    verifier: VerifierSlot,
     authorities: Cached<Authorities>,
 }
 

@@ -35,7 +35,7 @@ pub(crate) use cache::{Cached, Follower};
 pub(crate) use certificate::Certificate;
 pub(crate) use federated::{Bundle, Federated};
 
-use crate::identities::{Agent, Checking, Identities};
+use crate::identities::{Agent, Identities, VerifierSlot};
 use cache::Source;
 use keys::Keys;
 use protocol::{
@@ -97,7 +97,7 @@ struct WorkloadApi {
     tokens: Tokens,
     keys: Cached<Keys>,
     agent: watch::Receiver<Option<Arc<Agent>>>,
-    verifier: Checking,
+    verifier: VerifierSlot,
 }
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;

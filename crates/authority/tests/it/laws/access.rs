@@ -205,7 +205,7 @@ fn of_person(state: &State, platform: &PlatformRecord) -> Option<Path> {
     let (rule, people) = platform.spec.people_rule_for(&claims)?;
     let name = rule.agent_of(&claims).ok()?;
     let is_open = |audience: &&str| {
-        !state.is_person_barred(&name, platform, &claims, &audience.parse().unwrap())
+        !state.is_person_blocked(&name, platform, &claims, &audience.parse().unwrap())
     };
     let open: BTreeSet<_> = AUDIENCES.into_iter().filter(is_open).collect();
     let mut grants = Vec::new();

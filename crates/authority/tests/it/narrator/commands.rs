@@ -243,7 +243,7 @@ impl Narrator {
             },
             Event::EverythingSuspended(suspended) => format!("everything suspended: {suspended}"),
             Event::TimeWentBack => "time went back".to_owned(),
-            Event::StandingLost => "somebody lost their standing".to_owned(),
+            Event::AuthorizationLost => "somebody lost their standing".to_owned(),
             Event::OnlyGrantsNarrowed => panic!("it only qualifies a watermark"),
             Event::Answer { .. } => panic!("the answer is last"),
         }

@@ -5,7 +5,7 @@ mod words;
 
 use std::collections::BTreeMap;
 
-use chancery_authority::IssuerStanding;
+use chancery_authority::SigningKeyStatus;
 use chancery_credential::{IssuerNumber, KeyThumbprint, UnverifiedToken};
 
 use crate::support::{World, key};
@@ -84,9 +84,9 @@ impl Narrator {
     fn issuers(&self) -> Vec<String> {
         let shown = self.world.state.issuers().map(|issuer| {
             let standing = match issuer.standing {
-                IssuerStanding::Open => "open".to_owned(),
-                IssuerStanding::Retired(at) => format!("retired at {at}"),
-                IssuerStanding::Revoked(at) => format!("revoked at {at}"),
+                SigningKeyStatus::Open => "open".to_owned(),
+                SigningKeyStatus::Retired(at) => format!("retired at {at}"),
+                SigningKeyStatus::Revoked(at) => format!("revoked at {at}"),
             };
             format!(
                 "  issuer {} of node {}, epoch {}, process {}: {standing}",

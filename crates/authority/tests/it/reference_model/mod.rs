@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 
 use crate::support::histories::{AGENTS, KEYS, OWNERS, SETS, Step, history, setup_steps};
 use crate::support::{World, agent_id, bootstrap, key, later_peer_key, owner, set};
-use chancery_authority::{Actor, Holder, IssuerStanding, Settings};
+use chancery_authority::{Actor, Holder, Settings, SigningKeyStatus};
 use chancery_credential::{
     IssuerNumber, KeyThumbprint, NodeNumber, OwnerName, Revision, Subject, UnverifiedToken,
 };
@@ -85,7 +85,7 @@ fn check_history(history: &[Step]) {
 /// Mints a token with the newest active signing key for each agent that may mint, and keeps ten
 /// tokens.
 fn mint(world: &World, twin: &ReferenceModel, tokens: &mut Vec<String>) {
-    let open = (world.state.issuers()).filter(|issuer| issuer.standing == IssuerStanding::Open);
+    let open = (world.state.issuers()).filter(|issuer| issuer.standing == SigningKeyStatus::Open);
     let newest = open.last().map(|issuer| issuer.number);
     for name in AGENTS {
         let Some(issuer) = newest.filter(|issuer| world.consumers.signers.contains_key(issuer))
@@ -167,9 +167,9 @@ fn compare_issuers(world: &World, twin: &ReferenceModel) {
     for (number, issuer) in twin.unexpired() {
         let record = world.state.issuer(IssuerNumber(number)).unwrap();
         let standing = match record.standing {
-            IssuerStanding::Open => Standing::Open,
-            IssuerStanding::Retired(at) => Standing::Retired(at.0),
-            IssuerStanding::Revoked(_) => Standing::Revoked,
+            SigningKeyStatus::Open => Standing::Open,
+            SigningKeyStatus::Retired(at) => Standing::Retired(at.0),
+            SigningKeyStatus::Revoked(_) => Standing::Revoked,
         };
         assert_eq!(standing, issuer.standing);
         assert_eq!((record.node.0, record.epoch.0), (issuer.node, issuer.epoch));

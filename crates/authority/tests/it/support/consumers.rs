@@ -43,7 +43,7 @@ impl Consumers {
             .collect();
         self.view.publish_changes(revision, &changes);
         if events.contains(&Event::TimeWentBack) {
-            self.view.tell_time(state.announced_time_s());
+            self.view.set_wall_clock(state.announced_time_s());
         }
         self.directory.publish(state, events);
         self.view.publish_revision(revision);

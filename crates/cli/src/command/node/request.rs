@@ -150,7 +150,7 @@ impl NewNode {
         let keys = if args.dir.join(PEER_KEY_FILE).exists() {
             NodeKeys::load(&args.dir)?
         } else {
-            NodeKeys::generate_kept(
+            NodeKeys::generate_with_storage(
                 &args.dir,
                 &args.key_storage.storage()?.role(args.name.as_str()),
             )?

@@ -3,7 +3,7 @@
 use chancery_admin::{ClusterAccess, Failure, pages};
 use chancery_client::v1;
 use chancery_credential::{Lineage, NodeNumber};
-use chancery_records::{NotedHead, RecordsHead, SumsHead};
+use chancery_records::{CommittedHead, RecordsHead, SumsHead};
 
 const PAGE: u32 = 1_000;
 
@@ -13,7 +13,7 @@ pub async fn noted_heads(
     cluster: &ClusterAccess,
     node: NodeNumber,
     until_ms: Option<u64>,
-) -> Result<Vec<NotedHead>, Failure> {
+) -> Result<Vec<CommittedHead>, Failure> {
     let client = cluster.client()?;
     let request = v1::ListHistoryRequest {
         command: "NOTE_RECORDS".to_owned(),
@@ -32,9 +32,9 @@ pub async fn noted_heads(
     Ok(heads)
 }
 
-fn noted(entry: &v1::HistoryEntry) -> Option<NotedHead> {
+fn noted(entry: &v1::HistoryEntry) -> Option<CommittedHead> {
     let head = entry.records_head.as_ref()?;
-    Some(NotedHead {
+    Some(CommittedHead {
         head: RecordsHead {
             node: NodeNumber(head.node),
             lineage: Lineage {

@@ -6,7 +6,7 @@ use chancery_admin::{
     Failure,
     time::{Moment, instant},
 };
-use chancery_records::{HourSum, LogFile, is_agent};
+use chancery_records::{HourlyRollupKey, LogFile, is_agent};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
@@ -124,7 +124,7 @@ pub fn run(args: &SumsArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// Fills in the owners of refusal rollups, which store none, from the same agents' token rollups.
-fn add_owners(sums: &mut [(HourSum, u64)]) {
+fn add_owners(sums: &mut [(HourlyRollupKey, u64)]) {
     let of_tokens = sums.iter().filter(|(sum, _)| !sum.owners.is_empty());
     let owners: BTreeMap<String, Vec<String>> = of_tokens
         .map(|(sum, _)| (sum.agent.clone(), sum.owners.clone()))
@@ -153,7 +153,7 @@ impl SumsArgs {
         Ok(directories)
     }
 
-    fn wants(&self, sum: &HourSum) -> bool {
+    fn wants(&self, sum: &HourlyRollupKey) -> bool {
         let agent = |sought: &String| is_agent(&sum.agent, sought);
         let owner = |owner| sum.owners.contains(owner);
         let audience = |audience| sum.audience.as_ref() == Some(audience);
@@ -165,7 +165,7 @@ impl SumsArgs {
 
 impl By {
     /// The groups to which a rollup is added. An agent with several owners counts in full for each.
-    fn keys(self, sum: &HourSum) -> Vec<String> {
+    fn keys(self, sum: &HourlyRollupKey) -> Vec<String> {
         let or_none = |name: &Option<String>| vec![name.clone().unwrap_or_default()];
         match self {
             Self::Agent => vec![sum.agent.clone()],

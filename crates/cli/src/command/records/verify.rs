@@ -10,7 +10,7 @@ use chancery_admin::{
     time::{Moment, instant},
 };
 use chancery_records::{
-    Damage, Gap, Report, SegmentReport, Standing, copied_at, node_of, verify_noted,
+    Damage, Gap, Report, SegmentReport, Standing, copied_at, node_of, verify_against_heads,
 };
 use clap::Args;
 use serde::Serialize;
@@ -237,7 +237,7 @@ async fn verify(
         let until_ms = given.or(copied);
         heads = noted_heads(&args.cluster, node, until_ms).await?;
     }
-    let report = verify_noted(directory, &heads).map_err(is_unreadable)?;
+    let report = verify_against_heads(directory, &heads).map_err(is_unreadable)?;
     Ok((report, !heads.is_empty()))
 }
 

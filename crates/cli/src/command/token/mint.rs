@@ -2,7 +2,7 @@
 
 use chancery_admin::{ClusterAccess, Failure};
 use chancery_connection::AUDIENCE_PREFIX;
-use chancery_files::certificate_places;
+use chancery_files::certificate_paths;
 use clap::Args;
 
 use super::{
@@ -63,7 +63,7 @@ pub fn note_lost_certificate(cluster: &ClusterAccess, output: Output) -> Result<
     let Some(key) = cluster.key_without_certificate()? else {
         return Ok(());
     };
-    let mut places = certificate_places(&key).into_iter();
+    let mut places = certificate_paths(&key).into_iter();
     let place = places.find(|place| *place != key).unwrap_or_default();
     output.note_always(&format!(
         "the token is bound to a temporary certificate that is not saved, because there is \

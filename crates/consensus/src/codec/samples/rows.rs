@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use chancery_authority::{
-    AudienceRecord, CLUSTER_VERSION, CalendarRecord, ClockRecord, EpochRecord, FormerCalendar,
-    GatewayTerms, GrantSetRecord, IssuerRecord, IssuerStanding, MetaRecord, NodeRecord,
-    OperatorRecord, OwnerRecord, PendingRecord, PublicKeyRecord, RequestKey, RequestRecord, Row,
-    ServiceRecord, SignedIn, VersionRecord,
+    AudienceRecord, CLUSTER_VERSION, CalendarRecord, ClockRecord, EpochRecord, GatewayTerms,
+    GrantSetRecord, IssuerRecord, MetaRecord, NodeRecord, OperatorRecord, OwnerRecord,
+    PendingRecord, PreviousClockOffset, PublicKeyRecord, RequestKey, RequestRecord, Row,
+    ServiceRecord, SignedIn, SigningKeyStatus, VersionRecord,
 };
 use chancery_credential::{IssuerKeys, KeyThumbprint};
 use proptest::{collection::vec, option, prelude::*, strategy::Union};
@@ -58,9 +58,9 @@ fn node_record() -> impl Strategy<Value = NodeRecord> {
 
 fn issuer_record() -> impl Strategy<Value = IssuerRecord> {
     let standing = prop_oneof![
-        Just(IssuerStanding::Open),
-        revision().prop_map(IssuerStanding::Retired),
-        revision().prop_map(IssuerStanding::Revoked),
+        Just(SigningKeyStatus::Open),
+        revision().prop_map(SigningKeyStatus::Retired),
+        revision().prop_map(SigningKeyStatus::Revoked),
     ];
     let numbers = (issuer_number(), node_number(), epoch_number(), any::<u64>());
     let keys = (issuer_key(), option::of(p256_key()))
@@ -88,7 +88,7 @@ fn issuer_record() -> impl Strategy<Value = IssuerRecord> {
 
 fn calendar_record() -> impl Strategy<Value = CalendarRecord> {
     let former = (any::<i64>(), any::<u64>())
-        .prop_map(|(ahead_ms, until_ms)| FormerCalendar { ahead_ms, until_ms });
+        .prop_map(|(ahead_ms, until_ms)| PreviousClockOffset { ahead_ms, until_ms });
     (any::<i64>(), vec(former, 0..4), revision()).prop_map(|(ahead_ms, former, back_at)| {
         CalendarRecord {
             ahead_ms,

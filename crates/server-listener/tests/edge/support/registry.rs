@@ -35,7 +35,7 @@ impl Registry for FakeRegistry {
 
     fn report_unknown(&self, _: KeyThumbprint, _: IpAddr) {}
 
-    fn standing_generation(&self) -> u64 {
+    fn authorization_generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
 

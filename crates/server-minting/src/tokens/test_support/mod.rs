@@ -262,7 +262,8 @@ impl MinterFixture {
             let name = format!("pod worker-{number:08} on node-17");
             self.fixture.enrol(&agent, &name);
             if number % 1_000 == 999 {
-                self.fixture.pass_to(NOW_MS + u64::from(number) * 100);
+                self.fixture
+                    .advance_time_to(NOW_MS + u64::from(number) * 100);
             }
         }
     }

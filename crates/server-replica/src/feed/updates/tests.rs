@@ -249,7 +249,7 @@ fn a_slow_watcher_of_a_large_view_converges_on_the_current_state() {
         ),
         (
             25,
-            Box::new(|| fake.happen(|fixture| fixture.pass_to(NOW_MS + 60_000))),
+            Box::new(|| fake.happen(|fixture| fixture.advance_time_to(NOW_MS + 60_000))),
         ),
         (140, Box::new(|| fake.revoke(3, IDS + 3))),
         (

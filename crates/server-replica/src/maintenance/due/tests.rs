@@ -14,7 +14,7 @@ fn at(seconds: u64) -> BootTime {
 fn spans(fixture: &StateFixture) -> (Duration, Duration) {
     let settings = fixture.state.settings().unwrap();
     (
-        Duration::from_millis(settings.followed_ms()),
+        Duration::from_millis(settings.rotation_complete_ms()),
         Duration::from_millis(settings.issuer_expiry_ms()),
     )
 }
@@ -75,7 +75,7 @@ fn a_manually_opened_epoch_lasts_its_full_duration() {
 #[test]
 fn no_epoch_is_opened_at_the_epoch_limit() {
     let mut fixture = StateFixture::bootstrapped();
-    for _ in 1..chancery_authority::KEPT_EPOCHS {
+    for _ in 1..chancery_authority::MAX_SCHEDULED_EPOCHS {
         fixture.open_issuer();
         fixture.order(Command::OpenEpoch { emergency: true });
     }
@@ -92,7 +92,7 @@ fn an_expired_registration_is_dropped() {
     fixture.register("a", NOW_MS / 1_000 + 60);
     let times = StepTimes::default();
     assert!(!due_at(&fixture, &times, at(0)).contains(&Command::ExpireRegistrations));
-    fixture.pass_to(NOW_MS + 60_000);
+    fixture.advance_time_to(NOW_MS + 60_000);
     assert!(due_at(&fixture, &times, at(0)).contains(&Command::ExpireRegistrations));
     fixture.node(Command::ExpireRegistrations);
     assert_eq!(fixture.state.agent_count(), 0);
@@ -324,7 +324,7 @@ fn with_gateways_a_retired_key_outlasts_its_streams_unless_that_would_block_rota
         due_at(fixture, &times, at(second).plus(expiry)).contains(&Command::ExpireIssuer(retired))
     };
     assert!(!expires(&fixture, 3_599) && expires(&fixture, 3_600));
-    while fixture.state.live_epochs() < KEPT_EPOCHS - 1 {
+    while fixture.state.live_epochs() < MAX_SCHEDULED_EPOCHS - 1 {
         fixture.open_issuer();
         fixture.order(Command::OpenEpoch { emergency: true });
     }
