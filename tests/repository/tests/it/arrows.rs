@@ -1,4 +1,4 @@
-//! Compares the dependencies between crates with the arrows of `ARCHITECTURE.md`: a crate depends
+//! Compares the dependencies between crates with the diagram in `ARCHITECTURE.md`: a crate depends
 //! only on the crates that it may use, and a library that belongs to one crate is used in no other.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use cargo_metadata::{Dependency, DependencyKind, Metadata};
 use crate::tree::metadata;
 
 /// Each crate, and the crates that it may depend on.
-const ARROWS: &[(&str, &[&str])] = &[
+const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("credential", &[]),
     ("revocation", &["credential"]),
     ("transparency", &["credential"]),
@@ -247,7 +247,7 @@ const ARROWS: &[(&str, &[&str])] = &[
 ];
 
 /// Libraries that only one crate may use.
-const OWNED: &[(&str, &str)] = &[
+const RESTRICTED_LIBRARIES: &[(&str, &str)] = &[
     ("clap", "cli"),
     ("rocksdb", "storage"),
     ("openraft", "consensus"),
@@ -257,7 +257,7 @@ const OWNED: &[(&str, &str)] = &[
     ("p256", "credential"),
     ("cryptoki", "keystore"),
     ("rustls-native-certs", "outbound"),
-    // It copies the system's roots into the trust stores of the program that it serves.
+    // The proxy copies the system's roots into the trust stores of the program that it serves.
     ("rustls-native-certs", "proxy"),
 ];
 
@@ -269,7 +269,7 @@ const PURE: &[&str] = &[
     "authority",
     "activity",
 ];
-/// Libraries that these crates must not use.
+/// Libraries that the crates in [`PURE`] must not use.
 const IMPURE: &[&str] = &[
     "tokio",
     "rand",
@@ -313,9 +313,9 @@ fn crates(metadata: &Metadata) -> BTreeMap<String, BTreeSet<String>> {
 }
 
 #[test]
-fn every_crate_depends_only_on_the_crates_that_it_may() {
+fn crates_have_only_their_allowed_workspace_dependencies() {
     let crates = crates(&metadata());
-    let allowed: BTreeMap<&str, BTreeSet<&str>> = ARROWS
+    let allowed: BTreeMap<&str, BTreeSet<&str>> = ALLOWED_DEPENDENCIES
         .iter()
         .map(|(name, to)| (*name, to.iter().copied().collect()))
         .collect();
@@ -338,11 +338,12 @@ fn every_crate_depends_only_on_the_crates_that_it_may() {
 }
 
 #[test]
-fn a_library_of_one_crate_is_used_in_no_other() {
+fn restricted_libraries_are_used_only_by_their_listed_crates() {
     for (crate_name, dependencies) in crates(&metadata()) {
-        for (library, owner) in OWNED {
+        for (library, owner) in RESTRICTED_LIBRARIES {
             assert!(
-                OWNED.contains(&(library, &crate_name)) || !dependencies.contains(*library),
+                RESTRICTED_LIBRARIES.contains(&(library, &crate_name))
+                    || !dependencies.contains(*library),
                 "`{library}` belongs to `{owner}`, and `{crate_name}` uses it"
             );
         }
@@ -361,7 +362,7 @@ fn pure_crates_use_no_io_clocks_or_random_numbers() {
     }
 }
 
-/// Otherwise a change to the server would rebuild them.
+/// If the end-to-end tests depended on server crates, every server change would recompile them.
 #[test]
 fn the_end_to_end_tests_depend_on_the_sdk_only() {
     let metadata = metadata();
@@ -386,7 +387,7 @@ fn the_end_to_end_tests_depend_on_the_sdk_only() {
 }
 
 #[test]
-fn only_the_simulator_depends_on_deliberate_mistakes() {
+fn only_the_simulator_depends_on_the_bug_injection_crate() {
     for package in metadata().workspace_packages() {
         let mut names = package.dependencies.iter().map(|found| &found.name);
         assert!(

@@ -1,9 +1,8 @@
-//! Each fuzz target runs in `cargo test`, has a corpus, and is wrapped for cargo-fuzz.
+//! Each fuzz target runs in `cargo test`, has a corpus, and is available to cargo-fuzz.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    path::PathBuf,
 };
 
 use crate::tree::{files, root};
@@ -59,7 +58,7 @@ fn exercised(text: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_target_has_a_corpus_and_every_corpus_a_target() {
+fn fuzz_targets_and_corpus_directories_match() {
     let targets: BTreeSet<String> = targets().into_values().flatten().collect();
     let corpora: BTreeSet<String> = fs::read_dir(root().join("fuzz/corpus"))
         .unwrap()
@@ -69,27 +68,13 @@ fn every_target_has_a_corpus_and_every_corpus_a_target() {
 }
 
 #[test]
-fn every_target_of_a_library_is_wrapped_for_cargo_fuzz() {
-    let fuzz = root().join("fuzz");
-    let manifest = fs::read_to_string(fuzz.join("Cargo.toml")).unwrap();
-    let mut expected = BTreeSet::new();
-    for (crate_name, names) in targets() {
-        if crate_name == "cli" {
-            continue; // A binary, which the wrappers cannot use.
-        }
-        let crate_name = crate_name.replace('-', "_");
-        for name in names {
-            let call = format!("chancery_{crate_name}::fuzz_targets::{name}(input);");
-            let wrapper = fuzz.join(format!("fuzz_targets/{name}.rs"));
-            let text = fs::read_to_string(&wrapper).unwrap_or_default();
-            assert!(text.contains(&call), "{}", wrapper.display());
-            assert!(
-                manifest.contains(&format!("path = \"fuzz_targets/{name}.rs\"")),
-                "{name}"
-            );
-            expected.insert(wrapper);
-        }
+fn the_fuzz_package_depends_on_every_library_with_fuzz_targets() {
+    let manifest = fs::read_to_string(root().join("fuzz/Cargo.toml")).unwrap();
+    // `cli` is a binary, so no package can depend on it.
+    for name in targets().into_keys().filter(|name| name != "cli") {
+        assert!(
+            manifest.contains(&format!("chancery-{name} = ")),
+            "add chancery-{name} to fuzz/Cargo.toml"
+        );
     }
-    let wrapped: BTreeSet<PathBuf> = files(&fuzz.join("fuzz_targets")).into_iter().collect();
-    assert_eq!(wrapped, expected);
 }

@@ -420,7 +420,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "decode",
         By("segment_refusal"),
     ),
-    ("records/src/format/sums.rs", "decode", By("sums_header")),
+    ("records/src/format/rollups.rs", "decode", By("sums_header")),
     ("records/src/rollups/file.rs", "parse", By("sums")),
     (
         "server-replica/src/feed/polling.rs",

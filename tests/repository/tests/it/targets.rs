@@ -73,7 +73,7 @@ fn owner<'a>(packages: &'a [Package], file: &Path) -> Option<&'a str> {
 }
 
 #[test]
-fn a_target_whose_tests_are_turned_off_has_none() {
+fn cargo_targets_with_tests_disabled_contain_no_tests() {
     for package in metadata().packages {
         for target in &package.targets {
             for (file, text) in sources_of(target) {
