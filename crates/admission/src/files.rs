@@ -3,7 +3,7 @@
 
 use std::{
     fs,
-    io::Write,
+    io::{self, Write},
     os::unix::fs::{MetadataExt, PermissionsExt, fchown},
     path::{Path, PathBuf},
 };
@@ -59,7 +59,10 @@ pub fn replace_public(path: &Path, bytes: &[u8]) -> Result<(), AdmissionError> {
 /// # Errors
 /// [`AdmissionError::Write`].
 pub fn replace_private(path: &Path, bytes: &[u8]) -> Result<(), AdmissionError> {
-    let staged = staged_beside(path, &format!(".{}.new", std::process::id()));
+    // A process ID would not be unique among containers that share a volume.
+    let unique = getrandom::u64()
+        .map_err(|error| AdmissionError::write(path, &io::Error::other(error.to_string())))?;
+    let staged = staged_beside(path, &format!(".{unique:016x}.new"));
     let written = durable::replace(path, &staged, PRIVATE, |file| {
         let (old, new) = (fs::metadata(path)?, file.metadata()?);
         file.write_all(bytes)?;
