@@ -1,8 +1,8 @@
-//! Attaches a connection's secret to a request.
+//! Encodes a connection's secret for an upstream server.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use chancery_client::v1::upstream::Credential as Placement;
-use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION};
+use http::{HeaderName, HeaderValue, header::AUTHORIZATION};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use zeroize::Zeroizing;
 
@@ -40,19 +40,6 @@ impl Credential {
         value.set_sensitive(true);
         Some(Self::Header(name, value))
     }
-
-    /// Adds the secret to the headers or to the path and query.
-    pub(crate) fn attach(&self, headers: &mut HeaderMap, target: &mut String) {
-        match self {
-            Self::Header(name, value) => {
-                headers.insert(name, value.clone());
-            }
-            Self::Query(pair) => {
-                target.push(if target.contains('?') { '&' } else { '?' });
-                target.push_str(pair);
-            }
-        }
-    }
 }
 
 /// The byte strings to scrub from responses, because they reveal a secret with this placement.
@@ -85,29 +72,6 @@ mod tests {
     use chancery_client::v1::HeaderCredential;
 
     use super::*;
-
-    fn attach(placement: Placement, secret: &str, target: &str) -> (HeaderMap, String) {
-        let (mut headers, mut target) = (HeaderMap::new(), target.to_owned());
-        let credential = Credential::new(&placement, secret.as_bytes()).unwrap();
-        credential.attach(&mut headers, &mut target);
-        (headers, target)
-    }
-
-    #[test]
-    fn basic_credentials_are_encoded_and_never_printed() {
-        for (user, secret) in [("Aladdin", "open sesame"), ("", "Aladdin:open sesame")] {
-            let (headers, _) = attach(Placement::BasicUser(user.to_owned()), secret, "/");
-            assert_eq!(headers[AUTHORIZATION], "Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==");
-            assert!(!format!("{headers:?}").contains("QWxh"));
-        }
-    }
-
-    #[test]
-    fn a_query_parameter_is_appended_and_encoded() {
-        let query = || Placement::QueryParameter("key".to_owned());
-        assert_eq!(attach(query(), "a&b#", "/x").1, "/x?key=a%26b%23");
-        assert_eq!(attach(query(), "a", "/x?y=1").1, "/x?y=1&key=a");
-    }
 
     #[test]
     fn a_secret_with_a_line_break_cannot_inject_a_header() {

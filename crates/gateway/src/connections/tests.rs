@@ -1,10 +1,10 @@
 use std::{fs, io::Write, os::unix::fs::OpenOptionsExt};
 
 use chancery_credential::{ConsistencyToken, Lineage};
-use http::HeaderMap;
 use tempfile::TempDir;
 
 use super::*;
+use crate::credential::Credential;
 
 fn store(directory: &TempDir, key: &SealingKey) {
     let path = directory.path().join(format!("{}.key", key.public().id()));
@@ -60,9 +60,10 @@ pub(crate) fn message(
 
 fn attached(connections: &Connections) -> Option<String> {
     let secret = connections.get("api")?.secret.clone()?;
-    let mut target = String::new();
-    (secret.upstreams[0].credential.as_ref()?).attach(&mut HeaderMap::new(), &mut target);
-    Some(target)
+    match secret.upstreams[0].credential.as_ref()? {
+        Credential::Query(pair) => Some(format!("?{}", **pair)),
+        Credential::Header(..) => None,
+    }
 }
 
 #[tokio::test]

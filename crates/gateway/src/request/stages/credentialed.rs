@@ -4,7 +4,7 @@ use std::{sync::Arc, time::SystemTime};
 
 use chancery_connection::Refusal;
 use futures::future::BoxFuture;
-use http::uri::PathAndQuery;
+use http::{HeaderMap, uri::PathAndQuery};
 
 use super::{reserved::Reserved, state::State};
 use crate::{
@@ -94,4 +94,51 @@ fn attach_issued(
     credential.attach(&mut head.headers, target);
     provider.add_headers(&mut head.headers);
     Ok(issued)
+}
+
+impl Credential {
+    /// Adds the secret to the headers or to the path and query. This method is private to this
+    /// stage, so that no earlier stage can call it.
+    fn attach(&self, headers: &mut HeaderMap, target: &mut String) {
+        match self {
+            Self::Header(name, value) => {
+                headers.insert(name, value.clone());
+            }
+            Self::Query(pair) => {
+                target.push(if target.contains('?') { '&' } else { '?' });
+                target.push_str(pair);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chancery_client::v1::upstream::Credential as Placement;
+    use http::header::AUTHORIZATION;
+
+    use super::*;
+
+    fn attach(placement: Placement, secret: &str, target: &str) -> (HeaderMap, String) {
+        let (mut headers, mut target) = (HeaderMap::new(), target.to_owned());
+        let credential = Credential::new(&placement, secret.as_bytes()).unwrap();
+        credential.attach(&mut headers, &mut target);
+        (headers, target)
+    }
+
+    #[test]
+    fn basic_credentials_are_encoded_and_never_printed() {
+        for (user, secret) in [("Aladdin", "open sesame"), ("", "Aladdin:open sesame")] {
+            let (headers, _) = attach(Placement::BasicUser(user.to_owned()), secret, "/");
+            assert_eq!(headers[AUTHORIZATION], "Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==");
+            assert!(!format!("{headers:?}").contains("QWxh"));
+        }
+    }
+
+    #[test]
+    fn a_query_parameter_is_appended_and_encoded() {
+        let query = || Placement::QueryParameter("key".to_owned());
+        assert_eq!(attach(query(), "a&b#", "/x").1, "/x?key=a%26b%23");
+        assert_eq!(attach(query(), "a", "/x?y=1").1, "/x?y=1&key=a");
+    }
 }
