@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(marks.0.lock().len(), DIGESTS_KEPT);
     }
 
-    /// However fast the log moves, an answer that comes a minute later finds its digest.
+    /// At 8,000 entries a second, a digest can still be looked up a minute after it was recorded.
     #[test]
     fn digests_are_kept_for_a_minute_at_the_highest_write_rate() {
         const ENTRIES_A_MINUTE: u64 = 60 * 8_000;

@@ -91,8 +91,8 @@ pub(crate) struct Inner {
     pub(crate) running: Mutex<Option<Running>>,
 }
 
-/// Reports the end of the task that owns it, also after a panic: a node that cannot renew its read
-/// lease, or that no peer can reach, must not go on.
+/// Signals on drop that an essential background task has exited or panicked, so that the node shuts
+/// down.
 pub(crate) struct TaskGuard(pub(crate) watch::Sender<bool>);
 
 impl Drop for TaskGuard {

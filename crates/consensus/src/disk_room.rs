@@ -29,8 +29,8 @@ impl DiskMonitor {
         }
     }
 
-    /// Checks this node's disk until dropped. While the disk does not answer, one thread waits
-    /// for it and the last result stays.
+    /// Polls this node's free disk space until dropped. If a poll hangs, the previous result stays
+    /// in effect and no further poll starts.
     pub(crate) async fn watch(self: Arc<Self>) {
         loop {
             let directory = self.directory.clone();

@@ -14,11 +14,13 @@ use crate::clock::Clocks;
 
 /// Faster syncs fit into any election timeout, and cause no backoff.
 const SLOW_SYNC: Duration = Duration::from_millis(50);
-/// A voter hears from the winner after two syncs on other nodes. The third is a margin.
+/// The backoff lasts this multiple of the last sync's duration. A voter hears from the winner after
+/// two syncs on other nodes, and the third is a margin.
 const SYNCS: u32 = 3;
 /// Limits the delay of an election after a disk has hung.
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
-/// A write waits for at most two syncs, so a longer one means that syncs take well over a second.
+/// A log write that takes longer than this marks the disk as too slow for elections. A write waits
+/// for at most two syncs, so each took well over a second.
 const MAX_WRITE: Duration = Duration::from_secs(3);
 
 pub(crate) struct ElectionBackoff {

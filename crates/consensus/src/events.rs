@@ -16,9 +16,9 @@ pub enum Step {
         /// The last revision before this one that changed the view: a delta of the view continues
         /// from it.
         previous: Revision,
-        /// Its revision.
+        /// The command's revision.
         revision: Revision,
-        /// What it changed.
+        /// The state changes that the command made.
         events: Arc<[Event]>,
     },
     /// The state was replaced by a snapshot: read the current state again.
@@ -31,7 +31,7 @@ pub enum Step {
 /// This subscriber was too slow and missed steps, or there will be no more steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Missed {
-    /// Read the current state again, then go on.
+    /// The subscriber missed this many steps. It must reload the state before it continues.
     #[error(
         "{0} changes from the Raft log were missed because they were read too slowly: read the \
          current state again"

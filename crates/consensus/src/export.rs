@@ -21,7 +21,7 @@ use crate::{
 pub struct ExportHead {
     /// The cluster ID of the exported cluster.
     pub lineage: Lineage,
-    /// The last revision in it.
+    /// The last revision that the export includes.
     pub revision: Revision,
     /// The cluster wall clock at about that revision, milliseconds since the Unix epoch.
     pub time_ms: u64,

@@ -1,5 +1,5 @@
-//! Read leases, which some identifiers call `lease`. A lease shows that this node's state was
-//! current at a given moment of the node's own clock.
+//! Read leases. A lease shows that this node's state was current at a given moment of the node's
+//! own clock.
 //!
 //! ```text
 //!  t0 = boot clock ──► ask the leader for a read index ──► wait until applied ──► fresh as of t0
@@ -73,7 +73,7 @@ pub(crate) enum LeaseRefusal {
     /// Not at this moment; a later request may succeed.
     #[error("no read index is available at the moment: {0}")]
     NotNow(String),
-    /// Not to this node, until something about the node changes.
+    /// The node is ineligible, for example because its clock is skewed or it is being removed.
     #[error("this node was refused a read lease: {0}")]
     NotThisNode(String),
 }
@@ -130,7 +130,7 @@ impl ReadLeases {
         );
     }
 
-    /// Logs once why this node has not been fresh for seconds, and once that it is fresh again.
+    /// Logs a warning once this node has had no read lease for five seconds, and logs its recovery.
     async fn log_when_stale(&self) {
         let (mut fresh_at, mut is_logged) = (self.clocks.boot(), false);
         loop {
@@ -177,7 +177,7 @@ impl ReadLeases {
         self.published.view.withdraw();
     }
 
-    /// Returns whether the lease succeeded.
+    /// Tries once to renew the read lease, records any failure, and returns whether it succeeded.
     async fn try_renew(&self, heartbeat_wait: Duration) -> bool {
         if self.withdrawn.load(Ordering::Acquire) {
             return false;

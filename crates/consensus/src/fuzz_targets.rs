@@ -86,12 +86,12 @@ pub fn stored_log_id(input: &[u8]) -> bool {
     round_trips(input, codec::decode_log_id, codec::encode_log_id)
 }
 
-/// The record of the last entry that was applied.
+/// Checks that the record of the last applied entry round-trips.
 pub fn applied_record(input: &[u8]) -> bool {
     round_trips(input, codec::decode_applied, codec::encode_applied)
 }
 
-/// An entry of the audit log.
+/// Checks that an audit log entry round-trips.
 pub fn history_entry(input: &[u8]) -> bool {
     round_trips(
         input,
@@ -100,14 +100,14 @@ pub fn history_entry(input: &[u8]) -> bool {
     )
 }
 
-/// The entry count and size of a partition of the audit log.
+/// Checks that the size record of an audit log partition round-trips.
 pub fn history_amount(input: &[u8]) -> bool {
     round_trips(input, codec::decode_amount, |amount| {
         codec::encode_amount(*amount)
     })
 }
 
-/// A request to the leader to change the membership.
+/// Checks that a membership change request round-trips.
 pub fn membership_change(input: &[u8]) -> bool {
     let from = pb::ChangeMembershipRequest::decode(input).map_or(0, |request| request.from);
     message_round_trips(
@@ -117,7 +117,7 @@ pub fn membership_change(input: &[u8]) -> bool {
     )
 }
 
-/// A leader's request to append entries.
+/// Checks that an append request round-trips.
 pub fn append(input: &[u8]) -> bool {
     let sent = pb::AppendRequest::decode(input).unwrap_or_default();
     message_round_trips(input, peer::read_append, |request| {
@@ -125,12 +125,12 @@ pub fn append(input: &[u8]) -> bool {
     })
 }
 
-/// A follower's response to an append request.
+/// Checks that an append response round-trips.
 pub fn appended(input: &[u8]) -> bool {
     message_round_trips(input, peer::read_appended, |result| peer::appended(&result))
 }
 
-/// A candidate's request for a vote.
+/// Checks that a vote request round-trips.
 pub fn vote_request(input: &[u8]) -> bool {
     let from = pb::VoteRequest::decode(input).map_or(0, |request| request.from);
     message_round_trips(input, peer::read_vote_request, |request| {
@@ -143,7 +143,7 @@ pub fn voted(input: &[u8]) -> bool {
     message_round_trips(input, peer::read_voted, |response| peer::voted(&response))
 }
 
-/// A leader's request that another node takes over.
+/// Checks that a leadership transfer request round-trips.
 pub fn transfer(input: &[u8]) -> bool {
     let from = pb::TransferLeaderRequest::decode(input).map_or(0, |request| request.from);
     message_round_trips(input, peer::read_transfer, |request| {
@@ -151,14 +151,14 @@ pub fn transfer(input: &[u8]) -> bool {
     })
 }
 
-/// The response to a leadership transfer request.
+/// Checks that a leadership transfer response round-trips.
 pub fn transferred(input: &[u8]) -> bool {
     message_round_trips(input, peer::read_transferred, |response| {
         peer::transferred(&response)
     })
 }
 
-/// The digest of a node's state.
+/// Checks that a state digest message round-trips.
 pub fn state_digest(input: &[u8]) -> bool {
     message_round_trips(
         input,
@@ -167,7 +167,7 @@ pub fn state_digest(input: &[u8]) -> bool {
     )
 }
 
-/// The header of a snapshot.
+/// Checks that a snapshot header round-trips.
 pub fn snapshot_header(input: &[u8]) -> bool {
     message_round_trips(input, peer::read_snapshot_header, |head| {
         peer::snapshot_header(&head)

@@ -164,7 +164,8 @@ impl Leadership {
         }
     }
 
-    /// A round that began after the request with this number.
+    /// Returns a leadership confirmation round that began after request number `request`, starting
+    /// one if necessary.
     async fn round_for(&self, request: u64) -> Round {
         let mut last = self.last.lock().await;
         if let Some(round) = last.round.as_ref().filter(|_| last.serves >= request) {
@@ -392,7 +393,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_voter_that_was_demoted_for_a_moment_is_probed_as_before() {
+    fn a_demoted_voters_probe_state_is_kept_while_probes_are_in_flight() {
         let in_progress = |count| Probes {
             in_progress: count,
             ..Probes::default()

@@ -75,8 +75,8 @@ impl DirectoryIdentity {
     }
 }
 
-/// Raft's timing until this node knows the replicated settings, which replace it from the next
-/// start on (the tick: at once).
+/// Initial Raft timing. Replicated settings override the heartbeat and the tick immediately, and
+/// the election timeouts after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// The interval of a leader's heartbeats.
@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restarted_leader_has_to_be_elected() {
+    fn the_raft_config_disables_leader_restore_and_enables_pre_vote() {
         let config =
             raft_config(Lineage::default(), Timing::default(), Compaction::default()).unwrap();
         assert_eq!(config.enable_leader_restore, Some(false));

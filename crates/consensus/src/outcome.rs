@@ -30,9 +30,8 @@ pub struct Proposal {
 /// The outcome of a command: it was applied, or it was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// The revision that holds the change or the rejection. For a request that was applied before,
-    /// it is the revision of that time; for a rejection that needed no entry, that of the state by
-    /// which it was decided.
+    /// The revision at which the command was applied or rejected. A retry gets the original
+    /// revision. A rejection without a log entry gets the revision that it was checked against.
     pub revision: Revision,
     /// The answer, or the reason of the rejection: final for this request either way.
     pub verdict: Result<Answer, Rejection>,

@@ -126,12 +126,13 @@ impl Precheck {
         self.decide(stamped, retried)
     }
 
-    /// Whether this leader has rejected it, without the log.
+    /// Whether this leader has already rejected the request without writing it to the log.
     fn was_rejected(&self, stamped: &Stamped) -> bool {
         self.unlogged.lock().get(stamped).is_some()
     }
 
-    /// Decides by a state that was proved to be fresh after the command came.
+    /// Returns the command's earlier outcome or its rejection, or `None` if it must go into the
+    /// log. The caller must have obtained a read lease after the command arrived.
     fn decide(&self, stamped: &Stamped, retried: bool) -> Option<Outcome> {
         let state = self.published.state.read();
         let expected = state.precheck(stamped);

@@ -19,7 +19,7 @@ use crate::{
 
 /// What one entry changed, and its revision.
 pub(crate) struct EntryEvents {
-    /// The last revision before it that changed the view.
+    /// The last revision before this entry that changed the revocation view.
     pub(crate) previous: Revision,
     pub(crate) revision: Revision,
     pub(crate) events: Vec<Event>,

@@ -23,8 +23,8 @@ pub(crate) fn renewal_pause(tick: Duration, freshness_ms: u64, election_max_ms: 
 /// How long before a heartbeat a request is sent, so that it reaches the leader in time.
 const AHEAD: Duration = Duration::from_millis(10);
 
-/// How long after an answer that came with a heartbeat the next request is due: shortly before the last
-/// heartbeat with which an answer still comes within a [`renewal_pause`]. Zero if none does.
+/// The delay from one heartbeat to the next lease request. The request is timed just before the
+/// last heartbeat that fits within [`renewal_pause`]. Zero if none fits.
 pub(crate) fn before_heartbeat(renewal_pause: Duration, every: Duration) -> Duration {
     let room = renewal_pause.saturating_sub(2 * AHEAD).as_millis();
     let heartbeats = room.checked_div(every.as_millis()).unwrap_or(0);
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_sent_shortly_before_a_heartbeat() {
+    fn a_lease_request_is_scheduled_shortly_before_a_heartbeat() {
         assert_eq!(before_heartbeat(ms(150), ms(60)), ms(110));
         assert_eq!(before_heartbeat(ms(250), ms(200)), ms(190));
         assert_eq!(before_heartbeat(ms(50), ms(60)), ms(0), "all come too late");

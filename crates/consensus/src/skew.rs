@@ -15,8 +15,8 @@ const MAX_READING_AGE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy)]
 struct Reading {
-    /// The time on the peer's wall clock when it sent it. The time that the message took counts
-    /// as skew, which can only make clocks look further apart.
+    /// The peer's wall clock when it sent its request, in milliseconds. Network delay is not
+    /// compensated, so it counts as skew.
     theirs_ms: u64,
     at: BootTime,
 }

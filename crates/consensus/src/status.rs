@@ -56,7 +56,7 @@ pub struct Status {
     pub applied: Revision,
     /// The newest snapshot on this disk; 0: none.
     pub snapshot: Revision,
-    /// The log on this disk begins after this.
+    /// The last revision that was purged from this node's log.
     pub purged: Revision,
     /// Voters and learners by number, changes not yet committed included.
     pub members: Vec<Member>,

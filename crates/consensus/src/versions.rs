@@ -9,14 +9,14 @@ use chancery_credential::NodeNumber;
 use chancery_revocation::BootTime;
 use parking_lot::Mutex;
 
-/// A member that has reported nothing for this long, and for two of its ticks, may have been
-/// replaced by another build since.
+/// How long a member's reported version stays valid, unless two ticks are longer. After that the
+/// member may run another build.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
 
 /// The version assumed for builds that report none.
 const FIRST: u32 = 1;
 
-/// The versions that were reported to this node as the leader, and by the leader.
+/// The newest cluster version that each peer has reported supporting.
 #[derive(Default)]
 pub(crate) struct Versions {
     reported: Mutex<BTreeMap<NodeNumber, ReportedVersion>>,

@@ -105,7 +105,7 @@ impl From<Option<Verifier>> for VerifierSlot {
 pub struct Agent {
     /// A client that authenticates as the agent.
     pub client: Client,
-    /// Its name, its instance and its grants.
+    /// The cluster's latest `WhoAmI` response: the agent's name, instance and grants.
     pub who: v1::WhoAmIResponse,
     /// How often the cluster has refused to identify the agent.
     refusals: u64,

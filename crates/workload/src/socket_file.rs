@@ -65,7 +65,7 @@ impl SocketFile {
     }
 }
 
-/// The socket's own mode decides who may connect. Existing directories keep their modes.
+/// Creates the missing parent directories of `path` with mode 0755. Existing ones are unchanged.
 fn create_parents(path: &Path) -> io::Result<()> {
     let is_missing = |it: &&Path| !it.as_os_str().is_empty() && !it.exists();
     let Some(directory) = path.parent().filter(is_missing) else {

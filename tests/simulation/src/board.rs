@@ -1,4 +1,5 @@
-//! What clients know about the nodes, and what they request of the machines.
+//! State shared by simulated clients and the main loop: the run's phase, the running nodes, and
+//! requests to add or drain nodes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

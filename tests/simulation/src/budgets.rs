@@ -55,7 +55,7 @@ async fn raise_when_exhausted(mut client: Client) {
     }
 }
 
-/// Adds as many calls to the limit as the gateways get in a few seconds.
+/// Raises the budget's limit by a random 30 to 99 calls, which is a few seconds of traffic.
 async fn raise(client: &mut Client) {
     let calls = client.random.u64(30..100);
     let limit = client.oracle.lock().spending.allow(calls);
@@ -71,8 +71,8 @@ async fn raise(client: &mut Client) {
         .await;
 }
 
-/// Makes one attempt at any node. As in `LeaseBudgets`, the response is read from that node's state
-/// after the command.
+/// Submits a gateway's budget report through a random node, without retrying. Returns the lease as
+/// that node's state has it after the command.
 pub async fn lease(
     client: &mut Client,
     gateway: usize,

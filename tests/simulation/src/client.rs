@@ -28,8 +28,8 @@ pub struct Client {
     pub pace: u64,
 }
 
-/// How far log time may be ahead of a client's clock, and behind it, so that the log accepts every
-/// request, milliseconds: less than the authority allows.
+/// How far the cluster wall clock may be ahead of a request's timestamp, in milliseconds. This and
+/// `BEHIND_MS` are stricter than the authority's limits.
 const AHEAD_MS: u64 = 1_500;
 const BEHIND_MS: u64 = 50_000;
 
@@ -97,7 +97,7 @@ impl Client {
         self.send(proposal, attempts).await
     }
 
-    /// [`write`](Self::write) for any sender.
+    /// Like [`write`](Self::write), but takes a complete proposal, whose actor may be anyone.
     pub async fn send(&mut self, mut proposal: Proposal, attempts: usize) -> Option<Outcome> {
         for _ in 0..attempts {
             let Some(node) = self.some_node() else {
@@ -143,7 +143,8 @@ impl Client {
         }
     }
 
-    /// Sends a command, and reports its answer to the oracle.
+    /// Sends a command, and reports its outcome to the oracle. After a suspension or revocation it
+    /// usually also waits for enforcement.
     pub async fn order(
         &mut self,
         command: Command,

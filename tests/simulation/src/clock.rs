@@ -54,7 +54,7 @@ impl MachineClock {
         self.wall_offset_ms.store(offset_ms, Ordering::Relaxed);
     }
 
-    /// Must be called within the machine's runtime.
+    /// The boot clock in nanoseconds. Call this within the machine's runtime.
     pub fn boot_ns(&self) -> u64 {
         let started = *self.started.lock();
         let passed = started.map_or(0, |started| started.elapsed().as_nanos() as u64);

@@ -39,7 +39,7 @@ pub fn peer_signer(node: u64) -> PeerSigningKey {
     PeerSigningKey::from_pkcs8_der(&peer_key(node)).expect("a peer key")
 }
 
-/// Computed once for each node: the arithmetic costs more than a second of simulated time.
+/// A node's peer record, cached because deriving its public key is slow.
 pub fn record(node: u64) -> PeerRecord {
     static MADE: Mutex<BTreeMap<u64, PeerRecord>> = Mutex::new(BTreeMap::new());
     let mut made = MADE.lock();
@@ -95,8 +95,8 @@ pub fn agent_spec(agent: usize) -> AgentSpec {
     spec
 }
 
-/// The default values for the settings that safety depends on, or longer ones for all of them; and
-/// lifetimes short enough to end within a run.
+/// The cluster settings, with durations scaled by the plan's pace. Token and epoch lifetimes are
+/// short enough to expire within a run.
 pub fn settings(plan: &Plan) -> Settings {
     let mut settings = Settings::new(
         "example.org".parse().expect("a trust domain"),

@@ -234,7 +234,7 @@ impl Fault {
         }
     }
 
-    /// An operator sets a clock, or a wrong time server misleads a majority.
+    /// Chooses a wall clock jump, for node `one` alone or for a majority that includes it.
     fn step(random: &mut fastrand::Rng, one: u64, nodes: &[u64]) -> Self {
         let mut hit = vec![one];
         if random.bool() {

@@ -99,7 +99,8 @@ impl Process {
         }
     }
 
-    /// Calls come in bursts, so that a slice is left partly unused, returned and then needed again.
+    /// Starts new calls and retries waiting ones against the budget. Calls come in bursts, so that
+    /// slices are returned partly unused and then needed again.
     fn begin_calls(&mut self) {
         let random = &mut self.client.random;
         self.is_busy ^= random.u8(0..if self.is_busy { 3 } else { 25 }) == 0;
@@ -164,7 +165,7 @@ impl Process {
         self.next_report_at = self.now() + Duration::from_millis(pause_ms);
     }
 
-    /// Returns the unused part of the slice.
+    /// Sends a final report that gives the unused part of the budget slice back to the cluster.
     fn shut_down(&mut self) {
         self.account.recall();
         let budget = self.client.oracle.lock().spending.budget();

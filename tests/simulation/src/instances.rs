@@ -66,8 +66,8 @@ async fn enrol(client: &mut Client, secret: SecretHash) -> Option<(InstanceNumbe
     }
 }
 
-/// Runs a program three times with the key that it has kept, and then another program that has a copy
-/// of the key from before.
+/// Checks copied-key detection: three consecutive runs of an instance must not trigger it, and a
+/// fourth run with an outdated run number must.
 async fn run(client: &mut Client, instance: InstanceNumber, key: KeyThumbprint) {
     for number in 1..4 {
         match begin_run(client, instance, key, [number - 1, number]).await {

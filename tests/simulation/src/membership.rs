@@ -10,8 +10,7 @@ use crate::{board::Phase, client::Client, cluster::peer_signer};
 
 /// The greatest number of members.
 const MAX_MEMBERS: usize = 7;
-/// How often a removal that has begun is requested: until it is complete, whatever happens
-/// meanwhile, since a retiring node serves no more.
+/// A retry limit high enough that a node's addition or removal completes despite faults.
 const UNTIL_DONE: usize = 1_000;
 
 /// Creates a cluster of `voters` voters.

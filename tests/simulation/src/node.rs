@@ -226,7 +226,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// A reader that saw the revision now would miss changes that are not published yet.
+    /// Reports a violation if readers can see `revision` before its changes are published.
     fn check_not_published(&self, revision: Revision) {
         let published = self.view.get().map(|view| view.revision());
         if published.is_some_and(|published| published >= revision) {

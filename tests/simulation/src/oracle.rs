@@ -232,7 +232,7 @@ impl Oracle {
         self.trace.note(self.true_us, what);
     }
 
-    /// A node has applied an entry, and is about to publish it.
+    /// Records that a node applied an entry, and checks it against what other nodes applied.
     pub fn applied(&mut self, node: u64, revision: u64, state: &State, events: &[Event]) {
         self.note(format_args!("node {node} applies {revision}"));
         let at_us = self.true_us;
@@ -261,7 +261,8 @@ impl Oracle {
         }
     }
 
-    /// A node has loaded its state, or installed a snapshot.
+    /// Checks that a state loaded from disk or from a snapshot has the same digest as other nodes'
+    /// states at that revision.
     pub fn replaced(&mut self, node: u64, state: &State) {
         let (revision, digest) = (state.revision().0, state.digest());
         self.note(format_args!("node {node} loads {revision}"));
@@ -287,7 +288,8 @@ impl Oracle {
         self.leaders.insert(term, node);
     }
 
-    /// A node has a read lease, and has published this revision.
+    /// Checks that a node with a new read lease has applied everything committed before the lease
+    /// began.
     pub fn proved(&mut self, node: u64, proof: Freshness, revision: Revision) {
         self.counts.proofs += 1;
         let Some(as_of_us) = self.as_of(node, proof.as_of.0) else {
@@ -357,7 +359,8 @@ impl Oracle {
         }
     }
 
-    /// A node has accepted a token.
+    /// Checks that a node which accepted a token was a member, was fresh, and missed no revocation
+    /// that it had to enforce.
     pub fn accepted(&mut self, node: u64, minted: &Minted, standing: Standing, boot_ns: u64) {
         self.counts.accepted += 1;
         self.check_membership(node);
@@ -372,7 +375,8 @@ impl Oracle {
         self.check_acceptance(minted, &acceptance);
     }
 
-    /// A verifier has accepted a token; it may have asked for a max age (V) of its own.
+    /// Checks that a verifier which accepted a token was within its max age, and missed no
+    /// revocation that it had to enforce.
     pub fn verified(
         &mut self,
         (verifier, max_age_ms): (u64, Option<u64>),
@@ -396,7 +400,7 @@ impl Oracle {
         self.fresh_verifiers.insert(verifier, is_fresh);
     }
 
-    /// A signed token to verify, some time after it was minted.
+    /// Picks a random signed token from those minted recently.
     pub fn signed(&self, random: &mut fastrand::Rng) -> Option<Minted> {
         let signed = self.tokens.iter().filter(|minted| minted.token.is_some());
         random.choice(signed.collect::<Vec<_>>()).cloned()
@@ -440,7 +444,8 @@ impl Oracle {
         }
     }
 
-    /// A node has minted a token, from a state that has entries through `seen` at most.
+    /// Records a minted token, and checks the node's freshness and the suspensions of the token's
+    /// agents. `seen` is the latest revision that the node could have read.
     pub fn minted(
         &mut self,
         node: u64,
@@ -472,7 +477,8 @@ impl Oracle {
         }
     }
 
-    /// Checks a token with this `rev` that stands for an agent, or by which the agent acts.
+    /// Reports a violation if `node` minted a token for `agent` despite a suspension that it had to
+    /// enforce.
     fn check_minted(
         &mut self,
         node: u64,
@@ -504,7 +510,8 @@ impl Oracle {
         }
     }
 
-    /// A write was applied at `revision`; its request was sent at `asked_us`.
+    /// Records an acknowledged write, and checks that its revision follows all writes acknowledged
+    /// before its request was sent at `asked_us`.
     pub fn answered(&mut self, revision: u64, asked_us: u64, owner: Option<String>) {
         self.counts.writes += 1;
         let before = self

@@ -35,7 +35,8 @@ pub struct Plan {
     pub has_membership: bool,
     /// Whether the cluster version is raised at some moment.
     pub is_upgraded: bool,
-    /// Whether it is raised before the faults begin, so that a short run has time to exhaust a budget.
+    /// Whether the cluster version is raised before the faults begin, so that a short run has time
+    /// to exhaust a budget.
     pub begins_upgraded: bool,
     pub service_pause_us: u64,
     /// Whether clocks run as fast or as slow as they may.

@@ -12,7 +12,7 @@ const LASTS: Duration = Duration::from_secs(8);
 const ASKING: Duration = Duration::from_millis(1_500);
 
 impl Service {
-    /// Mints a single-use token. Only its id matters here.
+    /// Registers a new single-use token id, on about one call in four. No token is signed.
     pub fn mint_single_use(&mut self) {
         let Some(active) = self.signer.active().filter(|_| self.random.u8(0..4) == 0) else {
             return;

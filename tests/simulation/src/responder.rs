@@ -16,9 +16,8 @@ use crate::{
 
 /// How long one round of requests may take.
 const ROUND: Duration = Duration::from_secs(1);
-/// The number of registrations that are sent at once beside some suspensions, and the agents in
-/// each: about as much as can wait for the log. All of these agents exist already, so that only the
-/// remembered requests grow, which every snapshot has.
+/// The number of concurrent bulk registrations, of `FLEET` agents each, that compete with a
+/// suspension. They are all rejected as duplicates, so the registry does not grow.
 const FLOOD: usize = 12;
 const FLEET: usize = 200;
 

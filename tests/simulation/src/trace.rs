@@ -7,7 +7,7 @@ use std::{
 
 #[derive(Default)]
 pub struct Trace {
-    /// Its key is fixed, so that the hash is the same in every process.
+    /// A running hash of all events. The hasher's key is fixed, so that processes can compare it.
     sum: DefaultHasher,
     pub shown: bool,
 }

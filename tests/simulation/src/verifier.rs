@@ -18,7 +18,7 @@ use crate::{
 
 /// The number of the first verifier's machine.
 pub const VERIFIERS: u64 = 200;
-/// The same values as in the SDK's connections.
+/// The HTTP/2 ping interval. It and the timeouts below match the SDK's.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -57,7 +57,7 @@ pub(crate) fn decode_log_id(bytes: Bytes) -> Result<LogId, Undecodable> {
     read_log_id(required(stored.log_id, "stored_log_id.log_id")?)
 }
 
-/// The record that is written with the rows of the state, in the same batch.
+/// The last applied log position, written in the same batch as the state's rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AppliedRecord {
     pub(crate) last: Option<LogId>,

@@ -1,5 +1,5 @@
-//! Rows that embed the specification of a command. The specification and what the row adds are
-//! written one after the other, which protobuf reads as one message.
+//! Encodes rows that embed a specification, such as an agent's. The specification and the row's
+//! other fields are concatenated, which protobuf reads as one message.
 
 use bytes::Bytes;
 use prost::Message;

@@ -1,4 +1,4 @@
-//! Raft's requests and answers between nodes, as `chancery.peer.v1`, and back.
+//! Converts Raft's requests and responses to and from `chancery.peer.v1`.
 
 use chancery_credential::Revision;
 use chancery_wire::peer as pb;
@@ -32,8 +32,7 @@ pub(crate) fn append(
     }
 }
 
-/// The last revision that an append mentions: that of its last entry, or the leader's committed
-/// one.
+/// The higher of the index of the request's last entry and the leader's commit index.
 pub(crate) fn last_revision(request: &AppendEntriesRequest<Types>) -> Revision {
     let index = |id: &Option<crate::raft::LogId>| id.map_or(0, |id| id.index);
     let entries = u64::try_from(request.entries.len()).unwrap_or(u64::MAX);

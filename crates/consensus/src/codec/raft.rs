@@ -1,4 +1,4 @@
-//! openraft's ids, votes, memberships and entries as `chancery.log.v1`, and back.
+//! Converts openraft's ids, votes, memberships and entries to and from `chancery.log.v1`.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The records of the tables that embed no specification. Each record is destructured completely,
-//! so that a new field does not compile until it is stored.
+//! Encodes and decodes simple state records, such as owners, nodes and signing keys. Most are
+//! destructured completely, so that a new field does not compile until it is stored.
 
 use chancery_authority::{
     CLUSTER_VERSION, CalendarRecord, EpochRecord, GrantSetRecord, IssuerRecord, MetaRecord,

@@ -1,4 +1,4 @@
-//! Tests that data is decoded as it was encoded, and that data of newer builds is refused by name.
+//! Tests that encoding round-trips, and that data from newer builds fails with an upgrade hint.
 
 use bytes::Bytes;
 use chancery_authority::{Command, Table};

@@ -20,10 +20,10 @@ pub(crate) struct PendingLease {
     /// The last revision that the leader has applied.
     pub(crate) applied: Revision,
     pub(crate) now: BootTime,
-    /// Until when the node may serve on it.
+    /// When the lease expires.
     pub(crate) until: BootTime,
-    /// For how much longer verifiers may rely on answers that were given on it: the greatest
-    /// verifier max age times κ (V_max·κ).
+    /// How long after the lease's expiry verifiers may still rely on the node's answers: the
+    /// greatest verifier max age times the clock drift factor.
     pub(crate) verifiers_outlive: Duration,
 }
 
@@ -34,8 +34,8 @@ pub(super) struct Leases(VecDeque<Group>);
 /// Leases that are treated as one.
 #[derive(Clone, Copy, Debug)]
 struct Group {
-    /// The last revision that the leader had applied when it recorded the first of them. The read
-    /// index of each is no earlier, so a change up to this revision never waits for them.
+    /// The leader's applied revision when it recorded the group's first lease. No lease in the
+    /// group has an earlier read index, so changes up to this revision never wait for the group.
     applied: Revision,
     /// The expiry times of the group's first and last lease.
     first: BootTime,
@@ -110,7 +110,7 @@ impl Leases {
         self.0.extend(others.0);
     }
 
-    /// The latest expiry, past or future, of the leases that may lack the revision.
+    /// The latest expiry, past or future, among the leases granted before `revision` was applied.
     pub(super) fn expiry_without(&self, revision: Revision) -> Option<BootTime> {
         let earlier = self.0.iter().filter(|group| group.applied < revision);
         earlier.map(|group| group.until).max()

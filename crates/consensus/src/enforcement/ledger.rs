@@ -29,7 +29,7 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Report {
     pub(crate) process: Process,
-    /// The revision that its readers see.
+    /// The latest revision that the process has applied and published.
     pub(crate) applied: Revision,
     /// The revision that all of the node's subscribed verifiers have reached; `None` if unknown.
     pub(crate) verifiers: Option<Revision>,
@@ -313,8 +313,8 @@ impl LeaseLedger {
         true
     }
 
-    /// What the change at `revision` has to wait for from now on. This node has applied it, and
-    /// everything up to `applied`.
+    /// Lists the lease holders, verifiers and gateways that enforcement of `revision` must wait
+    /// for. `applied` is this node's applied revision, and is at least `revision`.
     pub(crate) fn outstanding(
         &mut self,
         revision: Revision,
@@ -456,7 +456,8 @@ enum LeaseHolder {
     FormerKey,
 }
 
-/// What one change waits for: the rows as they were when the leader had applied it.
+/// The lease holders, verifiers and gateways that the enforcement of one change waits for, copied
+/// from the ledger after the leader applied the change.
 #[derive(Clone, Debug)]
 pub(crate) struct Outstanding {
     revision: Revision,

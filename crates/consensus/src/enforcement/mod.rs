@@ -305,7 +305,7 @@ impl Enforcer {
         true
     }
 
-    /// The term of what was applied last, if it is an entry of this node's own.
+    /// The term of the last applied entry, if this node was the leader that appended it.
     fn applied_term(&self) -> Option<u64> {
         let position = self.published.position.read();
         let leader = position.last.as_ref()?.committed_leader_id();
@@ -313,8 +313,8 @@ impl Enforcer {
     }
 }
 
-/// Once the state holds the greatest number of nodes, a new node replaces one that was removed
-/// long ago. Verifiers may still rely on that one's answers, so it is waited for as node 0.
+/// Returns a placeholder (node 0) if the node table is full. A removed node may then have been
+/// evicted from the table, and enforcement must still wait for its verifiers.
 fn forgotten(on_record: usize) -> Option<(NodeNumber, bool)> {
     (on_record >= MAX_NODES).then_some((NodeNumber(0), false))
 }

@@ -27,7 +27,7 @@ pub(crate) struct Reporter {
     pub(crate) enforcement: Arc<Enforcer>,
     pub(crate) book: Arc<PeerBook>,
     pub(crate) dialer: Arc<Dialer>,
-    /// The revision through which a caller waits for this node, as leaders have said.
+    /// The highest revision for which a leader has requested immediate progress reports.
     pub(crate) wanted: watch::Sender<Revision>,
 }
 
@@ -54,8 +54,7 @@ impl AddressedReport {
 }
 
 impl Reporter {
-    /// A leader says that a caller waits until this node has applied the log through that
-    /// revision.
+    /// Records the leader's request for immediate progress reports up to revision `through`.
     pub(crate) fn want(&self, through: Revision) {
         self.wanted.send_if_modified(|wanted| {
             let is_later = through > *wanted;

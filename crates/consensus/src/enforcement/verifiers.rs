@@ -37,7 +37,7 @@ pub trait Verifiers: Send + Sync + 'static {
     /// still rely on answers of an earlier process.
     fn known(&self, level: VerifierLevel, now: BootTime) -> Option<Revision>;
 
-    /// Changes when the lowest revision that any of them has reported does, at either level.
+    /// Notifies when the lowest revision reported by all verifiers, or by the gateways, changes.
     fn changes(&self) -> watch::Receiver<()>;
 }
 

@@ -17,8 +17,8 @@ use tokio::sync::Semaphore;
 use super::ReadLeases;
 use crate::renewal_pause::{before_heartbeat, renewal_pause};
 
-/// The most leases that are in progress at once. At the default tick of 50 ms, 20 begin within the
-/// limit of one.
+/// The maximum number of concurrent lease requests. At the default tick of 50 ms, 20 requests start
+/// before the first one times out.
 const MAX_CONCURRENT_REQUESTS: usize = 32;
 
 impl ReadLeases {

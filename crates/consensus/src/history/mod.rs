@@ -41,15 +41,15 @@ pub(crate) const TABLE: u8 = u8::MAX;
 pub struct HistoryEntry {
     /// The revision of the command in the log.
     pub revision: Revision,
-    /// Log time after it, milliseconds since the Unix epoch. Never less than that of
-    /// the entry before.
+    /// The log time after the command was applied, in Unix milliseconds. It never decreases from
+    /// one entry to the next.
     pub log_time_ms: u64,
     /// How far log time was ahead of the cluster wall clock at that point, in milliseconds.
     pub ahead_ms: i64,
     /// The command that was requested.
     pub command: Command,
-    /// The names, at that time, of the node that the command identifies by its number alone:
-    /// `node:<name>`, `key:<thumbprint>`. Also `RESUME <subject>` for each suspension that the command
+    /// Searchable names for the node, finding or pending command that the command refers to by
+    /// number, such as `node:<name>`. Also `RESUME <subject>` for each suspension that the command
     /// lifts for an agent.
     pub named: Vec<String>,
     /// Its actor, the node that it came through, its reason and its request id.

@@ -8,7 +8,8 @@ use chancery_authority::{Command, Stamped, State};
 /// Precedes a subject whose suspension a command other than `RESUME` lifts for an agent.
 pub(super) const RESUMES: &str = "RESUME ";
 
-/// The further subjects of a command, as they are before the command is applied.
+/// Returns extra search terms for a command's audit log entry: the names of what it refers to by
+/// number, and the suspensions that it lifts. Call this before the command is applied.
 pub(crate) fn named(state: &State, stamped: &Stamped) -> Vec<String> {
     let approved = match stamped.command {
         Command::Approve(number) => state.pending(number),

@@ -11,8 +11,8 @@ use crate::codec::decode_history_entry;
 
 /// Entries of a partition that are read at once.
 const READ_AT_ONCE: usize = 32;
-/// The bytes that are read ahead of all partitions together, shared equally by the partitions. Of
-/// an entry that is larger than a partition's share only the key is kept.
+/// The total read-ahead budget, divided equally among the partitions. If an entry exceeds its
+/// partition's share, only its key is buffered.
 const READ_AHEAD_BYTES: usize = 8 << 20;
 /// The most entries that are examined for one page, so that a query without matches does not read
 /// the whole audit log at once.

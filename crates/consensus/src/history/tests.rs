@@ -95,8 +95,8 @@ fn all_up_to(newest: Revision) -> Vec<Revision> {
     (1..=newest.0).rev().map(Revision).collect()
 }
 
-/// Each read of the disk finds entries that the read before did not find, but only in the
-/// partitions that were not read before.
+/// Appends entries between the disk reads of a query, so that partitions which are read later have
+/// newer entries than those read earlier.
 #[test]
 fn no_entry_is_left_out_or_shown_twice_while_others_are_applied() {
     let history = TestHistory::within(bounded(u64::MAX));

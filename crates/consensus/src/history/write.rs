@@ -27,7 +27,7 @@ const EXTRA_BYTES_REMOVED: u64 = 256 << 10;
 /// How many of the oldest entries are read at once.
 const READ_AT_ONCE: usize = 16;
 
-/// The partitions that hold entries: at most seven for each node that is left in the audit log.
+/// The state of each non-empty partition. There are at most seven partitions per node.
 type PartitionStates = BTreeMap<Partition, PartitionState>;
 
 /// What is known of a partition without reading the disk.

@@ -323,7 +323,7 @@ impl Members {
         Ok(())
     }
 
-    /// The record of a node that may be a member.
+    /// Returns a node's record, or an error if the node is unknown, being removed or revoked.
     fn admitted(&self, number: NodeNumber) -> Result<Arc<NodeRecord>, ChangeError> {
         let node = self.known(number)?;
         if node.stands() {

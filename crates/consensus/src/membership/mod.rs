@@ -73,7 +73,7 @@ pub enum ChangeError {
     /// No leader accepted the change in time.
     #[error("no leader accepted the membership change in time: try again")]
     NotLeader(Option<NodeNumber>),
-    /// Nothing changed: why, and what to do.
+    /// The change was refused. The text gives the reason and the remedy.
     #[error("{0}")]
     Refused(String),
     /// Nothing changed. The change may become possible without further action: the text says what

@@ -33,7 +33,7 @@ pub enum MembershipChange {
 /// How a node leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Departure {
-    /// It runs, and is removed after it has stopped serving.
+    /// The node is running, and is removed after its last read lease has expired.
     Graceful,
     /// It will not come back, and is removed at once.
     Lost,
@@ -81,7 +81,7 @@ pub(crate) enum Plan {
     Demote(NodeNumber),
     /// Remove it from the members, and from the voters if it is one.
     Remove(NodeNumber),
-    /// Let this voter lead, and send it the request: a leader does not take away its own vote.
+    /// Transfer the leadership to this voter. A leader must do so before it is demoted or removed.
     HandOver(NodeNumber),
 }
 
@@ -383,8 +383,8 @@ impl MembershipState {
         Ok(Plan::HandOver(node))
     }
 
-    /// Lets the voter lead that is the least behind; if there are several, the one with the
-    /// lowest number.
+    /// Plans a leadership transfer to the eligible voter with the least lag. The lowest node number
+    /// wins a tie.
     fn hand_over(&self) -> Result<Plan, Refusal> {
         let fit = |node: &&NodeNumber| {
             **node != self.leader
@@ -401,8 +401,8 @@ impl MembershipState {
         self.retiring.contains(&node) || self.barred.contains(&node)
     }
 
-    /// One node leaves at a time. If several removals were requested, the lowest number goes first:
-    /// none of these nodes serves any more, so none may have to wait forever.
+    /// Refuses if another node's removal must finish first. Among several retiring nodes the lowest
+    /// number may proceed, so that they do not block each other forever.
     fn no_other_leaves(&self, node: NodeNumber) -> Result<(), Refusal> {
         let goes_first = |leaving: &&NodeNumber| **leaving != node;
         let other = self.retiring.iter().find(goes_first);

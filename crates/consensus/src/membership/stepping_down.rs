@@ -18,11 +18,12 @@ use crate::{
 
 /// How often a leader checks itself.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// How many checks in a row have to find its clock off: the clock may be about to be corrected.
+/// A leader steps down after this many consecutive checks find its clock skewed. The delay allows
+/// for a quick correction.
 const CLOCK_CHECKS: u32 = 4;
-/// How many checks in a row have to find entries waiting and none applied: 4.5 s, in which this
-/// process ran. A leader whose disk takes 3.5 s for each sync still leads: if all disks are so
-/// slow, another leader would not help.
+/// A leader counts as stalled after this many consecutive checks (4.5 s) find pending entries and
+/// none applied. Syncs of 3.5 s are tolerated: if all disks are that slow, another leader would not
+/// help.
 const STALL_CHECKS: u32 = 18;
 /// The shortest time for which a stalled leader sends no heartbeats, so that another can be
 /// elected.
@@ -179,7 +180,8 @@ impl Members {
         }
     }
 
-    /// Logs once that this machine's wall clock was set, unless that corrected it.
+    /// Exports the size of a wall clock jump as a metric, and warns once about the jump. Jumps that
+    /// correct the clock are ignored.
     fn log_clock_step(&self, logged: &mut Option<i64>) {
         if self.clocks.step_ms().is_some() {
             let calendar_ms = self.published.state.read().calendar_ms();
@@ -243,7 +245,8 @@ impl Members {
         }
     }
 
-    /// The voter that is the least behind, of those that answer and whose clocks are right.
+    /// Picks the next leader: the other voter with the least lag that responds and has a correct
+    /// clock.
     fn successor(&self, metrics: &Metrics) -> Option<NodeNumber> {
         let fit = |node: &NodeNumber| {
             *node != self.own

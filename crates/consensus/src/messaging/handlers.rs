@@ -45,7 +45,7 @@ impl PeerHandlers {
     }
 }
 
-/// The two ends of a message, and the receiver's state.
+/// A message's sender and receiver, and access to the receiver's state.
 #[derive(Clone, Copy)]
 pub struct PeerContext<'a> {
     /// The authenticated sender.

@@ -29,12 +29,12 @@ use crate::peers::{
 
 /// How long a handshake may take; a peer needs one round trip and one signature.
 pub(crate) const HANDSHAKE_LIMIT: Duration = Duration::from_secs(3);
-/// Handshakes in progress, in total and of one address. Unfinished ones delay no other peer. A peer
-/// opens a connection for each [`Lane`](super::dialer::Lane), and peers may share an address.
+/// The maximum number of concurrent TLS handshakes. The limit per address, below, allows for one
+/// connection per [`Lane`](super::dialer::Lane), and for peers that share an address.
 pub(crate) const HANDSHAKES: usize = 256;
 const HANDSHAKES_OF_ADDRESS: usize = 64;
-/// Established connections, in total and of one key. A peer opens one for each lane, and
-/// connections that it lost without closing them still count here.
+/// The maximum number of established connections. The limit per key, below, allows for one
+/// connection per lane, and for dead connections that were not closed.
 const CONNECTIONS: usize = 1_024;
 const CONNECTIONS_OF_KEY: usize = 12;
 /// How often the keys of open connections are checked.

@@ -23,10 +23,8 @@ use crate::{
 pub struct Admission {
     /// Number and record of each peer that the operator named.
     pub peers: Vec<(NodeNumber, PeerRecord)>,
-    /// The revision at which the file was made. When this node's own membership is older at its
-    /// start, the file's peers are accepted in addition to the members. The node then replays its
-    /// log from the beginning, or was down for long, and the memberships in that log may lack the
-    /// current leader.
+    /// The revision at which the join bundle was created. If this node starts with an older
+    /// membership, which may lack the current leader, it also accepts the bundle's peers.
     pub as_of: Revision,
 }
 
@@ -43,8 +41,7 @@ struct ReportedPeer {
 
 /// The most peers that one member can report: a cluster has no more nodes.
 const MAX_REPORTED_BY_ONE: usize = MAX_NODES;
-/// The most peers that can be reported by all peers together that are not members themselves, as
-/// far as this node knows.
+/// The combined limit on peers reported by nodes that are not in this node's own membership.
 const MAX_REPORTED_BY_NON_MEMBERS: usize = 4 * MAX_NODES;
 
 /// The pinned keys: those of the effective membership, even if it is uncommitted, and those of
@@ -111,7 +108,7 @@ impl PeerBook {
         let _ = self.metrics.set(metrics);
     }
 
-    /// The number that the key `spki` proves, if it is a peer's.
+    /// The node number of the peer with public key `spki`; `None` if the key is not accepted.
     pub(crate) fn number_of(&self, spki: &[u8]) -> Option<NodeNumber> {
         if spki.is_empty() {
             return None;

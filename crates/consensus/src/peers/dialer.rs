@@ -21,8 +21,8 @@ use crate::peer_record::PeerRecord;
 
 /// The time limit for TCP and TLS together. A peer that takes longer counts as unreachable.
 const CONNECT_LIMIT: Duration = Duration::from_millis(750);
-/// A connection whose peer is silent is closed after the sum of both. After a partition has healed,
-/// a new connection is then opened without waiting for TCP's growing timeouts.
+/// The interval between HTTP/2 pings. A connection closes if a ping gets no reply within
+/// `KEEPALIVE_LIMIT`, so that reconnecting after a partition does not wait for TCP's backoff.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_LIMIT: Duration = Duration::from_secs(2);
 /// A server name, which rustls requires. It is neither sent (as SNI) nor compared.

@@ -31,7 +31,8 @@ pub(crate) struct Introduction {
 }
 
 impl Introduction {
-    /// Runs until dropped.
+    /// Asks peers for the membership after each second without a new read lease, and discards their
+    /// reports once a lease arrives.
     pub(crate) async fn run(mut self) {
         loop {
             match tokio::time::timeout(ASK_AFTER, self.proved.changed()).await {
@@ -42,8 +43,8 @@ impl Introduction {
         }
     }
 
-    /// Asks members first, and many peers at once: a peer that was only invented never answers, and
-    /// must not delay the others.
+    /// Asks all known peers for the membership, concurrently and members first, so that falsely
+    /// reported peers cannot delay the real ones.
     async fn ask_all(&self) {
         let others = self.book.all().into_iter();
         let others = others.filter(|(number, _)| *number != self.own);

@@ -20,13 +20,13 @@ use crate::{
 /// The maximum batch size: as many commands as the [budget](crate::precedence::Budget) allows in
 /// flight.
 const MAX_BATCH: usize = 256;
-/// The longest that a command waits for the round before its own.
+/// The longest that a batch of commands waits for the previous batch to commit.
 const LONGEST_WAIT: Duration = Duration::from_millis(5);
 
 /// Appends the leader's commands to the Raft log.
 pub(crate) struct Appender {
     raft: Raft,
-    /// Bounded by the budget.
+    /// Non-urgent commands that wait to be batched. The in-flight budget bounds their number.
     queue: mpsc::UnboundedSender<(EncodedCommand, Waiter)>,
 }
 
@@ -68,7 +68,8 @@ impl Appender {
     }
 }
 
-/// Leaves the waiters without an answer when Raft stops.
+/// Writes a batch of commands to Raft, and sends each outcome to its waiter. If Raft stops, the
+/// remaining waiters are dropped.
 async fn write(raft: Raft, group: Vec<(EncodedCommand, Waiter)>) {
     let (commands, waiters): (Vec<_>, Vec<_>) = group.into_iter().unzip();
     let Ok(mut results) = raft.client_write_many(commands).await else {

@@ -16,7 +16,7 @@ use crate::{
 
 /// The cluster version from which on every leader knows `ProposeGroup`.
 pub(super) const GROUPS_SINCE: u32 = 11;
-/// The longest that a command waits for the call before its own.
+/// The longest that a batch of commands waits for the previous batch's RPC to finish.
 const LONGEST_WAIT: Duration = Duration::from_millis(1);
 /// How long the end of a call is waited for after its last answer.
 const TRAILERS_LIMIT: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ impl Forwarder {
         (Self(queue), task)
     }
 
-    /// The leader's answer to a command. The caller limits the time.
+    /// Queues a command for the next batch, and waits for the leader's response with no timeout.
     pub(super) async fn forward(
         &self,
         leader: NodeNumber,
@@ -61,7 +61,8 @@ impl Forwarder {
     }
 }
 
-/// Makes one call to each leader: another may have been elected while the group came together.
+/// Forwards a batch with one RPC per addressed leader, since the leader may have changed while the
+/// batch was collected.
 async fn send(group: Vec<Waiting>) {
     let mut calls = BTreeMap::new();
     for waiting in group.into_iter().filter(|it| !it.answer.is_closed()) {

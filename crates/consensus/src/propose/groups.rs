@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedReceiver;
 
-/// Runs `work` on a task of its own for each group of at most `most` items, until all senders are
-/// gone. An item that arrives alone begins at once. A group begins when the one before it has
-/// ended, but no later than `longest_wait` after that one began: between distant nodes, many are in
-/// progress.
+/// Spawns `work` for each batch of at most `most` items, until all senders are dropped. A partial
+/// batch waits for the previous batch to finish, for at most `longest_wait`. A full batch does not
+/// wait.
 pub(super) async fn in_groups<T, F: Future<Output = ()> + Send + 'static>(
     mut items: UnboundedReceiver<T>,
     most: usize,

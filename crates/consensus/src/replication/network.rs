@@ -50,7 +50,8 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 /// The timeout of a vote or a transfer, for which the peer may have to finish several slow syncs.
 /// A request uses three quarters of it (`RPCOption::soft_ttl`).
 const ELECTION_LIMIT: Duration = Duration::from_secs(8);
-/// How often a successor is asked to take over. It waits an election timeout for its disk each time.
+/// The maximum number of leadership transfer requests. At each, the successor waits up to an
+/// election timeout for its log to be flushed.
 const TRANSFER_ATTEMPTS: usize = 8;
 /// The first and the longest pause after a peer could not be reached.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -149,10 +150,8 @@ impl Network {
             .map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
     }
 
-    /// Whether a request can be sent. openraft streams entries to a peer for as long as answers
-    /// come. If the next ones are purged meanwhile, because the peer is slow, it sends requests
-    /// without entries forever, and the peer never gets the snapshot that it needs. `is_lost` is
-    /// set then.
+    /// Returns a predicate that fails, and sets `is_lost`, once the entries that the peer needs
+    /// next are purged. Otherwise openraft would send empty appends forever instead of a snapshot.
     fn sendable(
         &self,
         is_lost: Arc<AtomicBool>,
@@ -244,7 +243,7 @@ impl Network {
         Ok(answer)
     }
 
-    /// Sends one append, on the stream of the one before.
+    /// Sends one append and awaits its response, reusing the previous append's stream if possible.
     async fn append_in_turn(
         &mut self,
         request: AppendEntriesRequest<Types>,
@@ -355,8 +354,8 @@ impl RaftNetworkV2<Types> for Network {
         codec::read_voted(response).map_err(undecodable)
     }
 
-    /// Unlike openraft's default, which grants the vote: a peer that cannot be reached has granted
-    /// nothing.
+    /// Requests a pre-vote from the peer, unless the election backoff is active. An unreachable
+    /// peer is an error, whereas openraft's default implementation grants the vote.
     async fn pre_vote(
         &mut self,
         request: VoteRequest<Types>,

@@ -16,7 +16,7 @@ use crate::{
     raft::{Raft, Types},
 };
 
-/// How long openraft has to answer by itself, which is cheaper.
+/// How long to wait for openraft's own heartbeat response before trying to respond without it.
 const GRACE: Duration = Duration::from_millis(20);
 
 type Request = AppendEntriesRequest<Types>;

@@ -22,8 +22,8 @@ use crate::{
     transfers::{Transfer, Transfers},
 };
 
-/// How long the next part may take. One snapshot is received at a time, and other peers may have
-/// one to send, too.
+/// The timeout for each snapshot chunk. Only one snapshot is received at a time, so a stalled
+/// sender would block others.
 const PART_LIMIT: Duration = Duration::from_secs(20);
 
 /// Reads a whole snapshot from a peer that was already identified. `may_send` decides whether the

@@ -39,12 +39,11 @@ pub(crate) use snapshot::{Received, SnapshotSource, applied_of, next_chunk};
 
 /// The most entries of one batch: enough to share the write, few enough to be published soon.
 const MAX_BATCH: usize = 256;
-/// The bytes of entries after which a batch is closed. So a suspension does not wait until hundreds
-/// of fleets before it are registered.
+/// The size at which a batch of entries is applied, so that a suspension is not delayed by many
+/// large registrations in the same batch.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// Cheap to clone: Raft's worker, its snapshot builders and the receiver of
-/// snapshots share one state.
+/// Chancery's implementation of openraft's state machine. Clones are cheap and share one state.
 #[derive(Clone)]
 pub(crate) struct StateMachine {
     published: Arc<Published>,

@@ -43,7 +43,7 @@ fn node_spec(name: &str) -> NodeSpec {
     }
 }
 
-/// A state, and the next entry of its log.
+/// A state and its audit log, for measuring how many bytes each command writes.
 struct World {
     state: State,
     requests: u64,
@@ -135,8 +135,8 @@ impl World {
         history_bytes + changed.iter().map(of_row).sum::<usize>()
     }
 
-    /// Fills the audit log with the smallest entries, all of which are beyond its bounds
-    /// afterwards.
+    /// Fills the audit log with small entries, then sets its limits to zero so that all are due for
+    /// removal.
     fn expire_the_history(&mut self) {
         let actors = [
             Actor::Operator("r".parse().unwrap()),

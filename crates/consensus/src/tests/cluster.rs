@@ -167,7 +167,7 @@ impl Cluster {
         cluster
     }
 
-    /// Three voters.
+    /// Starts a cluster of three voters.
     pub(super) async fn of_three() -> Self {
         Self::of_three_with(Compaction::default()).await
     }

@@ -250,9 +250,9 @@ async fn is_not_served(message: &str, change: impl Fn(&StateStore) -> RowWrite) 
     cluster.end().await;
 }
 
-/// Like a disk that dropped one of many writes. The remaining rows do not reveal it.
+/// Simulates a lost disk write by deleting a row. Only the state digest reveals the loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_state_that_lost_a_row_is_not_served() {
+async fn a_node_whose_stored_state_lost_a_row_does_not_start() {
     is_not_served("rows are missing", |store| {
         let owners = chancery_authority::Table::Owner as u8;
         let lost = store.scan(owners).next().unwrap().unwrap();
@@ -266,7 +266,7 @@ async fn a_state_that_lost_a_row_is_not_served() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_state_with_a_table_of_a_newer_build_is_not_served() {
+async fn a_node_whose_stored_state_has_an_unknown_table_does_not_start() {
     is_not_served("upgrade this node", |_| RowWrite {
         table: 200,
         key: b"a kind of revocation".as_slice().into(),

@@ -55,7 +55,7 @@ async fn settled(cluster: &Cluster) {
     enforced(cluster, 1, revision).await;
 }
 
-/// Makes nodes request no more read leases during the test, and lets no lease expire.
+/// Sets the lease renewal interval to ten minutes, so that no lease is renewed during the test.
 async fn stop_lease_renewals(cluster: &Cluster) {
     let outcome = cluster.command(1, tick(600_000)).await.unwrap();
     outcome.verdict.unwrap();

@@ -173,7 +173,7 @@ async fn a_node_with_a_new_lease_sees_all_acknowledged_writes() {
     cluster.end().await;
 }
 
-/// Settings with this tick. The longest tick of the tests lasts longer than any test.
+/// A command that sets the lease renewal interval to `tick_ms`, and makes leases outlast any test.
 pub(super) fn tick(tick_ms: u64) -> Command {
     const LONG_MS: u64 = 600_000;
     Command::SetSettings(SettingsChange {

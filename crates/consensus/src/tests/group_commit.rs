@@ -83,7 +83,7 @@ async fn each_command_of_a_forwarded_group_gets_its_own_outcome() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_whose_answers_are_lost_is_not_reported_as_not_appended() {
+async fn forwarded_commands_whose_responses_are_lost_have_an_unknown_outcome() {
     let cluster = forwarding_in_groups().await;
     cluster.board.hold(2, 1, Direction::Backward);
     let (names, within) = (["one", "two", "three"], Duration::from_secs(2));

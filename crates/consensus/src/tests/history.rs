@@ -59,7 +59,7 @@ async fn append(cluster: &Cluster, via: u64, proposal: Proposal) {
     }
 }
 
-/// A command that is rejected when it is applied.
+/// Appends a command that is expected to be rejected, so that the audit log records the rejection.
 async fn refuse(cluster: &Cluster, via: u64, command: Command) {
     append(cluster, via, cluster.proposal(command)).await;
 }
@@ -344,7 +344,7 @@ async fn different_audit_log_retention_does_not_change_the_state_digest() {
     cluster.end().await;
 }
 
-/// A number says little to an operator once the node is removed.
+/// The audit log records a removed node's name and key, since its number means little afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removal_names_the_node_and_its_key() {
     let mut cluster = Cluster::bootstrapped().await;

@@ -55,7 +55,7 @@ impl TestHistory {
         Revision(self.applied.get())
     }
 
-    /// The revision of the next entry.
+    /// Allocates and returns the revision of the next entry.
     pub(crate) fn next(&self) -> Revision {
         self.applied.set(self.applied.get() + 1);
         self.applied()

@@ -10,7 +10,7 @@ use crate::ProposeError;
 /// garbage-collection horizon or an expiry that comes too early, or by retiring the key that
 /// another node signs with.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_does_not_lead_sends_no_maintenance_commands() {
+async fn the_leader_refuses_maintenance_commands_from_a_follower() {
     let cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let other = [1, 2, 3].into_iter().find(|number| *number != leader);

@@ -168,8 +168,8 @@ async fn the_next_leader_completes_an_interrupted_membership_change() {
     cluster.end().await;
 }
 
-/// Node 2 needs node 1's answer to return with its new key, and that answer needs the vote of node
-/// 2.
+/// Node 2 cannot reconnect with its new key until the change commits, and with two voters the
+/// commit needs node 2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_two_voters_replacing_a_key_requires_demoting_the_node_first() {
     let mut cluster = Cluster::bootstrapped().await;

@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{log_store::FirstHeld, raft::Vote, replication::network::Networks};
 
-/// A heartbeat has the time of one round trip. If its stream had to be opened first, no heartbeat would ever
-/// reach a peer that is far away.
+/// A heartbeat's timeout allows one round trip, so the first append must be sent without waiting
+/// for its stream to open.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_append_of_a_stream_needs_no_answer_to_reach_the_peer() {
     let cluster = Cluster::of_three().await;

@@ -7,7 +7,7 @@ use super::cluster::{Cluster, TIMEOUT, eventually, owner};
 use crate::{Clocks, SystemClocks};
 
 impl Cluster {
-    /// Loses all large packets of the leader from here on, with one of them in flight.
+    /// Makes the leader's links drop large packets, then proposes a large entry that cannot commit.
     async fn lose_large_entries_of(&self, leader: u64) {
         for number in self.nodes.keys().filter(|number| **number != leader) {
             self.board.narrow(leader, *number);

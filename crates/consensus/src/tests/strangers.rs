@@ -209,7 +209,7 @@ async fn a_peer_that_claims_another_number_is_refused_at_every_call() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_does_not_talk_to_an_impostor() {
+async fn connecting_to_a_peer_fails_if_its_key_is_not_the_pinned_key() {
     let cluster = Cluster::bootstrapped().await;
     let identity = PeerIdentity::from_pkcs8(&cluster.machines[&1].key).unwrap();
     let dialer = Dialer::new(identity, cluster.board.listen(99, None).await);
@@ -227,7 +227,7 @@ async fn a_node_does_not_talk_to_an_impostor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_acts_in_its_own_name_and_through_itself_only() {
+async fn a_peer_cannot_forward_commands_as_another_node_or_as_the_bootstrap_actor() {
     let mut cluster = Cluster::bootstrapped().await;
     cluster.join(2).await;
     let mut client = connect(&cluster, &cluster.machines[&2].key, 1).await;
@@ -351,7 +351,7 @@ async fn every_claim_to_lead(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_not_elected_is_not_followed() {
+async fn leadership_claims_from_a_learner_or_in_another_nodes_name_are_refused() {
     let mut cluster = Cluster::bootstrapped().await;
     cluster.join(2).await;
     let term = cluster.nodes[&1].status().term;

@@ -29,7 +29,7 @@ async fn fresh(cluster: &Cluster, number: u64) {
     .await;
 }
 
-/// Such a leader would check lifetimes against the wrong time, and no change could be written.
+/// A leader with a skewed clock would check token lifetimes against the wrong time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_clock_is_off_serves_no_more_and_lets_another_lead() {
     let cluster = Cluster::of_three().await;

@@ -60,7 +60,7 @@ impl Writer {
         Ok(Self { store, frontier })
     }
 
-    /// Reads the edge of the tree again, after another state was installed with the tree that belongs to it.
+    /// Reloads the Merkle tree's frontier after a snapshot was installed.
     pub(crate) fn reload(&self) -> io::Result<()> {
         *self.frontier.lock() = TransparencyLog::over(self.store.clone()).frontier()?;
         Ok(())

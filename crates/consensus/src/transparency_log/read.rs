@@ -95,7 +95,7 @@ impl TransparencyLog {
     }
 }
 
-/// The last eight bytes of a key.
+/// Decodes the leaf index from the last eight bytes of a row key.
 fn index(key: &[u8]) -> u64 {
     key.last_chunk()
         .map_or(0, |index| u64::from_be_bytes(*index))

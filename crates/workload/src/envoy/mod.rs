@@ -11,7 +11,7 @@ use axum::Router;
 
 use crate::{identities::Identities, spiffe::Credentials};
 
-/// Both services of Envoy.
+/// The routes for Envoy's secret discovery (SDS) and external authorization services.
 pub(crate) fn routes(identities: &Identities, credentials: &Credentials) -> Router {
     Router::new()
         .merge(secrets::routes(credentials))

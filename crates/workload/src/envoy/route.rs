@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misconfigured_route_never_weakens_the_requirement() {
+    fn invalid_context_extensions_are_rejected_with_an_explanation() {
         for (extensions, unprocessable) in [
             (vec![("scopes", "a")], "`scopes`"),
             (vec![("scope", "a,\"b")], "`scope`"),

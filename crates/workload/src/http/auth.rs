@@ -81,8 +81,8 @@ fn expected(parameters: &Parameters<'_>) -> Result<Expectations, Problem> {
     })
 }
 
-/// The token of the request that nginx has to pass on. With another scheme than `Bearer`, there is none.
-/// A header that cannot be read counts as an empty token, which is refused as unreadable.
+/// Extracts the bearer token from `Authorization`; `None` if there is no `Bearer` header. An
+/// unreadable or repeated header yields an empty token, which is refused as malformed.
 fn token(headers: &HeaderMap) -> Option<&str> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
     // Treat duplicate `Authorization` headers as an unreadable token.

@@ -41,7 +41,7 @@ impl<'a> ClaimsBody<'a> {
     }
 }
 
-/// As in the token's `authorization_details` (RFC 9396).
+/// Formats a tool call restriction as an entry of `authorization_details` (RFC 9396).
 fn tool_calls(allowed: &ToolCalls) -> Value {
     let mut object = Map::new();
     object.insert("type".to_owned(), json!("tool_call"));

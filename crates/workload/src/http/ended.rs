@@ -1,4 +1,4 @@
-//! `/ended`: whether running work has to stop, for a process that cannot wait for a notification.
+//! `/ended`: lets a service poll whether a token was revoked, so that it can stop running work.
 
 use axum::{
     extract::{Request, State},

@@ -21,7 +21,7 @@ pub fn local_parameters(input: &[u8]) -> bool {
     true
 }
 
-/// The body of `/verify`.
+/// Fuzzes the parser of `/verify` request bodies.
 pub fn local_question(input: &[u8]) -> bool {
     let Ok(question) = VerifyParameters::parse(input) else {
         return false;
@@ -33,12 +33,12 @@ pub fn local_question(input: &[u8]) -> bool {
     true
 }
 
-/// The body of `/calls`.
+/// Fuzzes the parser of `/calls` request bodies.
 pub fn local_calls(input: &[u8]) -> bool {
     CallReport::parse(input).is_ok()
 }
 
-/// A line on a `/lease` connection.
+/// Fuzzes the parser of the lines on a `/lease` connection.
 pub fn local_lease(input: &[u8]) -> bool {
     match Message::parse(input) {
         Some(Message::Verify(_, body)) => assert!(input.ends_with(body.as_bytes())),

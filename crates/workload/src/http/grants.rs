@@ -29,7 +29,7 @@ pub(super) enum NotGranted {
     Audience,
     /// No grant for the audience includes this scope.
     Scope(Scope),
-    /// The grant has only patterns, such as these, and the program named no scope.
+    /// The request names no scope, and the grant has only wildcard scopes, which the string lists.
     Patterns(String),
     /// The tokens of the grant have to be bound to a certificate.
     Bearer,
@@ -66,7 +66,8 @@ impl Grants {
         audience.near_miss_hint(self.0.iter().map(|grant| grant.audience.clone()))
     }
 
-    /// The audience of the grants that are valid now, if they name exactly one.
+    /// The single audience of the currently valid grants, ignoring DNS and proxy-only grants;
+    /// `None` unless there is exactly one.
     pub(super) fn only_audience(&self, now_s: u64) -> Option<Audience> {
         let is_for_tokens = |grant: &Grant| {
             let is_for_proxy = grant.audience.connection_name().is_some() && !grant.bearer;

@@ -19,7 +19,7 @@ struct IdentityBody<'a> {
     agent: Option<&'a str>,
     trust_domain: Option<&'a str>,
     issuer: Option<String>,
-    /// Whether it checks tokens.
+    /// Whether the workload agent has a service identity, and so can verify tokens.
     verifies: bool,
 }
 

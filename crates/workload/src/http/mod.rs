@@ -66,7 +66,7 @@ pub(crate) fn routes(identities: &Identities) -> Router {
 /// A router that refuses every request, for a process that may not use the socket.
 pub(crate) fn refusing(refused: &Refused) -> Router {
     let denied = Problem::denied(refused.to_string());
-    // Use 500 on verification routes. Services and proxies would pass a 403 on to their callers,
+    // Use 500 on `/verify` and `/auth`. Services and proxies would pass a 403 on to their callers,
     // who are not at fault.
     let misplaced = Problem::new(
         StatusCode::INTERNAL_SERVER_ERROR,
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn socket_access_denial_is_a_server_error_on_verification_routes() {
+    async fn a_disallowed_user_gets_500_from_verify_and_auth_and_403_from_token() {
         let router = refusing(&Refused::User(1001));
         for (path, status) in [("/token", 403), ("/verify", 500), ("/auth?resource=a", 500)] {
             let request = Request::post(path).body(Body::empty()).unwrap();

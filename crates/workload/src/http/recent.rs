@@ -20,7 +20,8 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A token's lifetime counts from the start of the second in which it was minted.
 const ROUNDING: Duration = Duration::from_secs(1);
 
-/// Locked while the cluster is asked, so that concurrent requests share one answer.
+/// The cached result of one token request. It is locked during a fetch, so that concurrent requests
+/// share the result.
 #[derive(Default)]
 pub(super) struct RecentAnswer(Mutex<Option<Answer>>);
 
@@ -33,7 +34,8 @@ struct Answer {
 }
 
 impl RecentAnswer {
-    /// Returns the cached answer, or awaits `issue` for a new one. `refused` is never returned.
+    /// Returns the cached result, or awaits `issue` for a new one. A cached token that equals
+    /// `refused` is discarded first.
     pub(super) async fn get(
         &self,
         refused: Option<&str>,

@@ -9,7 +9,8 @@ use sha2::{Digest as _, Sha256};
 use super::{answer::Problem, parameters::Parameters};
 
 const TOKEN_EXCHANGE: &str = "urn:ietf:params:oauth:grant-type:token-exchange";
-/// These are errors when empty: treating them as omitted would return a wider token.
+/// Parameters that narrow a token. An empty value is an error, because ignoring it would return a
+/// wider token.
 const RESTRICTING: [&str; 6] = [
     "subject_token",
     "tool",

@@ -21,8 +21,7 @@ use crate::identities::{Agent, who_am_i};
 
 /// The capacity of each cache. The entries that are used least are dropped.
 const CACHE_ENTRIES: usize = 1_024;
-/// The longest time that a program waits for a token. After a refusal the next one comes a little later, so
-/// that many agents do not all mint at once.
+/// The timeout of a token request. It allows for the backoff that follows a refused token.
 const LONGEST_WAIT: Duration = Duration::from_secs(15);
 /// Grants that were read within this time are not read again.
 const GRANTS_TTL: Duration = Duration::from_secs(1);
@@ -257,7 +256,8 @@ async fn current(source: &TokenSource, refused: Option<&str>) -> Result<Arc<Mint
     source.token().await
 }
 
-/// Covers every field of the request, so that no other request gets its token.
+/// Hashes the subject token and every field of the request, so that different requests never share
+/// a cached token.
 fn cache_key(subject_token: Option<&str>, request: &v1::MintRequest) -> CacheKey {
     let mut hash = Sha256::new();
     hash.update(request.encode_length_delimited_to_vec());

@@ -66,7 +66,7 @@ fn record_of(headers: &HeaderMap) -> Result<RecordCall, Problem> {
     }
 }
 
-/// Just after the start, this waits a moment for a node, so that a restart fails no call.
+/// Returns the verifier. At startup it waits up to a second for the verifier to reach a node.
 pub(super) async fn verifier(identities: &Identities) -> Result<&Verifier, Problem> {
     let checking = &identities.verifier;
     checking.started(RETRY_AFTER).await;
@@ -128,7 +128,7 @@ fn unreadable() -> Problem {
     Problem::bad_request("invalid_request", description).about_token(Some(challenge))
 }
 
-/// The characters of `b64token` (RFC 6750 §2.1).
+/// Whether `text` is non-empty and has only `b64token` characters (RFC 6750 §2.1).
 fn is_token(text: &str) -> bool {
     let is_one = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte);
     !text.is_empty() && text.bytes().all(is_one)

@@ -61,8 +61,8 @@ impl<S> AnyHost<S> {
         }
     }
 
-    /// Processes the received bytes as far as they are complete, and makes them available for
-    /// reading.
+    /// Moves received bytes to the `ready` buffer, replacing `:authority` in HTTP/2 `HEADERS`
+    /// frames. An incomplete `HEADERS` frame stays buffered, and other bytes pass unchanged.
     fn advance(&mut self) {
         loop {
             let pass = match self.protocol {
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_authority_is_replaced_by_one_of_the_same_length() {
+    fn hpack_string_lengths_round_trip_across_the_one_byte_boundary() {
         for length in [0x7e, 0x7f, 0x80, 300] {
             let mut written = Vec::new();
             write_length(length, &mut written);

@@ -49,7 +49,7 @@ impl Authorities {
         Ok(pem::encode(&pem::Pem::new("CERTIFICATE", self.root()?)))
     }
 
-    /// The certificate of the node's CA that signed this one, both DER.
+    /// Finds the issuing CA that signed `certificate`. Both certificates are DER.
     pub(crate) fn issuer_of(&self, certificate: &[u8]) -> Option<&[u8]> {
         let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
         let has_signed = |ca: &&Vec<u8>| {

@@ -33,7 +33,8 @@ pub(crate) trait Source: PartialEq + Send + Sync + Sized + 'static {
     ) -> impl Future<Output = Result<(Self, Duration), Error>> + Send;
     /// Whether a value fetched for the agent `before` must be fetched again for the agent `now`.
     fn is_outdated(before: &Agent, now: &Agent) -> bool;
-    /// Whether the value of `before` must not be served any more, even if no other can be fetched.
+    /// Whether the agent's change from `before` to `now` revokes the cached value, which is then
+    /// withdrawn even if no replacement can be fetched.
     fn is_revoked(_before: &Agent, _now: &Agent) -> bool {
         false
     }

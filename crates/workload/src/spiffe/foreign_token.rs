@@ -14,7 +14,7 @@ use super::federated::Federated;
 
 /// The longest token that is read, bytes.
 const MAX_TOKEN: usize = 16 * 1024;
-/// How far the clock of its issuer may be from this machine's, seconds.
+/// The clock skew allowed when checking a token's `exp` and `nbf`, in seconds.
 const LEEWAY_S: u64 = 10;
 
 #[derive(Deserialize)]

@@ -44,7 +44,8 @@ impl Source for Keys {
     }
 }
 
-/// The ES256 public key of a signing key entry. Entries that an old release created have none.
+/// The ES256 public key of an open or retired signing key; `None` for other states, and for keys
+/// that an old release created.
 fn p256(issuer: &v1::Issuer) -> Option<TokenKey> {
     let verifies = matches!(issuer.state(), State::Open | State::Retired);
     let key = P256PublicKey::parse(&issuer.p256).ok()?;

@@ -13,8 +13,7 @@ use super::{Port, stream::Stream};
 /// How long it takes until a lost segment or an unanswered connection request is sent again. After
 /// a cut link is restored, segments wait at most this long.
 pub(super) const RETRANSMISSION: Duration = Duration::from_millis(200);
-/// How long a process takes, after it was stopped, to read what arrived meanwhile: other things
-/// happen to it in between.
+/// The time over which buffered segments are delivered to a resumed process, in microseconds.
 const READING_US: Range<u64> = 1_000..40_000;
 
 /// The largest segment that passes a narrow link, bytes.
@@ -28,7 +27,7 @@ pub struct Impairment {
     /// The percentage of segments that are lost and sent again. Later segments of the same
     /// connection wait for them.
     pub lost: u8,
-    /// Connections use one of two paths, and only the second is impaired.
+    /// Whether the impairment affects only a random half of the link's connections.
     pub spares_a_path: bool,
 }
 
@@ -37,7 +36,8 @@ pub struct Impairment {
 pub(super) struct Pipe {
     pub(super) from: u64,
     pub(super) to: u64,
-    /// Whether the connection uses the second of the two paths.
+    /// Whether this pipe suffers impairments that affect only half of a link's connections
+    /// (`Impairment::spares_a_path`). Chosen at random when the pipe is created.
     pub(super) is_second: bool,
     /// The segments in flight, in order, with their arrival times; `None` is the end of the stream.
     pub(super) in_flight: VecDeque<(u64, Option<Vec<u8>>)>,
@@ -49,7 +49,7 @@ pub(super) struct Pipe {
     pub(super) reader_is_gone: bool,
     /// Its writer lost power: the reader does not notice that the connection is over.
     pub(super) is_silent: bool,
-    /// Its segments wait, since the link is cut.
+    /// Whether delivery is blocked by a cut link, a lost large segment or a paused reader.
     pub(super) waits: bool,
     /// Whether its reader opened the connection and sends requests on it.
     pub(super) is_of_asker: bool,

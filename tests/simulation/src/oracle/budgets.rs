@@ -79,7 +79,8 @@ impl Oracle {
         self.must(self.spending.check_charges());
     }
 
-    /// A gateway lets a call through, from a slice of the period that ends at `resets_ms`.
+    /// Records a call that a gateway allowed, and checks it against the budget's limit and charges
+    /// for the period that ends at `resets_ms`.
     pub fn called(&mut self, gateway: usize, (resets_ms, slice): (u64, u64)) {
         self.counts.budget_calls += 1;
         self.trace.count(slice);

@@ -1,5 +1,5 @@
-//! Checks that a suspension is enforced in time, or that nothing is issued for its subject; and
-//! that none is refused.
+//! Checks that nodes stop minting for a subject within a bounded time after its suspension is
+//! requested, provided that a majority is healthy.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,8 @@ impl Oracle {
         }
     }
 
-    /// A node has issued something for `subject`, in an operation that began at `began_us`.
+    /// Reports a violation if a mint for `subject` began at `began_us`, after the deadline for
+    /// enforcing its requested suspension.
     pub(super) fn check_issuance(&mut self, node: u64, subject: &Subject, began_us: u64) {
         let Suspensions {
             bound_us,

@@ -8,7 +8,7 @@ use chancery_server_minting::tokens::Redeemed;
 
 use super::Oracle;
 
-/// How many tokens are used again and again.
+/// The number of recent single-use tokens that are kept for redemption attempts.
 const TOKENS: usize = 64;
 
 #[derive(Default)]
@@ -48,7 +48,7 @@ impl Uses {
         }
     }
 
-    /// A token to use, and sometimes an attempt that is repeated.
+    /// Picks a token to redeem and an attempt id, which sometimes repeats the previous attempt's.
     pub fn draw(&mut self, random: &mut fastrand::Rng) -> Option<(TokenId, [u8; 32])> {
         let which = random.usize(0..self.tokens.len().max(1));
         let token = self.tokens.get_mut(which)?;

@@ -7,8 +7,8 @@ use chancery_credential::{NodeNumber, Revision};
 
 use super::World;
 
-/// How long a healthy majority may be without a working leader. Connections may have to time out
-/// first.
+/// The longest that a healthy majority may lack a working leader before the run fails, in
+/// microseconds. It allows time for dead connections to time out before an election.
 const LIMIT_US: u64 = 20_000_000;
 /// The additional time on slow disks, in syncs. An uncontested election takes five.
 const LIMIT_SYNCS: u64 = 20;
@@ -24,7 +24,8 @@ pub(super) struct Elections {
 }
 
 impl World {
-    /// A leader works if a quorum answers it, and it has applied an entry of its own term.
+    /// Records the current time if this leader works: a quorum responds to it, and it has applied
+    /// an entry of its own term.
     pub(super) fn observe_leader(&mut self, status: &Status) {
         let first = self
             .elections
@@ -39,7 +40,8 @@ impl World {
         }
     }
 
-    /// `healthy_us`: since when a majority has been running and connected.
+    /// Reports a violation if there has been no working leader for too long, although a majority
+    /// has been running and connected since `healthy_us`.
     pub(super) fn check_leader_elected(&self, healthy_us: u64) {
         let healthy_us = healthy_us.min(self.elections.healed_us.unwrap_or(u64::MAX));
         let waited_us = self

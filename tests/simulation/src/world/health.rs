@@ -44,7 +44,8 @@ impl Health {
             .unwrap_or(u64::MAX)
     }
 
-    /// Bit `n` of a set stands for node `n`. Machines with numbers from 64 on never vote.
+    /// When the last outage of the nodes in `set`, or of a link between them, ends. Bit `n` of
+    /// `set` stands for node `n`.
     fn healthy_since(&self, set: u64) -> u64 {
         let is_in = |node: u64| node < 64 && (set >> node) & 1 == 1;
         let nodes = self.nodes.iter().filter(|(node, _)| is_in(**node));
@@ -110,8 +111,8 @@ impl World {
         }
     }
 
-    /// Also counts nodes whose process is not running or is ending. When voters come and go, no
-    /// majority is known.
+    /// Records outages of voters that are down or draining, checks that a leader was elected in
+    /// time, and tells the oracle since when a majority has been healthy.
     pub(super) fn observe_health(&mut self) {
         let (up, voters) = (self.board.up(), self.plan.voters as u64);
         for node in 1..=voters {

@@ -38,8 +38,8 @@ const MAKING_US: u64 = 120_000_000;
 const HEALING_US: u64 = 40_000_000 + CLOCKS_BELIEVED_US;
 /// How long it takes until a corrected wall clock is trusted.
 const CLOCKS_BELIEVED_US: u64 = 62_000_000;
-/// The additional time when clocks were stepped: each clock is trusted a minute after it was
-/// corrected, by a slow clock, and a node serves nothing before that if most others are trusted.
+/// Extra recovery time for runs with wall clock jumps, because a node trusts its corrected clock
+/// only after a minute.
 const BELIEVING_US: u64 = 70_000_000;
 /// The additional time for each node that may still have to be replaced.
 const REPLACING_US: u64 = 15_000_000;
@@ -82,7 +82,8 @@ pub struct World {
     observed_us: u64,
     /// How long each draining node stays down afterwards.
     drains: BTreeMap<u64, u64>,
-    /// What stops when a leader has just sent entries, and for how long.
+    /// A pending pause, triggered when a leader next has uncommitted entries: its kind and
+    /// duration.
     stop_when_sending: Option<(Stopped, u64)>,
     /// Pending power failures that a disk event triggers: the machine, the event, its count so far,
     /// and the downtime.

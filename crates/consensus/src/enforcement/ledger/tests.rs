@@ -371,7 +371,7 @@ fn an_enforced_change_stays_enforced_across_restarts_and_terms() {
         ledger.progress(&change, at(10_101)),
         EnforcementProgress::default()
     );
-    // Another process of node 3 has lost what was not on its disk; and another term begins.
+    // Node 3 restarts and reports an older revision, and then a new term begins.
     ledger.record_report(node(3), report(2, 9));
     begin(&mut ledger, 2, at(10_200));
     let again = ledger.outstanding(R, R, at(10_201), VERIFIER_EXPIRY);

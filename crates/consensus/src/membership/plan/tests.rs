@@ -11,7 +11,7 @@ use crate::membership::{
 };
 
 const SIZES: std::ops::RangeInclusive<u64> = 1..=7;
-/// A learner that answers, and one that does not.
+/// A learner that responds to the leader.
 const LEARNER: NodeNumber = NodeNumber(11);
 const SILENT_LEARNER: NodeNumber = NodeNumber(12);
 /// A node that was never added.
@@ -317,8 +317,8 @@ fn a_responsive_node_cannot_be_removed_as_lost_nor_a_silent_one_gracefully() {
     );
 }
 
-/// The old key no longer counts once the new one is appended, and the node needs the answer to
-/// that before it can connect with the new one.
+/// A voter's old key stops working once the new one is appended, and the voter may not reconnect
+/// until that change is committed. So the other voters must form a quorum.
 #[test]
 fn replacing_a_voters_key_requires_a_quorum_without_that_voter() {
     for (size, answering, may) in [

@@ -172,7 +172,8 @@ impl Session<'_> {
         }
     }
 
-    /// Fails if the token has ended since it was verified, or if the process holds too many.
+    /// Tracks a verified token for this connection, so that its revocation is announced. Fails if
+    /// the token was revoked since its verification, or the connection holds too many tokens.
     fn hold(&mut self, id: u64, admitted: Admitted) -> Result<Admitted, Problem> {
         let refusal = if self.holds.len() >= MAX_HOLDS {
             let why = format!("this connection holds {MAX_HOLDS} tokens: release some");

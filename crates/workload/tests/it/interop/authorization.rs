@@ -120,7 +120,7 @@ async fn valid_tokens_pass_and_other_requests_get_a_challenge() {
     }
 }
 
-/// curl calls the service's Envoy with a certificate of its own. Returns the status.
+/// Calls the service's Envoy with curl, a client certificate and a token. Returns the HTTP status.
 fn curl(mesh: &Mesh, certificate: &Path, token: &str) -> String {
     let file = |name: &str| certificate.join(name);
     let output = Command::new("curl")

@@ -83,7 +83,7 @@ impl Envoy {
     }
 }
 
-/// A service that answers with what it is told about its caller. Returns its port.
+/// Starts a service that echoes the caller's subject and scope headers. Returns its port.
 pub async fn service() -> u16 {
     let answer = async |headers: HeaderMap| {
         let told = |name| headers.get_all(name).iter().map(|it| it.to_str().unwrap());
@@ -98,7 +98,7 @@ pub async fn service() -> u16 {
     port
 }
 
-/// The answer to a request, if there is one.
+/// Sends a GET request; `None` on a connection error.
 pub async fn get(url: &str, headers: &[(&str, &str)]) -> Option<Response<String>> {
     let client: Client<HttpConnector, Empty<&[u8]>> =
         Client::builder(TokioExecutor::new()).build_http();

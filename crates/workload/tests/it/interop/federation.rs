@@ -28,8 +28,8 @@ fn peer(endpoint: &Endpoint, arguments: &[&str]) -> Command {
     command
 }
 
-/// A server of this workload agent's agent that accepts workloads of a trust domain. Returns its
-/// URL.
+/// Starts a go-spiffe server that gets its identity from `endpoint` and accepts clients from
+/// `trust_domain`. Returns the process and its URL.
 fn serve(endpoint: &Endpoint, trust_domain: &str) -> (Process, String) {
     let mut command = peer(endpoint, &["serve", trust_domain]);
     let mut process = Process::start(command.stdout(Stdio::piped()));

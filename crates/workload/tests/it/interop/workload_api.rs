@@ -93,7 +93,7 @@ async fn a_program_that_asks_before_the_cluster_answers_waits_and_gets_its_certi
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn a_suspended_agent_is_told_so_and_another_instance_has_its_own_certificate() {
+async fn a_suspended_agent_gets_no_certificate_but_a_replacement_agent_does() {
     let node = Node::start().await;
     let agent = node.agent("billing", &["dns:billing.internal certificate ttl=8s"]);
     let endpoint = Endpoint::of(Some(&agent), None).await;
@@ -119,7 +119,7 @@ async fn a_suspended_agent_is_told_so_and_another_instance_has_its_own_certifica
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn a_jwt_svid_is_valid_until_suspension_and_is_not_an_access_token() {
+async fn a_jwt_svid_is_valid_only_for_its_audience_and_until_its_agent_is_suspended() {
     let node = Node::start().await;
     let agent = node.agent("billing", &["https://ledger.example/* ledger:* bearer"]);
     let service = node.service("ledger");

@@ -1,4 +1,4 @@
-//! The protocol. Each rule stands beside the mutant that leaves it out.
+//! A model of read leases and enforcement. Each safety rule has a mutant that disables it.
 
 /// The two values of the lease duration F, which changes from one to the other, in ticks of the
 /// slowest clock.
@@ -377,7 +377,8 @@ impl Protocol {
         }
     }
 
-    /// The row that an entry waits for, as it is when the entry is applied. It lacks later leases.
+    /// The remaining lease time that a newly applied entry must wait for. Later leases do not
+    /// extend it.
     fn copy(&self, learner: bool, log: &Log, leader: &Leader) -> u8 {
         let left_out = self.is(LearnerNotWaitedFor) && learner
             || self.is(RetiringNodeNotWaitedFor) && log.retiring(leader.applied);
@@ -450,7 +451,8 @@ impl Protocol {
         (timing != 0 && fast & !timing == 0).then_some(())
     }
 
-    /// Gives all answers that may be given, and clears values that can no longer matter.
+    /// Marks a revocation as enforced and a removal as proposed once their waits have ended, and
+    /// clears irrelevant values to reduce the state space.
     pub fn settle(&self, s: &mut State) {
         for leader in s.leaders.iter().flatten() {
             let too_early = self.is(RetiredWithoutEnforcement) && s.log.retiring(leader.applied);

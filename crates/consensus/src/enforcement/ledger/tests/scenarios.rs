@@ -31,7 +31,7 @@ enum Event {
     /// The report that a process sent to a previous leader when it ended arrives only now.
     EndComesLate(u64),
     Commits,
-    /// This node is elected again, or another one, from which it hears nothing.
+    /// A new term begins. If `elsewhere`, another node leads it and this ledger gets no updates.
     AnotherTerm {
         elsewhere: bool,
     },
@@ -107,7 +107,7 @@ impl RunningProcess {
         }
     }
 
-    /// Takes the leases that came by now, and whose read index it has applied.
+    /// Activates the leases that have arrived by `now` and whose read index is applied.
     fn take_leases(&mut self, now: u64) {
         let (applied, ended) = (self.applied, self.ended);
         let is_there = |coming: &mut InFlightLease| {
