@@ -143,7 +143,8 @@ impl State {
         }
     }
 
-    /// The events of an outcome, with the wall clock time if its second changed.
+    /// The outcome's events, followed by a time event if one is due, and then the answer. Records
+    /// the wall clock time that was announced.
     fn publishable_events(&mut self, at: Revision, outcome: Outcome) -> Vec<Event> {
         let Outcome {
             revision,

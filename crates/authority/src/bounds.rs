@@ -56,7 +56,7 @@ pub const LONGEST_INSTANCE_MS: u64 = 90 * 24 * 3_600 * 1_000;
 pub const MAX_RENEWED_AT_ONCE: usize = 4_096;
 /// Maximum number of audiences that have a record.
 pub const MAX_KNOWN_AUDIENCES: usize = 4_096;
-/// Maximum number of identity providers whose tokens enrol instances.
+/// Maximum number of identity providers.
 pub const MAX_PLATFORMS: usize = 64;
 /// Maximum number of rules of an identity provider.
 pub const MAX_PLATFORM_RULES: usize = 64;
@@ -77,7 +77,7 @@ pub const MAX_PLATFORM_KEYS_BYTES: usize = 64 * 1_024;
 pub const MAX_TRUST_DOMAINS: usize = 64;
 /// Largest bundle of a trust domain: its certificates (DER) and keys (JWKS) together, in bytes.
 pub const MAX_TRUST_BUNDLE_BYTES: usize = 48 * 1_024;
-/// Longest reason for which a bundle is missing, in bytes.
+/// Longest error message of a failed trust bundle refresh, in bytes.
 pub const MAX_REFRESH_FAILURE_BYTES: usize = 512;
 /// Longest certificate of a certificate authority, in bytes of DER.
 pub const MAX_CA_CERTIFICATE_BYTES: usize = 4 * 1_024;

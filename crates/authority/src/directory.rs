@@ -64,7 +64,7 @@ struct Tables {
     lineage: ArcSwapOption<Lineage>,
 }
 
-/// How tokens for an audience are made.
+/// An audience's token settings: the signature algorithm and whether to use a status list.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct TokenForm {
     /// The algorithm of their signatures.
@@ -400,7 +400,8 @@ impl Tables {
         }
     }
 
-    /// Publishes an agent for its instances.
+    /// Updates the agent entry that its instances' lookups use, or removes it if the agent has no
+    /// instances.
     fn publish_instanced(&self, state: &State, id: &SpiffeId) {
         // The first search is cheap, and spares most agents the second.
         let first = InstanceNumber(0);
@@ -413,7 +414,8 @@ impl Tables {
         }
     }
 
-    /// No agent is created from a template while it is suspended.
+    /// Publishes whether the agent is a suspended template. Templates without derived agents are
+    /// omitted, because none can be created during the suspension.
     fn publish_template(&self, state: &State, id: &SpiffeId) {
         let suspended =
             state.derived_from(id) > 0 && state.is_suspended(&Subject::Agent(id.clone()));

@@ -60,7 +60,7 @@ pub(crate) const fn encoded_len(bytes: usize) -> usize {
         }
 }
 
-/// Refuses padding, other alphabets, white space and non-zero trailing bits.
+/// Decodes base64url. Refuses padding, other alphabets, white space and non-zero trailing bits.
 pub(crate) fn decode(text: &[u8]) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()
 }

@@ -57,7 +57,7 @@ pub(crate) fn write(claims: &Claims, out: &mut Vec<u8>) {
     out.push(b'}');
 }
 
-/// Adds the last member to the object that [`write`] appended.
+/// Adds the `status` claim to the JSON object at the end of `out`.
 pub(crate) fn add_status(status: &StatusReference, out: &mut Vec<u8>) {
     out.pop();
     number(
@@ -187,7 +187,7 @@ fn number(out: &mut Vec<u8>, name: &str, number: u64) {
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
-/// Unpadded base64url has nothing to escape.
+/// Appends `bytes` as a JSON string in unpadded base64url, which needs no escaping.
 fn bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     quoted(out, |out| base64url::encode_onto(out, bytes));
 }

@@ -226,8 +226,8 @@ fn depth(value: &Value<'_>) -> Result<u8, Malformed> {
     u8::try_from(integer("depth", value)?).map_err(|_| expected("depth", "a small number"))
 }
 
-/// Exactly one member, `x5t#S256` (RFC 8705 §3.1) or `jkt` (RFC 9449 §6.1): a token that is bound in
-/// another way, which is not checked here, must not be taken for an unbound one.
+/// Parses `cnf`, which must have exactly one member: `x5t#S256` (RFC 8705 §3.1) or `jkt` (RFC 9449
+/// §6.1). Other bindings are refused, so that such a token is not mistaken for a bearer token.
 fn confirmation(
     value: &Value<'_>,
 ) -> Result<(Option<CertificateThumbprint>, Option<KeyId>), Malformed> {

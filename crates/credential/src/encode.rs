@@ -73,7 +73,7 @@ impl Headers {
     }
 }
 
-/// Appends a whole token to `out`, and on an error nothing.
+/// Validates and signs the claims, and appends the token to `out`. On an error, `out` is unchanged.
 pub(crate) fn token(
     headers: &Headers,
     claims: &Claims,

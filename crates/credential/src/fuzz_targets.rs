@@ -52,7 +52,7 @@ pub fn token(input: &[u8]) -> bool {
     true
 }
 
-/// A token's claims alone, in which a fuzzer changes a byte more easily than in a whole token.
+/// Fuzzes the claims parser with raw JSON, which is easier to mutate than a base64url token.
 pub fn claims(input: &[u8]) -> bool {
     let Ok(claims) = crate::decode::claims(input) else {
         return false;
@@ -73,7 +73,7 @@ fn assert_same_claims(claims: &Claims) {
     assert_eq!(again.verify(&key.public()).unwrap().into_inner(), *claims);
 }
 
-/// A token's header alone.
+/// Fuzzes the token header parser, and checks that the header survives re-encoding.
 pub fn header(input: &[u8]) -> bool {
     let Ok(header) = crate::decode::header(input) else {
         return false;
@@ -116,12 +116,12 @@ pub fn dpop_target(input: &[u8]) -> bool {
     matches!(target, Ok(Ok(_)))
 }
 
-/// The name of a status list.
+/// Fuzzes the parser of status list ids.
 pub fn status_list_id(input: &[u8]) -> bool {
     has_one_form::<StatusListId>(input).is_some()
 }
 
-/// A SPIFFE ID with a path.
+/// Fuzzes the SPIFFE ID parser.
 pub fn spiffe_id(input: &[u8]) -> bool {
     let Some(id) = has_one_form::<SpiffeId>(input) else {
         return false;
@@ -168,7 +168,7 @@ pub fn audience(input: &[u8]) -> bool {
     true
 }
 
-/// A pattern of audiences.
+/// Fuzzes the audience pattern parser.
 pub fn audience_pattern(input: &[u8]) -> bool {
     let Some(pattern) = has_one_form::<AudiencePattern>(input) else {
         return false;
@@ -177,12 +177,12 @@ pub fn audience_pattern(input: &[u8]) -> bool {
     true
 }
 
-/// The subject of a suspension or a revocation.
+/// Fuzzes the parser of suspension and revocation subjects.
 pub fn subject(input: &[u8]) -> bool {
     has_one_form::<Subject>(input).is_some()
 }
 
-/// A name: of an owner, a grant set, a principal.
+/// Fuzzes the parsers of owner, grant set and principal names.
 pub fn name(input: &[u8]) -> bool {
     let owner = has_one_form::<OwnerName>(input).is_some();
     let grant_set = has_one_form::<GrantSetName>(input).is_some();
@@ -190,12 +190,13 @@ pub fn name(input: &[u8]) -> bool {
     owner | has_one_form::<PrincipalName>(input).is_some()
 }
 
-/// A trust domain.
+/// Fuzzes the parser of trust domain names.
 pub fn trust_domain(input: &[u8]) -> bool {
     has_one_form::<TrustDomain>(input).is_some()
 }
 
-/// The ids that are base64url of a fixed length.
+/// Fuzzes the parsers of token ids, key ids and certificate thumbprints, all fixed-length
+/// base64url.
 pub fn encoded_id(input: &[u8]) -> bool {
     let token_id = has_one_form::<TokenId>(input);
     if let Some(id) = token_id {
@@ -209,7 +210,7 @@ pub fn encoded_id(input: &[u8]) -> bool {
     token_id.is_some() | key_id
 }
 
-/// The thumbprint of a key, in hexadecimal.
+/// Fuzzes the parser of hexadecimal key thumbprints.
 pub fn key_thumbprint(input: &[u8]) -> bool {
     has_one_form::<KeyThumbprint>(input).is_some()
 }
@@ -223,7 +224,7 @@ pub fn consistency_token(input: &[u8]) -> bool {
     true
 }
 
-/// A P-256 public key, and the JWK that is published of it (RFC 7518 §6.2).
+/// Fuzzes the P-256 public key parser, and checks the key's JWK (RFC 7518 §6.2).
 pub fn p256_public_key(input: &[u8]) -> bool {
     let Ok(key) = P256PublicKey::parse(input) else {
         return false;
@@ -241,7 +242,7 @@ pub fn p256_public_key(input: &[u8]) -> bool {
     true
 }
 
-/// An Ed25519 public key, and the JWK that is published of it (RFC 8037).
+/// Fuzzes the Ed25519 public key parser, and checks the key's JWK (RFC 8037).
 pub fn ed25519_public_key(input: &[u8]) -> bool {
     let Ok(key) = Ed25519PublicKey::parse(input) else {
         return false;
@@ -259,7 +260,7 @@ pub fn ed25519_public_key(input: &[u8]) -> bool {
     true
 }
 
-/// A node's public key, DER.
+/// Fuzzes the parser of a node's DER public key.
 pub fn peer_public_key(input: &[u8]) -> bool {
     let Ok(key) = PeerPublicKey::from_spki(input) else {
         return false;
@@ -269,7 +270,7 @@ pub fn peer_public_key(input: &[u8]) -> bool {
     true
 }
 
-/// A node's private key, DER.
+/// Fuzzes the parser of a node's DER private key, and checks that the key's signatures verify.
 pub fn peer_private_key(input: &[u8]) -> bool {
     let Ok(key) = PeerSigningKey::from_pkcs8_der(input) else {
         return false;

@@ -81,7 +81,7 @@ pub enum Malformed {
     /// The header has a member beside `alg`, `typ` and `kid`: `crit`, `jwk`, `jku`, …
     #[error("the header has a member other than alg, typ and kid")]
     HeaderMember,
-    /// A member of the header.
+    /// A header member is missing or invalid.
     #[error("the header's {member} {defect}")]
     Header {
         /// `alg`, `typ` or `kid`.
@@ -89,7 +89,7 @@ pub enum Malformed {
         /// What is wrong with it.
         defect: Defect,
     },
-    /// A claim.
+    /// A claim is missing or invalid.
     #[error("the claim {claim} {defect}")]
     Claim {
         /// Its name; `act.sub` for one inside `act`.
@@ -106,7 +106,7 @@ pub enum Malformed {
     /// The header says that the token is for one request, and the claims do not, or the reverse.
     #[error("the header's typ does not match the presence or absence of the claim request")]
     Kind,
-    /// `act` has a member about an actor that would be ignored here.
+    /// An actor claim has a member other than `sub` and `act`.
     #[error("the claim act has a member other than sub and act")]
     Actor,
     /// `client_id` is neither the outermost actor nor, without one, the subject.

@@ -71,7 +71,7 @@ impl P256PublicKey {
         self.verify_bytes(&statement::signed_bytes(message), signature)
     }
 
-    /// `signature`: r and s, 32 bytes each.
+    /// Verifies an ES256 signature over raw bytes. `signature` is r and s, 32 bytes each.
     pub(crate) fn verify_bytes(&self, bytes: &[u8], signature: &[u8]) -> bool {
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, self.point)
             .verify(bytes, signature)

@@ -117,7 +117,7 @@ impl P256SigningKey {
         &self.public
     }
 
-    /// As [`SigningKey::token`](crate::SigningKey::token).
+    /// Signs the claims with ES256, and returns the token in compact form.
     ///
     /// # Errors
     ///
@@ -126,7 +126,7 @@ impl P256SigningKey {
         self.token_with(claims, None)
     }
 
-    /// As [`SigningKey::listed_token`](crate::SigningKey::listed_token).
+    /// Signs a token with ES256, adding a `status` claim that refers to a status list.
     ///
     /// # Errors
     ///

@@ -16,8 +16,9 @@ pub(crate) enum Pattern {
 }
 
 impl Pattern {
-    /// `check` validates the text without its star; `star` is the error for a star that is not at
-    /// the end, after one of `separators`.
+    /// Parses an exact text, a prefix followed by `*`, or `*` alone. `check` validates the text
+    /// without its star. `star` is the error for a final star that does not follow one of
+    /// `separators`.
     pub(crate) fn parse<E>(
         text: &str,
         separators: &[u8],

@@ -28,7 +28,7 @@ pub(crate) fn raw_p256_signature(scalar: &[u8; 32], message: &[u8]) -> [u8; 64] 
     aws_lc_signature(scalar, &digest).unwrap_or_else(|| fallback_signature(scalar, &digest))
 }
 
-/// A value of the library, which is freed when dropped.
+/// An owned pointer to an AWS-LC object, which is freed on drop.
 struct Owned<T>(NonNull<T>, unsafe extern "C" fn(*mut T));
 
 impl<T> Owned<T> {
@@ -49,7 +49,7 @@ impl<T> Drop for Owned<T> {
     }
 }
 
-/// `None` when the library has no memory, or no randomness.
+/// Signs a digest with AWS-LC. Returns `None` if the library cannot get memory or randomness.
 fn aws_lc_signature(scalar: &[u8; 32], digest: &[u8; 32]) -> Option<[u8; 64]> {
     let mut signature = [0; 64];
     let (r, s) = signature.split_at_mut(32);

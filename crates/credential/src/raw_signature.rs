@@ -50,7 +50,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn both_libraries_give_the_same_bytes(
+        fn aws_lc_and_dalek_produce_the_same_ed25519_signature(
             seed in any::<[u8; 32]>(),
             message in proptest::collection::vec(any::<u8>(), 0..2048),
         ) {

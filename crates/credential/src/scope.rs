@@ -99,7 +99,7 @@ impl Scopes {
     /// Maximum number of scopes in one set.
     pub const MAX: usize = 64;
 
-    /// Sorts them and drops repetitions.
+    /// Builds a set from the scopes, sorted and deduplicated.
     ///
     /// # Errors
     ///

@@ -9,7 +9,7 @@ use crate::dpop::{DpopError, DpopProof};
 /// Maximum number of proofs in each of the cache's two time windows, about 40 MB.
 const MAX_PROOFS_PER_WINDOW: usize = 1 << 20;
 
-/// Remembers each proof for as long as it could be accepted again, and for twice that at most.
+/// A replay cache that remembers each proof for at least as long as it could be accepted again.
 #[derive(Debug, Default)]
 pub struct SeenProofs {
     /// When the current time window began, in seconds.

@@ -229,7 +229,7 @@ mod tests {
     /// Both signatures satisfy RFC 8032's verification equations. A verifier that allows a
     /// small-order `R` accepts the first, and one that does not bound `S` the second.
     #[test]
-    fn verification_is_strict() {
+    fn verification_rejects_a_small_order_r_and_an_out_of_range_s() {
         let key = SigningKey::from_seed(&std::array::from_fn(|at| at as u8));
         let message = b"small order";
         let small_order_r = "0100000000000000000000000000000000000000000000000000000000000000\

@@ -62,7 +62,7 @@ fn check_trust_domain(name: &str) -> Result<(), SpiffeIdError> {
     Ok(())
 }
 
-/// `path` is what follows the slash after the trust domain.
+/// Validates a SPIFFE ID's path, given without its leading slash.
 fn check_path(path: &str) -> Result<(), SpiffeIdError> {
     if path.is_empty() {
         return Err(SpiffeIdError::TrailingSlash);

@@ -55,7 +55,7 @@ pub struct StatusPosition {
 }
 
 impl StatusPosition {
-    /// Tokens in a list, which has 16 KiB before it is compressed.
+    /// The number of tokens per status list. At one bit each, a list has 16 KiB uncompressed.
     pub const LIST_LENGTH: u32 = 1 << 17;
 
     /// The position of the `count`th token that a process mints.

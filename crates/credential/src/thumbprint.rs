@@ -79,8 +79,8 @@ impl FromStr for KeyThumbprint {
     }
 }
 
-/// SHA-256 of an enrolment secret. The cluster stores nothing else of it. Text: as a
-/// [`KeyThumbprint`]'s.
+/// The SHA-256 hash of an enrolment secret, a provider's token or other text that the cluster must
+/// recognize without storing it. Displayed as hexadecimal.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SecretHash([u8; 32]);
 

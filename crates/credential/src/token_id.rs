@@ -12,8 +12,8 @@ use crate::number::IssuerNumber;
 pub struct TokenId([u8; 16]);
 
 impl TokenId {
-    /// `random` has to come from a secure source: two tokens with one id would
-    /// be revoked together.
+    /// Builds an id from a signing key's number and `random`, which must come from a secure source:
+    /// two tokens with one id would be revoked together.
     #[must_use]
     pub fn new(issuer: IssuerNumber, random: [u8; 12]) -> Self {
         let mut bytes = [0; 16];

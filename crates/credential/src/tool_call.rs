@@ -16,7 +16,7 @@ const MAX_TEXT_BYTES: usize = 128;
 /// A rule that allows certain tool calls.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ToolCalls {
-    /// The tools.
+    /// The pattern of the tool names that the rule allows.
     pub tool: ScopePattern,
     /// The allowed actions. Empty allows any.
     pub actions: Vec<Scope>,
@@ -32,7 +32,7 @@ pub struct ToolCalls {
 pub struct ArgumentLimit {
     /// The argument's name. `payment.amount` names the member `amount` of the argument `payment`.
     pub name: String,
-    /// Its values.
+    /// The values that are allowed for the argument.
     pub values: ArgumentValues,
 }
 
@@ -187,8 +187,9 @@ pub fn excess_tool_calls(wide: &[ToolCalls], narrow: &[ToolCalls]) -> Option<Too
     narrow.iter().find_map(excess)
 }
 
-/// The intersection of two rule lists. `None` if it is empty, or cannot be expressed with rules
-/// from either list.
+/// The rules of each list that a rule of the other list covers, at most 8. This can be narrower
+/// than the true intersection. An empty list allows everything. Returns `None` if no rule is
+/// covered.
 #[must_use]
 pub fn common_tool_calls(one: &[ToolCalls], other: &[ToolCalls]) -> Option<Vec<ToolCalls>> {
     if one.is_empty() || other.is_empty() {

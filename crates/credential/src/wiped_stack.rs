@@ -79,8 +79,8 @@ mod tests {
         black_box(&gap);
     }
 
-    /// Read through the kernel, because Rust does not define reads of memory that belongs to no
-    /// variable.
+    /// Reads the stack below this frame through `/proc/self/mem`, because reading it directly is
+    /// undefined behaviour.
     #[inline(never)]
     fn stack_below_here() -> Vec<u8> {
         let memory = File::open("/proc/self/mem").unwrap();

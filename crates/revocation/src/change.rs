@@ -21,7 +21,7 @@ pub enum Change {
         epoch: EpochNumber,
         /// The lowest `rev` of its tokens.
         opened_at: Revision,
-        /// Boxed, so that the other changes stay small: there can be millions.
+        /// The public keys, boxed to keep the enum small, since there can be millions of changes.
         keys: Box<IssuerKeys>,
     },
     /// A signing key was retired: it no longer signs, and its tokens up to `retired_at` still

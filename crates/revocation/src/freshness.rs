@@ -72,7 +72,8 @@ impl Freshness {
 pub(crate) struct LatestLease(Published);
 
 impl LatestLease {
-    /// No lease is stored as this value, and none replaces it.
+    /// The sentinel for a permanently withdrawn lease. No real lease has this value or can replace
+    /// it.
     const WITHDRAWN: u64 = u64::MAX;
 
     pub(crate) fn none() -> Self {
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_shorter_than_a_millisecond_is_ignored() {
+    fn a_lease_shorter_than_a_millisecond_counts_as_no_lease() {
         let latest = LatestLease::none();
         latest.prove(at(100), Duration::from_micros(10));
         assert_eq!(latest.observe(), None);

@@ -204,8 +204,8 @@ impl Issuers {
         });
     }
 
-    /// Drops the signing key's revoked ids too: all its tokens are revoked now, and so are all
-    /// tokens derived from them. Readers that have the previous record keep its whole set.
+    /// Marks a signing key as revoked, and drops its revoked token ids, which are now redundant.
+    /// Readers that hold the previous record still see them.
     pub(crate) fn revoke(&self, number: IssuerNumber) {
         self.replace(number, |record| {
             record.issuer.verifies().then(|| Record {
@@ -234,8 +234,8 @@ impl Issuers {
         }
     }
 
-    /// Stores the id only while its signing key's tokens can verify: otherwise they are refused
-    /// without it.
+    /// Adds a token id to its signing key's revoked set, growing the set if needed. Does nothing if
+    /// the key is revoked or not in the view.
     pub(crate) fn revoke_token(&self, id: TokenId) {
         let number = id.issuer();
         let added = self.by_number.read(&number, |record| {

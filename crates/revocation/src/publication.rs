@@ -40,8 +40,8 @@ impl View {
         }
     }
 
-    /// Sets log time to `seconds`, also to an earlier time than before: the cluster wall clock was
-    /// corrected. Revocation does not depend on it, only expiry.
+    /// Sets the view's cluster wall clock to `seconds`, even backwards, after a clock correction.
+    /// This affects token expiry but not revocation.
     pub fn set_wall_clock(&self, seconds: u64) {
         self.time.publish(seconds);
     }

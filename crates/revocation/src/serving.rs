@@ -36,8 +36,8 @@ pub struct Current {
     pub revision: Revision,
     /// How old the view was at most.
     pub age: Duration,
-    /// Seconds since the Unix epoch: the later of this machine's clock and log time, as in a
-    /// validation. For `iat`.
+    /// The later of this machine's clock and the cluster wall clock, in seconds since the Unix
+    /// epoch. Used for `iat`.
     pub time: u64,
     /// CLOCK_BOOTTIME when the answer was finished.
     pub boot: BootTime,
@@ -99,13 +99,14 @@ impl Serving {
         self.view_revision
     }
 
-    /// Log time, in seconds since the Unix epoch.
+    /// The cluster wall clock, in seconds since the Unix epoch.
     #[must_use]
     pub const fn time(&self) -> u64 {
         self.time
     }
 
-    /// Reads the clock, after everything that the answer depends on.
+    /// Reads the clock and checks that the read lease is still valid. Call it after reading
+    /// everything that the answer depends on.
     ///
     /// # Errors
     ///

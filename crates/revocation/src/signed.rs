@@ -48,7 +48,8 @@ impl SignedToken {
         judged.map(|standing| ((), standing)).into()
     }
 
-    /// `proof` is what the token's bearer proved; `None` when another party asks about the token.
+    /// Validates the token without checking its signature again. `proof` is what its bearer proved,
+    /// or `None` when a third party asks.
     pub(crate) fn judge_again(
         &self,
         expected: ExpectationsRef<'_>,
@@ -90,7 +91,8 @@ pub fn judge_signing<'a>(
     apart(parsed.and_then(|token| judge_first(token, expected.into(), proof, view, clock)))
 }
 
-/// `proof` is what the token's bearer proved; `None` when another party asks about the token.
+/// Verifies a new token's signature and validates it. `proof` is what its bearer proved, or `None`
+/// when a third party asks.
 pub(crate) fn judge_first(
     token: UnverifiedToken<'_>,
     expected: ExpectationsRef<'_>,
@@ -121,7 +123,8 @@ pub(crate) struct CheckedToken<'v> {
 }
 
 impl<'v> CheckedToken<'v> {
-    /// `proof` is what the token's bearer proved; `None` when another party asks about the token.
+    /// Checks the token's issuer, audience, proof of possession and signature. `proof` is `None`
+    /// when a third party asks, which skips that check.
     pub(crate) fn verify(
         token: UnverifiedToken<'_>,
         expected: ExpectationsRef<'_>,

@@ -180,9 +180,8 @@ impl SignedTokens {
         apart(self.find(token, expected.into(), Some(proof), view, clock))
     }
 
-    /// The token, if its signature verifies. This is no verdict: the token may be expired, revoked
-    /// or stolen. A token for another signing key or audience is returned only if it is in the
-    /// cache.
+    /// The token, if its signature verifies. It may still be expired, revoked or stolen. A token
+    /// with an unexpected issuer URL or audience is returned only if it is already cached.
     pub fn signed<'e>(
         &self,
         token: &str,
@@ -230,7 +229,8 @@ impl SignedTokens {
         Ok((signed, judged))
     }
 
-    /// Reads a token, to decide by its claims whether and when it is validated.
+    /// Finds a token in the cache, or else parses it, so that the caller can inspect its claims
+    /// before validating it.
     ///
     /// # Errors
     ///

@@ -12,9 +12,9 @@ use crate::issuers::{Found, Issuer, Issuers};
 use crate::memory::{Exclusive, Published};
 use crate::watermarks::Watermarks;
 
-/// Signing keys, watermarks, revoked ids, garbage-collection horizon and log time at one revision,
-/// with the latest read lease. One thread changes it (`publish_*`, `apply`, `install`), any number
-/// read it and never block.
+/// Signing keys, watermarks, revoked ids, garbage-collection horizon and cluster wall clock at one
+/// revision, with the latest read lease. One thread changes it (`publish_*`, `apply`, `install`).
+/// Any number read it without blocking.
 ///
 /// Its size is bounded: watermarks at or below the garbage-collection horizon are dropped, revoked
 /// ids are dropped with their signing key, and of the expired signing keys only the highest number
@@ -83,13 +83,13 @@ impl View {
         Revision(self.view_revision.observe())
     }
 
-    /// Tokens with a lower `rev` are refused.
+    /// The garbage-collection horizon. Tokens with a lower `rev` are refused.
     #[must_use]
     pub fn floor(&self) -> Revision {
         Revision(self.floor.observe())
     }
 
-    /// Log time, in seconds since the Unix epoch.
+    /// The cluster wall clock, in seconds since the Unix epoch.
     #[must_use]
     pub fn time(&self) -> u64 {
         self.time.observe()
@@ -101,8 +101,8 @@ impl View {
         self.watermarks.get(subject)
     }
 
-    /// Whether a token is revoked by its id or with its signing key. Do not decide by this alone:
-    /// an id does not show whether the token's agent, owner or grant set was suspended.
+    /// Whether a token is revoked by its id, or its signing key is revoked or expired. This is not
+    /// full validation: it ignores suspensions of the token's agent, owners and grant sets.
     #[must_use]
     pub fn is_token_revoked(&self, id: &TokenId) -> bool {
         let revoked = |issuer: &Issuer, by_id| by_id || !issuer.verifies();

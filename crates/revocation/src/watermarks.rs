@@ -83,7 +83,7 @@ impl Watermarks {
         }
     }
 
-    /// Never lowers a watermark.
+    /// Raises the subject's watermark to `revision`, unless it is already at least that high.
     pub(crate) fn raise(&self, subject: &Subject, revision: Revision) {
         if revision <= self.get(subject) {
             return;

@@ -59,7 +59,7 @@ impl State {
         self.check_team(actor, operation, command, Self::owner_limit)
     }
 
-    /// Whether an actor may resume a subject.
+    /// Whether the actor is authorized to end the suspension of `subject`.
     pub(crate) fn may_resume(&self, actor: &Actor, subject: &Subject) -> bool {
         let resume = Command::Resume(subject.clone());
         let roles = self
@@ -69,8 +69,9 @@ impl State {
             && self.check_restorer(actor, &resume).is_ok()
     }
 
-    /// Until the cluster version is raised, `apply` has to accept what released builds accept.
-    /// The node that takes a request applies the newer refusals instead, with this check.
+    /// Applies the authorization checks of cluster versions 12 and 14 at the node that receives a
+    /// request, while the cluster version is lower. `apply` cannot make them yet, because it must
+    /// accept what older builds accept.
     ///
     /// # Errors
     /// Why cluster version 12 or 14 would reject the command.
@@ -179,7 +180,7 @@ impl State {
                 Ok(record.roles)
             }
             Actor::Service(name) => {
-                // A gateway sends no other command.
+                // A gateway is accepted as the actor only for budget leases.
                 let is_lease = matches!(stamped.command, Command::LeaseBudgets(_));
                 let gateway = || self.gateway(name).filter(|_| is_lease);
                 let record = self.service(name).or_else(gateway).ok_or_else(unknown)?;

@@ -37,7 +37,7 @@ use crate::trust_domain::{BundleProfile, TrustBundle, TrustDomainSpec};
 pub struct Effect {
     /// The subject whose record the command changes.
     pub grantee: Grantee,
-    /// Empty if the command only narrows the record.
+    /// The access that the subject gains. Empty if the command widens nothing.
     pub gains: Vec<Gain>,
 }
 
@@ -80,7 +80,7 @@ pub enum Grantee {
     Cluster,
 }
 
-/// One widening.
+/// One way in which a command widens a subject's access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Gain {
     /// The subject is new.
@@ -132,7 +132,7 @@ impl State {
             Command::RegisterAgents(specs) => {
                 return (specs.iter().map(|spec| self.on_agent(None, spec))).collect();
             }
-            // Kept tokens allow nothing that they did not allow before.
+            // `keep_tokens` is not a gain: existing tokens allow no more than before.
             Command::UpdateAgent {
                 spec,
                 keep_tokens: _,
@@ -216,7 +216,7 @@ impl State {
             | Command::RenewInstances(_)
             | Command::LeaseBudgets(_)
             | Command::BeginRun { .. }
-            // The pending command is classified in its place.
+            // An approval has no gains of its own. Those of the pending command apply.
             | Command::Approve(_)
             // Nobody new can act, and nothing new can be obtained.
             | Command::AddOwner { name: _, description: _ }
@@ -367,11 +367,13 @@ impl State {
         Effect { grantee, gains }
     }
 
-    /// A node cannot compare sealed secrets, so every part of a connection counts as new.
+    /// The effect of creating or replacing a connection. Every field counts as a gain, because a
+    /// node cannot compare sealed secrets.
     fn of_connection(&self, connection: &Connection, is_new: bool) -> Effect {
         let Connection { spec, secret } = connection;
         let mut gains = Vec::from_iter(is_new.then_some(Gain::Registration));
-        // Before cluster version 13 such grants could be added beside `*` without approval.
+        // Show approvers how many records already have a grant for this connection. Before cluster
+        // version 13, a holder of `*` could get one without approval.
         let holders = self.tables.connection_holders.get(spec.name.as_str());
         gains.extend(holders.map(|count| setting("agents-and-grant-sets-with-access", count)));
         gains.extend(spec.upstreams.iter().map(|it| setting("upstream", it)));
@@ -385,7 +387,8 @@ impl State {
         Effect { grantee, gains }
     }
 
-    /// Without a budget there is no limit, so creating one gains nothing. `None` removes it.
+    /// The effect of setting a budget's limit, or of removing the budget if `limit` is `None`. Only
+    /// raising or removing an existing limit is a gain.
     pub(crate) fn of_budget(&self, key: &BudgetKey, limit: Option<u64>) -> Effect {
         let before = self.budget(key).map(|budget| budget.ledger.limit);
         let raised = before.filter(|before| limit.is_none_or(|limit| limit > *before));
@@ -497,7 +500,8 @@ fn of_trust_domain(spec: &TrustDomainSpec) -> Effect {
     Effect { grantee, gains }
 }
 
-/// What decides whether a provider's token is accepted at all.
+/// The settings that decide whether a provider's token is trusted, as gains: issuer, audience, keys
+/// and review URL.
 fn trust_in(spec: &PlatformSpec) -> Vec<Gain> {
     let PlatformSpec {
         issuer,

@@ -17,7 +17,8 @@ use crate::state::State;
 use crate::state::key_holders::Holder;
 use crate::suspension::link::Linked;
 
-/// Teams add no throttle beyond this number, so that they cannot displace those of others.
+/// Once this many throttles are active, team-limited operators cannot add more, so that they cannot
+/// evict other operators' throttles.
 const MAX_TEAM_THROTTLES: usize = MAX_FINDINGS / 2;
 
 impl State {
@@ -102,11 +103,12 @@ impl State {
         matches!(subject, Subject::Agent(id) if active.any(|finding| finding.agent.as_ref() == Some(id)))
     }
 
-    /// The subjects that cover an id now, and would not cover it with this registration.
+    /// The owners and templates that cover the agent's id now, but would not once `spec` is
+    /// applied.
     fn detached_by(&self, spec: &AgentSpec, is_update: bool) -> BTreeSet<Subject> {
         let mut subjects: BTreeSet<_> = self.covering(&spec.id).collect();
         if !is_update {
-            // It takes the place of the agent that a template would create.
+            // A new registration pre-empts the agent that a template would create with this id.
             subjects.extend(
                 self.templates_for(&spec.id)
                     .flat_map(|template| self.covering(template)),

@@ -91,7 +91,7 @@ operations! {
 }
 
 impl Operation {
-    /// The operation's row.
+    /// The operation's row in the table of permissions.
     #[must_use]
     pub const fn rule(self) -> &'static Rule {
         // The macro makes the enum and the table in the same order.

@@ -16,7 +16,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// All of them, in the order of their bits.
+    /// Every role, in the order of their bits.
     pub const ALL: [Self; 4] = [Self::Registrar, Self::Responder, Self::Admin, Self::Auditor];
 
     const fn bit(self) -> u8 {
@@ -61,7 +61,7 @@ impl Roles {
         self.to_string().replace("keeper", "admin")
     }
 
-    /// These roles.
+    /// The set of the given roles.
     #[must_use]
     pub fn of(roles: &[Role]) -> Self {
         Self(roles.iter().fold(0, |bits, role| bits | role.bit()))
@@ -73,13 +73,13 @@ impl Roles {
         Self(bits & 0b1111)
     }
 
-    /// The sum of registrar 1, responder 2, admin 4 and auditor 8.
+    /// The set as a bit mask: registrar is 1, responder 2, admin 4 and auditor 8.
     #[must_use]
     pub const fn bits(self) -> u8 {
         self.0
     }
 
-    /// Whether `role` is among them.
+    /// Whether the set contains `role`.
     #[must_use]
     pub const fn contains(self, role: Role) -> bool {
         self.0 & role.bit() != 0
@@ -91,13 +91,13 @@ impl Roles {
         self.0 & other.0 != 0
     }
 
-    /// Whether there is none.
+    /// Whether the set has no role.
     #[must_use]
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// Each of them, in order.
+    /// Iterates over the roles in the set, in order.
     pub fn iter(self) -> impl Iterator<Item = Role> {
         Role::ALL
             .into_iter()

@@ -242,7 +242,8 @@ impl Team<'_> {
         }
     }
 
-    /// Checks the agent before and after, and that it gets no more than the team may give.
+    /// Checks that the team has all of the agent's current and new owners, and that new access
+    /// comes only from grant sets shared with the agent's owners.
     fn check_registration(&self, spec: &AgentSpec) -> Result<(), Rejection> {
         let former = self.state.agent(&spec.id);
         if former.is_some() {

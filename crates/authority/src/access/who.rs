@@ -47,7 +47,8 @@ impl Who {
         Self(self.0 | other.0)
     }
 
-    /// The members that call the API. Nodes call each other on another listener.
+    /// The subset that can call the client API. Excludes nodes, which use the peer listener, and
+    /// `chancery init`.
     #[must_use]
     pub const fn callers(self) -> Self {
         Self(self.0 & Self::PRINCIPAL.or(Self::ANYONE).0)

@@ -47,11 +47,11 @@ pub struct Limits {
 /// The owners of an agent, and what it may mint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AgentTerms {
-    /// 1 to 8, each in the table of owners.
+    /// The agent's 1 to 8 owners, all of which are registered.
     pub owners: Box<[OwnerName]>,
-    /// At most 64.
+    /// The agent's own grants, at most 64.
     pub grants: Box<[Grant]>,
-    /// At most 8, each in the table of grant sets.
+    /// The grant sets that the agent belongs to, at most 8. All of them exist.
     pub grant_sets: Box<[GrantSetName]>,
     /// Limits on its requests.
     pub limits: Limits,
@@ -60,12 +60,12 @@ pub struct AgentTerms {
 /// What an agent is registered with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgentSpec {
-    /// In the cluster's trust domain.
+    /// The agent's SPIFFE ID, which is in the cluster's trust domain.
     pub id: SpiffeId,
     /// The agent's keys: at most 8, and at least 1 before cluster version 3. No other principal or
     /// node may have them.
     pub keys: Box<[KeyThumbprint]>,
-    /// Shared in memory by the agents of a state that have the same terms.
+    /// The agent's owners, grants and limits. Agents with equal terms share one allocation.
     pub terms: Arc<AgentTerms>,
     /// When the registration expires, in seconds since the Unix epoch; 0: never.
     pub expires_at: u64,
@@ -77,7 +77,7 @@ pub struct AgentSpec {
 /// registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgentRecord {
-    /// Keys, owners and grant sets are sorted and without duplicates.
+    /// The registration, with its keys, owners and grant sets sorted and deduplicated.
     pub spec: AgentSpec,
     /// The revision that registered the agent. Never after `changed_at`.
     pub registered_at: Revision,
@@ -112,7 +112,7 @@ impl AgentSpec {
         }
     }
 
-    /// The terms, to change them: a copy if other agents share them.
+    /// Mutable access to the terms. Clones them first if other agents share them.
     pub fn terms_mut(&mut self) -> &mut AgentTerms {
         Arc::make_mut(&mut self.terms)
     }
@@ -214,8 +214,8 @@ impl AgentSpec {
 }
 
 impl Transition<'_> {
-    /// Checks whether an agent may be registered like that. Nodes compare outcomes, so the order of
-    /// the checks must not change: the first one that fails is the outcome.
+    /// Validates an agent's registration. Nodes compare outcomes, so the order of the checks must
+    /// not change: the first failure is the outcome.
     pub(crate) fn check_agent(&self, spec: &AgentSpec) -> Result<(), Rejection> {
         let AgentSpec {
             id,
@@ -234,7 +234,8 @@ impl Transition<'_> {
         if self.state.version() >= TRUST_DOMAINS_SINCE && id.path() == BUNDLE_ENDPOINT {
             return refuse(Reason::AgentIdReserved, id);
         }
-        // An agent that was registered before the rule for people keeps its id.
+        // An existing agent keeps its id even if a later provider rule reserves that id for a
+        // person.
         if self.state.is_person(id) && self.state.agent(id).is_none() {
             return refuse(Reason::AgentIsPerson, id);
         }

@@ -18,8 +18,8 @@ use crate::suspension::link::Linked;
 use crate::transition::{TargetState, Transition};
 
 impl Transition<'_> {
-    /// The id of a removed agent may be registered again. Its watermark keeps the previous tokens
-    /// revoked, and its suspension, if there is one, still applies.
+    /// Registers an agent. If its id belonged to a removed agent, that agent's tokens stay revoked
+    /// and its suspension still applies.
     pub(crate) fn register_agent(&mut self, spec: &AgentSpec) -> Result<Answer, Rejection> {
         if self.state.agent(&spec.id).is_none() {
             self.check_agent(spec)?;
@@ -123,7 +123,7 @@ impl Transition<'_> {
         if self.has_effects() && joined.iter().chain(&left).any(is_suspended) {
             self.drop_enrolments_of(&spec.id);
         }
-        // Kept tokens do not name the new owners.
+        // Existing tokens do not name the new owners, so link them to those owners or revoke them.
         let revokes = suspended
             || narrowed && !keep_tokens
             || !(joined.into_iter()).all(|owner| self.link_tokens(Subject::Owner(owner), &spec.id));

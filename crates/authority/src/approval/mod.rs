@@ -32,7 +32,8 @@ use crate::state::validate::{Broken, ensure};
 pub const APPROVALS_SINCE: u32 = 10;
 /// Maximum number of commands that await approval.
 pub const MAX_PENDING: usize = 64;
-/// Teams add no pending change beyond this number, so that they cannot crowd out other operators.
+/// Once this many changes are pending, team-limited operators cannot add more, so that they cannot
+/// crowd out other operators.
 pub const MAX_TEAM_PENDING: usize = 48;
 /// Removals of other operators that each admin can have pending even when the queue is full.
 pub const RESERVED_REMOVALS: usize = 8;

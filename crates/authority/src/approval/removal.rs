@@ -118,7 +118,7 @@ impl State {
         }
     }
 
-    /// The pending changes that give an operator a key which this command would take first.
+    /// The pending operator updates that add a key which `command` would register first.
     fn losing_a_key_to(&self, operators: &[&Actor], command: &Command) -> Vec<Revision> {
         let sender = operators.last().filter(|_| !self.tables.pending.is_empty());
         let effects = sender

@@ -21,7 +21,8 @@ pub struct Sensitivity<'a> {
 }
 
 impl State {
-    /// The view by which gains are classified at the wall clock time `now_ms`.
+    /// Builds the view that decides which gains need two-person approval at wall clock time
+    /// `now_ms`.
     #[must_use]
     pub fn sensitivity(&self, now_ms: u64) -> Sensitivity<'_> {
         let pending = self
@@ -65,7 +66,8 @@ impl<'a> Sensitivity<'a> {
         }
     }
 
-    /// The grants that a gain gives access to, or gives to somebody else.
+    /// The grants that a gain makes usable or extends. For a new key, for example, these are all of
+    /// the agent's grants.
     #[must_use]
     pub fn reach<'b>(&'b self, grantee: &'b Grantee, gain: &'b Gain) -> Vec<&'b Grant> {
         match gain {

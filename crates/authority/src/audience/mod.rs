@@ -13,7 +13,7 @@ pub const ALGORITHMS_SINCE: u32 = 4;
 /// The first cluster version in which tokens can be in status lists.
 pub const STATUS_LISTS_SINCE: u32 = 8;
 
-/// How tokens for an audience are made.
+/// An audience's token settings: the signature algorithm and whether to use a status list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AudienceRecord {
     /// The primary key: the `aud` of its tokens.

@@ -12,7 +12,7 @@ use crate::state::row::{Row, RowKey};
 use crate::transition::Transition;
 
 impl Transition<'_> {
-    /// Adds or changes the record. Tokens that were minted before stay as they are.
+    /// Creates or updates an audience's token settings. Existing tokens are not affected.
     pub(crate) fn put_audience(
         &mut self,
         audience: &Audience,

@@ -53,7 +53,8 @@ pub struct SliceReport {
     pub budget: Revision,
     /// The slice's id.
     pub slice: u64,
-    /// From 1. A report is skipped unless this is higher than in the last one.
+    /// The report's sequence number, from 1. The report is ignored unless this exceeds that of the
+    /// slice's last applied report.
     pub sequence: u64,
     /// What has been spent.
     pub spent: u64,
@@ -61,7 +62,7 @@ pub struct SliceReport {
     pub wanted: u64,
     /// The smallest size that lets a waiting call proceed, or 0.
     pub needed: u64,
-    /// Whether the report may start the slice.
+    /// Whether to create the slice if the ledger does not have it.
     pub is_new: bool,
 }
 

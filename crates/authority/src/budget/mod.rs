@@ -67,7 +67,8 @@ pub enum BudgetUnit {
 pub struct BudgetRecord {
     /// The primary key: the revision that created the budget.
     pub id: Revision,
-    /// Unique. Its connection exists.
+    /// The budget's connection, subject, unit and period. Unique among budgets. The connection
+    /// exists.
     pub key: BudgetKey,
     /// When the limit was last requested, as log time. Earlier requests do not change it.
     pub asked_ms: u64,

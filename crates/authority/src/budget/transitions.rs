@@ -50,7 +50,8 @@ impl Transition<'_> {
         self.check_not_outdated(record.asked_ms, format_args!("the budget for {key}"))?;
         record.asked_ms = record.asked_ms.max(self.asked_ms_to_record());
         record.ledger.limit = limit;
-        // A raised limit gets a finding of its own.
+        // Clear the warning if usage is below 80 % of the new limit, so that it can be raised
+        // again.
         record.warned &= is_nearly_spent(&record.ledger, self.now.calendar_ms());
         self.put(Row::Budget(Arc::new(record)));
         if self.has_limits() {
@@ -73,7 +74,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// A deletion writes only the budget's id, so one command can remove all budgets.
+    /// Removes all budgets of a connection. Each deletion writes only an id, so they fit in one
+    /// command.
     pub(crate) fn remove_budgets_at(&mut self, connection: &ConnectionName) {
         let all = self.state.tables.budget_ids.iter();
         let own = all.filter(|(key, _)| key.connection == *connection);
@@ -118,7 +120,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// A finding's number is its revision, so the budgets of one command share one.
+    /// Raises one finding for all budgets that reached 80 % in this command. They share it because
+    /// a finding is numbered by its revision.
     fn raise_budget_finding(&mut self, budgets: &[Arc<BudgetRecord>]) {
         let now_ms = self.now.calendar_ms();
         let own = || (self.state.findings()).filter(|finding| *finding.signal == *BUDGET_SIGNAL);

@@ -19,7 +19,8 @@ use crate::state::row::Row;
 use crate::transition::{TargetState, Transition};
 
 impl Transition<'_> {
-    /// `apply` calls this only before the cluster was created.
+    /// Creates the cluster's settings, first epoch, first node and first operators. `apply` calls
+    /// this only if the cluster does not exist yet.
     pub(crate) fn bootstrap(&mut self, bootstrap: &Bootstrap) -> Result<Answer, Rejection> {
         if *self.actor != Actor::Bootstrap {
             return Err(Rejection::new(Reason::RoleMissing, self.actor));

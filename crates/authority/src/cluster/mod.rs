@@ -13,7 +13,7 @@ use chancery_credential::{Lineage, Revision};
 /// The cluster ID and the cluster-wide counters.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct MetaRecord {
-    /// Fixed when the cluster is created.
+    /// The cluster ID, set when the cluster is created or restored.
     pub lineage: Lineage,
     /// The next signing key's number. Greater than every number assigned.
     pub next_issuer: u32,
@@ -33,7 +33,7 @@ pub struct MetaRecord {
 /// is 1.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct VersionRecord {
-    /// At least 2, and at most [`CLUSTER_VERSION`](crate::CLUSTER_VERSION).
+    /// The cluster version, from 2 to [`CLUSTER_VERSION`](crate::CLUSTER_VERSION).
     pub number: u32,
     /// The revision that raised the version. Never after the applied revision.
     pub raised_at: Revision,

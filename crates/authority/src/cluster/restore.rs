@@ -227,7 +227,8 @@ impl State {
         }
     }
 
-    /// Counts all slices as spent: their gateways may have spent them since.
+    /// Counts all leased budget slices as spent, because gateways may have spent them after the
+    /// backup.
     fn settle_budgets(&mut self) {
         let leased =
             (self.tables.budgets.values()).filter(|budget| !budget.ledger.slices.is_empty());

@@ -11,8 +11,8 @@ use crate::state::row::Row;
 use crate::transition::Transition;
 
 impl Transition<'_> {
-    /// No effect if the version is that high already. The leader makes sure that every node knows
-    /// the version before the command enters the log.
+    /// Raises the cluster version to `number`, unless it is already that high. The leader checks
+    /// that every node supports the version before proposing the command.
     ///
     /// Version 2 introduces the cluster wall clock, which begins with the time by most clocks. If
     /// wrong clocks had moved log time ahead, log time stays ahead, which does not matter from then

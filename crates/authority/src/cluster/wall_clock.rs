@@ -110,8 +110,8 @@ impl CalendarRecord {
         })
     }
 
-    /// The wall clock time that has passed under every offset of the last week, at log time
-    /// `log_ms`, in milliseconds since the Unix epoch.
+    /// The earliest wall clock time that `log_ms` maps to under the current offset or any offset of
+    /// the last week. Registrations that expired before it can be deleted.
     pub(crate) fn ended_ms(&self, log_ms: u64) -> u64 {
         let recent =
             |former: &&PreviousClockOffset| log_ms.saturating_sub(former.until_ms) < GRACE_MS;

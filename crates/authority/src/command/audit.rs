@@ -270,7 +270,8 @@ impl Command {
         }
     }
 
-    /// Its other parameters, human-readable: `keep-held`, `roles=admin`, `ttl_cap_s=60`.
+    /// The command's parameters other than its subjects, as one line for the audit log, such as
+    /// `roles=admin`.
     #[must_use]
     pub fn details(&self) -> String {
         self.described().text

@@ -12,7 +12,7 @@ use crate::settings::SettingsChange;
 #[derive(Default)]
 pub(crate) struct Details {
     pub(crate) text: String,
-    /// How many of its bytes [`word`](Self::word) added.
+    /// How many bytes of `text` are quotes and escapes added by [`word`](Self::word).
     pub(crate) quoting: usize,
 }
 

@@ -21,17 +21,17 @@ pub enum Event {
     AgentChanged(SpiffeId),
     /// An owner was added, suspended or resumed.
     OwnerChanged(OwnerName),
-    /// A grant set was put, suspended or resumed.
+    /// A grant set was created, changed, removed, suspended or resumed.
     GrantSetChanged(GrantSetName),
     /// The record of an audience was put or removed.
     AudienceChanged(Audience),
-    /// An operator was added or removed.
+    /// An operator was added, changed or removed.
     OperatorChanged(PrincipalName),
     /// A service or a gateway was added, changed or removed.
     ServiceChanged(PrincipalName),
-    /// A connection or a budget was created, changed or removed. Leases do not count.
+    /// A connection or a budget was created, changed or removed. Not emitted for budget leases.
     ConnectionsChanged,
-    /// A key belongs to another principal or node, or to none.
+    /// A key was registered or removed, or its holder's record changed.
     KeyChanged(KeyThumbprint),
     /// A node was admitted, quarantined, retired, readmitted or removed.
     NodeChanged(NodeNumber),
@@ -85,7 +85,7 @@ pub enum Answer {
     /// again at once. It cannot while something that covers it is suspended. Its previous tokens
     /// stay revoked either way.
     MayMintAnew(bool),
-    /// How many registrations had ended and were dropped.
+    /// How many expired registrations or other expired rows were dropped.
     Expired(u32),
     /// The number of the instance that enrolled.
     Instance(InstanceNumber),

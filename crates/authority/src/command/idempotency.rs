@@ -77,7 +77,8 @@ impl State {
         Ok(None)
     }
 
-    /// Looks up every offset that the request may have been recorded with.
+    /// Finds a request's recorded outcome, trying each wall clock offset that it may have been
+    /// stored under.
     fn recorded(&self, meta: &Meta, now: Now) -> Option<&Arc<RequestRecord>> {
         let calendar = self.tables.calendar.as_ref();
         let others = calendar.into_iter().flat_map(|calendar| calendar.offsets());

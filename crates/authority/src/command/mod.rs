@@ -238,7 +238,8 @@ pub enum Command {
         /// The signature algorithm. From cluster version 8 on, `None` keeps the current one, or
         /// selects ES256 if the audience has no record.
         algorithm: Option<Algorithm>,
-        /// Whether they name a status list, from cluster version 8 on. `None`: it stays as it is.
+        /// Whether the audience's tokens name a status list, from cluster version 8 on. `None`
+        /// keeps the current setting.
         status_list: Option<bool>,
     },
     /// Removes an audience's token settings, so that the defaults apply again.
@@ -258,7 +259,8 @@ pub enum Command {
         /// The public key.
         key: PeerPublicKey,
     },
-    /// Publishes what an admin signed with the workload root.
+    /// Publishes the certificates of the nodes' issuing CAs, which an admin signed with the
+    /// workload root.
     CertifyIssuingCas(WorkloadCertification),
 
     /// Keeps the public half of a registered key (SubjectPublicKeyInfo, DER), so that what it signs outside of
@@ -493,13 +495,13 @@ impl Seat {
 /// What a cluster is created with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bootstrap {
-    /// Chosen by `chancery init`.
+    /// The cluster ID, chosen by `chancery init`.
     pub lineage: Lineage,
-    /// Checked like any other settings.
+    /// The initial cluster settings, validated like any later change.
     pub settings: Settings,
-    /// Becomes node 1.
+    /// The first node, which gets number 1.
     pub node: NodeSpec,
-    /// At least one is an admin with no expiry date.
+    /// The first operators. At least one must be an admin with no expiry date.
     pub operators: Vec<OperatorSpec>,
 }
 

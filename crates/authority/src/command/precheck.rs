@@ -15,7 +15,7 @@ use crate::transition::Transition;
 /// The predicted outcome of a command that is not in the log yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Prechecked {
-    /// No reason to reject it is known.
+    /// The command is not predicted to fail, so it can be appended to the log.
     Open,
     /// A retry: the request was decided before, and this is its outcome.
     Decided {

@@ -43,7 +43,7 @@ impl Rejection {
         &self.about
     }
 
-    /// UPPER_SNAKE, stable: for programs, the wire and the disk.
+    /// The stable `UPPER_SNAKE` reason code, used in the API and on disk.
     #[must_use]
     pub const fn code(&self) -> &'static str {
         self.reason.code()
@@ -104,7 +104,7 @@ macro_rules! reasons {
             /// Every reason.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// UPPER_SNAKE, stable.
+            /// The stable `UPPER_SNAKE` reason code.
             #[must_use]
             pub const fn code(self) -> &'static str {
                 match self { $(Self::$name => $code,)* }
@@ -634,7 +634,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn codes_are_stable_names() {
+    fn reason_codes_are_unique_upper_snake_case_and_round_trip() {
         let mut seen = BTreeSet::new();
         for reason in Reason::ALL {
             assert_eq!(Reason::from_code(reason.code()), Some(*reason));

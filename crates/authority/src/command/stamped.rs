@@ -52,7 +52,8 @@ pub enum Actor {
     Node(NodeNumber),
     /// `chancery init`, which creates the cluster when there are no principals yet.
     Bootstrap,
-    /// An identity provider, for a process that showed a token of it, to enrol that process.
+    /// An identity provider whose token was presented, to enrol an instance, sign in or suspend an
+    /// agent.
     Platform(PrincipalName),
 }
 

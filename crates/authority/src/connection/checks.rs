@@ -14,7 +14,8 @@ const MAX_KEY_VARIABLES: usize = 8;
 const MAX_PROVIDER_SETTINGS: usize = 16;
 const MAX_SETTING_BYTES: usize = 1_024;
 const ERROR_FORMATS: [&str; 6] = ["", "openai", "anthropic", "github", "slack", "aws"];
-/// A placeholder must not replace a variable that decides what a program runs, such as `PATH`.
+/// The suffixes allowed for key variable names, so that a placeholder key cannot replace a variable
+/// such as `PATH`.
 const KEY_SUFFIXES: [&str; 4] = ["_KEY", "_TOKEN", "_SECRET", "_PASSWORD"];
 /// Headers that route or frame a request, or that apply to one hop (RFC 9110 §7.6.1).
 const RESERVED_HEADERS: [&str; 9] = [
@@ -218,7 +219,8 @@ fn is_variable(name: &str, suffixes: &[&str]) -> bool {
         && suffixes.iter().any(|suffix| name.ends_with(suffix))
 }
 
-/// Whether a text has at most `most` ASCII letters, digits and characters of `others`.
+/// Whether `text` has at most `most` bytes and contains only ASCII letters, digits and characters
+/// from `others`.
 fn is_made_of(text: &str, most: usize, others: &str) -> bool {
     let is_allowed = |it: char| it.is_ascii_alphanumeric() || others.contains(it);
     text.len() <= most && text.chars().all(is_allowed)

@@ -19,7 +19,7 @@ pub const MAX_GATEWAY_ADDRESSES: usize = 8;
 /// What a gateway is registered with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewaySpec {
-    /// Not taken by a service.
+    /// The gateway's name, which no service may have.
     pub name: PrincipalName,
     /// 1 to 8, none of them registered for another principal or node.
     pub keys: Vec<KeyThumbprint>,
@@ -30,7 +30,7 @@ pub struct GatewaySpec {
 /// The part of a service record that only a gateway has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewayTerms {
-    /// 1 to 8, in the order in which they were given.
+    /// The 1 to 8 `host:port` addresses at which agents reach the gateway, in the order given.
     pub addresses: Vec<String>,
 }
 

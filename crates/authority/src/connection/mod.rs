@@ -32,7 +32,7 @@ pub const MAX_CIPHERTEXT_BYTES: usize = 16 * 1_024;
 /// exactly as they were given.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionSpec {
-    /// Never used for another connection.
+    /// The connection's name, which is never reused.
     pub name: ConnectionName,
     /// The 1 to 16 different servers that receive the secret.
     pub upstreams: Vec<Upstream>,
@@ -55,7 +55,7 @@ pub struct ConnectionSpec {
 /// A source of short-lived credentials. Only gateways know the kinds and their settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Provider {
-    /// 1 to 32 lower-case letters, digits and hyphens. It never changes.
+    /// The kind of provider: 1 to 32 lower-case letters, digits and hyphens. It cannot be changed.
     pub kind: String,
     /// At most 16, in order of their names, which differ. None is secret.
     pub settings: Vec<ProviderSetting>,
@@ -75,7 +75,7 @@ pub struct ProviderSetting {
 pub struct Upstream {
     /// A DNS name in lower case without a trailing dot, or an IPv4 address.
     pub host: String,
-    /// Not 0.
+    /// The server's port. Never 0.
     pub port: u16,
     /// Where the secret goes in a request.
     pub credential: UpstreamCredential,
@@ -174,7 +174,7 @@ impl fmt::Display for Upstream {
 }
 
 impl ConnectionSpec {
-    /// The fields after the upstreams that are not empty, by name.
+    /// The non-empty settings other than the name and the upstreams, as name-value pairs.
     pub(crate) fn options(&self) -> impl Iterator<Item = (&'static str, String)> {
         let Self {
             name: _,

@@ -80,7 +80,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Replacing a connection keeps its tokens, so that rotating a secret drops no request.
+    /// Creates or replaces a connection. Its tokens stay valid unless an upstream is removed, so
+    /// rotating a secret drops no request.
     pub(crate) fn put_connection(
         &mut self,
         connection: &Connection,
@@ -153,8 +154,8 @@ impl Transition<'_> {
         Ok(())
     }
 
-    /// The name stays on record. Otherwise the grants for it would open the next connection of that
-    /// name.
+    /// Removes a connection and its budgets, and revokes its tokens. The name stays reserved, so
+    /// that existing grants cannot give access to a new connection with that name.
     pub(crate) fn remove_connection(&mut self, name: &ConnectionName) -> Result<Answer, Rejection> {
         let record = self.state.connection(name.as_str());
         let Some(record) = record.filter(|connection| connection.current.is_some()) else {

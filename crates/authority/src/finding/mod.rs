@@ -40,8 +40,8 @@ pub const IDLE: &str = "idle";
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
-/// How long a finding that was closed as safe is suppressed, unless it recurs with twice the
-/// strength.
+/// How long an anomaly is not reported again after its finding was closed as safe, unless it
+/// becomes an alert or more than doubles in strength.
 const SAFE_SUPPRESSION_MS: u64 = 7 * DAY_MS;
 /// A fleet-wide finding replaces the single-agent findings raised within this time before it.
 const FLEET_MERGE_WINDOW_MS: u64 = 600_000;
@@ -283,7 +283,8 @@ impl State {
         (is_quiet && !known.is_surpassed_by(spec)).then_some(known.number)
     }
 
-    /// How many more idle agents may be suspended now. The daily limit is 1% of all agents.
+    /// How many more idle agents may be suspended now. The daily limit is 1 % of all agents,
+    /// clamped to between 5 and 50.
     #[must_use]
     pub fn idle_suspensions_left(&self, now_ms: u64) -> usize {
         let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) < DAY_MS;

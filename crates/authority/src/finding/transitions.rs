@@ -14,8 +14,8 @@ use crate::state::row::{Row, RowKey};
 use crate::transition::Transition;
 
 impl Transition<'_> {
-    /// Records a finding, or updates a matching open one. Throttles the agent only if the settings
-    /// enable that and the hourly limit allows it.
+    /// Records a finding, or updates a matching open one. Also throttles the agent, or suspends it
+    /// as idle, if the finding requests that and the settings and limits allow it.
     pub(crate) fn raise_finding(&mut self, spec: &FindingSpec) -> Result<Answer, Rejection> {
         spec.check()?;
         let now_ms = self.now.calendar_ms();

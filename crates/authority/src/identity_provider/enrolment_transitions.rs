@@ -176,7 +176,8 @@ impl Transition<'_> {
         Ok(templates.cloned().collect())
     }
 
-    /// Records the templates of an agent that exists already. Its present tokens do not name them.
+    /// Records the templates of an existing agent. Its current tokens do not name the templates, so
+    /// they are linked to them or else revoked.
     fn adopt(&mut self, id: &SpiffeId, templates: Box<[SpiffeId]>) {
         let Some(agent) = self.state.agent(id).filter(|_| !templates.is_empty()) else {
             return;
@@ -193,7 +194,8 @@ impl Transition<'_> {
         self.put_agent(adopted);
     }
 
-    /// The instance that the token enrolled before, if it is still there.
+    /// Rejects a provider token that is blocked or whose instance is suspended. Otherwise returns
+    /// the instance that it enrolled earlier, if that still exists.
     fn check_token(&self, token: &SecretHash) -> Result<Option<Arc<InstanceRecord>>, Rejection> {
         let Some(used) = self.state.platform_token(token) else {
             return Ok(None);
@@ -205,8 +207,8 @@ impl Transition<'_> {
         Ok(self.state.current_instance(used.instance).cloned())
     }
 
-    /// What has to be registered before an instance of the agent can enrol; `None` when it is
-    /// registered.
+    /// The registration to create from the rule's template, or `None` if the agent already exists.
+    /// Fails if the agent or the needed template is suspended, expired or removed.
     fn registration_for(
         &self,
         agent: &SpiffeId,

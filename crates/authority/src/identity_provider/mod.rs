@@ -41,7 +41,7 @@ pub(crate) const WORKLOAD_CLAIMS: [&str; 3] = ["/kubernetes.io/pod/uid", "check_
 /// An identity provider, and which of its tokens enrol an instance of which agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlatformSpec {
-    /// Not taken by another identity provider.
+    /// The identity provider's unique name.
     pub name: PrincipalName,
     /// The `iss` of its tokens, octet for octet.
     pub issuer: String,
@@ -389,7 +389,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_https() {
+    fn is_https_accepts_only_https_urls_with_a_host_and_no_spaces() {
         assert!(is_https("https://token.actions.githubusercontent.com"));
         for wrong in [
             "http://a",

@@ -19,7 +19,8 @@ pub struct PlatformClaim {
     pub value: String,
 }
 
-/// Which tokens enrol an instance of an agent.
+/// An identity provider rule: maps tokens with matching claims to an agent, a person or an
+/// operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlatformRule {
     /// 1 to 8 claims that a token has to have, each with exactly this value, or none for people. In
@@ -163,7 +164,8 @@ impl PlatformRule {
                 "its agent must be a SPIFFE ID, in which `{name}` stands for the value of a claim",
             );
         }
-        // `a-b` and `c` would be the same agent as `a` and `b-c`.
+        // Two claims in one path segment are ambiguous: `a-b` and `c` give the same id as `a` and
+        // `b-c`.
         if !self.has_separate_claims() {
             return refuse("its agent id can contain at most one claim per path segment");
         }
@@ -215,7 +217,7 @@ impl PlatformRule {
         id.as_str().starts_with(prefix) && are_alike(id.as_str(), &self.shape(), fits)
     }
 
-    /// Whether both are for people, or for operators, and can lead to the same name.
+    /// Whether both rules are for people, or both for operators, and could produce the same name.
     pub(crate) fn may_share_names(&self, other: &Self) -> bool {
         let are_for_people = self.people.is_some() && other.people.is_some()
             || self.operators.is_some() && other.operators.is_some();
@@ -345,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn each_person_has_a_name_that_no_agent_can_have() {
+    fn a_people_rule_gives_each_sub_a_distinct_id_and_matches_only_such_ids() {
         let people = People {
             grant_set: "staff".parse().unwrap(),
             agents: Vec::new(),

@@ -168,7 +168,7 @@ impl EnrolmentRecord {
 /// An enrolment secret to make.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnrolmentSpec {
-    /// The secret's hash. The requester generates the secret, and the cluster never sees it.
+    /// The hash of the secret, which the requester generates. Only the hash is stored.
     pub secret: SecretHash,
     /// A registered agent.
     pub agent: SpiffeId,

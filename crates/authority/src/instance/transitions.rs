@@ -35,7 +35,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Uses up the secret that is the evidence of the actor. `authorize` has checked it.
+    /// Enrols a new instance with `key`, and consumes the actor's enrolment secret, which
+    /// `authorize` has checked.
     pub(crate) fn enrol(
         &mut self,
         key: KeyThumbprint,
@@ -71,7 +72,7 @@ impl Transition<'_> {
         self.instance_changed(key, &agent);
     }
 
-    /// Extends the expiry of instances. Those that have already expired are skipped, and must enrol
+    /// Extends the expiry of instances. Those that no longer exist are skipped, and must enrol
     /// again.
     pub(crate) fn renew_instances(
         &mut self,
@@ -176,9 +177,9 @@ impl Transition<'_> {
         Answer::Expired(u32::try_from(ended.len()).unwrap_or(u32::MAX))
     }
 
-    /// An instance that is suspended stays until it is resumed, ended, or its agent removed: a process
-    /// that can enrol by itself would otherwise be back without the suspension. Cluster version 3
-    /// drops it.
+    /// Drops an expired instance. From cluster version 4 on, a suspended instance of a registered
+    /// agent is extended instead, so that its process cannot escape the suspension by enrolling
+    /// again.
     fn expire_instance(&mut self, instance: &Arc<InstanceRecord>) {
         let is_present = self.state.current_instance(instance.number).is_some();
         let is_suspended = self.state.is_suspended(&instance.number.subject());
@@ -202,8 +203,8 @@ impl Transition<'_> {
         }
     }
 
-    /// From cluster version 12 on, the instance's suspension stays, and keeps its key and its pod or
-    /// job from enrolling again until it is resumed.
+    /// Deletes an instance. From cluster version 12 on, its suspension remains, and blocks its key
+    /// and its pod or job from enrolling again until it is resumed.
     fn drop_instance(&mut self, instance: &InstanceRecord) {
         let subject = instance.number.subject();
         if self.state.is_suspended(&subject) {

@@ -13,7 +13,7 @@ use crate::state::encoding::Canonical;
 /// What a node is admitted with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeSpec {
-    /// Not taken by another node that was not removed. At most 128 bytes.
+    /// The node's name, unique among nodes that are not removed. At most 128 bytes.
     pub name: String,
     /// `host:port` where clients reach it. At most 256 bytes.
     pub api_address: String,

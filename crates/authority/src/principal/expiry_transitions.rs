@@ -42,7 +42,8 @@ impl Transition<'_> {
 
     fn note_expiry(&mut self, agent: &AgentRecord) {
         self.link_expired(agent);
-        // Shortening a registration is another way to remove it.
+        // An operator could remove an agent by shortening its expiry, so keep its limits linked to
+        // the id.
         if agent.changed_at != agent.registered_at {
             let now_ms = self.now.calendar_ms();
             self.link_limits(agent, |state, it| state.is_limited(it, now_ms));
@@ -53,7 +54,8 @@ impl Transition<'_> {
         }
     }
 
-    /// Drops a registration, if it is there.
+    /// Drops the expired agent or operator, or the stale instance, that `holder` names, if it
+    /// exists.
     pub(crate) fn expire(&mut self, holder: &Holder) {
         match holder {
             Holder::Agent(id) => {

@@ -24,7 +24,7 @@ use crate::principal::operator::OperatorRecord;
 use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
 use crate::principal::service::ServiceRecord;
 
-/// An agent as published. Cheap to clone.
+/// An agent's entry in the directory, with its suspension status. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgentEntry {
     /// Its registration.
@@ -35,7 +35,7 @@ pub struct AgentEntry {
     pub instance: Option<InstanceEntry>,
 }
 
-/// An instance as published. Cheap to clone.
+/// An instance's entry in the directory, with its suspension status. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstanceEntry {
     /// Its record.
@@ -64,7 +64,7 @@ impl Deref for AgentEntry {
     }
 }
 
-/// An owner as published. Cheap to clone.
+/// An owner's entry in the directory, with its suspension status. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnerEntry {
     /// Its record.
@@ -73,7 +73,7 @@ pub struct OwnerEntry {
     pub suspended: bool,
 }
 
-/// A grant set as published. Cheap to clone.
+/// A grant set's entry in the directory, with its suspension status. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GrantSetEntry {
     /// Its grants.
@@ -184,7 +184,7 @@ pub enum AccessDenial {
 }
 
 impl AccessDenial {
-    /// UPPER_SNAKE, stable.
+    /// The stable `UPPER_SNAKE` reason code.
     #[must_use]
     pub const fn code(&self) -> &'static str {
         match self {

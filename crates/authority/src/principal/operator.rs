@@ -20,9 +20,9 @@ pub const MAX_OPERATOR_OWNERS: usize = 64;
 /// What an operator is registered with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperatorSpec {
-    /// Not taken by another operator.
+    /// The operator's unique name.
     pub name: PrincipalName,
-    /// At least one.
+    /// The operator's roles, at least one.
     pub roles: Roles,
     /// 1 to 8, none of them registered for another principal or node.
     pub keys: Vec<KeyThumbprint>,

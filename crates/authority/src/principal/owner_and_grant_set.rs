@@ -18,7 +18,7 @@ pub struct OwnerRecord {
 pub struct GrantSetRecord {
     /// The primary key.
     pub name: GrantSetName,
-    /// At most 64.
+    /// The set's grants, at most 64.
     pub grants: Box<[Grant]>,
     /// The revision of the last change. Never after the applied revision.
     pub changed_at: Revision,

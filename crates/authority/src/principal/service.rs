@@ -16,7 +16,7 @@ use crate::state::validate::within;
 /// What a service is registered with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceSpec {
-    /// Not taken by another service.
+    /// The service's name, unique among services and gateways.
     pub name: PrincipalName,
     /// The audiences whose tokens it may verify and check; 1 to 64.
     pub audiences: Vec<Audience>,

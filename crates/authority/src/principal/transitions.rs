@@ -37,8 +37,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// A set is narrowed when one of its previous grants is not covered by a single new one. Then
-    /// all tokens that any agent minted under the set are revoked.
+    /// Creates a grant set or replaces its grants. If a previous grant is not covered by a single
+    /// new one, revokes all tokens minted under the set, unless `keep_tokens` is set.
     pub(crate) fn put_grant_set(
         &mut self,
         name: &GrantSetName,
@@ -78,8 +78,8 @@ impl Transition<'_> {
         Ok(Answer::TokensRevoked(revokes))
     }
 
-    /// Also revokes the tokens minted under the set. There may be some although no agent refers to
-    /// it any more, because an update of an agent may have kept them.
+    /// Removes a grant set that no agent refers to, and revokes the tokens minted under it, which
+    /// former members may still hold.
     pub(crate) fn remove_grant_set(&mut self, name: &GrantSetName) -> Result<Answer, Rejection> {
         if self.state.grant_set(name).is_none() {
             return Err(Rejection::new(Reason::GrantSetUnknown, name));

@@ -12,8 +12,8 @@ use crate::state::row::Row;
 use crate::transition::Transition;
 
 impl Transition<'_> {
-    /// The id is kept until its signing key expires. No effect if the token or its signing key is
-    /// revoked already.
+    /// Revokes a token by storing its id until its signing key expires. No effect if the token or
+    /// the key is already revoked.
     pub(crate) fn revoke_token(&mut self, token: TokenId) -> Result<Answer, Rejection> {
         let number = token.issuer();
         let Some(issuer) = self.state.issuer(number) else {

@@ -12,7 +12,7 @@ const MIN_ELECTION_MS: u64 = 150;
 /// Upper bound of every duration in the settings, in milliseconds: a year.
 const MAX_DURATION_MS: u64 = 366 * 24 * 3_600 * 1_000;
 
-/// A rule for the settings, with its arithmetic.
+/// The result of checking one constraint on the cluster settings, with the calculation as text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Inequality {
     /// The setting to change.

@@ -124,7 +124,7 @@ macro_rules! define {
             pub slow_on_alert: Option<bool>,
             /// See [`Settings::second_person`].
             pub second_person: Option<bool>,
-            /// See [`Settings::sensitive`]. All of them.
+            /// The complete new list for [`Settings::sensitive`].
             pub sensitive: Option<Vec<AudiencePattern>>,
             /// See [`Settings::hold_idle_days`].
             pub hold_idle_days: Option<u64>,

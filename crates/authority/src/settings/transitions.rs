@@ -56,7 +56,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Changes nothing in the state. Each node compares the digest with its own elsewhere.
+    /// Only checks that `at` precedes this command's revision. Each node compares the digests
+    /// outside the state machine.
     pub(crate) fn compare_state(&self, at: Revision) -> Result<Answer, Rejection> {
         if at < self.revision {
             Ok(Answer::Nothing)

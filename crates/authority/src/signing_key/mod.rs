@@ -24,7 +24,7 @@ pub struct IssuerRecord {
     pub process: u64,
     /// The public keys, which no other unexpired record shares.
     pub keys: IssuerKeys,
-    /// Tokens with an earlier `rev` are refused.
+    /// The revision that registered the key. Its tokens with an earlier `rev` are refused.
     pub opened_at: Revision,
     /// How long after its retirement all tokens that it signed have expired, in milliseconds by the
     /// leader's monotonic clock: the longest time that the settings have demanded since it was

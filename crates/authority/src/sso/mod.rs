@@ -21,9 +21,9 @@ use crate::state::lists::{is_ordered, sorted};
 
 /// The first cluster version in which operators sign in, and can be limited to owners.
 pub const SIGN_INS_SINCE: u32 = 10;
-/// The shortest time for which somebody signs in, in milliseconds.
+/// The shortest SSO session, in milliseconds.
 pub const SHORTEST_SIGN_IN_MS: u64 = 60_000;
-/// The longest time for which somebody signs in: 12 hours, in milliseconds.
+/// The longest SSO session: 12 hours, in milliseconds.
 pub const LONGEST_SIGN_IN_MS: u64 = 12 * 3_600_000;
 /// The claim that binds an ID token to the key of the person who signs in (OpenID Connect Core 1.0 §2):
 /// its value is the key's thumbprint.
@@ -37,7 +37,7 @@ pub(crate) const ACCOUNT: &str = "sub";
 /// [`PlatformRule::lifetime_ms`] how long they stay signed in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operators {
-    /// At least one.
+    /// The roles that the rule gives, at least one.
     pub roles: Roles,
     /// The only owners whose agents they manage; empty: all.
     pub owners: Vec<OwnerName>,
@@ -81,7 +81,7 @@ pub struct SignInTerms {
     /// The owners of all rules; empty: no limit. From cluster version 12 on each role has its own limit
     /// ([`State::owner_limit`]).
     pub owners: Vec<OwnerName>,
-    /// The shortest time of any rule, in milliseconds.
+    /// The shortest session lifetime among the matching rules, in milliseconds.
     pub lifetime_ms: u64,
 }
 
@@ -263,7 +263,8 @@ impl SignIn {
     }
 }
 
-/// Whether two sets of claims from one issuer may be those of one account.
+/// Whether two claim sets from one issuer may belong to the same account: their `sub` claims are
+/// equal, or one is missing.
 pub(crate) fn may_be_one_account(one: &[PlatformClaim], other: &[PlatformClaim]) -> bool {
     let is_account = |claim: &&PlatformClaim| claim.name == ACCOUNT;
     let accounts = one

@@ -34,7 +34,8 @@ impl RowSetHash {
         bytes
     }
 
-    /// Limb by limb from the least significant, with the carry or the borrow.
+    /// Adds or subtracts `hash` as a 256-bit number, applying `step` to each limb and propagating
+    /// the carry or borrow.
     fn combine(&mut self, hash: [u64; 4], step: fn(u64, u64) -> (u64, bool)) {
         let mut carry = false;
         for (limb, other) in self.0.iter_mut().zip(hash) {

@@ -140,7 +140,7 @@ impl Canonical {
         self.0.extend_from_slice(bytes);
     }
 
-    /// Every list is bounded far below 2^32.
+    /// Writes a length as 32 bits. Every list is bounded far below 2^32.
     pub(crate) fn length(&mut self, length: usize) {
         self.u32(u32::try_from(length).unwrap_or(u32::MAX));
     }

@@ -139,7 +139,7 @@ impl State {
         self.tables.meta.is_some()
     }
 
-    /// The cluster ID, which is fixed when the cluster is created.
+    /// The cluster ID, set when the cluster is created or restored.
     #[must_use]
     pub fn lineage(&self) -> Option<Lineage> {
         self.tables.meta.map(|meta| meta.lineage)
@@ -159,7 +159,7 @@ impl State {
             .map_or(Revision(0), |meta| meta.view_revision)
     }
 
-    /// Tokens with an earlier `rev` are refused.
+    /// The garbage-collection horizon. Tokens with an earlier `rev` are refused.
     #[must_use]
     pub fn floor(&self) -> Revision {
         self.tables.meta.map_or(Revision(0), |meta| meta.floor)

@@ -52,7 +52,7 @@ pub(crate) struct Tables {
     pub(crate) issuers: BTreeMap<IssuerNumber, Arc<IssuerRecord>>,
     pub(crate) suspensions: BTreeMap<Subject, SuspensionRecord>,
     pub(crate) watermarks: BTreeMap<Subject, Revision>,
-    /// By signing key; never an empty set.
+    /// The ids of revoked tokens, by signing key. No set is empty.
     pub(crate) revoked: BTreeMap<IssuerNumber, BTreeSet<TokenId>>,
     pub(crate) requests: BTreeMap<RequestKey, Arc<RequestRecord>>,
     pub(crate) version: Option<VersionRecord>,
@@ -306,8 +306,8 @@ impl Tables {
         ended.map(|(_, holder)| holder)
     }
 
-    /// The instances, enrolment secrets and identity providers' tokens that have expired by log
-    /// time, the earliest first.
+    /// The instances, enrolment secrets, provider tokens and links that have expired by log time
+    /// `log_ms`, the earliest first.
     pub(crate) fn ended_by_log_time(&self, log_ms: u64) -> impl Iterator<Item = &RowKey> {
         let ended = (self.log_time_ends.iter()).take_while(move |(at, _)| *at <= log_ms);
         ended.map(|(_, key)| key)

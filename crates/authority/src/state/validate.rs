@@ -54,7 +54,8 @@ impl State {
         self.validate_sums()
     }
 
-    /// Checks what rows can violate, given indexes and sums that were just built from them.
+    /// Checks the invariants of the rows. Assumes that the indexes and hashes were just built from
+    /// them, and so are correct.
     pub(crate) fn validate_rows(&self) -> Result<(), Broken> {
         let tables = &self.tables;
         let (Some(meta), Some(settings)) = (tables.meta, &tables.settings) else {

@@ -37,7 +37,7 @@ pub struct SuspensionBypass {
 }
 
 impl State {
-    /// The suspensions that a command would lift, at least for one agent.
+    /// The suspensions that a command would let at least one agent bypass.
     #[must_use]
     pub fn escapes(&self, actor: &Actor, command: &Command) -> Vec<SuspensionBypass> {
         if self.tables.suspensions.is_empty() {
@@ -166,7 +166,7 @@ impl State {
         let mut gained = Vec::new();
         for gain in gains {
             match gain {
-                // See `inherited`.
+                // Suspensions attached to a new id or key are handled below, by `inherited`.
                 Gain::Registration | Gain::Key(_) => {}
                 Gain::Owner(owner) => {
                     let opens = self.opens_resumption(actor, id, owner);

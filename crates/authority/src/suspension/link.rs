@@ -63,8 +63,8 @@ impl Linked {
         Self::Limited(SecretHash::of_secret(agent.as_str()))
     }
 
-    /// Tombstones are looked up by their agent only. They sort last, because an owner can have too
-    /// many to walk.
+    /// Whether the link records an expired or removed agent by its hash. Such links sort last so
+    /// that scans can skip them, because an owner can have very many.
     const fn is_tombstone(&self) -> bool {
         matches!(self, Self::Expired(_) | Self::Limited(_))
     }

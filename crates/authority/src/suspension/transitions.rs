@@ -11,8 +11,8 @@ use crate::suspension::{SuspendedBy, SuspensionRecord};
 use crate::transition::Transition;
 
 impl Transition<'_> {
-    /// Suspending a suspended subject revokes its tokens again, and keeps the revision of the first
-    /// suspension.
+    /// Suspends a subject and revokes its tokens. If it is already suspended, its tokens are
+    /// revoked again and the first suspension's revision is kept.
     ///
     /// A name that is not registered can be suspended too, since its registration may be on its
     /// way; what is registered under it is then suspended. Cluster version 1 rejects that.
@@ -126,8 +126,8 @@ impl Transition<'_> {
         }
     }
 
-    /// Revoked tokens stay revoked, because the watermark stays. A removed agent can be resumed,
-    /// because its suspension outlives it.
+    /// Ends a subject's suspension, and lifts an agent's throttles. Revoked tokens stay revoked. A
+    /// removed agent can be resumed too, because its suspension outlives it.
     pub(crate) fn resume(&mut self, subject: &Subject) -> Result<Answer, Rejection> {
         let mut suspended = self.with_siblings(subject);
         suspended.retain(|subject| self.state.is_suspended(subject));

@@ -30,7 +30,8 @@ impl Transition<'_> {
         Ok(())
     }
 
-    /// `own`: the principal that may have the keys already.
+    /// Validates an operator's roles, owners, expiry and keys. `own` is the principal that may
+    /// already hold the keys.
     pub(crate) fn check_operator(
         &self,
         spec: &OperatorSpec,
@@ -42,7 +43,8 @@ impl Transition<'_> {
         self.check_keys(&spec.keys, own)
     }
 
-    /// As [`check_operator`](Self::check_operator).
+    /// Validates a service's audiences and keys. `own` is the principal that may already hold the
+    /// keys.
     pub(crate) fn check_service(
         &self,
         spec: &ServiceSpec,

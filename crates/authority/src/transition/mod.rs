@@ -46,10 +46,10 @@ pub(crate) struct Transition<'a> {
 
 /// The state that a command is carried out on.
 pub(crate) enum TargetState<'a> {
-    /// The command changes it.
+    /// The real state, which the command modifies.
     Live(&'a mut State),
-    /// It stays as it is: a dry run only finds out whether the command is rejected, which is
-    /// decided before anything changes.
+    /// A read-only state, for finding out whether the command would be rejected. Writes are
+    /// ignored.
     DryRun(&'a State),
 }
 

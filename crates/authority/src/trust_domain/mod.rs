@@ -33,7 +33,7 @@ pub const BUNDLE_ENDPOINT: &str = "/chancery/bundle-endpoint";
 /// Another trust domain, and where its bundle is published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrustDomainSpec {
-    /// Not the cluster's own.
+    /// The federated trust domain's name, which must differ from the cluster's own.
     pub name: TrustDomain,
     /// An https URL of at most 512 bytes.
     pub bundle_url: String,
@@ -87,9 +87,9 @@ pub struct TrustDomainRecord {
 /// A bundle, and who fetched it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedBundle {
-    /// Checked when it was recorded.
+    /// The fetched bundle, whose size was validated before it was stored.
     pub bundle: TrustBundle,
-    /// The node that fetched it. If that node is revoked, the bundle does not count any more.
+    /// The node that fetched the bundle. Revoking that node drops the bundle.
     pub node: NodeNumber,
     /// The revision at which the bundle last changed.
     pub since: Revision,

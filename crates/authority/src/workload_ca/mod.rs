@@ -48,7 +48,8 @@ pub struct WorkloadRootRecord {
     pub changed_at: Revision,
 }
 
-/// What an admin signed with the root.
+/// The workload root's certificate, with the revocation list and issuing CA certificates that an
+/// admin signed with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkloadCertification {
     /// The root's certificate, DER.
@@ -68,7 +69,7 @@ pub struct IssuingCaCertificate {
     pub key: KeyThumbprint,
     /// Its serial number.
     pub serial: [u8; 16],
-    /// DER.
+    /// The issuing CA's certificate, in DER.
     pub certificate: Box<[u8]>,
 }
 

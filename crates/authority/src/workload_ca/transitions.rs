@@ -12,8 +12,9 @@ use crate::transition::Transition;
 use crate::workload_ca::{IssuingCaRecord, WorkloadCertification, WorkloadRootRecord};
 
 impl Transition<'_> {
-    /// Makes the key of a node's issuing CA known. No effect if it is known already; another key has
-    /// to be certified anew.
+    /// Records the public key of a node's issuing CA. The same key again has no effect, unless it
+    /// was invalidated, which is an error. A new key replaces the old one, whose certificates are
+    /// listed for revocation.
     pub(crate) fn offer_issuing_ca(
         &mut self,
         number: NodeNumber,

@@ -175,7 +175,7 @@ fn reducing_access_needs_no_approval_and_two_admins_must_remain() {
 }
 
 #[test]
-fn every_way_of_gaining_access_to_a_sensitive_audience_needs_approval() {
+fn new_grants_and_keys_for_a_sensitive_audience_need_approval() {
     let mut world = world();
     let register = |name: &str, text: &str| {
         let mut spec = agent_spec(name);
@@ -396,7 +396,7 @@ fn one_stolen_key_does_not_lock_the_other_admins_out() {
 }
 
 #[test]
-fn extending_an_agent_with_sensitive_access_needs_approval() {
+fn renewing_an_expired_agent_that_has_sensitive_access_needs_approval() {
     let mut world = world();
     let mut spec = agent_spec("p");
     spec.terms_mut().grants = [grant("payments/eu:send")].into();

@@ -50,7 +50,7 @@ fn no_key_is_authorized_before_the_cluster_is_created() {
 }
 
 #[test]
-fn authorization_is_lost_at_once_and_raises_the_generation() {
+fn suspension_or_removal_denies_a_key_and_raises_the_authorization_generation() {
     let mut world = world();
     let standing = |world: &World, name: &str| {
         let standing = world.consumers.directory.standing(&key(name), NOW_S);

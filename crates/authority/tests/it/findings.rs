@@ -31,7 +31,7 @@ fn close(number: Revision, safe: bool) -> Command {
 }
 
 #[test]
-fn a_duplicate_finding_is_rejected_unless_its_strength_doubles() {
+fn a_duplicate_finding_is_rejected_unless_its_strength_more_than_doubles() {
     let mut world = world();
     world.must("node:1", Command::RaiseFinding(finding("a", 100)));
     let again = Command::RaiseFinding(finding("a", 190));

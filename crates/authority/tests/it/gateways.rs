@@ -62,7 +62,7 @@ fn header(name: &str, prefix: &str) -> UpstreamCredential {
 }
 
 #[test]
-fn an_invalid_field_is_refused_and_named() {
+fn a_connection_with_an_invalid_field_is_rejected_and_the_error_names_the_field() {
     let mut world = world();
     let mut refused = |named: &str, change: &dyn Fn(&mut Connection)| {
         let mut changed = connection("github");
@@ -166,7 +166,7 @@ fn a_connection_is_replaced_only_at_its_revision_and_keeps_its_tokens() {
 }
 
 #[test]
-fn replacing_a_connection_keeps_its_protocol_and_dropping_an_upstream_revokes_tokens() {
+fn an_http_connection_cannot_become_mcp_and_dropping_an_upstream_revokes_tokens() {
     let mut world = world();
     world.must("root", create("github"));
     let at = Some(world.state.revision());
@@ -196,7 +196,7 @@ fn a_grant_set_name_cannot_collide_with_a_connections_revocation_name() {
 }
 
 #[test]
-fn only_gateways_serve_connections() {
+fn only_gateways_may_verify_tokens_for_a_connections_audience() {
     let mut world = world();
     let service = |name: &str| ServiceSpec {
         audiences: vec![GITHUB.parse().unwrap()],
@@ -273,7 +273,7 @@ fn from_version_13_a_wildcard_does_not_cover_a_grant_for_a_connection() {
 }
 
 #[test]
-fn a_second_admin_approves_gateways_and_connections_but_not_their_removal() {
+fn adding_or_changing_a_gateway_or_connection_needs_approval_but_removal_does_not() {
     let mut world = world();
     require_approval(&mut world);
     for command in [Command::PutGateway(gateway_spec("g")), create("github")] {

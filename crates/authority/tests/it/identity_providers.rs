@@ -157,7 +157,7 @@ fn a_template_registers_an_agent_for_each_value_of_a_claim() {
 }
 
 #[test]
-fn an_identity_provider_token_authorizes_only_enrolment() {
+fn a_provider_token_cannot_manage_unrelated_agents_or_enrol_with_a_taken_key() {
     let mut trusting = ProviderFixture::new();
     for command in [
         Command::Suspend(agent("b")),

@@ -63,7 +63,7 @@ fn an_idle_agent_marked_safe_stays_exempt_despite_many_other_findings() {
     look(&mut world, idle("yearly", false));
     let number = world.state.findings().next().unwrap().number;
     world.must("rob", Command::CloseFinding { number, safe: true });
-    // 50 a day are suspended, for three weeks.
+    // Report 50 idle agents a day, for three weeks.
     for day in 0..21 {
         for one in 0..50 {
             look(&mut world, idle(&format!("x{day}-{one}"), true));
@@ -111,7 +111,7 @@ fn workloads_can_still_enrol_when_their_template_is_idle() {
 }
 
 #[test]
-fn the_daily_limit_on_idle_suspensions_holds_across_leaders() {
+fn repeated_idle_findings_suspend_at_most_50_agents_within_a_day() {
     const MOST_A_DAY: usize = 50;
     let mut world = world();
     let mut suspended = 0;

@@ -11,7 +11,7 @@ use chancery_credential::{InstanceNumber, IssuerNumber, KeyThumbprint, SecretHas
 
 const MINUTE_MS: u64 = 60_000;
 
-/// A cluster of the current version with agent `a`, which has no key of its own, and agent `b`.
+/// A cluster at version 3 with agent `a`, which has no key of its own, and agent `b`.
 struct Fleet {
     world: World,
     issuer: IssuerNumber,
@@ -46,7 +46,7 @@ impl Fleet {
         self.world.enrol("a", name)
     }
 
-    /// A command that proves the key of an instance of `a`.
+    /// Applies a command that is authenticated with the key `name` of an instance of agent `a`.
     fn by_instance(&mut self, name: &str, command: Command) -> Result<Vec<Event>, Reason> {
         let actor = Actor::Agent(agent_id("a"));
         let stamped = self.world.stamped(actor, Some(key(name)), command);

@@ -12,7 +12,8 @@ use crate::support::{
     operator_spec, owner, platform::platform, set,
 };
 
-/// Tess registers for alice and bob, and Tom responds for alice. `a` and `template` belong to alice.
+/// One cluster at version 13 and one at 14. Tess is a registrar for the owners alice and bob, and
+/// Tom a responder for alice, who owns the agents `a` and `template`.
 fn worlds() -> [World; 2] {
     [LIMITS_SINCE - 1, LIMITS_SINCE].map(|version| {
         let mut world = World::with_owners_and_set();
@@ -193,7 +194,7 @@ fn a_team_cannot_decline_supersede_or_take_a_key_from_anothers_pending_change() 
 }
 
 #[test]
-fn a_team_does_not_fill_the_approval_queue() {
+fn from_version_14_a_team_cannot_fill_the_approval_queue() {
     let with_key = |number: usize| {
         update(AgentSpec {
             keys: [key(&number.to_string())].into(),
@@ -217,7 +218,7 @@ fn a_team_does_not_fill_the_approval_queue() {
 }
 
 #[test]
-fn findings_do_not_displace_a_throttle() {
+fn from_version_14_a_full_findings_table_does_not_evict_an_active_throttle() {
     for mut world in worlds() {
         world.must("rob", throttle("a"));
         let number = world.state.revision();
@@ -268,7 +269,7 @@ fn widening_a_second_grant_set_does_not_bypass_a_suspended_one() {
 }
 
 #[test]
-fn the_new_owners_suspension_and_budget_reach_a_stream_whose_token_has_expired() {
+fn an_owners_suspension_or_budget_revokes_kept_tokens_an_hour_after_an_agent_joins() {
     for (sender, command) in [
         ("rob", Command::Suspend(Subject::Owner(owner("bob")))),
         ("rita", budget::put("owner:bob", "pay", 1)),
@@ -284,7 +285,7 @@ fn the_new_owners_suspension_and_budget_reach_a_stream_whose_token_has_expired()
 }
 
 #[test]
-fn expiry_ends_an_agents_streams_and_its_team_can_still_suspend_it() {
+fn an_agents_expiry_revokes_its_tokens_and_its_team_can_still_suspend_it() {
     for mut world in worlds() {
         expire(&mut world);
         assert_eq!(world.state.watermark(&agent("a")).is_some(), is_new(&world));

@@ -351,7 +351,8 @@ fn combining_roles_grants_only_the_union_of_their_permissions() {
     }
 }
 
-/// The reason for rejecting a command whose actor lost its authorization on the way, by `lose`.
+/// Builds a command from `actor`, runs `lose` to remove the actor's authorization, then applies the
+/// command and returns why it is rejected.
 fn lost(lose: impl FnOnce(&mut World), actor: &str) -> Reason {
     let mut world = world();
     let token = TokenId::new(IssuerNumber(1), [1; 12]);

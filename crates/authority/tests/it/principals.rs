@@ -280,7 +280,7 @@ fn operators_and_services_with_out_of_range_fields_are_rejected() {
 }
 
 #[test]
-fn owners_are_added_once() {
+fn adding_an_owner_with_a_duplicate_name_or_overlong_description_is_rejected() {
     let mut world = World::with_owners_and_set();
     let add = |name: &str, description: String| Command::AddOwner {
         name: owner(name),

@@ -187,7 +187,7 @@ fn check_view(world: &World) {
 }
 
 #[test]
-fn tampering_with_any_row_changes_the_digest() {
+fn omitting_any_row_changes_the_state_digest() {
     let world = world_with_all_tables();
     let digest = world.state.digest();
     for row in world.state.rows() {
@@ -260,7 +260,7 @@ proptest! {
     }
 }
 
-/// The changes that rebuild the view, `size` at a time.
+/// Reads all changes that rebuild the view, in pages of `size`.
 fn in_parts(state: &State, size: usize) -> Vec<Change> {
     let mut place: Option<ViewCursor> = None;
     let mut all = Vec::new();

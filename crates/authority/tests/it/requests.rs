@@ -358,7 +358,7 @@ fn revoked_ids_are_capped_and_garbage_collected_in_batches() {
 }
 
 #[test]
-fn revoking_by_token_id_requires_an_unexpired_signing_key() {
+fn revoking_by_token_id_requires_a_known_signing_key_and_is_idempotent() {
     let mut world = World::bootstrapped();
     let revoke = |issuer| Command::RevokeToken {
         token: TokenId::new(IssuerNumber(issuer), [1; 12]),

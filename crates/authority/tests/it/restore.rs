@@ -28,7 +28,7 @@ fn world() -> World {
 }
 
 #[test]
-fn a_restore_keeps_the_registry_and_invalidates_all_credentials() {
+fn a_restore_keeps_agents_and_suspensions_but_drops_old_nodes_and_transient_rows() {
     let mut state = world().state;
     let former = state.revision();
     let next_node = state.next_node();

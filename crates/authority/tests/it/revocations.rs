@@ -334,7 +334,7 @@ fn an_update_based_on_a_stale_read_does_not_undo_a_narrowing() {
 }
 
 #[test]
-fn an_added_key_revokes_nothing_and_a_removed_one_does() {
+fn removing_an_agents_key_revokes_its_tokens_but_adding_one_does_not() {
     let mut fixture = Fixture::new();
     let mut spec = agent_spec("b");
     spec.terms_mut().owners = [owner("bob")].into();
@@ -409,7 +409,7 @@ fn tokens_older_than_the_gc_horizon_are_refused() {
 }
 
 #[test]
-fn suspending_resuming_or_revoking_an_unknown_subject_is_rejected() {
+fn cluster_version_1_rejects_suspending_resuming_or_revoking_an_unknown_subject() {
     let mut fixture = Fixture::new();
     for (subject, reason) in [
         (agent("x"), Reason::AgentUnknown),

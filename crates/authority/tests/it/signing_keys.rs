@@ -73,7 +73,7 @@ fn a_key_registration_must_name_the_previous_key_even_if_it_expired() {
 }
 
 #[test]
-fn signatures_cover_every_field_of_a_key_registration() {
+fn a_tampered_signing_key_registration_is_rejected() {
     let mut world = World::bootstrapped();
     let signing = signing_key(1);
     let proved = world.open_request(1, 100, &signing);
@@ -126,7 +126,7 @@ fn a_node_can_register_signing_keys_only_for_itself() {
 }
 
 #[test]
-fn ineligible_nodes_cannot_register_a_signing_key() {
+fn check_only_retiring_and_quarantined_nodes_cannot_register_a_signing_key() {
     let mut world = World::bootstrapped();
     let mut checker = node_spec(2);
     checker.check_only = true;

@@ -66,7 +66,7 @@ fn enrol_job(world: &mut World, token: &str) -> Result<(), Reason> {
 }
 
 #[test]
-fn a_registrar_can_rekey_a_suspended_agent_but_only_a_responder_can_change_its_owner() {
+fn moving_a_suspended_agents_id_or_key_to_another_owner_needs_the_responder_role() {
     let mut world = world(CLUSTER_VERSION);
     world.must("rob", Command::Suspend(Subject::Owner(owner("alice"))));
     let mut repaired = agent_spec("a");
@@ -96,7 +96,7 @@ fn a_registrar_can_rekey_a_suspended_agent_but_only_a_responder_can_change_its_o
 }
 
 #[test]
-fn before_version_12_the_node_refuses_what_the_state_machine_still_accepts() {
+fn before_version_12_a_suspension_bypass_fails_the_nodes_check_but_not_apply() {
     let mut world = world(11);
     world.must("rob", Command::Suspend(Subject::Owner(owner("alice"))));
     let check = |name| {
@@ -241,7 +241,7 @@ fn remapping_a_workload_to_a_grantless_agent_does_not_bypass_a_grant_set_suspens
 }
 
 #[test]
-fn a_team_does_not_adopt_a_suspended_agent_to_resume_it() {
+fn a_team_cannot_re_register_a_suspended_agent_under_its_own_owner() {
     let mut world = world(CLUSTER_VERSION);
     let mut team = operator_spec("tina", &[Role::Registrar, Role::Responder]);
     team.owners = vec![owner("bob")];

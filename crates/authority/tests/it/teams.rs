@@ -97,7 +97,7 @@ fn a_team_manages_only_agents_that_it_owns_before_and_after_the_change() {
 }
 
 #[test]
-fn a_team_gives_its_agents_only_what_is_shared_with_it() {
+fn a_team_can_give_its_agents_new_access_only_through_shared_grant_sets() {
     let mut world = world();
     let with_set = |name: &str, owners: &[&str]| {
         let mut spec = of(name, owners);

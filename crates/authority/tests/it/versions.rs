@@ -283,7 +283,7 @@ fn an_agent_that_leaves_a_suspended_owner_stays_suspended() {
 }
 
 #[test]
-fn version_2_behaviour_is_disabled_until_the_version_is_raised() {
+fn cluster_version_1_ignores_the_wall_clock_time_in_a_stamp() {
     let mut cluster = Upgraded::after_clocks_were_ahead(0);
     cluster.pass_ms(1_000);
     // The wall clock time in a stamp is ignored until the version is raised.

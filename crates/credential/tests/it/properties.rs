@@ -136,7 +136,8 @@ fn json() -> impl Strategy<Value = String> {
     })
 }
 
-/// A payload that is accepted here means the same to the most lenient reader.
+/// Asserts that if the token parser accepts `payload`, plain `serde_json` agrees on `sub`, `aud`,
+/// `exp` and the presence of `cnf`.
 fn agrees_with_a_lenient_reader(payload: &str) -> Result<(), TestCaseError> {
     let token = with_payload(payload.as_bytes());
     if let Ok(token) = UnverifiedToken::parse(&token) {
@@ -152,7 +153,7 @@ fn agrees_with_a_lenient_reader(payload: &str) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn reading_never_panics(text in any::<String>(), bytes in vec(any::<u8>(), 0..300)) {
+    fn parsers_never_panic_on_arbitrary_input(text in any::<String>(), bytes in vec(any::<u8>(), 0..300)) {
         let lossy = String::from_utf8_lossy(&bytes);
         for text in [&text, &*lossy] {
             let _ = UnverifiedToken::parse(text);

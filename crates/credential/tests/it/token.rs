@@ -106,7 +106,7 @@ fn a_delegated_and_bound_token_has_the_expected_encoding() {
 }
 
 #[test]
-fn a_token_that_names_a_status_list_reads_as_any_other() {
+fn the_status_claim_is_written_to_a_token_and_ignored_by_the_parser() {
     let status = StatusReference {
         uri: "https://ca.example/oauth/status/17-3".to_owned(),
         index: 5,

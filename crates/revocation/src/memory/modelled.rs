@@ -122,7 +122,7 @@ impl<K: Eq + Clone, V: Clone> Table<K, V> {
         }
     }
 
-    /// Nothing here is ever freed.
+    /// Does nothing, because the model never frees values.
     pub(crate) const fn free(&self) {}
 
     pub(crate) fn retain(&self, mut keep: impl FnMut(&K, &V) -> bool) {

@@ -9,8 +9,8 @@ use papaya::Guard as _;
 
 pub(super) use std::sync::atomic::AtomicU64;
 
-/// Keyed at random in this process, and no answer reveals anything about the key: nobody outside
-/// can choose keys that collide.
+/// A hasher that is randomly keyed in each process, so that clients cannot choose colliding map
+/// keys.
 pub(crate) type Hashing = foldhash::quality::RandomState;
 
 /// Returns `ordering` unchanged. Only the loom version of this function weakens it.
@@ -34,8 +34,8 @@ impl<K: Hash + Eq, V> Table<K, V> {
         self.reader().read(key, inspect)
     }
 
-    /// For several reads, each of which finds what is there at its own time. What is replaced
-    /// meanwhile is freed only after the reader is dropped.
+    /// Pins the table for several reads. It is not a snapshot: each read sees the current value.
+    /// Replaced values are freed only after the reader is dropped.
     #[inline]
     pub(crate) fn reader(&self) -> Reader<'_, K, V> {
         Reader(self.0.pin())

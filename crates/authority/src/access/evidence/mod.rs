@@ -50,7 +50,8 @@ pub enum Evidence {
     /// enrol an instance of it.
     EnrolmentSecret(SecretHash),
     /// The caller presented a token of a trusted identity provider. The hash covers the token's
-    /// signed part. It proves the provider's claims about the process, for enrolment only.
+    /// signed part. Used to enrol an instance, to sign in, or to suspend one of the provider's
+    /// agents.
     PlatformToken(SecretHash),
 }
 
@@ -64,7 +65,7 @@ impl Evidence {
         }
     }
 
-    /// Whether it proves a principal that is registered with these keys.
+    /// Whether the evidence proves possession of one of `keys`.
     pub(crate) fn proves_holder(&self, keys: &[KeyThumbprint]) -> bool {
         match self {
             Self::Nothing | Self::EnrolmentSecret(_) | Self::PlatformToken(_) => false,

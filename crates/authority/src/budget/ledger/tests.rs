@@ -96,7 +96,7 @@ fn exceeding_the_slice_limit_settles_a_finished_slice_first() {
 }
 
 #[test]
-fn amounts_saturate() {
+fn ledger_amounts_saturate_instead_of_overflowing() {
     let mut ledger = ledger(100);
     for slice in 0..3 {
         ledger.report(&report(slice, 1, u64::MAX, u64::MAX), usize::MAX, 0);

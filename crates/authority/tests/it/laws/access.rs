@@ -1,5 +1,5 @@
-//! Who can obtain what. This reads registrations, and tries what a node would try, but knows
-//! nothing of gains, links or previous rules.
+//! Computes who can get tokens for which audiences, by reading registrations and simulating
+//! requests. Does not inspect the gains, links or previous rules that are under test.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -153,7 +153,8 @@ fn approved(cluster: &Cluster, pending: &PendingRecord) -> Option<Cluster> {
     cluster.only_suspended(None).after(&request)
 }
 
-/// L3: one operator widens no access to a sensitive audience, now or through a pending change.
+/// Checks law L3: an operator acting alone cannot widen access to a sensitive audience, immediately
+/// or once an already pending change is approved.
 pub fn check_one_operator(before: &Cluster, request: &Request, after: &Cluster) -> Verdict {
     let is_exempt = matches!(request.command, Command::Approve(_))
         || !matches!(request.actor, Actor::Operator(_))

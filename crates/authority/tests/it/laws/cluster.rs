@@ -137,7 +137,8 @@ impl Cluster {
         events.map(|it| answer(&it)).map_err(|it| it.reason())
     }
 
-    /// Also checks the state's invariants, and that the leader would have predicted a rejection.
+    /// Applies a request, then checks the state's invariants, and that any rejection predicted by
+    /// `precheck` occurred.
     pub fn send_checked(&mut self, request: &Request) -> Result<Answer, Reason> {
         let predicted = self.state.precheck(&self.stamped(request));
         let outcome = self.send(request);
@@ -148,7 +149,8 @@ impl Cluster {
         outcome
     }
 
-    /// A copy in which the request was carried out, if it would be.
+    /// Applies the request to a copy of the cluster. Returns `None` if it is rejected or needs
+    /// approval.
     pub fn after(&self, request: &Request) -> Option<Self> {
         let mut copy = self.clone();
         let outcome = copy.send(request).ok();

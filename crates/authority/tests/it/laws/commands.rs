@@ -305,7 +305,8 @@ impl<'a> Generator<'a> {
         step.into_iter().collect()
     }
 
-    /// Mostly what Tess, a team's registrar, does under the limits that others set.
+    /// Generates steps that mostly have Tess, a team-limited registrar, change agents while other
+    /// operators set budgets and throttles.
     pub fn team_steps(&mut self) -> Vec<Step> {
         let send = |name, command| vec![Step::Send(Request::by(name, command))];
         let name = self.pick(&AGENTS);

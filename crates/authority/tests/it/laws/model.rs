@@ -288,7 +288,8 @@ impl Model {
         self.taken.insert(subject, taken);
     }
 
-    /// L1 and L2: nothing that a suspension took can be obtained, whatever else is resumed.
+    /// Checks laws L1 and L2: access that a suspension removed stays unavailable, even with all
+    /// other suspensions lifted.
     fn check_taken(&self, cluster: &Cluster) -> Verdict {
         for (subject, taken) in &self.taken {
             require(cluster.state.is_suspended(subject), || {

@@ -250,7 +250,7 @@ impl Narrator {
     }
 }
 
-/// `agent:a` stands for the agent's whole id.
+/// Parses a subject, expanding `agent:NAME` to the agent's full SPIFFE ID.
 fn subject(text: &str) -> Subject {
     match text.strip_prefix("agent:") {
         Some(name) => support::agent(name),

@@ -2,7 +2,7 @@
 
 use chancery_authority::{BudgetKey, BudgetPeriod, BudgetSubject, BudgetUnit, Command};
 
-/// The daily calls of an agent, or of `owner:NAME`.
+/// The key of a daily call budget. `subject` is an agent's name or `owner:NAME`.
 pub fn calls(subject: &str, connection: &str) -> BudgetKey {
     BudgetKey {
         connection: connection.parse().unwrap(),

@@ -15,7 +15,7 @@ use super::{LINEAGE, key, settings};
 pub struct Consumers {
     pub view: View,
     pub directory: Directory,
-    /// Kept even when the signing key is revoked, as a thief would keep them.
+    /// The private signing keys. They are kept after revocation, to simulate a stolen key.
     pub signers: BTreeMap<IssuerNumber, SigningKey>,
     minted: Cell<u64>,
 }

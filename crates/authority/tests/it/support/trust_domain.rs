@@ -15,7 +15,7 @@ pub fn trust_domain(name: &str) -> TrustDomainSpec {
     }
 }
 
-/// A bundle with one certificate, another for each number.
+/// A bundle with one dummy certificate, whose only byte is `number`.
 pub fn bundle(number: u8) -> TrustBundle {
     TrustBundle {
         x509_authorities: vec![[number].into()],

@@ -89,7 +89,7 @@ impl World {
         }
     }
 
-    /// A command of a named actor, as a new request.
+    /// Applies a command as a new request from the named actor.
     pub fn by(&mut self, name: &str, command: Command) -> Result<Vec<Event>, Rejection> {
         let (actor, key) = Self::actor(name);
         let stamped = self.stamped(actor, key, command);
@@ -123,7 +123,7 @@ impl World {
         self.must("rita", Command::AddEnrolment(spec));
     }
 
-    /// A command whose sender proves an enrolment secret for an agent.
+    /// Applies a command that is authenticated with an enrolment secret of `agent`.
     pub fn with_secret(
         &mut self,
         agent: &str,
@@ -190,7 +190,7 @@ impl World {
         stands.map_or(NodeNumber(1), |node| node.number)
     }
 
-    /// A command of a named actor that came by this node.
+    /// Builds, without applying it, a named actor's command as received by node `via`.
     pub fn through(&mut self, via: u64, name: &str, command: Command) -> Stamped {
         let (actor, key) = Self::actor(name);
         let mut stamped = self.stamped(actor, key, command);
@@ -319,7 +319,7 @@ impl World {
         self.consumers.mint(agent, issuer, self.now_ms / 1_000)
     }
 
-    /// `VALID`, or the code of the refusal.
+    /// Validates a token, and returns `VALID` or the code of the refusal.
     pub fn judge(&self, token: &str) -> &'static str {
         self.consumers.judge(token, self.now_ms / 1_000)
     }

@@ -165,8 +165,8 @@ impl Case {
         judged.map(chancery_credential::Verified::into_inner)
     }
 
-    /// The verdict is the same when the signature is not checked again, whether it was checked just
-    /// now or when the token was still valid.
+    /// Asserts that validating with a cached signature check gives the verdict `judged`, whether
+    /// the signature was checked on this view or on an earlier one.
     fn judge_signed(&self, token: &str, view: &View, judged: &Verdict<()>) {
         let first = |view: &View| judge_signing(token, &self.expected, self.proof, view, &self.now);
         let (verdict, signed) = first(view);

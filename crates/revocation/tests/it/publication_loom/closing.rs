@@ -99,7 +99,7 @@ fn no_revoked_token_is_missed_while_the_set_of_them_grows() {
 }
 
 #[test]
-fn a_token_with_a_revoked_ancestor_stays_refused_while_the_ancestors_key_is_deactivated() {
+fn a_token_stays_refused_while_its_revoked_ancestors_key_is_revoked_or_expires() {
     let revoked = [opening(2, 2), Change::TokenRevoked(token_id(2))];
     let number = IssuerNumber(2);
     stays_refused(derived(), &revoked, move |view| {

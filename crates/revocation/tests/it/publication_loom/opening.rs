@@ -8,8 +8,8 @@ use loom::thread;
 
 use super::{derived, facts, judged, opening, view};
 
-/// The view may not have the signing key yet, but no reader may take it for expired: that refusal
-/// would be final.
+/// Asserts that a token validated while signing key 2 is being published is `Valid` or `Behind`,
+/// and never refused as if the key had expired.
 fn is_never_refused(facts: Facts<'static>) {
     loom::model(move || {
         let view = view(&[], 1);
