@@ -556,7 +556,8 @@ impl ChangeSlot {
     fn begin(all: &Arc<Mutex<BTreeSet<NodeNumber>>>, peer: NodeNumber) -> Option<Self> {
         let all = all.clone();
         let is_first = all.lock().insert(peer);
-        is_first.then_some(Self { all, peer })
+        // Built lazily: dropping a second slot would free the first.
+        is_first.then(|| Self { all, peer })
     }
 }
 
@@ -580,7 +581,9 @@ mod tests {
     fn a_peer_has_one_change_in_progress_and_blocks_no_other_peer() {
         let all = Arc::default();
         let first = ChangeSlot::begin(&all, NodeNumber(2)).unwrap();
-        assert!(ChangeSlot::begin(&all, NodeNumber(2)).is_none());
+        for _ in 0..2 {
+            assert!(ChangeSlot::begin(&all, NodeNumber(2)).is_none());
+        }
         assert!(ChangeSlot::begin(&all, NodeNumber(3)).is_some());
         drop(first);
         assert!(ChangeSlot::begin(&all, NodeNumber(2)).is_some());
