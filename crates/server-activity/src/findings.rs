@@ -16,7 +16,7 @@ use crate::AgentsActivity;
 
 /// How long unreported anomalies are kept, so that a new leader can raise them.
 const KEEP_S: u64 = 60;
-/// Signals of one kind within this time belong together.
+/// The window, in seconds, in which different agents' anomalies of one kind are counted together.
 const TOGETHER_S: u64 = 600;
 /// Anomalies of this many agents, or of 1% of all agents, are combined into one finding.
 const MANY: usize = 20;
@@ -124,8 +124,8 @@ impl Detector {
     }
 }
 
-/// Whether a finding that rests on services' reports fits into their quota, and would evict only a
-/// closed finding that exempts no idle agent.
+/// Whether a finding based on call reports may be raised. It must fit the quota for such findings,
+/// and must not evict an open finding or one about an idle agent.
 fn has_room<'a>(findings: impl Iterator<Item = &'a FindingRecord>, spec: &FindingSpec) -> bool {
     let (mut kept, mut open_reported, mut is_open) = (0, 0, false);
     for known in findings {
@@ -139,7 +139,8 @@ fn has_room<'a>(findings: impl Iterator<Item = &'a FindingRecord>, spec: &Findin
     kept < MAX_FINDINGS && (is_open || spec.agent.is_none() || open_reported < MAX_OPEN_REPORTED)
 }
 
-/// Who changed an agent's registration within the last day: that may be why it does something new.
+/// A suffix for a finding's text that says who changed the agent's registration and when; `None`
+/// unless it changed within the last day.
 async fn changed_lately(consensus: &Consensus, agent: &SpiffeId, now: u64) -> Option<String> {
     let changed_at = consensus.read_state(|state| Some(state.agent(agent)?.changed_at))?;
     let query = HistoryQuery {
@@ -158,7 +159,7 @@ async fn changed_lately(consensus: &Consensus, agent: &SpiffeId, now: u64) -> Op
         .then(|| format!("; {} changed its registration at {since}", entry.meta.actor))
 }
 
-/// A time as findings write it.
+/// Formats Unix seconds as an RFC 3339 timestamp.
 fn instant(seconds: u64) -> impl std::fmt::Display {
     // Clamp to the end of year 9999, the last time that RFC 3339 can express.
     let seconds = seconds.min(253_402_300_799);

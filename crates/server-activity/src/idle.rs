@@ -25,7 +25,8 @@ pub(crate) struct IdleAgents {
 }
 
 impl IdleAgents {
-    /// Scans for idle agents hourly, and when the setting changes. `now` is in Unix seconds.
+    /// On the leader, suspends idle agents and warns about those that will soon be suspended. Scans
+    /// hourly, and when the setting changes. `now` is in Unix seconds.
     pub(crate) async fn hold(&mut self, consensus: &Consensus, known: &AgentsActivity, now: u64) {
         let status = consensus.status();
         let days = consensus.read_state(|state| state.settings().map_or(0, |it| it.hold_idle_days));

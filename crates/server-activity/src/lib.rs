@@ -50,7 +50,7 @@ use self::{
 };
 
 const REPORT_EVERY: Duration = Duration::from_secs(3);
-/// How long another node has to take the reports, or to give a page of its table.
+/// The timeout for sending activity reports to a peer, or for fetching one page of its table.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// How long a peer's request waits for the table's lock.
 const LOCK_LIMIT: Duration = Duration::from_millis(20);
@@ -74,12 +74,13 @@ struct LastReport {
     lacks: bool,
 }
 
-/// What this node knows of agents.
+/// This node's copy of the cluster-wide activity table, and the updates that wait to be merged into
+/// it.
 #[derive(Default)]
 pub struct AgentsActivity {
     table: RwLock<Activity>,
     heard: Mutex<BTreeMap<NodeNumber, LastReport>>,
-    /// This process, and the number of its last report.
+    /// This process's ID, and the sequence number of its last activity report.
     own: Mutex<(u64, u64)>,
     /// Other nodes' reports that are not merged yet.
     waiting: Mutex<VecDeque<(NodeNumber, pb::ShareActivityRequest)>>,
@@ -94,7 +95,7 @@ pub struct AgentsActivity {
 }
 
 impl AgentsActivity {
-    /// Reads the table. Never while the state is locked.
+    /// Reads the activity table. Do not call this while holding the lock on the replicated state.
     pub fn read<T>(&self, read: impl FnOnce(&Activity) -> T) -> T {
         read(&self.table.read())
     }
@@ -110,8 +111,8 @@ impl AgentsActivity {
         self.calls.lock().add(batch);
     }
 
-    /// Notes the use that a copy of another node's batch shows. That node counts the calls, but it
-    /// may crash before it has shared them, and a review would then miss the use.
+    /// Records which audiences were used in a call batch that a peer replicated here, without
+    /// counting the calls. The peer counts them, but may crash before it shares the counts.
     pub fn add_copied_calls(&self, tokens: &[v1::TokenCalls]) {
         let mut sums = self.calls.lock();
         tokens.iter().for_each(|entry| sums.add_copy(entry));
@@ -123,7 +124,8 @@ impl AgentsActivity {
         audiences.into_iter().for_each(|it| sums.note_loss(it));
     }
 
-    /// Seconds since the Unix epoch.
+    /// The cluster wall clock at the last tick, or the local clock before the first, in Unix
+    /// seconds.
     pub fn now(&self) -> u64 {
         match self.now.load(Ordering::Relaxed) {
             0 => SystemClock.now().wall,
@@ -278,7 +280,8 @@ impl AgentsActivity {
         }
     }
 
-    /// Merges the whole table of another node. Returns whether it came whole.
+    /// Fetches a peer's activity table page by page, and merges it. Returns whether all pages
+    /// arrived.
     async fn fetch(&self, consensus: &Consensus, peer: NodeNumber) -> bool {
         let (mut after, mut times) = (String::new(), None);
         loop {
@@ -315,8 +318,8 @@ impl AgentsActivity {
         }
     }
 
-    /// Notes the reports that the table of another node includes: those that come later must not
-    /// count twice.
+    /// Records which reports a peer's table already includes, so that they are not counted again if
+    /// they arrive later.
     fn note_included(&self, peer: NodeNumber, page: &pb::ShareActivityResponse) {
         let mut heard = self.heard.lock();
         for report in &page.heard {
@@ -359,8 +362,7 @@ impl AgentsActivity {
         }
     }
 
-    /// The last report of each node that the table includes. This node's own reports are listed
-    /// once they are sent.
+    /// The last report of each other node that the table includes.
     fn reports(&self) -> Vec<pb::ActivityReport> {
         let heard = self.heard.lock();
         let others = heard.iter().map(|(node, heard)| pb::ActivityReport {

@@ -100,7 +100,7 @@ pub(crate) fn read_calls(rows: &[pb::Uses]) -> CallReport {
     }
 }
 
-/// Delegated calls are nested in the agent's own calls, as `calls.calls`.
+/// Encodes an agent's activity. Its delegated calls are nested in its own calls, as `calls.calls`.
 pub(crate) fn agent(id: &SpiffeId, agent: &AgentActivity) -> pb::AgentActivity {
     let nested = |calls: Option<&AgentActivity>| calls.map(|calls| Box::new(figures(calls)));
     let mut calls = nested(agent.calls.as_deref());

@@ -15,7 +15,7 @@ const MAX_WAITING: usize = 256;
 const MAX_LOOKED_UP: usize = 10_000;
 /// A key is looked up again after this long.
 const AGAIN_S: u64 = 600;
-/// The agents that are searched while the table is locked.
+/// The number of agents that are searched each time the activity table is locked.
 const PAGE: usize = 1_000;
 
 #[derive(Default)]
@@ -68,7 +68,8 @@ pub(crate) fn former_keys(known: &AgentsActivity, now: u64) -> Vec<Uses> {
     all
 }
 
-/// Searches a page of the table. Returns its last agent, too.
+/// Searches one page of the activity table for agents that once used one of `keys`. Returns the
+/// matches, and the page's last agent as a cursor.
 fn search(
     table: &Activity,
     after: Option<&SpiffeId>,

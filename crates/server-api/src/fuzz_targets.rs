@@ -1,6 +1,4 @@
-//! Fuzz targets for the messages of the API that become the model's own types
-//! (`chancery-fuzzing` says what one is). Whatever is refused is refused with a
-//! reason and a remedy.
+//! Fuzz targets for the parsers of API requests (see `chancery-fuzzing`).
 
 use std::time::Duration;
 
@@ -33,7 +31,8 @@ pub fn oauth_form(input: &[u8]) -> bool {
     true
 }
 
-/// The parameter `authorization_details`: whatever is accepted limits the token.
+/// Fuzzes the `authorization_details` parser: accepted input must yield at least one valid tool
+/// restriction.
 pub fn authorization_details(input: &[u8]) -> bool {
     let parsed = std::str::from_utf8(input).map(crate::oauth::authorization_details::parse);
     let Ok(Ok(tool_calls)) = parsed else {
@@ -51,7 +50,8 @@ pub fn client_assertion(input: &[u8]) -> bool {
     crate::oauth::is_assertion(text)
 }
 
-/// Reads a message of the API, if the bytes are one.
+/// Decodes a protobuf message and parses it with `understand`. Asserts that a refusal has a reason,
+/// a message and a remedy.
 fn read<M: Message + Default, T>(
     input: &[u8],
     understand: impl FnOnce(M) -> Result<T, Status>,
@@ -96,7 +96,7 @@ pub fn agent_spec(input: &[u8]) -> bool {
     true
 }
 
-/// The subject of a command.
+/// Fuzzes the parser of `Subject` messages, and checks that accepted ones round-trip.
 pub fn subject_message(input: &[u8]) -> bool {
     let Some(subject) = read(input, |message| parse::subject(Some(message))) else {
         return false;
@@ -106,7 +106,7 @@ pub fn subject_message(input: &[u8]) -> bool {
     true
 }
 
-/// The facts of a token.
+/// Fuzzes the parser of `TokenFacts` messages, and checks that it preserves their IDs and owners.
 pub fn token_facts(input: &[u8]) -> bool {
     let mut message = v1::TokenFacts::default();
     let facts = read(input, |read: v1::TokenFacts| {
@@ -133,7 +133,7 @@ pub fn token_facts(input: &[u8]) -> bool {
     true
 }
 
-/// The metadata that every command has.
+/// Fuzzes the parsing of a `CommandMeta` message's request ID and timeout.
 pub fn command_meta(input: &[u8]) -> bool {
     let read = read(input, |meta: v1::CommandMeta| {
         let wait = command::wait_at_most(&meta)?;
@@ -150,7 +150,7 @@ pub fn command_meta(input: &[u8]) -> bool {
     true
 }
 
-/// An operator's roles.
+/// Fuzzes the parser of operator roles, and checks that accepted roles round-trip.
 pub fn roles(input: &[u8]) -> bool {
     let roles = read(input, |message: v1::Operator| {
         principals::roles(&message.roles)

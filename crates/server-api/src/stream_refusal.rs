@@ -4,7 +4,7 @@ use chancery_wire::v1;
 use tonic::Status;
 use tonic_types::StatusExt;
 
-/// The contents of the status and its details.
+/// Converts a gRPC status and its error details into a `Refusal` message.
 pub(crate) fn refusal(status: &Status) -> v1::Refusal {
     let details = status.get_error_details();
     v1::Refusal {

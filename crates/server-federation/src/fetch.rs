@@ -25,7 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Fetcher(Client);
 
 impl Fetcher {
-    /// `roots`: the certificates that the server is trusted by, PEM; empty: those of this system.
+    /// Creates a client that trusts the PEM certificates in `roots`, or the system's roots if it is
+    /// empty.
     ///
     /// # Errors
     /// There are no root certificates, or one is invalid.
@@ -212,7 +213,8 @@ fn request(
         .map_err(|error| format!("`{url}`: {error}"))
 }
 
-/// What an OAuth server says about its refusal (RFC 6749 §5.2).
+/// The `error_description` of an OAuth error body (RFC 6749 §5.2), as a suffix for a message; empty
+/// if there is none.
 fn described(body: &str) -> String {
     #[derive(Deserialize)]
     struct Refusal {

@@ -28,7 +28,7 @@ const MAX_KEYS: usize = 1 << 16;
 const FEW_KEYS: usize = 1 << 10;
 /// After this much idle time a bucket is full again, whatever its rate, and can be dropped.
 const IDLE: Duration = Duration::from_secs(1);
-/// The longest debt of a key, however many events it had at once.
+/// The longest time for which a key is penalized for exceeding its rate.
 const MAX_DEBT: Duration = Duration::from_secs(2);
 
 /// A bucket for each key that had an event lately.
@@ -124,9 +124,8 @@ impl<K: Clone + Eq + Hash, C: Clock + Clone> Rates<K, C> {
         }
     }
 
-    /// How long the debt of `key` still lasts, if it has one. For events that can only be
-    /// counted after they happened: the more of them there were beyond the rate, the longer the
-    /// debt lasts.
+    /// The remaining penalty time of `key`, if any. Each event beyond its rate adds to it. This
+    /// limits events that can be counted only after they happen.
     pub(crate) fn debt(&self, key: &K) -> Option<Duration> {
         let shard = self.shard(key)?.lock();
         let state = shard.keys.get(key)?;

@@ -72,8 +72,7 @@ struct Grant {
 #[must_use]
 pub struct Permit(Option<FairScheduler>);
 
-/// Permits of one principal for work that comes in pieces: one permit covers several small
-/// pieces.
+/// Lets one principal spend a single scheduler permit on several small units of work.
 pub struct PermitBudget {
     scheduler: FairScheduler,
     holder: QuotaKey,
@@ -102,7 +101,7 @@ impl PermitBudget {
         self.permit.is_some() && self.left >= pieces
     }
 
-    /// Passes the permit on.
+    /// Releases the current permit, so that other callers can run.
     pub fn pause(&mut self) {
         self.permit = None;
     }
@@ -201,7 +200,8 @@ impl FairScheduler {
         }
     }
 
-    /// The permit that a queue gave.
+    /// Unwraps a granted permit, and uses its wake-up delay to set how many waiters are released
+    /// together.
     fn granted(&self, grant: Result<Grant, oneshot::error::RecvError>) -> Permit {
         // The queues live as long as the permits, so this is never an error.
         let Ok(grant) = grant else {

@@ -103,14 +103,15 @@ impl StreamedRequest {
         TRACER.get().map(|_| SystemTime::now())
     }
 
-    /// Begins it as `RequestSpan::begin` does. `traceparent` came with the request, or is empty.
+    /// Starts the span of one request in a stream, if it is sampled. `traceparent` is the request's
+    /// trace context, or empty.
     pub fn begin(path: &'static str, traceparent: &str, arrived: SystemTime) -> Option<Self> {
         let mut span = begin(path, &Traceparent(traceparent), arrived)?;
         span.set_attributes(called(path));
         Some(Self(span))
     }
 
-    /// Ends it with the response.
+    /// Ends the span, and records the response's status code.
     pub fn end(mut self, code: Code) {
         self.0.set_attribute(answered(code));
         if is_fault(code) {

@@ -41,8 +41,8 @@ pub struct IssuedCredential {
     revision: Revision,
     issued_at: u64,
     expires_at: u64,
-    /// When it has certainly expired. A wall clock that is ahead for a moment must take no revoked
-    /// credential off a list.
+    /// The boot time by which the credential has certainly expired. Wall time is not used, because
+    /// a clock jump could drop a revoked credential from its list.
     ends: BootTime,
 }
 

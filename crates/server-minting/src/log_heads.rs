@@ -22,21 +22,21 @@ use tracing::warn;
 const EVERY: Duration = Duration::from_secs(60);
 /// When the first head is committed, after the start.
 const FIRST: Duration = Duration::from_secs(5);
-/// How long a node that stops waits for the response.
+/// The timeout for committing one head to the Raft log.
 const WAIT: Duration = Duration::from_secs(2);
 
-/// Whether somebody waits for a head.
+/// Whether a caller waits for the head. If not, it is computed at a lower thread priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Urgency {
     None,
     Awaited,
 }
 
-/// The heads of this node's records.
+/// Commits the heads of this node's issuance log to the Raft log.
 pub struct LogHeads {
     consensus: Consensus,
     recorder: Arc<Recorder>,
-    /// Where the records are.
+    /// The directory of the issuance log.
     directory: PathBuf,
     /// The segment and record count of the last committed head; `None` if unknown.
     noted: Mutex<Option<(u64, u64)>>,
@@ -52,7 +52,7 @@ impl LogHeads {
         }
     }
 
-    /// Where the records are.
+    /// The directory of the issuance log.
     pub fn directory(&self) -> &Path {
         &self.directory
     }

@@ -134,8 +134,7 @@ impl Replica {
     }
 }
 
-/// How long an answer may take. It is sent before the caller's deadline, since an answer at the
-/// deadline is never seen.
+/// The time left until the caller's deadline, less a margin for delivering the response.
 pub fn answered_within(caller: &Caller) -> Duration {
     let left = caller.answer_by.since(SystemClock::boot());
     left.unwrap_or_default().saturating_sub(ANSWER_MARGIN)
@@ -167,7 +166,7 @@ pub fn wait_at_most(wire: &v1::CommandMeta) -> Result<Duration, Status> {
     wait_limit("meta.wait_at_most", wire.wait_at_most)
 }
 
-/// How long an answer may take; `DEFAULT_WAIT` when the caller does not say.
+/// Parses a requested timeout, capped at `LONGEST_WAIT`; `DEFAULT_WAIT` if none is given.
 pub fn wait_limit(name: &str, wire: Option<prost_types::Duration>) -> Result<Duration, Status> {
     let Some(requested) = wire else {
         return Ok(DEFAULT_WAIT);
@@ -177,7 +176,7 @@ pub fn wait_limit(name: &str, wire: Option<prost_types::Duration>) -> Result<Dur
     Ok(requested.min(LONGEST_WAIT))
 }
 
-/// A rejection is a committed answer: it is final for this request id.
+/// Converts the state machine's rejection of a command to a gRPC status.
 pub fn rejected(rejection: &Rejection) -> Status {
     let of_this_node = matches!(rejection.reason(), Reason::ViaUnknown | Reason::ViaBarred);
     let code = match rejection.kind() {

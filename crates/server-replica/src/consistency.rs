@@ -139,9 +139,8 @@ impl Replica {
         Ok((found, revision.max(current.revision)))
     }
 
-    /// What `find` finds in this node's state. When it finds nothing, it is called again after a
-    /// read lease that began after this call: callers take "not found" as final, so an old state
-    /// must not answer it.
+    /// Runs `find`. If it returns `None`, waits for the next read lease and runs it again, so that
+    /// "not found" never comes from stale state.
     ///
     /// # Errors
     /// `STALE` without such a lease: another node may have the answer.

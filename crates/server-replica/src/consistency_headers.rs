@@ -1,6 +1,5 @@
-//! Consistency tokens in headers, which work for every message type. Each response names the
-//! revision that it was read from, and each request can name a revision that the caller has already
-//! seen.
+//! Consistency tokens in the headers of `chancery.v1` gRPC calls. A response names the revision
+//! that it was read from, and a request can name a revision that the caller has already seen.
 
 use std::convert::Infallible;
 
@@ -13,15 +12,17 @@ use crate::{Replica, parse};
 /// The path prefix of the calls that use consistency headers. Other protocols are excluded, because
 /// some are open to any caller.
 const CALLS: &str = "/chancery.v1.";
-/// `Status` must answer even on a node that makes no progress.
+/// The one method that ignores the minimum revision header, because it must answer even on a
+/// stalled node.
 const STATUS: &str = "/chancery.v1.ClusterService/Status";
 
 const ANSWERED_FROM: HeaderName = HeaderName::from_static(headers::CONSISTENCY_TOKEN);
 const SEEN: HeaderName = HeaderName::from_static(MIN_REVISION);
 
 impl Replica {
-    /// Lets `service` answer a call. Runs inside the caller layer: a request that waits here is
-    /// authorized and has a slot.
+    /// Waits for the revision in the request's header, calls `service`, and adds a consistency
+    /// token to the response. Calls outside `chancery.v1` pass through unchanged. The request must
+    /// already be authorized.
     pub async fn enforce_consistency<F>(
         &self,
         request: Request<Body>,

@@ -22,8 +22,8 @@ impl Replica {
         }
     }
 
-    /// Whether an agent may be called `name`: its id, or the path of that in this trust domain, since
-    /// `Authorization: Basic` cannot carry the colons of an id.
+    /// Whether `name` is the agent's SPIFFE ID, or its path in this trust domain. The path is
+    /// accepted because a `Basic` user name cannot contain colons.
     pub fn is_agent_named(&self, agent: &SpiffeId, name: &str) -> bool {
         agent.as_str() == name || self.agent_named(name).as_ref() == Some(agent)
     }

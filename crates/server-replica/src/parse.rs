@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 /// The largest public key that is accepted, DER bytes.
 const MAX_SPKI_BYTES: usize = 1024;
 
-/// A field that is missing or cannot be understood.
+/// The `INVALID_FIELD` error for a field that is missing or malformed.
 pub fn invalid(field: &str, why: impl Display) -> Status {
     refuse(
         Code::InvalidArgument,
@@ -21,7 +21,7 @@ pub fn invalid(field: &str, why: impl Display) -> Status {
     )
 }
 
-/// Parses a field by its own rules.
+/// Parses a field with `FromStr`. An error names the field.
 pub fn field<T>(name: &str, text: &str) -> Result<T, Status>
 where
     T: FromStr,
@@ -109,7 +109,7 @@ pub fn subject(message: Option<v1::Subject>) -> Result<Subject, Status> {
     }
 }
 
-/// The number of entries in a page.
+/// Validates a requested page size: 0 means 100, and more than 1,000 is an error.
 pub fn page_size(requested: u32) -> Result<usize, Status> {
     match requested {
         0 => Ok(100),

@@ -26,7 +26,7 @@ pub(crate) struct Admin {
     pub(crate) gauges: Gauges,
 }
 
-/// The routes, over the state that they read.
+/// The HTTP routes for `/livez`, `/readyz` and `/metrics`.
 pub(crate) fn routes(admin: Admin) -> Router {
     Router::new()
         .route(LIVE_PATH, get(|| async { "ok\n" }))

@@ -33,7 +33,7 @@ pub enum ConfigError {
     /// The file cannot be read.
     #[error("the configuration `{}` cannot be read: {source}", path.display())]
     Read {
-        /// The configuration.
+        /// The path of the configuration file.
         path: PathBuf,
         /// An I/O error.
         source: std::io::Error,
@@ -49,7 +49,7 @@ pub enum ConfigError {
         file.display(), named.display(), beside.display()
     )]
     Moved {
-        /// The configuration.
+        /// The path of the configuration file.
         file: PathBuf,
         /// The directory that `data_dir` names.
         named: PathBuf,
@@ -59,7 +59,7 @@ pub enum ConfigError {
     /// The file is not valid TOML, or a key is unknown, missing or of the wrong type.
     #[error("the configuration `{}` is not valid: {source}", path.display())]
     Parse {
-        /// The configuration.
+        /// The path of the configuration file.
         path: PathBuf,
         /// The error, with its position in the file.
         source: Box<toml::de::Error>,
@@ -67,21 +67,21 @@ pub enum ConfigError {
     /// A value is out of its bounds.
     #[error("`{key}` is {value}: expected {expected}")]
     OutOfBounds {
-        /// The key.
+        /// The name of the setting.
         key: &'static str,
-        /// Its value.
+        /// The configured value that is out of range.
         value: u64,
         /// The values that are allowed.
         expected: &'static str,
     },
-    /// A value that is not a whole number cannot be used.
+    /// A setting other than an integer, such as a URL or a ratio, has an invalid value.
     #[error("`{key}` is `{value}`: expected {expected}")]
     Unfit {
-        /// The key.
+        /// The name of the setting.
         key: &'static str,
-        /// Its value.
+        /// The configured value that is invalid.
         value: String,
-        /// What it can be.
+        /// A description of the allowed values.
         expected: &'static str,
     },
     /// The address of the admin listener, which does not authenticate its clients, is not a
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn the_admin_listener_stays_on_loopback() {
+    fn a_non_loopback_admin_address_is_rejected() {
         let open = MINIMAL.replace("127.0.0.1:7413", "0.0.0.0:7413");
         let config: Config = toml::from_str(&open).unwrap();
         assert!(matches!(

@@ -7,8 +7,8 @@ use chancery_credential::SpiffeId;
 use chancery_wire::{reasons, v1};
 use foldhash::{HashMap, HashSet};
 
-/// The memory for the sums of callers, and again for those of delegators. The budgets are separate
-/// because most delegators can be people, who are filtered out later.
+/// The memory limit for callers' call counts. Delegators' counts have a separate limit of the same
+/// size, because most delegators can be people, who are filtered out later.
 const MAX_BYTES: usize = 16 << 20;
 /// The approximate size of a sum without its names.
 const SUM_BYTES: usize = 128;
@@ -79,7 +79,8 @@ impl CallSums {
         }
     }
 
-    /// Returns whether there was room for all accepted calls.
+    /// Counts a token's calls for its acting agent and its delegators. Returns whether all accepted
+    /// calls fit within the limits.
     fn add_token(
         &mut self,
         token: &v1::CallToken,
@@ -135,7 +136,8 @@ impl CallSums {
 }
 
 impl Sums {
-    /// Returns whether there was room.
+    /// Adds `count` to the sum for this agent, audience and kind. Returns false if a new sum would
+    /// exceed the limits.
     fn add(&mut self, agent: &str, audience: &str, kind: CallKind, count: Option<u32>) -> bool {
         let Some(count) = count.filter(|_| !agent.is_empty()) else {
             return true;
@@ -165,7 +167,8 @@ impl Sums {
     }
 }
 
-/// Refusals after a suspension or a revocation are expected, and are no anomaly.
+/// Whether a refused call counts against the agent. Refusals caused by a suspension, a revocation
+/// or an outage do not.
 fn is_caused_by_agent(reason: &str) -> bool {
     !(reason.ends_with("_REVOKED") || reason.ends_with("_SUSPENDED") || OUTAGES.contains(&reason))
 }

@@ -12,7 +12,7 @@ fn id(name: &str) -> SpiffeId {
     format!("spiffe://example.org/{name}").parse().unwrap()
 }
 
-/// `chain`: the subject, then the actors.
+/// A call report for one token. `chain` lists the token's subject, then its actors.
 fn batch(chain: &[&str], calls: &[(v1::CallOutcome, &str, u32)]) -> v1::ReportCallsRequest {
     let mut chain = chain.iter().map(|name| id(name).to_string());
     let token = v1::CallToken {
@@ -66,7 +66,7 @@ fn calls_count_for_the_caller_and_as_delegated_for_the_other_agents() {
 }
 
 #[test]
-fn a_copy_shows_that_an_audience_was_used_and_counts_nothing() {
+fn a_replicated_call_batch_updates_the_last_call_time_but_not_the_count() {
     let (known, peer) = (AgentsActivity::default(), AgentsActivity::default());
     known.now.store(NOW, std::sync::atomic::Ordering::Relaxed);
     peer.now.store(NOW, std::sync::atomic::Ordering::Relaxed);
@@ -99,7 +99,7 @@ fn memory_is_bounded_and_a_loss_is_reported() {
 }
 
 #[test]
-fn calls_reach_peers_and_the_file_only_in_fields_that_are_not_mints() {
+fn encoded_call_counts_round_trip_and_are_never_counted_as_mints() {
     let (known, peer) = (AgentsActivity::default(), AgentsActivity::default());
     known.now.store(NOW, std::sync::atomic::Ordering::Relaxed);
     peer.now.store(NOW, std::sync::atomic::Ordering::Relaxed);
@@ -140,7 +140,7 @@ fn calls_reach_peers_and_the_file_only_in_fields_that_are_not_mints() {
 }
 
 #[test]
-fn the_usual_limit_is_saved_and_is_the_peak_in_a_file_of_an_earlier_release() {
+fn the_default_throttle_limit_round_trips_and_falls_back_to_the_peak_in_old_files() {
     let (mut agent, now) = (AgentActivity::default(), NOW + 600);
     agent.pace.add(NOW - 3 * 86_400, 40);
     agent.pace.add(NOW, 900);

@@ -83,7 +83,7 @@ impl ActivityService for Activities {
         let entry = |agent: &Registered| self.entry(agent, one.is_some(), now);
         let (mut agents, next_page_token) = found.page(PAGE_BYTES, name, entry);
         let since = self.activity.read(Activity::since);
-        // An agent that was registered since then is new, and not unused.
+        // An agent that was registered within the last `unused_s` seconds does not count as unused.
         let by = now.saturating_sub(unused_s);
         agents.retain(|agent| {
             let is_unused = |table: &Activity| {
@@ -191,7 +191,8 @@ fn held(state: &State, record: &AgentRecord) -> Vec<UsedResource> {
     own.chain(shared).chain(keys).collect()
 }
 
-/// What an agent used, and what it holds and never used.
+/// Lists the resources that an agent has used, its unused keys and grants, and the periods in which
+/// calls were reported for its grants.
 fn uses(
     known: &AgentActivity,
     held: &[UsedResource],

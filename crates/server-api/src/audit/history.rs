@@ -45,7 +45,8 @@ impl Histories {
 struct Readers(Arc<QuotaCounter>);
 
 impl Readers {
-    /// A slot for `reader`.
+    /// Takes one of the caller's slots for concurrent audit log reads, or fails with
+    /// `HISTORY_BUSY`.
     fn slot(&self, reader: &Identity) -> Result<QuotaSlot, Status> {
         self.0
             .take(QuotaKey::of(reader), PER_PRINCIPAL)
@@ -93,8 +94,7 @@ impl HistoryService for Histories {
                     "try another node, and ask an operator to check this node",
                 )
             })?;
-        // The caller was authorized by this node's state, and the newest entries are those of this
-        // state: it still has to be recent.
+        // Check the read lease again: it may have expired while the audit log was read.
         let ((), current) = self.replica.read(|| ())?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         Ok(Response::new(v1::ListHistoryResponse {
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_principal_that_reads_much_leaves_slots_to_others() {
+    fn concurrent_audit_log_reads_are_limited_per_principal() {
         let readers = Readers(QuotaCounter::new());
         let slot = |name: &str| readers.slot(&service(name));
         let mut held: Vec<_> = (0..PER_PRINCIPAL)

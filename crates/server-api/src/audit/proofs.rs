@@ -26,7 +26,7 @@ pub(crate) struct Proofs {
     records: Arc<Recorder>,
     records_heads: Arc<LogHeads>,
     checkpoint_key: CheckpointKey,
-    /// A proof reads a segment of records, and has its tree in memory.
+    /// Allows one mint proof at a time, because each holds a log segment's Merkle tree in memory.
     one_at_a_time: Semaphore,
 }
 
@@ -47,7 +47,7 @@ impl Proofs {
     }
 }
 
-/// What a checkpoint is made from.
+/// A Merkle tree head, with the consistency and inclusion proofs that were requested for it.
 struct Tree {
     head: TreeHead,
     consistency: Vec<Hash>,

@@ -25,7 +25,7 @@ impl Budgets {
         let replica = &self.replica;
         gateway_key(replica, caller)?;
         let reports = read_reports(&request.reports)?;
-        // Under another cluster ID, the same ids name other budgets. So the token is required.
+        // Budget IDs are unique only under one cluster ID, so the consistency token is required.
         let token = &request.consistency_token;
         parse::field::<ConsistencyToken>("consistency_token", token)?;
         replica.wait_for_token("consistency_token", token).await?;
@@ -75,8 +75,9 @@ fn read_reports(reports: &[v1::SliceReport]) -> Result<Vec<SliceReport>, Status>
     Ok(reports.collect())
 }
 
-/// `now_ms` is the time of a log entry that was written after the gateway sent its request. The gateway
-/// counts `resets_in` from when it sent the request, so its slice ends no later than the period.
+/// Builds the response for one leased slice. `now_ms` is the time of a log entry written after the
+/// gateway sent its request. The gateway counts `resets_in` from when it sent the request, so its
+/// slice ends no later than the period.
 fn lease_message(budget: &BudgetRecord, slice: u64, now_ms: u64) -> v1::SliceLease {
     let lease = budget.ledger.lease(slice, now_ms);
     // Log time is rounded down to milliseconds.

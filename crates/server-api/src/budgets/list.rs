@@ -122,7 +122,8 @@ fn limiting(state: &State, id: &SpiffeId) -> Vec<Arc<BudgetRecord>> {
     found
 }
 
-/// The whole key, so that a listing continues after a budget that was removed meanwhile.
+/// Encodes a whole budget key as a page token, so that a listing can continue even if that budget
+/// is removed.
 fn page_token(key: &BudgetKey) -> String {
     hex::encode(key_message(key).encode_to_vec())
 }

@@ -32,7 +32,7 @@ impl Cause {
     }
 }
 
-/// The gaps that no call log has yet.
+/// Counts of lost calls (gaps) that are not yet stored in any node's call log.
 pub(super) struct PendingGaps {
     /// This node's process. With `sequence`, it identifies a gap as it does a report.
     process: u64,

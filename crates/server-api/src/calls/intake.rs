@@ -19,11 +19,12 @@ pub(super) enum Admission {
     New,
     /// Store it again: an earlier attempt, here or at a peer, may not have finished.
     Retry,
-    /// Acknowledge it with this number of copies.
+    /// The report was already handled: acknowledge it again with this number of stored copies.
     Done(u32),
-    /// Count its calls as a gap.
+    /// The reporter is over its quota: drop the report, and record its calls as lost.
     OverQuota,
-    /// Ask for a retry: it may be stored already, so it is not a gap.
+    /// The report cannot be handled now: ask the reporter to retry. It may already be stored, so
+    /// its calls are not recorded as lost.
     Later,
 }
 
@@ -84,7 +85,7 @@ impl Intake {
         is_first
     }
 
-    /// Forgets the reporters whose quota is full.
+    /// Forgets the reporters whose rate allowance has fully refilled.
     pub(super) fn forget_idle(&mut self, now: BootTime) {
         self.full_at.retain(|_, full_at| *full_at > now.0);
     }

@@ -52,7 +52,7 @@ struct Opened {
 }
 
 impl LocalCalls {
-    /// For the node's process with this number.
+    /// Creates the state with the log still unopened. `process` is this process's random ID.
     #[must_use]
     pub fn new(process: u64, activity: Arc<AgentsActivity>) -> Self {
         Self {
@@ -142,7 +142,8 @@ impl LocalCalls {
         }
     }
 
-    /// This node's page. It names the node as unanswered if damage may hide calls.
+    /// Searches the call logs stored on this node, and adds pending gaps. The page lists this node
+    /// as unanswered if corruption may hide calls.
     pub(super) async fn find(&self, query: Query) -> io::Result<v1::ListCallsResponse> {
         let opened = self.opened.get().ok_or(io::ErrorKind::NotConnected)?;
         let permit = self.searches.clone().acquire_owned().await;
@@ -198,7 +199,7 @@ impl Opened {
     }
 }
 
-/// An empty batch is a probe.
+/// Stores a batch of calls that a peer replicates to this node. An empty batch is a health probe.
 #[tonic::async_trait]
 impl PeerHandler<peer::StoreCallsRequest> for LocalCalls {
     async fn handle(

@@ -73,7 +73,7 @@ impl Calls {
 
     /// Stores the remaining gaps and closes the log, after the last report.
     pub async fn close(&self) {
-        // The first round may only finish an earlier one.
+        // Run twice, because the first round may only retry gaps from an earlier attempt.
         for _ in 0..2 {
             self.store_gaps().await;
         }

@@ -1,4 +1,4 @@
-//! The other members, and which of them have been failing.
+//! Replicates call batches to peers, searches their call logs, and tracks which peers are failing.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,7 +13,7 @@ use tracing::debug;
 
 /// How long a node has to store a batch.
 pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A failure that takes longer than this is too expensive to risk with each request.
+/// A peer that takes longer than this to fail is skipped until it answers a probe.
 const SLOW_FAILURE: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

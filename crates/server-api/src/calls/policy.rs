@@ -53,7 +53,7 @@ impl Policy {
         Ok(WatchStream::new(changes).map(message))
     }
 
-    /// Never returns.
+    /// Republishes the call policy whenever it changes. Never returns.
     pub(super) async fn follow(&self) {
         let consensus = &self.replica.consensus;
         loop {

@@ -171,7 +171,8 @@ impl Calls {
         counter!("chancery_calls_lost_total", "cause" => "reporter").increment(report.dropped);
     }
 
-    /// Returns the number of copies, which is 0 if a retry is unlikely to help.
+    /// Stores a batch on this node and replicates it to voters. Returns the number of copies: 0 if
+    /// no node stored it and a retry is unlikely to help.
     async fn store(&self, batch: Bytes) -> Result<u32, Status> {
         let mut here = Err(AppendError::Busy);
         let store_here = async {

@@ -86,7 +86,8 @@ fn check_text(field: &str, text: &str, max_bytes: usize) -> Result<(), Status> {
     Err(invalid(field, why))
 }
 
-/// Has no early exit, so that the compiler can vectorize it.
+/// Whether every byte is valid. There is no early exit, so that the compiler can vectorize the
+/// loop.
 fn all_bytes(text: &str, is_valid: impl Fn(u8) -> bool) -> bool {
     text.bytes().fold(true, |all, byte| all & is_valid(byte))
 }

@@ -134,8 +134,9 @@ fn describe(state: &State, identity: &Identity) -> Option<(String, Vec<Revision>
 struct OtherMembers {
     own_address: String,
     numbers: Vec<NodeNumber>,
-    /// The revisions at which the cluster had this node's address, but none of theirs. A client
-    /// from before then has evidently been updated.
+    /// The revisions from when this node's address joined the cluster until the first of the other
+    /// members' did. A client registered earlier must have had its endpoints updated to reach this
+    /// node.
     not_yet_joined: Range<Revision>,
 }
 

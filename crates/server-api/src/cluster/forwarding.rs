@@ -27,7 +27,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub struct ForwardedRequests(OnceLock<(Weak<ThisNode>, Handle)>);
 
 impl ForwardedRequests {
-    /// The reference is weak because `node` holds the consensus layer, which holds this handler.
+    /// Starts answering forwarded requests. Keeps only a weak reference to `node`, to avoid a cycle
+    /// through the consensus layer.
     pub(crate) fn serve(&self, node: &Arc<ThisNode>, runtime: Handle) {
         self.0.get_or_init(|| (Arc::downgrade(node), runtime));
     }
@@ -63,7 +64,7 @@ impl PeerHandler<ForwardRequest> for ForwardedRequests {
 }
 
 impl ThisNode {
-    /// `InspectNode`.
+    /// Handles `InspectNode` locally, or forwards it to the member `number`.
     pub(super) async fn inspect_member(
         &self,
         number: u64,
@@ -74,7 +75,7 @@ impl ThisNode {
         }
     }
 
-    /// `ListDependentClients`.
+    /// Handles `ListDependentClients` locally, or forwards it to the member `number`.
     pub(super) async fn dependent_clients_of(
         &self,
         number: u64,
@@ -85,7 +86,7 @@ impl ThisNode {
         }
     }
 
-    /// `RenewMemberCertificate`.
+    /// Handles `RenewMemberCertificate` locally, or forwards it to the member `number`.
     pub(super) async fn renew_certificate_of(
         &self,
         number: u64,

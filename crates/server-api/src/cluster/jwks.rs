@@ -16,7 +16,7 @@ use chancery_revocation::{Issuer, IssuerState, Stale};
 /// The maximum number of keys that AWS and Microsoft Entra read from a JWKS.
 const MAX_JWKS_KEYS: usize = 100;
 
-/// The route, over a node's own state.
+/// The HTTP route that serves the JWKS from this node's state.
 pub(crate) fn routes(consensus: Consensus) -> Router {
     Router::new()
         .route("/.well-known/jwks.json", get(serve))
@@ -74,7 +74,7 @@ fn published(issuers: Vec<Issuer>, is_lasting: impl Fn(IssuerNumber) -> bool) ->
     keys
 }
 
-/// An error, so that a cache keeps its old copy: a stale node must not replace it.
+/// The 503 response of a node without a read lease. It makes caches keep their previous JWKS.
 fn stale() -> Response {
     let mut response = (
         StatusCode::SERVICE_UNAVAILABLE,

@@ -63,7 +63,8 @@ impl Membership {
             ) => (node, true),
             (_, _) => (self.leader(not_done)?, true),
         };
-        // The record has to include every command that was answered before this request.
+        // Renew the read lease, so that the node's record reflects all previously acknowledged
+        // commands.
         if done {
             self.replica.prove().await?;
         }
@@ -148,8 +149,8 @@ impl Membership {
         if !begun {
             self.transfer_leadership_from(node, caller, next_meta())
                 .await?;
-            // The second of the two commands never uses the request id of the first: a retry may
-            // find the first one carried out, and sends the second then.
+            // After `RevokeNode`, `RetireNode` gets a new request ID, even in a retry that finds
+            // the node already revoked.
             if bars {
                 self.replica
                     .command(caller, meta.clone(), Command::RevokeNode(node))
@@ -216,8 +217,8 @@ impl Membership {
         Ok(())
     }
 
-    /// A leader that is removed hands over before anything else: it may stop serving at the next
-    /// step.
+    /// Transfers leadership away from `node` if it is the leader. A removal does this first,
+    /// because the node may stop serving at the next step.
     async fn transfer_leadership_from(
         &self,
         node: NodeNumber,
@@ -290,7 +291,7 @@ impl Membership {
     }
 }
 
-/// A node can carry out its own removal only until it has left.
+/// The error that tells a client to send a node's removal to a different node.
 fn use_another_node(node: NodeNumber) -> Status {
     refuse(
         Code::Unavailable,

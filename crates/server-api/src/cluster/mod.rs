@@ -172,8 +172,8 @@ impl ClusterService for Clusters {
         self.membership
             .seat(change_request, change, Seat::Leader)
             .await?;
-        // Confirmed by the leader of this moment, which is another node than the requested one if
-        // there was a further election.
+        // Report the current leader, which differs from the requested one if another election
+        // followed.
         let committed = Some(self.committed_now().await?);
         let leader = self.replica.consensus.status().leader;
         Ok(Response::new(v1::TransferResponse {
@@ -245,8 +245,8 @@ impl ClusterService for Clusters {
         }))
     }
 
-    /// Takes two steps, as admitting does: a command records the new key, then the membership
-    /// adopts it. A retry with another request id finds the first step done.
+    /// Readmits a node in two steps: a command records its new peer key, then the Raft membership
+    /// adopts the key. A retry skips the first step if it is done.
     async fn readmit_node(
         &self,
         request: Request<v1::ReadmitNodeRequest>,

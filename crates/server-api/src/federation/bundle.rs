@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 /// The maximum `spiffe_refresh_hint` of the bundle, in seconds.
 const LONGEST_REFRESH_HINT_S: u64 = 300;
 
-/// The route, over the node's state.
+/// The HTTP route that serves this cluster's SPIFFE bundle.
 pub fn routes(consensus: Consensus) -> Router {
     Router::new()
         .route(BUNDLE_PATH, get(serve))
@@ -72,7 +72,7 @@ fn document(
     })
 }
 
-/// The workload root, which certifies the nodes' issuing CAs.
+/// Converts the workload root's certificate to an `x509-svid` JWK for the bundle.
 fn authority(certificate: &[u8]) -> Option<Value> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let point = &parsed.public_key().subject_public_key.data;

@@ -212,7 +212,8 @@ impl ProviderTokens {
                  have the keys",
             ));
         };
-        // A clock that is behind must not bring expired tokens back.
+        // Use the later of local and cluster time, so that a slow local clock accepts no expired
+        // token.
         let now_s = SystemClock
             .now()
             .wall

@@ -9,7 +9,8 @@ use chancery_server_replica::parse;
 use chancery_wire::v1::{self, upstream::Credential};
 use tonic::Status;
 
-/// The state machine checks the values.
+/// Parses a connection and its sealed secret. Most values are validated later, by the state
+/// machine.
 pub(crate) fn read_connection(
     spec: Option<v1::ConnectionSpec>,
     secret: Option<v1::SealedSecret>,

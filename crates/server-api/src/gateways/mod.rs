@@ -31,7 +31,8 @@ pub(crate) struct Gateways {
     pub recent: Arc<Recent>,
 }
 
-/// The key that the caller proved, if it is a gateway's. The table of routes admits every service.
+/// Returns the caller's key, or `NOT_A_GATEWAY` unless it is a gateway's. The route table alone
+/// would admit any service.
 pub(crate) fn gateway_key(replica: &Replica, caller: &Caller) -> Result<KeyThumbprint, Status> {
     let directory = replica.consensus.directory();
     let is_gateway = |key: &KeyThumbprint| {

@@ -62,7 +62,7 @@ impl Gateways {
     }
 }
 
-/// Everything that the stream has depended on so far, or depends on now.
+/// The agents, owners and grant sets, past and current, whose revocation ends the stream.
 fn subjects(
     token: &Claims,
     stream: &v1::OpenStream,

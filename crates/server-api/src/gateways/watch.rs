@@ -58,7 +58,7 @@ pub(super) async fn connections(
         caller,
         seen: None,
     };
-    // Other services must not make the node take snapshots.
+    // Authorize first, so that a service that is not a gateway cannot trigger a snapshot.
     watcher.check_caller().await?;
     let first = watcher.read().await?;
     let changes = stream::try_unfold(watcher, |mut watcher| async move {

@@ -45,7 +45,8 @@ pub(crate) const POLL: Duration = Duration::from_millis(250);
 /// How long a step may keep failing before the failure is reported.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// This node's part in handovers. It needs [`run`](Self::run) to be running.
+/// Hands over this node's logs when it is removed, and copies the logs of other removed nodes. It
+/// needs [`run`](Self::run) to be running.
 pub struct Handover {
     replica: Replica,
     store: Arc<LogStore>,
@@ -121,7 +122,8 @@ impl Handover {
         self.runtime.spawn_blocking(move || work(&store)).await?
     }
 
-    /// Records a gap for a node that has left, unless this node has its receipt.
+    /// Records that a removed node's logs are missing, unless this node has a handover receipt for
+    /// them or the removed node never served.
     pub(crate) async fn record_gap(&self, record: &NodeRecord) {
         let has_served = record.newest_issuer.is_some() || record.check_only;
         if !has_served || self.receipt_of(record).is_some() {

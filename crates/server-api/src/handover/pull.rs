@@ -26,7 +26,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// A download is synced in steps, so that no sync of the Raft log waits for a whole segment.
 const SYNC_BYTES: u64 = 16 << 20;
 
-/// The nodes that a pass deals with.
+/// The cluster's current and removed nodes, as seen by one round of log copying.
 #[derive(Default)]
 pub(super) struct Nodes {
     /// The members that are not revoked.
@@ -61,7 +61,8 @@ impl Handover {
         nodes
     }
 
-    /// Makes a pass whenever the membership changes, and at intervals. Never returns.
+    /// Copies missing logs of departing and removed nodes and deletes old copies, periodically and
+    /// after membership changes. Never returns.
     pub(super) async fn keep_copies(&self) {
         let (mut previous, mut due) = (Nodes::default(), Instant::now());
         loop {
@@ -151,8 +152,8 @@ impl Handover {
         let Some(mut status) = self.status_of(source).await? else {
             return Ok(false);
         };
-        // Its own receipt comes last, since that allows it to leave with the logs that it
-        // inherited.
+        // Copy the source's own logs last. Their receipt lets it leave, so the logs that it
+        // inherited must be copied first.
         status
             .receipts
             .sort_by_key(|receipt| receipt.node == source.0);

@@ -43,8 +43,8 @@ impl Handover {
         has_enough_copies(&Vec::from_iter(voters))
     }
 
-    /// Records the gap of a node that has left the membership, so that the next search shows it.
-    /// If a voter has a receipt, the node did hand over its logs.
+    /// Records that a departed node's logs are missing, unless this node or a reachable voter has
+    /// its handover receipt.
     pub(crate) async fn note_departure(&self, record: &NodeRecord) {
         if self.receipt_of(record).is_some() {
             return;
@@ -64,8 +64,8 @@ impl Handover {
     }
 }
 
-/// Every voter that is making progress has to finish, and at least a majority of the voters. If
-/// fewer than that run this release, all of those have to finish.
+/// Whether enough voters have copied a departing node's logs: none is still copying, and a majority
+/// has finished. If fewer than a majority support handover, all of those must have finished.
 pub(super) fn has_enough_copies(voters: &[Voter]) -> Result<bool, String> {
     let count = |state: Voter| voters.iter().filter(|it| **it == state).count();
     let capable = voters.len() - count(Voter::OlderRelease);

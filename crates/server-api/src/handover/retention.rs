@@ -10,7 +10,7 @@ use tracing::warn;
 
 use super::LogStore;
 
-/// Fails if a copy of this size would soon have to be deleted again.
+/// Fails with `StorageFull` if writing `bytes` would leave less than the disk's reserve free.
 pub(super) fn check_space(directory: &Path, bytes: u64) -> io::Result<()> {
     let disk = Disk::of(directory)?;
     let reserve = chancery_calls::spare_bytes(disk) * 3 / 2;

@@ -84,7 +84,8 @@ impl LogStore {
         Ok(log)
     }
 
-    /// Stores a receipt. A gap does not replace an earlier receipt for the same removal.
+    /// Stores a handover receipt. An incomplete receipt does not replace an earlier one for the
+    /// same removal.
     pub(super) fn add_receipt(&self, node: NodeNumber, receipt: Receipt) -> io::Result<()> {
         let _writing = self.writing.lock();
         let earlier = self.receipts().remove(&node);
@@ -97,7 +98,8 @@ impl LogStore {
         Ok(())
     }
 
-    /// Deletes the copy of the issuance log of a node that was readmitted, and continues that log.
+    /// Deletes this node's copy of a readmitted node's issuance log, and its receipt. The
+    /// readmitted node continues to write the original.
     pub(super) fn discard(&self, node: NodeNumber) -> io::Result<()> {
         let _writing = self.writing.lock();
         if_present(fs::remove_dir_all(inherited_directory(&self.records, node)))?;

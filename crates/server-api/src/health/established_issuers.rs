@@ -71,7 +71,8 @@ impl EstablishedIssuers {
         }
     }
 
-    /// Forgets issuers that are gone, and returns those that it does not know.
+    /// Drops cached signing keys that are no longer active, and returns the peers' keys whose
+    /// registration time is not cached yet.
     fn unknown(&self, consensus: &Consensus) -> Vec<(IssuerNumber, Revision)> {
         let status = consensus.status();
         let present: BTreeMap<IssuerNumber, Revision> = consensus.read_state(|state| {

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_that_is_too_long_for_a_name_is_refused() {
+    async fn an_oversized_health_check_request_is_refused() {
         assert_eq!(ask_for_health_of(String::new()).await, Code::Ok);
         assert_eq!(ask_for_health_of("x".repeat(256)).await, Code::NotFound);
         assert_eq!(ask_for_health_of("x".repeat(1100)).await, Code::OutOfRange);

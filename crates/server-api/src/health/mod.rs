@@ -66,7 +66,7 @@ pub struct Health {
     pub draining: bool,
     /// The node only checks tokens, and so has no signing key.
     pub check_only: bool,
-    /// It is being removed.
+    /// The node is being removed from the cluster, or has been removed.
     pub leaving: bool,
 }
 
@@ -76,7 +76,7 @@ impl Health {
         self.fresh && !self.lacks_issuer() && !self.draining && !self.leaving
     }
 
-    /// Whether it should sign and cannot.
+    /// Whether the node has no active signing key although it is not check-only.
     pub const fn lacks_issuer(self) -> bool {
         self.issuer.is_none() && !self.check_only
     }
@@ -128,7 +128,8 @@ impl NodeStatus {
         (self.consensus).read_state(|state| state.node(own).is_some_and(|node| is(node)))
     }
 
-    /// [`Health::settling`] alone, cheap enough for every mint.
+    /// Whether the active signing key is so new that verifiers may not have it yet. Cheap enough to
+    /// call for every mint.
     pub(crate) fn is_settling(&self) -> bool {
         self.signer
             .active()

@@ -73,7 +73,8 @@ impl OauthRequest {
 }
 
 impl OauthContext {
-    /// `may_wait`: whether the client may wait until this node knows the newest keys.
+    /// Validates a client assertion, records it against replay, and returns the key that signed it.
+    /// If no known key matches, `may_wait` decides whether to wait for newer state and retry.
     async fn asserted_key(
         &self,
         assertion: &str,

@@ -17,7 +17,8 @@ pub(super) const PARAMETER: &str = "authorization_details";
 /// The only supported `type`.
 pub(super) const TOOL_CALL: &str = "tool_call";
 
-/// An unknown or repeated member is refused: it may be a limit, which the token would lack.
+/// One entry of `authorization_details`. Unknown or repeated members are refused, because ignoring
+/// one could drop a restriction.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Detail {
@@ -63,7 +64,7 @@ pub(crate) fn parse(json: &str) -> Result<Vec<ToolCalls>, Status> {
     tool_calls(PARAMETER, &messages).map_err(|status| malformed(status.message()))
 }
 
-/// In a token an empty list sets no limit, which is the opposite of what a client would mean by it.
+/// Deserializes a list, and rejects an empty one, which in a token would mean "no limit".
 fn non_empty<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<String>, D::Error> {
     let list = Vec::deserialize(json)?;
     if list.is_empty() {
@@ -74,7 +75,8 @@ fn non_empty<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<String>, D::Error
     Ok(list)
 }
 
-/// Keeps a repeated name, which a map would drop, so that it is refused.
+/// Deserializes argument limits into a list. Unlike a map, it keeps duplicate names, so that
+/// validation can reject them.
 fn arguments<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<v1::ArgumentLimit>, D::Error> {
     struct Arguments;
 

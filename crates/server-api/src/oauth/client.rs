@@ -40,7 +40,8 @@ impl OauthRequest {
         Ok(id)
     }
 
-    /// The client that was authenticated and calls itself `id`, authorized for a method of the API.
+    /// Authorizes the authenticated client for a gRPC method, and checks that `id`, if given, names
+    /// that client.
     pub(super) async fn authorize(
         &self,
         method: &'static str,
@@ -111,8 +112,7 @@ impl OauthRequest {
     }
 }
 
-/// Both parts are form-encoded before they are encoded as `Basic` (RFC 6749 §2.3.1). Some clients leave that
-/// out, whose names then have no escapes.
+/// Form-decodes the name or password of `Basic` credentials (RFC 6749 §2.3.1).
 fn unescaped(text: &str) -> String {
     let mut pairs = form_urlencoded::parse(text.as_bytes());
     pairs

@@ -21,7 +21,8 @@ fn grants(agent: &AgentEntry, directory: &Directory, now_s: u64) -> Vec<Grant> {
     all.filter(is_usable).collect()
 }
 
-/// The spelling of a requested URL that the agent has a grant for, if there is one.
+/// The requested audience as the agent's matching grant spells it, or unchanged if no grant
+/// matches.
 pub(super) fn as_granted(
     audience: &Audience,
     agent: &AgentEntry,

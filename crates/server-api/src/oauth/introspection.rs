@@ -26,7 +26,8 @@ use super::{
 use crate::revocation::checker::CheckOutcome;
 
 const VERIFY: &str = "/chancery.v1.TokenService/Verify";
-/// What an agent must be allowed to call. It learns only about its own tokens.
+/// The method whose permission an agent needs for introspection. An agent can introspect only its
+/// own tokens.
 const WHO_AM_I: &str = "/chancery.v1.PrincipalService/WhoAmI";
 /// The `Accept` media type with which a client requests a signed response.
 const SIGNED: &str = "application/token-introspection+jwt";

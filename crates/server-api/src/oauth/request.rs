@@ -26,7 +26,7 @@ const BODY_WITHIN: Duration = Duration::from_secs(5);
 const DISCARD_BYTES: usize = 4 << 20;
 const DISCARD_WITHIN: Duration = Duration::from_secs(1);
 
-/// A request whose client is not known yet, unless its connection says so.
+/// An OAuth request with its parsed form, before the client is authenticated.
 pub(super) struct OauthRequest {
     pub(crate) context: Arc<OauthContext>,
     pub caller: Caller,
@@ -128,8 +128,8 @@ async fn read_body(body: Body) -> Result<Vec<u8>, Status> {
     Err(too_long())
 }
 
-/// Answering before the body has ended resets the HTTP/2 stream or the TCP connection. A client
-/// that is still sending, such as curl, then reports the reset and drops the response.
+/// Reads and discards the rest of an oversized body, up to a limit. Answering earlier resets the
+/// stream, and a client that is still sending, such as curl, then drops the response.
 async fn discard(mut chunks: BodyDataStream) {
     let mut discarded = 0;
     while let Some(Ok(chunk)) = chunks.next().await {
@@ -156,8 +156,8 @@ fn incomplete() -> Status {
     )
 }
 
-/// Only clients that used `Authorization` get a challenge (RFC 6749 §5.2): others stop at one
-/// before they read the error.
+/// Builds an OAuth error response. A 401 gets a `WWW-Authenticate` challenge only if the request
+/// had an `Authorization` header (RFC 6749 §5.2), because other clients would not read the error.
 fn answer_refusal(headers: &HeaderMap, status: &Status) -> Response {
     let mut response = refusal(status).map(Body::new);
     if response.status() == StatusCode::UNAUTHORIZED && headers.contains_key(header::AUTHORIZATION)

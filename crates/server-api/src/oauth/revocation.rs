@@ -32,7 +32,7 @@ async fn revoke(context: Arc<OauthContext>, request: &mut OauthRequest) -> Resul
     message.extensions_mut().insert(caller);
     match context.revocations.revoke(message).await {
         Ok(answer) => enforced(answer.get_ref()),
-        // Nobody accepts it anyway (RFC 7009 §2.2).
+        // Revoking a token that is already invalid counts as success (RFC 7009 §2.2).
         Err(refusal) if NOTHING_TO_REVOKE.contains(&&*reason_of(&refusal)) => Ok(()),
         Err(refusal) => Err(refusal),
     }
@@ -49,7 +49,8 @@ fn token_in(text: &str) -> String {
         .collect()
 }
 
-/// 200 means that nobody accepts the token any more (RFC 7009 §2).
+/// Fails with `NOT_ENFORCED` unless all nodes enforce the revocation, because a 200 response
+/// promises that (RFC 7009 §2).
 fn enforced(answer: &v1::RevokeResponse) -> Result<(), Status> {
     let committed = answer.committed.as_ref();
     let enforcement = committed.and_then(|committed| committed.enforcement.as_ref());

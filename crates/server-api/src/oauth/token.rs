@@ -29,7 +29,7 @@ pub(super) const GRANT_TYPES: [&str; 3] = [CLIENT_CREDENTIALS, TOKEN_EXCHANGE, J
 
 const MINT: &str = "/chancery.v1.TokenService/Mint";
 
-/// RFC 6749 §5.1, RFC 8693 §2.2.1, RFC 9396 §7.
+/// The token endpoint's success response (RFC 6749 §5.1, RFC 8693 §2.2.1, RFC 9396 §7).
 #[derive(Serialize)]
 struct TokenAnswer {
     access_token: String,

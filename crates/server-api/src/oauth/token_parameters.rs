@@ -32,8 +32,8 @@ pub(super) struct TokenParameters {
 }
 
 impl TokenParameters {
-    /// Call it after taking the parameters of the grant type: it refuses those that are left and would
-    /// narrow the token.
+    /// Parses the requested token's parameters, and verifies any DPoP proof. Take the grant type's
+    /// own parameters first: leftover parameters that would restrict the token are refused.
     pub(super) fn read(request: &mut OauthRequest) -> Result<Self, Status> {
         let resource = request.form.take("resource");
         let audience = request.form.take("audience");

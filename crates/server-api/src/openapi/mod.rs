@@ -22,7 +22,7 @@ use serde_json::{Map, Value, json};
 
 use self::schemas::schemas;
 
-/// The route, over a node's own state.
+/// The HTTP route that serves the OpenAPI document.
 pub(crate) fn routes(consensus: Consensus) -> Router {
     let serve = move || async move {
         let settings = consensus.directory().settings();
@@ -74,7 +74,7 @@ struct RouteDescription {
 
 const JSON: &str = "application/json";
 
-/// `None`: the description is missing.
+/// The summary, parameters and response type of an HTTP path; `None` for an undocumented path.
 fn described(path: &str) -> Option<RouteDescription> {
     let new = |summary, fields, answer| RouteDescription {
         summary,

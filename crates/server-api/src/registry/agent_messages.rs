@@ -30,7 +30,7 @@ pub(super) fn specs(name: &str, messages: &[v1::AgentSpec]) -> Result<Vec<AgentS
     Ok(specs)
 }
 
-/// `known`: the agent's terms, if they were read before.
+/// Parses an agent. `known` supplies its owners, grants and limits if they are already parsed.
 fn spec_with(
     name: &str,
     message: &v1::AgentSpec,
@@ -51,7 +51,7 @@ fn spec_with(
     })
 }
 
-/// All that [`terms`] reads.
+/// An agent message's owners, grants, grant sets and limits: the fields that [`terms`] parses.
 fn terms_of(message: &v1::AgentSpec) -> (&[String], &[v1::Grant], &[String], Limits) {
     let rate = message.limits.map_or(0, |limits| limits.rate);
     let limits = Limits { rate };

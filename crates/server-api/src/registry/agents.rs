@@ -377,7 +377,7 @@ impl AgentService for Agents {
     }
 }
 
-/// Refuses to lift a suspension that both the caller and somebody else have ordered.
+/// Refuses to resume a subject that both the caller and another actor have suspended.
 fn check_not_shared(caller: &Actor, by: &[SuspendedBy]) -> Result<(), Status> {
     let (own, others): (Vec<_>, Vec<_>) = by.iter().partition(|by| by.actor == *caller);
     if own.is_empty() || others.is_empty() {

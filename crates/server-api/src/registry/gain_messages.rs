@@ -57,7 +57,8 @@ pub(super) fn gain_messages(
     (messages, omitted)
 }
 
-/// A change of whom the cluster trusts can lead to any audience.
+/// Whether added access is flagged as sensitive for the approver. Changes to whom the cluster
+/// trusts always are, because they can open any audience.
 fn is_sensitive(sensitivity: &Sensitivity<'_>, grantee: &Grantee, gain: &Gain) -> bool {
     match (grantee, gain) {
         (_, Gain::Rule(rule)) if rule.operators.is_some() => true,
@@ -73,7 +74,7 @@ fn is_sensitive(sensitivity: &Sensitivity<'_>, grantee: &Grantee, gain: &Gain) -
     }
 }
 
-/// The sensitive audiences that a new list of them lacks.
+/// The audiences that a change of the `sensitive` setting would remove from that list.
 fn unprotected(state: &State, gain: &Gain) -> Vec<String> {
     let Gain::Setting {
         name: "sensitive",

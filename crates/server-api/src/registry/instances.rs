@@ -78,8 +78,8 @@ impl InstanceService for Instances {
             }
         };
         let (found, revision) = self.replica.find_in_state(find).await?;
-        // Only a recent state tells a secret that was used from one that this node did not know
-        // yet.
+        // The secret may be missing because this key already used it. Check that only now, after
+        // the state has caught up.
         let enrolled = |state: &State| instance_of_key(state, &key).map(Enrolling::Done);
         let found = found.or_else(|| self.replica.consensus.read_state(enrolled));
         let agent = match found {
@@ -344,7 +344,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_inactive_instance_expires_within_an_hour_by_default() {
+    fn the_default_instance_lifetime_is_between_the_minimum_and_an_hour() {
         assert!(DEFAULT_LASTS + Duration::from_secs(600) < Duration::from_secs(3_600));
         assert!(
             milliseconds("x", None, DEFAULT_LASTS).unwrap()
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn the_refusal_of_a_secret_says_where_to_get_another() {
+    fn an_unknown_enrolment_secret_is_denied_as_possibly_already_used() {
         let status = refusal(&State::default(), &SecretHash::of_secret("guessed"));
         assert_eq!(status.code(), Code::PermissionDenied);
         assert!(status.message().contains("already used"), "{status:?}");

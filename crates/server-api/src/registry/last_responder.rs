@@ -28,8 +28,8 @@ impl Responders {
     }
 }
 
-/// Refuses a command that would leave no responder, or only responders that expire, where the
-/// cluster has better ones now.
+/// Refuses an operator change that would take away the last responder, or the last responder
+/// without an expiry date.
 ///
 /// # Errors
 /// `LAST_RESPONDER`; `STALE` when this node cannot decide that.

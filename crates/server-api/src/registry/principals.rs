@@ -269,7 +269,8 @@ impl PrincipalService for Principals {
 }
 
 impl Principals {
-    /// The last revision that revoked tokens which an agent may have; 0 for others.
+    /// The latest revision that may have revoked the calling agent's tokens in bulk; 0 if there is
+    /// none or the caller is not an agent.
     fn revoked_before(&self, caller: &Caller) -> u64 {
         let Identity::Agent { id, instance } = &caller.identity else {
             return 0;
@@ -320,7 +321,8 @@ impl Principals {
         }
     }
 
-    /// What an agent may mint now; nothing for others.
+    /// The calling agent's own grants and those of its unsuspended grant sets; empty for other
+    /// callers.
     fn grants_of(&self, caller: &Caller) -> Vec<v1::Grant> {
         let directory = self.replica.consensus.directory();
         let principal = caller

@@ -6,7 +6,7 @@ use metrics::{Counter, counter};
 
 /// The label `result` of `chancery_checks_total` for a valid credential.
 pub const IN_FORCE: &str = "in_force";
-/// The same label for a refused one.
+/// The label `result` of `chancery_checks_total` for a refused credential.
 pub const REFUSED: &str = "refused";
 
 /// The counters are looked up once: each lookup takes a lock that all threads share.

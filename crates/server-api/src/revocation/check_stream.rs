@@ -87,8 +87,8 @@ async fn answer_all(
     }
 }
 
-/// A refusal answers only its batch. The stream ends when the caller is no longer authorized, or
-/// when a message cannot be read.
+/// Checks one batch. A refused batch gets a refusal message and the stream continues. Fails, which
+/// ends the stream, if the caller is no longer authorized.
 async fn answer(
     checker: &Checker,
     caller: &Caller,

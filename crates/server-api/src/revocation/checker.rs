@@ -212,8 +212,8 @@ fn refused<T>(reason: &Reason) -> CheckOutcome<T> {
     CheckOutcome::Refused(reason.code(), reason.to_string())
 }
 
-/// Raises an alarm: the signature is valid, and no honest issuer signs a `rev` that was never
-/// committed.
+/// Logs and counts a validly signed token whose revision was never committed, which suggests a
+/// compromised signing key.
 pub(super) fn alarm(behind: Behind) {
     if let Behind::Revision(revision) = behind {
         tracing::error!(

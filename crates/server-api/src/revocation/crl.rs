@@ -14,7 +14,7 @@ use chancery_server_listener::caller::route::REVOCATION_LIST_PATH;
 use chancery_server_minting::certificates::{Certificates, CrlError};
 use tracing::debug;
 
-/// The route, over a node's own certificates.
+/// The HTTP route that serves this node's certificate revocation lists.
 pub(crate) fn routes(shared: Arc<Certificates>) -> Router {
     Router::new()
         .route(REVOCATION_LIST_PATH, get(serve))

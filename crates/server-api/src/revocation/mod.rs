@@ -125,8 +125,8 @@ impl RevocationService for Revocations {
         Ok(Response::new(self.checked(judgement)))
     }
 
-    /// Any node can answer this at any time: a revision that this cluster returned is committed,
-    /// and the response says how far it is enforced.
+    /// Waits until a revision is enforced or the timeout passes, and reports how far it is
+    /// enforced. Any node can answer.
     async fn await_enforced(
         &self,
         request: Request<v1::AwaitEnforcedRequest>,
@@ -225,7 +225,7 @@ impl Revocations {
         let key = issuer.keys.find(&key_id);
         let verified = key.map_or(Err(BadSignature::OtherKey), |key| unverified.verify(key));
         let claims = verified.map_err(|error| parse::invalid("token", error))?;
-        // A stolen issuer key must not name the tokens of other issuers.
+        // A token signed with one (possibly stolen) key must not revoke another key's token IDs.
         if claims.jti.issuer() != issuer.number {
             let why = "the token's `jti` and `kid` name different signing keys";
             return Err(parse::invalid("token", why));

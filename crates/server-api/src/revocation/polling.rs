@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 /// The size of a page of changes as protobuf. Its JSON is about twice as large.
 const PAGE_BYTES: usize = 256 * 1024;
 
-/// The route, over the node's revocation feed.
+/// The HTTP route at which services poll the revocation feed.
 pub(crate) fn routes(feed: Arc<RevocationFeed>) -> Router {
     Router::new()
         .route(REVOCATIONS_PATH, get(serve))

@@ -193,7 +193,8 @@ impl Case {
     }
 }
 
-/// The same text whether or not `serde_json` preserves the order of members.
+/// Sorts the members of all JSON objects, so that the output does not depend on `serde_json`'s
+/// features.
 fn sorted(value: &Value) -> Value {
     let mut value = value.clone();
     value.sort_all_objects();

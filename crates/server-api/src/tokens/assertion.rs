@@ -12,7 +12,8 @@ use super::Tokens;
 use crate::{gateways::gateway_key, revocation::checker::CheckOutcome};
 
 impl Tokens {
-    /// The token needs no proof of possession: the gateway has checked the agent's certificate.
+    /// Validates an agent's token, and mints an assertion for the calling gateway. No proof of
+    /// possession is needed, because the gateway has checked the agent's certificate.
     pub(crate) async fn assertion_for(
         &self,
         caller: &Caller,

@@ -8,7 +8,7 @@ use chancery_server_replica::{Replica, consistency::stale, parse};
 use chancery_wire::v1;
 use tonic::{Code, Status};
 
-/// The field of a proof that came to the token endpoint.
+/// The HTTP header that carries a DPoP proof to the token endpoint.
 pub(crate) const HTTP_HEADER: &str = "DPoP";
 /// How long a nonce can be used, in seconds.
 const NONCE_S: u64 = 300;

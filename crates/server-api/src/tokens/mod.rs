@@ -238,8 +238,8 @@ impl Tokens {
         }
     }
 
-    /// `state` says whether this node has the state that the request names. Sets `is_listed` if the
-    /// response has to wait for the record of its token.
+    /// Mints for one request of a stream. `state` is the result of waiting for its `min_revision`.
+    /// Sets `is_listed` if the token is in a status list, so that its record must be synced first.
     fn answer_one(
         &self,
         caller: &Caller,
@@ -320,7 +320,8 @@ impl Tokens {
         Ok(minted.response)
     }
 
-    /// A check-only node never has an issuer, so the client must not wait for one here.
+    /// Converts a mint error to a status. A check-only node reports `CHECK_ONLY` instead of
+    /// `NO_ISSUER`, because it will never have a signing key.
     fn mint_refusal(&self, error: &MintError) -> Status {
         if matches!(error, MintError::NoIssuer) && self.0.status.is_check_only() {
             return refuse(
@@ -402,12 +403,13 @@ fn counted(minted: Result<v1::MintResponse, Status>) -> Result<v1::MintResponse,
     minted
 }
 
-/// The labels are the reasons of the protocol: a bounded set.
+/// Counts a refused mint in the metrics, labelled by its reason code.
 fn count_refusal(status: &Status) {
     counter!("chancery_mint_refusals_total", "reason" => reason_of(status)).increment(1);
 }
 
-/// An agent may mint tokens only for itself.
+/// The caller as a token requester. Fails unless it is an agent, and `named` is empty or its own
+/// ID.
 pub(crate) fn requester<'a>(caller: &'a Caller, named: &str) -> Result<Requester<'a>, Status> {
     let Identity::Agent { id, .. } = &caller.identity else {
         return Err(refuse(

@@ -11,7 +11,7 @@ use super::{
     restrictions::{tool_calls, transaction},
 };
 
-/// What a message asks for.
+/// Parses a `MintRequest`, and verifies its DPoP proof if it has one.
 pub(crate) fn parse_request(
     replica: &Replica,
     message: &v1::MintRequest,

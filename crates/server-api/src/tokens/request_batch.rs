@@ -7,7 +7,8 @@ use tonic::Status;
 pub(super) struct RequestBatch<T> {
     /// A request that could not be read ends the stream when its turn comes.
     pub requests: Vec<Result<T, Status>>,
-    /// Whether each of them names a state that this node did not have when it arrived.
+    /// Whether these requests must wait for a `min_revision` that this node had not applied when
+    /// they arrived.
     pub(crate) waits: bool,
 }
 

@@ -74,7 +74,8 @@ pub(crate) fn tool_calls_message(calls: &ToolCalls) -> v1::ToolCalls {
     }
 }
 
-/// Reads the request in the field `name`.
+/// Parses the method, target and body hash that a transaction token is bound to. `name` is the
+/// field's name for errors.
 pub(crate) fn transaction(name: &str, message: v1::Transaction) -> Result<Transaction, Status> {
     let body = <[u8; 32]>::try_from(&*message.body_sha256);
     let transaction = Transaction {

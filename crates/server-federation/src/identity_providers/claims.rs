@@ -70,8 +70,8 @@ pub(super) fn further_claims(
     further
 }
 
-/// Released nodes match no list claims. If a list led to another name than they give, a token could
-/// escape the suspension of either name by going to a node of the other release, or by an upgrade.
+/// Rejects a token that gets a different name when its list-valued claims are ignored, as earlier
+/// releases do. Otherwise it could escape a suspension by using a node of the other release.
 pub(super) fn check_name_without_lists(
     signed: &Value,
     claims: &[PlatformClaim],
@@ -137,7 +137,8 @@ fn value<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
     }
 }
 
-/// Some providers write the value as a string, and some omit the claim.
+/// Whether `email_verified` is false, as a boolean or a string. A missing claim does not count as
+/// unverified.
 pub(super) fn is_email_unverified(claims: &Value) -> bool {
     (claims.get("email_verified")).is_some_and(|it| *it == false || it == "false")
 }

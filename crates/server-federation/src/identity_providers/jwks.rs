@@ -53,7 +53,7 @@ impl ProviderJwks {
         self.0.len()
     }
 
-    /// The key with this id. A token without one is for a set with a single key.
+    /// The key with this ID. Without an ID, returns the only key if the JWKS has exactly one.
     pub fn find(&self, id: Option<&str>) -> Option<&Key> {
         match (id, &*self.0) {
             (None, [only]) => Some(only),

@@ -36,7 +36,7 @@ struct CachedJwks {
     keys: Option<Arc<ProviderJwks>>,
     /// When the keys came.
     fetched: BootTime,
-    /// When they were last asked for.
+    /// When this node last tried to fetch the keys.
     asked: BootTime,
     /// Why they could not be fetched last time.
     problem: String,
@@ -44,12 +44,12 @@ struct CachedJwks {
 
 type Table = HashMap<PrincipalName, Arc<CachedJwks>>;
 
-/// The keys of every identity provider. Requests read them, and wait for none but those of a new
-/// identity provider.
+/// A cache of every identity provider's public keys. Requests wait only for the first fetch after a
+/// provider is added or changed.
 pub struct ProviderKeys {
     table: watch::Sender<Table>,
-    /// A token named a key that its identity provider's set lacks, or an identity provider whose
-    /// keys never came.
+    /// Triggers an early fetch, when a token names an unknown key or a provider whose keys were not
+    /// fetched yet.
     wanted: Notify,
     kubernetes: Arc<KubernetesAccess>,
 }
@@ -104,7 +104,8 @@ impl ProviderKeys {
         self.wanted.notify_one();
     }
 
-    /// Follows the replicated list of identity providers. Never returns.
+    /// Fetches and periodically refreshes the keys of all registered identity providers. Never
+    /// returns.
     pub async fn run(self: Arc<Self>, consensus: Consensus) {
         let mut fetches = FuturesUnordered::new();
         let mut in_flight = HashSet::new();
@@ -211,8 +212,8 @@ impl ProviderKeys {
         })
     }
 
-    /// Every service account may read this path, by the role
-    /// `system:service-account-issuer-discovery`.
+    /// Fetches the JWKS from the Kubernetes API server with this node's token. The role
+    /// `system:service-account-issuer-discovery` lets every service account do that.
     async fn fetch_from_api_server(&self, roots: &str) -> Result<ProviderJwks, String> {
         let url = format!(
             "{}/openid/v1/jwks",

@@ -21,13 +21,13 @@ pub struct KubernetesAccess {
 }
 
 impl KubernetesAccess {
-    /// Whether a URL is one of the server.
+    /// Whether a URL has the host and port of the configured Kubernetes API server.
     pub(super) fn is_for(&self, url: &str) -> bool {
         is_same_server(url, &self.server)
     }
 
-    /// A client for the server, which is trusted by `roots`. Without any, it is trusted by the `ca.crt`
-    /// that Kubernetes puts beside the token, and by the system's roots.
+    /// An HTTPS client for the API server that trusts `roots`. If that is empty, it trusts the
+    /// system's roots and the `ca.crt` beside the token file.
     pub(super) fn fetcher(&self, roots: &str) -> Result<Fetcher, String> {
         let beside = self.token_file.with_file_name("ca.crt");
         if !roots.is_empty() || !beside.exists() {
@@ -37,7 +37,7 @@ impl KubernetesAccess {
         Fetcher::with_more_roots(&roots.map_err(|error| error.to_string())?)
     }
 
-    /// The token as it is now.
+    /// Reads this node's current service account token from its file.
     pub fn token(&self) -> Result<Zeroizing<String>, String> {
         let text = chancery_files::read(&self.token_file, MAX_TOKEN);
         let text = Zeroizing::new(text.map_err(|error| error.to_string())?);

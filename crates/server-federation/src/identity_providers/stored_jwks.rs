@@ -66,7 +66,7 @@ mod tests {
 
     /// Otherwise `--add` would change the hash, and ask for approval of keys that are already trusted.
     #[test]
-    fn storing_what_was_returned_changes_nothing() {
+    fn a_jwks_with_roots_round_trips_and_invalid_or_oversized_roots_are_rejected() {
         let root = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
         let stored = join_roots(JWKS.to_owned(), &root).unwrap();
         let (jwks, roots) = split_roots(&stored);

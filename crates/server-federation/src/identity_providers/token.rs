@@ -75,9 +75,9 @@ pub enum TokenError {
     Claim {
         /// The name of the claim.
         claim: String,
-        /// Its value.
+        /// The claim's value in the token.
         came: String,
-        /// What it has to be.
+        /// A description of the value that the claim must have.
         expected: String,
     },
     /// A list claim changes the name that the token gets.
@@ -96,7 +96,7 @@ pub struct ProviderToken {
     pub hash: SecretHash,
     /// The claims that the identity provider's rules name, as far as the token has them.
     pub claims: Vec<PlatformClaim>,
-    /// After how long it has certainly expired.
+    /// The milliseconds from now after which the token has certainly expired.
     pub valid_ms: u64,
     /// `exp`, in seconds since the Unix epoch.
     pub expires_at: u64,
@@ -148,8 +148,8 @@ pub fn check(
     })
 }
 
-/// The header and the claims of a JWT that one of the keys has signed. Whom it is for, and when, is not
-/// checked.
+/// Verifies a JWT's signature against `keys`, and returns its header and claims. Its audience and
+/// times are not checked.
 pub(crate) fn signed_claims(
     token: &str,
     keys: &ProviderJwks,
@@ -176,8 +176,8 @@ pub(crate) fn signed_hash(token: &str) -> SecretHash {
     SecretHash::of_secret(signed)
 }
 
-/// Checks whom the claims are for, and when. Returns those that the rules name, and after how long
-/// the token has certainly expired, in milliseconds.
+/// Validates the issuer, audience and times. Returns the claims that the provider's rules name, and
+/// the milliseconds until the token has certainly expired.
 pub(super) fn check_claims(
     claims: &Value,
     platform: &PlatformSpec,
@@ -340,7 +340,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_audiences_need_azp_and_never_enrol() {
+    fn a_token_with_several_audiences_needs_a_matching_azp_and_cannot_enrol() {
         let platform = PlatformSpec {
             name: "sso".parse().unwrap(),
             issuer: "https://sso.example".to_owned(),
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_ahead_makes_no_token_expire_early() {
+    fn the_computed_validity_is_at_least_the_tokens_whole_lifetime() {
         let claims = json!({ "iat": 1_000, "exp": 4_600 });
         let lasts = |now_s| check_times(&claims, now_s).unwrap();
         assert_eq!(lasts(1_000), 3_660_000);

@@ -49,7 +49,8 @@ struct Node {
     keys: Arc<ProviderKeys>,
 }
 
-/// Asks every other cluster whose tokens enrol agents here. Never returns.
+/// While this node leads, polls each federated cluster for suspended agents, and suspends their
+/// local identities. Never returns.
 pub async fn propagate_suspensions(
     consensus: Consensus,
     signer: Arc<Signer>,
@@ -128,7 +129,8 @@ struct PolledCluster {
     agents: BTreeMap<String, BTreeSet<SpiffeId>>,
     /// The HTTP client and URL for polling, once discovered.
     endpoint: Option<(Arc<Fetcher>, String)>,
-    /// Suspensions up to this revision are enforced in this cluster.
+    /// The revision of the local Raft log up to which suspensions are known to be enforced on all
+    /// local nodes.
     in_force: Revision,
 }
 

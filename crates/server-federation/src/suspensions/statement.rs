@@ -49,7 +49,7 @@ impl Statement {
         }
     }
 
-    /// `None` if this node has no key now.
+    /// Signs the statement as a JWT; `None` if this node has no ES256 signing key.
     pub fn signed(&self, kind: SuspensionMessageKind, signer: &Signer) -> Option<String> {
         let claims = serde_json::to_string(self).ok()?;
         signer.statement(|key| key.stops(kind, &claims))

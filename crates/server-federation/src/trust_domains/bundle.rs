@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn unparsable_keys_and_certificates_never_reach_workloads() {
+    fn a_bundle_with_an_invalid_key_or_ca_certificate_is_rejected() {
         let point = BASE64_URL_SAFE_NO_PAD.encode([7; 32]);
         let off_the_curve = json!({
             "use": "jwt-svid", "kid": "a", "kty": "EC", "crv": "P-256", "x": point, "y": point,
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_bundle_ends_all_trust() {
+    fn an_empty_key_list_parses_as_an_empty_bundle_and_a_missing_list_is_rejected() {
         assert_eq!(parse(json!([])).unwrap().bundle, TrustBundle::default());
         let own = "other.example".parse().unwrap();
         assert!(PublishedBundle::parse("{}", &own).is_err());

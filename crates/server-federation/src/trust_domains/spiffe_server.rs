@@ -26,7 +26,7 @@ pub(super) struct SpiffeServer {
 }
 
 impl SpiffeServer {
-    /// `bundle`: that of the trust domain of `id`.
+    /// Creates a verifier for the server `id`. `bundle` holds the roots of that ID's trust domain.
     pub(super) fn new(id: SpiffeId, bundle: &TrustBundle) -> Result<Self, String> {
         let mut roots = RootCertStore::empty();
         for authority in &bundle.x509_authorities {
@@ -40,7 +40,7 @@ impl SpiffeServer {
         })
     }
 
-    /// Whether it is the certificate of a workload, and has no other URI than the id.
+    /// Whether this is a leaf certificate whose only URI name is the expected SPIFFE ID.
     fn is_certified(&self, certificate: &CertificateDer<'_>) -> bool {
         let Ok((_, certificate)) = X509Certificate::from_der(certificate) else {
             return false;

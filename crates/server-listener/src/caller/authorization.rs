@@ -37,7 +37,7 @@ pub(super) struct Authorization {
     evidence: Evidence,
     /// The X.509-SVID that the caller presented instead of its registered key.
     certified: Option<Arc<CertifiedCaller>>,
-    /// The hash of the secret of the run that the call is from.
+    /// The hash of the run secret that the request carried, which identifies the calling process.
     run: Option<SecretHash>,
     identity: Identity,
     /// The key that its rejections are counted by.
@@ -134,8 +134,8 @@ impl Authorization {
         Ok(())
     }
 
-    /// A stopping node ends its streams, so that their clients go to another node while there is
-    /// time; unary requests finish.
+    /// Refuses streams while the node shuts down, so that their clients move to another node. Unary
+    /// requests may finish.
     fn refuse_if_draining(&self) -> Result<(), Refusal> {
         if !self.route.shape.is_stream() || !self.shared.is_draining() {
             return Ok(());

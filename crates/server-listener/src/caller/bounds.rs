@@ -32,8 +32,8 @@ pub struct Quotas {
     /// Unary requests for a page of a list, each of which can buffer a page that its client does
     /// not read. They count here and not among the requests.
     pub pages: Quota,
-    /// Rejections per second that are the caller's own fault, those of a stream's messages
-    /// included. A caller that has used them up is rejected until the next one is due.
+    /// The allowed number of refusals per second that are the caller's fault, including those of
+    /// stream messages. A caller over this rate is briefly blocked.
     pub rejections: Quota,
 }
 

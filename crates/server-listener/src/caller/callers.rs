@@ -82,7 +82,8 @@ impl Admitted {
         matches!(self.slots, ConnectionSlots::UrgentOnly(_))
     }
 
-    /// Resolves when its slot is needed for another connection.
+    /// Resolves when this urgent-only connection is evicted for a newer one. Never resolves for a
+    /// connection within its quota.
     pub async fn given_up(&self) {
         match &self.slots {
             ConnectionSlots::WithinQuota(_) => std::future::pending().await,
@@ -92,8 +93,8 @@ impl Admitted {
 }
 
 impl Callers {
-    /// `process` is a number that no other process has; the request ids that this one makes
-    /// begin with it.
+    /// Creates the shared state. `process` is this process's unique ID, which prefixes generated
+    /// request IDs.
     #[must_use]
     pub fn new(
         registry: Arc<dyn Registry>,

@@ -33,7 +33,8 @@ pub struct ConnectedClient {
 }
 
 impl ConnectedClient {
-    /// Ignores scrapes of metrics, which are meant for one particular node.
+    /// Records the `host:port` that the client first addressed. Ignores metrics scrapes, which
+    /// always target one node.
     pub(crate) fn note_request(&self, uri: &http::Uri) {
         if let Some(authority) = uri.authority().map(http::uri::Authority::as_str)
             && authority.len() <= MAX_AUTHORITY

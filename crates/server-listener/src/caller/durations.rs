@@ -9,7 +9,7 @@ use metrics::{Histogram, histogram};
 
 use super::route::{ROUTES, position_of};
 
-/// One for each route that was called. A look-up by labels would take a lock that all threads share.
+/// The latency histogram of each route, cached because a lookup by label takes a global lock.
 static DURATIONS: LazyLock<Vec<OnceLock<Histogram>>> =
     LazyLock::new(|| ROUTES.iter().map(|_| OnceLock::new()).collect());
 

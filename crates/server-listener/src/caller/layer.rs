@@ -307,7 +307,8 @@ async fn admit(
     })
 }
 
-/// Reports a copied key, and one that is not registered.
+/// Tells the registry if the refusal is for a copied or unregistered key, and returns the refusal
+/// unchanged.
 pub(super) fn reported(
     shared: &Shared,
     route: &Route,

@@ -107,7 +107,8 @@ impl Connection {
         self.asserted.or(certified).or(proved).into()
     }
 
-    /// The key whose principal its quotas are counted for.
+    /// The key that identifies the caller for quotas: that of its assertion, else the one behind
+    /// its valid X.509-SVID, else its TLS key.
     pub fn account(&self) -> Option<KeyThumbprint> {
         let certified = self.certified.as_ref();
         let certified = certified.filter(|it| it.invalid_reason.is_none());

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_learns_whether_to_try_again() {
+    fn only_temporary_oauth_errors_have_a_retry_after_header() {
         let retried = refusal(&refuse(Code::Unavailable, "STALE", "too old", ""));
         assert_eq!(retried.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(retried.headers()[header::RETRY_AFTER], "1");

@@ -28,7 +28,7 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// A refusal for which a retry does not help.
+    /// Creates a refusal without a retry delay.
     #[must_use]
     pub fn new(
         code: Code,
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reasons_that_clients_know_are_those_of_the_registry() {
+    fn wire_reason_codes_match_those_of_the_state_machine() {
         for known in [
             reasons::AGENT_EXISTS,
             reasons::AGENT_UNKNOWN,

@@ -111,13 +111,13 @@ const fn share_of(share: Quota, holder: &QuotaKey) -> u32 {
     }
 }
 
-/// Unauthenticated callers are counted by their address, and all of them together.
+/// The additional quota key that all unauthenticated callers share; `None` for a principal.
 fn all_of(caller: &QuotaKey) -> Option<&'static QuotaKey> {
     matches!(caller, QuotaKey::Address(_)).then_some(&QuotaKey::UnknownKeys)
 }
 
-/// Whether a correct request of the same caller would have had another response. Quotas do not
-/// count, since they are enforced already, and outages are the node's fault.
+/// Whether this status code means that the request itself was wrong. Exceeded quotas and outages do
+/// not count.
 const fn is_callers_fault(code: Code) -> bool {
     matches!(
         code,
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_that_is_rejected_too_often_is_refused_until_the_next_is_due() {
+    fn a_caller_with_too_many_rejections_is_blocked_until_its_retry_delay_passes() {
         let (clock, rejections) = rejections();
         let (flood, other) = (agent("flood"), agent("other"));
         // The fifth is answered too: it exceeds the quota, but is counted only afterwards.

@@ -24,8 +24,8 @@ pub enum Shape {
     /// As `Streaming`, for the call policy. It has slots of its own, so that it
     /// does not halve the number of a service's replicas that can watch revocations.
     Policy,
-    /// As `Streaming`, for connections. A gateway also has the other two streams, so this one has
-    /// slots of its own too.
+    /// As `Streaming`, for a gateway's `WatchConnections`. It has its own quota, because a gateway
+    /// also streams revocations and the call policy.
     Connections,
     /// As `Streaming`, with messages of up to [`Limits::BATCH_BYTES`].
     ///
@@ -46,7 +46,7 @@ impl Shape {
         matches!(self, Self::Http | Self::HttpPages | Self::Form)
     }
 
-    /// Whether many requests can come in one call.
+    /// Whether the route is a gRPC stream, in either direction.
     #[must_use]
     pub const fn is_stream(self) -> bool {
         matches!(
@@ -142,9 +142,9 @@ pub const BUNDLE_PATH: &str = "/v1/bundle.json";
 pub const OPENAPI_PATH: &str = "/v1/openapi.json";
 /// The path of the list of revocations and other changes, as JSON.
 pub const REVOCATIONS_PATH: &str = "/v1/revocations";
-/// Whether the process runs: for probes, which have no key.
+/// The path of the liveness probe, which needs no authentication.
 pub const LIVE_PATH: &str = "/livez";
-/// Whether the node serves: for probes, which have no key.
+/// The path of the readiness probe, which needs no authentication.
 pub const READY_PATH: &str = "/readyz";
 /// The metrics for Prometheus, which needs the key of a service or an operator.
 pub const METRICS_PATH: &str = "/metrics";
@@ -604,7 +604,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hardware_token_that_hangs_holds_up_no_other_call_of_its_connection() {
+    fn mints_run_on_the_connections_task_but_certificates_and_revocations_do_not() {
         let is_brief = |method| {
             let route = route_of(&format!("/chancery.v1.{method}"));
             route.unwrap().is_brief()

@@ -43,7 +43,7 @@ impl AuthorizedCaller {
     }
 }
 
-/// The reason of [`AuthorizedCaller::check_run`].
+/// The reason code for a call that uses an instance's exclusive key from another process.
 pub(super) const KEY_COPIED: &str = "KEY_COPIED";
 
 /// Whether the caller that proved `evidence` may call `route` at `now` (seconds since the Unix

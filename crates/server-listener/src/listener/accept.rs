@@ -130,7 +130,8 @@ impl Gate {
         }
     }
 
-    /// The next connection that there is a slot for; `None` when draining.
+    /// Accepts the next TCP connection, closing any that exceed the connection limit; `None` once
+    /// the node is draining.
     async fn next(&self, tcp: &TcpListener, drain: &CancellationToken) -> Option<Entered> {
         loop {
             let entered = tokio::select! {
@@ -155,8 +156,8 @@ impl Gate {
         let Ok(connection) = self.connections.clone().try_acquire_owned() else {
             return refused("full");
         };
-        // Without it (Nagle's algorithm), a small response waits for the acknowledgement of the
-        // last.
+        // Disable Nagle's algorithm, which would delay a small response until the previous one is
+        // acknowledged.
         tcp.set_nodelay(true).ok()?;
         let slots = Slots {
             handshake: self.handshakes.begin(remote.ip()),
@@ -171,8 +172,8 @@ fn refused(reason: &'static str) -> Option<Entered> {
     None
 }
 
-/// Pauses, unless the error is that of one connection, which failed before it was accepted. Any
-/// other error would come again at once.
+/// Backs off after an `accept` error that would recur at once, such as running out of file
+/// descriptors.
 async fn pause_after(error: &io::Error) {
     let is_of_one_connection = matches!(
         error.kind(),

@@ -39,8 +39,8 @@ struct Arrivals {
 }
 
 impl BriefRequests {
-    /// Says whether the next request is brief. hyper executes a request right after it has called
-    /// the service with it.
+    /// Sets whether the next request runs on the connection's task instead of its own. hyper
+    /// executes a request right after it has called the service with it.
     pub(super) fn announce(&self, is_brief: bool) {
         self.0.lock().is_next_brief = is_brief;
     }

@@ -38,8 +38,8 @@ use crate::{
     tls::{ALPN_H2, CallerKey},
 };
 
-/// A task reserves room for a value in every future that it passes through, for as long as the
-/// connection is open. So the large values and the short-lived futures in this file are boxed.
+/// A boxed TLS stream. Unboxed, it would enlarge every future that it passes through, for the life
+/// of the connection.
 type Tls = Box<TlsStream<TcpStream>>;
 
 /// What all connections of a listener share.
@@ -265,7 +265,7 @@ async fn run(
         () = context.drain.cancelled() => {}
     }
     connection.as_mut().close();
-    // A node that stops waits for its own, longer limit and then closes the connection.
+    // During shutdown, the drain timeout applies instead of the linger timeout.
     let linger = async {
         if context.drain.is_cancelled() {
             std::future::pending::<()>().await;

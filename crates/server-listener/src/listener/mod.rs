@@ -1,4 +1,4 @@
-//! The public listener: TCP, TLS 1.3, HTTP/2 and HTTP/1.1, each within bounds.
+//! The public listener: TCP, TLS 1.2 and 1.3, HTTP/2 and HTTP/1.1, each with resource limits.
 //!
 //! The listener authorizes nothing: it finds out which key a connection proved, and hands every
 //! request to the [caller layer](crate::caller).

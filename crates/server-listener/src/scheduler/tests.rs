@@ -48,7 +48,7 @@ async fn one_request_does_not_wait_behind_the_flood_of_another_principal() {
 }
 
 #[tokio::test]
-async fn a_single_request_gets_a_free_permit_at_once_until_others_have_to_run() {
+async fn unary_requests_take_free_permits_immediately_but_yield_periodically() {
     let (scheduler, shedding) = (FairScheduler::new(1), Shedding::default());
     let caller = identity("a");
     for _ in 0..FairScheduler::BEFORE_YIELD {
@@ -158,7 +158,7 @@ async fn small_work_units_share_a_permit_up_to_its_budget() {
 
 /// Requests that are cancelled again and again while none is served.
 #[tokio::test]
-async fn cancelled_requests_take_no_memory() {
+async fn cancelled_requests_do_not_accumulate_in_the_queue() {
     let scheduler = FairScheduler::new(1);
     let held = scheduler.take(agent("a")).await;
     let _waits = scheduler

@@ -21,8 +21,8 @@ pub(super) const ALPN_HTTP_1_1: &[u8] = b"http/1.1";
 #[error("this build of rustls cannot serve TLS: {0}")]
 pub struct ConfigError(#[from] rustls::Error);
 
-/// The configuration with `identity`: client certificates are requested, and no session is resumed. Envoy and
-/// nginx offer TLS 1.2 alone unless they are told otherwise.
+/// Builds the server's TLS configuration: client certificates are optional, and sessions are never
+/// resumed. TLS 1.2 is enabled because Envoy and nginx offer nothing newer by default.
 ///
 /// # Errors
 ///

@@ -1,4 +1,4 @@
-//! TLS 1.3 (RFC 8446) of the public listener.
+//! TLS 1.2 and 1.3 for the public listener.
 //!
 //! A client certificate is requested but not required. Only the handshake's signature is
 //! checked, against the key in the certificate: that key identifies the caller. The

@@ -48,7 +48,7 @@ pub enum IdentityError {
     /// There is no private key in the file, or one of a kind that cannot sign.
     #[error("{0} contains no usable PEM private key; renew the server certificate")]
     NoKey(PathBuf),
-    /// The key's passphrase or token is missing, or does not fit.
+    /// The key's passphrase or PKCS #11 token is missing or wrong.
     #[error(transparent)]
     Locked(KeyError),
     /// The certificate cannot be read, or its key is not the one in the file.
@@ -72,9 +72,9 @@ pub enum IdentityError {
     OutOfDate {
         /// The file.
         path: PathBuf,
-        /// Not before.
+        /// The start of the certificate's validity, in Unix seconds.
         from: i64,
-        /// Not after.
+        /// The end of the certificate's validity, in Unix seconds.
         until: i64,
         /// The node's clock.
         now: i64,

@@ -339,8 +339,8 @@ async fn a_caller_that_is_refused_too_often_is_rejected_and_others_are_not() {
     assert_eq!(call::reason(&status), "NO_CERTIFICATE");
 }
 
-/// Their refusals count against themselves, although this node learned who they are only while it
-/// checked the request.
+/// A refusal counts against the caller's own quota, even if this node learned of its registration
+/// only during the request.
 #[tokio::test]
 async fn refusals_of_newly_registered_callers_do_not_use_the_unauthenticated_quota() {
     const STATUS: &str = "/chancery.v1.ClusterService/Status";

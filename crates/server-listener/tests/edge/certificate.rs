@@ -110,7 +110,7 @@ fn the_error_for_invalid_pem_names_the_file() {
 }
 
 #[test]
-fn a_key_never_prints() {
+fn debug_output_of_the_server_identity_omits_the_private_key() {
     let identity = ServerIdentity::load(ServerFiles::new().paths()).unwrap();
     let printed = format!("{identity:?}");
     assert!(

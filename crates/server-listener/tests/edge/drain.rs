@@ -13,7 +13,7 @@ const WATCH: &str = "/chancery.v1.RevocationService/Watch";
 const LIST: &str = "/chancery.v1.AgentService/List";
 
 #[tokio::test]
-async fn streams_end_with_a_refusal_and_requests_finish() {
+async fn draining_ends_streams_with_a_refusal_and_lets_unary_requests_finish() {
     let mut node = Node::start().await;
     let ann = node.registry.register_operator("ann", &[Role::Auditor]);
     let client = node.connect(&ann).await;

@@ -294,7 +294,8 @@ fn one_caller_of_each_kind(node: &Node) -> Vec<(Identity, crate::support::Creden
     identities.into_iter().map(register).collect()
 }
 
-/// The HTTP status that a refusal stands for, and its reason.
+/// Calls a route that must refuse the client. Returns the equivalent HTTP status and the reason
+/// code.
 async fn refused(client: &Client, route: &Route) -> (u16, String) {
     if route.shape.is_http() {
         let request = http::Request::get(format!("https://localhost{}", route.path));

@@ -96,7 +96,7 @@ impl CertifiedCa {
 
 /// The node's issuing CA. Requests read it without waiting.
 pub struct IssuingCa {
-    /// Where the key is.
+    /// The directory that holds the CA's private key.
     directory: PathBuf,
     key: ArcSwap<IssuingCaKey>,
     certified: ArcSwapOption<CertifiedCa>,

@@ -39,7 +39,7 @@ use revocation_list::RevocationList;
 
 use crate::issued::IssuedCredentials;
 
-/// The certificates of this node, in its one revocation list.
+/// The unexpired certificates that this node has issued, from which its revocation list is built.
 pub(crate) type IssuedCertificates = IssuedCredentials<()>;
 
 /// What a node needs to certify agents.
@@ -50,7 +50,7 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// `directory`: where the key of the issuing CA is.
+    /// Loads the issuing CA's key from `directory`, or creates it there.
     pub fn new(directory: &Path, consensus: &Consensus) -> Result<Self, AdmissionError> {
         let ca = Arc::new(IssuingCa::new(directory)?);
         let issued = Arc::new(IssuedCertificates::default());

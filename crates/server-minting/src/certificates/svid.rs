@@ -13,10 +13,11 @@ use time::OffsetDateTime;
 
 use super::signing_request::SigningRequest;
 
-/// The `aud` in the claims of a certificate: it is for whoever verifies it.
+/// The placeholder `aud` in a certificate's claims, since a certificate has no particular audience.
 pub const AUDIENCE: &str = "x509-svid";
 
-/// How far a verifier's clock may be behind this node's. TLS libraries know no leeway.
+/// How far certificates and revocation lists are backdated, because TLS libraries allow no clock
+/// skew.
 pub(super) const BACKDATED: Duration = Duration::from_secs(60);
 
 /// `ub-common-name` (RFC 5280, appendix A.1).

@@ -69,7 +69,8 @@ impl<C: Clock> Escrow<C> {
         self.signs.store(signs, Ordering::Release);
     }
 
-    /// Answers a request whose signatures were verified.
+    /// Stores the sealing keys that a peer deposits, and returns those that it requests unless
+    /// their depositor may still be running. The request's signatures must already be verified.
     pub(super) fn exchange(&self, from: NodeNumber, request: &EscrowRequest) -> EscrowResponse {
         let now = self.clock.now().boot;
         let mut peers = self.peers.lock();

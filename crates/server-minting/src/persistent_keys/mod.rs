@@ -95,7 +95,7 @@ struct LoadedKey {
 
 /// The result of a sealing key exchange with all peers.
 struct EscrowOutcome {
-    /// How many answered.
+    /// The number of peers that responded.
     answered: usize,
     /// The signing keys whose sealing keys no peer has.
     lost: Vec<IssuerNumber>,
@@ -220,7 +220,8 @@ impl PersistentIssuers {
         (self.commands.consensus).read_state(|state| Facts::read(state, node))
     }
 
-    /// Does the work that is due, and returns how long to sleep.
+    /// Runs one round of recovering, depositing, activating and rotating persistent keys. Returns
+    /// how long to sleep.
     async fn look(&mut self) -> Duration {
         let facts = self.facts();
         let is_open = |held: &LoadedKey| {

@@ -64,7 +64,7 @@ pub(super) fn signing(known: &[KeyTiming]) -> Option<KeyTiming> {
     ready.max_by_key(|issuer| issuer.number).copied()
 }
 
-/// Whether verifiers that read the JWKS now and then know the signing key.
+/// Whether the key has been published long enough for caching verifiers to have fetched it.
 pub(super) fn is_well_known(issuer: &KeyTiming) -> bool {
     issuer.age >= FIRST_LEAD
 }
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn after_an_emergency_a_new_key_signs_at_once_unless_others_are_known() {
+    fn after_an_emergency_rotation_a_key_signs_at_once_unless_peers_have_known_keys() {
         let emergency = ClusterState {
             has_other: false,
             others_sign: false,

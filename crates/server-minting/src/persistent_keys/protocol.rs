@@ -22,9 +22,9 @@ use super::escrow::{Escrow, MAX_KEYS};
 /// disk.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct SealingKey {
-    /// The issuer.
+    /// The signing key that this sealing key encrypts.
     pub(super) issuer: IssuerNumber,
-    /// The key.
+    /// The bytes of the key-encryption key.
     pub(super) key: [u8; 32],
 }
 

@@ -77,7 +77,7 @@ impl Sealed {
         })
     }
 
-    /// Writes the private key into `key`.
+    /// Decrypts the private key into `key`.
     pub fn open(
         &self,
         sealing_key: &[u8],

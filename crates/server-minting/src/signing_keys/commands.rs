@@ -18,7 +18,7 @@ pub(super) const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
 pub struct IssuerCommands {
     pub consensus: Consensus,
     pub peer_key: PeerSigningKey,
-    /// Random, drawn when the process started.
+    /// This process's ID, chosen at random at startup.
     pub process: u64,
 }
 

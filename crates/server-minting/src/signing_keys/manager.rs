@@ -305,8 +305,8 @@ impl IssuerManager {
     }
 }
 
-/// Memory for one key. Memory that the system did not fully protect is only logged and counted:
-/// signing matters more.
+/// Allocates a locked memory page for one key. If a protection cannot be applied, it logs a warning
+/// and still returns the page.
 pub(crate) fn key_page() -> io::Result<LockedPage> {
     let (page, exposed) = LockedPage::new()?;
     for exposed in &exposed {

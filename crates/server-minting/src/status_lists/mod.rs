@@ -38,7 +38,7 @@ use crate::issued::{IssuedCredentials, LONGEST};
 
 /// The maximum number of cached lists, from any node. Each has up to 20 KiB.
 const MAX_CACHED: usize = 1_024;
-/// How often the records are read again while something is wrong with them.
+/// The delay before reading the issuance log again after a failed attempt.
 const RECALL_EVERY: Duration = Duration::from_secs(60);
 
 /// The status of each token of a list.

@@ -121,7 +121,7 @@ impl<C: Clock + Clone> Minter<C> {
         let connection = self.directory.connection(&token.aud);
         let connection = (connection.filter(|it| takes_assertions(it))).ok_or_else(no_provider)?;
         let restrictions = token.restrictions();
-        // An older token was minted under any grant that matched, even a wildcard.
+        // A token that predates the connection may have been minted under a wildcard grant.
         if token.rev < connection.created_at
             || restrictions.tool_calls.is_empty()
             || restrictions.transaction.is_some()
@@ -133,7 +133,8 @@ impl<C: Clock + Clone> Minter<C> {
     }
 }
 
-/// The token is the assertion's last ancestor, so the issuance log shows whom the agent acted for.
+/// Builds the assertion's claims. The agent's token becomes its last ancestor, so the issuance log
+/// shows whom the agent acted for.
 fn claims(
     token: &Claims,
     audience: Audience,

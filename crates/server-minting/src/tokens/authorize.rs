@@ -150,7 +150,7 @@ impl MintRefusal {
     }
 }
 
-/// What the request is allowed to have.
+/// The lifetime and restrictions of an authorized token, and the grant that allows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Allowed {
     pub ttl_seconds: u64,
@@ -225,7 +225,8 @@ pub fn authorize(
     })
 }
 
-/// With an assertion, an agent could get a provider's credential that outlives its suspension.
+/// The refusal for an audience that is reserved for gateways' assertions. With such a token, an
+/// agent could get a provider's credential that outlives its suspension.
 #[cold]
 fn reserved(wanted: &TokenRequest) -> MintRefusal {
     MintRefusal::NotGranted {
@@ -311,8 +312,9 @@ pub(super) fn check_authorization(
         .map_err(MintRefusal::AccessDenial)
 }
 
-/// The first grant that covers the whole request. Inline grants come first; a request for a bearer token
-/// needs a grant that allows those. `is_connection`: the audience is that of a registered connection.
+/// Finds a grant that covers the whole request. It prefers grants that add no restrictions, then
+/// the agent's own grants to those of grant sets. `is_connection`: the audience is a registered
+/// connection.
 pub(super) fn find_grant(
     wanted: &TokenRequest,
     is_connection: bool,
@@ -401,7 +403,7 @@ enum GrantMismatch {
     Scope(Scope),
     ToolCalls(ToolCallRefusal),
     Delegation,
-    /// When the grant begins and ends.
+    /// The grant is not valid now. Holds its start and end in Unix seconds.
     Time(u64, u64),
     Bearer,
     Suspended(GrantSetName),

@@ -25,8 +25,8 @@ pub(super) struct AllowedCertificate {
     sets: Vec<GrantSetName>,
 }
 
-/// An agent may always have its own id certified, and a DNS name if a grant has the scope
-/// `certificate` for the audience `dns:NAME`. A certificate lasts as long as a token may.
+/// Authorizes a certificate, and computes its lifetime. An active agent needs no grant for its own
+/// ID. Each DNS name needs a grant with the scope `certificate` for the audience `dns:NAME`.
 pub(super) fn authorise_certificate(
     names: &[DnsName],
     agent: &AgentEntry,
@@ -82,9 +82,9 @@ pub(super) enum TrackError {
 }
 
 impl<C: Clock + Clone> Minter<C> {
-    /// Certifies the key of a request for `requester`, in the order of
-    /// [`mint_for`](Self::mint_for). The certificate may leave the node once its record [is
-    /// synced](Self::synced): after a crash, the revocation list is made from the records.
+    /// Issues a certificate for the key in `request`, reading the state in the same order as
+    /// [`mint_for`](Self::mint_for). Return it only once its record [is synced](Self::synced),
+    /// because the revocation list is rebuilt from the records after a crash.
     pub fn certify(
         &self,
         requester: Requester<'_>,

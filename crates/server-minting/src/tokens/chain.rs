@@ -141,7 +141,8 @@ pub fn act_by(
     Ok(())
 }
 
-/// Restricts the claims to what the subject token allows.
+/// Rejects a request that exceeds the subject token's audience, scopes, tool calls or binding, and
+/// caps the new token's expiry at the subject token's.
 fn narrow(claims: &mut Claims, parent: &Claims, wanted: &TokenRequest) -> Result<(), NotDelegated> {
     let former = parent.restrictions();
     if former.transaction.is_some() {
@@ -167,7 +168,8 @@ fn narrow(claims: &mut Claims, parent: &Claims, wanted: &TokenRequest) -> Result
     Ok(())
 }
 
-/// Prepends the requester to the subject token's chain of actors.
+/// Makes the claims inherit the subject token's subject, ancestors and restrictions, and adds the
+/// requester as the newest actor unless it already is.
 fn follow(claims: &mut Claims, parent: &Claims) -> Result<(), NotDelegated> {
     let former = parent.restrictions();
     let requester = std::mem::replace(&mut claims.sub, parent.sub.clone());

@@ -60,7 +60,7 @@ fn create_connection(node: &mut MinterFixture) {
     create_with(node, None);
 }
 
-/// A connection with a provider gets no secret.
+/// Registers the `github` connection, with `provider` if given, and otherwise with a secret.
 fn create_with(node: &mut MinterFixture, provider: Option<Provider>) {
     let secret = provider.is_none().then(|| SealedSecret {
         key_id: "0".repeat(16),

@@ -69,7 +69,8 @@ impl<C: Clock + Clone> Minter<C> {
                 is_proved,
             } => {
                 let may_act = parent.restrictions().may_act.as_ref() == Some(requester.agent);
-                // A stolen bearer token is of no use here without the key of its own agent.
+                // Holding a bearer token is not enough to exchange it: the requester must be its
+                // acting agent, or be named in its `may_act` claim.
                 let is_own_bearer = parent.is_bearer()
                     && !parent.restrictions().svid
                     && parent.acting_agent() == requester.agent;
@@ -79,7 +80,7 @@ impl<C: Clock + Clone> Minter<C> {
                 }
                 self.check_parent(key_id, parent, issuing)?;
                 act_by(claims, parent, wanted)?;
-                // An older token was minted under any grant that matched, even a wildcard.
+                // A token that predates the connection may have been minted under a wildcard grant.
                 if let Some(connection) = connection.filter(|it| parent.rev < it.created_at) {
                     return Err(NotDelegated::NotInForce(Reason::Watermark {
                         subject: Subject::GrantSet(connection.name.set_name()),

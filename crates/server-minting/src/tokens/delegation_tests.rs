@@ -35,7 +35,7 @@ const STEPS: usize = 14;
 #[derive(Clone, Debug)]
 enum Step {
     Mint(Mint),
-    /// An agent, or the person.
+    /// Suspends the agent with this index, or the person if the index is `AGENTS`.
     Suspend(usize),
     Resume(usize),
 }
@@ -237,7 +237,7 @@ impl World {
         }
     }
 
-    /// A certificate is no way around a suspension.
+    /// Asserts that each agent can get a certificate exactly when it is not suspended.
     fn check_certificates(&self) {
         let directory = &self.node.fixture.directory;
         let settings = directory.settings().unwrap();

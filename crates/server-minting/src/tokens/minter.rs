@@ -51,7 +51,7 @@ pub enum MintError {
     /// The agent has used up its rate of mints on this node.
     #[error("the agent has reached its rate limit of {rate} mints per second on each node")]
     RateLimited {
-        /// The mints per second.
+        /// The agent's limit, in mints per second on each node.
         rate: u32,
         /// The time until the next mint is allowed.
         wait: Duration,
@@ -62,7 +62,7 @@ pub enum MintError {
          that limit"
     )]
     Slowed {
-        /// The tokens within five minutes.
+        /// The number of tokens that the throttle allows per five minutes on each node.
         tokens: u64,
         /// The time until the next mint is allowed.
         wait: Duration,
@@ -129,7 +129,7 @@ pub struct MintedToken {
     pub expires_at: u64,
     /// The seconds from its issue to its expiry.
     pub expires_in: u64,
-    /// The state it was minted from.
+    /// The revision of the state from which the token was minted.
     pub revision: Revision,
     /// Whether the token is in a status list. If so, return it only once its record [is
     /// synced](Minter::synced), because the list is rebuilt from the records after a crash.
@@ -228,7 +228,7 @@ impl<C: Clock + Clone> Minter<C> {
     /// Its record is enqueued last, when nothing else can fail: no token is returned without a
     /// record (unless the settings say `drop`), and none is recorded that is not returned.
     ///
-    /// If there is a `delegator`, the requester acts for it by the token.
+    /// With a `delegator`, the token lets the requester act on the delegator's behalf.
     pub fn mint_for(
         &self,
         requester: Requester<'_>,
@@ -428,8 +428,7 @@ impl<C: Clock + Clone> Minter<C> {
         Ok(())
     }
 
-    /// Reads the state needed to issue a credential, in the order that [`mint`](Self::mint)
-    /// requires.
+    /// Reads the state needed to issue a credential, in the order that `mint_for` requires.
     pub(super) fn issuing_state(
         &self,
         serving: &Serving,
@@ -451,8 +450,8 @@ impl<C: Clock + Clone> Minter<C> {
         })
     }
 
-    /// Counts a mint against the rate that the registration has now, on this node. A request
-    /// that was refused before this does not count; one that fails after it does.
+    /// Charges a mint to the agent's rate limit on this node, and to any throttles of the agent and
+    /// its templates. Fails if one is exhausted. A mint that fails later still counts.
     pub(super) fn take_from_rate(&self, agent: &AgentEntry) -> Result<(), MintError> {
         let rate = agent.terms.limits.rate;
         let limited = |wait| MintError::RateLimited { rate, wait };

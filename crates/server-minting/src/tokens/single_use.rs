@@ -36,7 +36,7 @@ pub enum Redeemed {
 #[derive(Debug)]
 pub struct SingleUse<C> {
     shards: Box<[Mutex<Shard>]>,
-    /// How many were not used yet.
+    /// The number of tracked tokens that are not redeemed yet.
     open: AtomicUsize,
     /// Wakes [`settled`](Self::settled) when there is none left.
     used_up: Notify,
@@ -86,7 +86,7 @@ impl<C: Clock> SingleUse<C> {
         true
     }
 
-    /// Waits until all were used or have expired.
+    /// Waits until every single-use token of this process is redeemed or has expired.
     pub async fn settled(&self) {
         loop {
             let used_up = self.used_up.notified();
@@ -101,7 +101,7 @@ impl<C: Clock> SingleUse<C> {
         }
     }
 
-    /// The random part of an id spreads tokens evenly.
+    /// The shard that holds a token, chosen by the last (random) byte of its ID.
     fn shard(&self, token: &TokenId) -> Option<&Mutex<Shard>> {
         let [.., last] = *token.as_bytes();
         self.shards.get(usize::from(last) % SHARDS)

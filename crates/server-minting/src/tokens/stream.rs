@@ -16,11 +16,11 @@ use super::{
 /// How long a stream may continue, and what it depends on now.
 #[derive(Debug)]
 pub struct StreamGrant {
-    /// Milliseconds since the Unix epoch.
+    /// When the stream's authorization ends, in milliseconds since the Unix epoch.
     pub until_ms: u64,
     /// The current owners of the agents in the chain.
     pub owners: Vec<OwnerName>,
-    /// Their templates, and the grant sets that allow the stream.
+    /// The templates of the agents in the chain, and the grant sets that allow the stream.
     pub sets: Vec<GrantSetName>,
 }
 
@@ -125,7 +125,7 @@ fn sets_of_person<'a>(
     })
 }
 
-/// Converts a limit in seconds, where 0 means none.
+/// Converts a limit from seconds to milliseconds. 0 (no limit) becomes `u64::MAX`.
 const fn end_ms(seconds: u64) -> u64 {
     match seconds {
         0 => u64::MAX,

@@ -23,6 +23,6 @@ pub struct RevocationFeed {
     pub scheduler: FairScheduler,
     /// The latest changes.
     pub recent: Arc<Recent>,
-    /// The verifiers that this node has answered.
+    /// The verifiers that hold a lease from this node.
     pub subscriptions: Arc<Subscriptions>,
 }

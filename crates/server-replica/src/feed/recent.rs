@@ -208,7 +208,7 @@ mod tests {
         recent.publish(&State::default(), Revision(revision), &events);
     }
 
-    /// The revisions that are found, and how many changes in all.
+    /// The revisions that `Recent::after` returns, and their total number of changes.
     fn found(
         recent: &Recent,
         since: u64,
@@ -230,7 +230,7 @@ mod tests {
         assert_eq!(found(&recent, 3, 9, ALL), Some((vec![5, 9], 3)));
         assert_eq!(found(&recent, 4, 8, ALL), Some((vec![5], 2)));
         assert_eq!(found(&recent, 9, 20, ALL), Some((vec![], 0)));
-        // One part at a time, and never an empty one.
+        // Even with a size limit of one byte, a read returns all the changes of one revision.
         assert_eq!(found(&recent, 0, 9, 1), Some((vec![3], 1)));
         assert_eq!(found(&recent, 3, 9, 1), Some((vec![5], 2)));
     }
@@ -276,7 +276,8 @@ mod tests {
             changed(&recent, revision, 2);
         }
         assert_eq!(recent.revoked_at(), Revision(3));
-        // What was revoked before is not known any more.
+        // When log time goes back, the buffer is reset, and the reset counts as a possible
+        // revocation.
         recent.publish(&State::default(), Revision(9), &[Event::TimeWentBack]);
         assert_eq!(recent.revoked_at(), Revision(9));
     }

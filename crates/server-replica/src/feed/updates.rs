@@ -141,9 +141,8 @@ impl<S: Source> Feed<S> {
         Self::at(source, Stage::Live { at, is_unconfirmed })
     }
 
-    /// The feed of a watcher that was sent a log time which was wrong. The time of a view only
-    /// rises, so the watcher has to begin again. It does so, and trusts no token meanwhile, when it
-    /// gets a delta that does not continue its view.
+    /// A feed that forces a watcher to resynchronize after log time went back. It sends one delta
+    /// that does not continue the watcher's view, and then ends.
     pub(super) const fn restarting(source: S, at: Revision) -> Self {
         Self::at(source, Stage::Invalid { at })
     }
@@ -174,8 +173,8 @@ impl<S: Source> Feed<S> {
         Some(update)
     }
 
-    /// The changes since the part before, then the next part, whose state is at least as recent. So
-    /// a snapshot needs only the changes between two parts to be kept.
+    /// Builds the next snapshot message: the changes since the previous part, then the next part of
+    /// the state.
     async fn part(
         &mut self,
         cursor: Option<ViewCursor>,

@@ -188,8 +188,8 @@ impl VerifierSession {
         Ok(())
     }
 
-    /// Makes the row for the pending ping, and only then reads the state that the ping is answered
-    /// from. Does neither while this node cannot prove that its state is recent.
+    /// Records the verifier's lease for the pending ping, and only then reads the state for the
+    /// pong. Does nothing while this node has no read lease.
     fn prepare(&mut self) -> Result<(), Status> {
         let Some(pending) = self
             .pending
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn later_messages_are_pings_and_nothing_else() {
+    fn watch_messages_after_the_first_must_contain_only_a_ping() {
         let sent = v1::Ping {
             sent: 5,
             revision: 7,
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_how_many_verifiers_there_are() {
+    fn the_too_many_verifiers_error_states_the_limit() {
         let status = too_many_verifiers(&VerifierLimitReached::Node(3));
         assert_eq!(status.code(), Code::ResourceExhausted);
         assert!(

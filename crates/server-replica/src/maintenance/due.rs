@@ -99,7 +99,8 @@ fn stream_grace(issuer: &IssuerRecord, state: &State) -> Duration {
     Duration::from_millis(if is_kept { LONGEST_STREAM_MS } else { 0 })
 }
 
-/// Whether an open signing key's process should have replaced it.
+/// Whether an active signing key is due for retirement: a persistent key has reached its end time,
+/// or an in-memory key's epoch was superseded at least `follows` ago.
 fn is_over(
     issuer: &IssuerRecord,
     state: &State,

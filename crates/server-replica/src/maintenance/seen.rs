@@ -1,4 +1,5 @@
-//! When this process applied the steps that maintenance depends on.
+//! Records when this process applied key retirements, new epochs and other changes that start
+//! maintenance timers.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -52,7 +52,8 @@ fn closest_to_limit(budgets: &[Arc<BudgetRecord>], now_ms: u64) -> Vec<(&BudgetR
     all
 }
 
-/// No name or SPIFFE ID has a character that a label would have to escape.
+/// Renders the budgets' gauges in Prometheus's text format. Names and SPIFFE IDs need no escaping
+/// in labels.
 fn exposition(budgets: &[(&BudgetRecord, u64)]) -> String {
     let mut text = String::new();
     if budgets.is_empty() {

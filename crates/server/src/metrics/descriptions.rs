@@ -7,7 +7,7 @@ use super::budgets;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// 0 from the start: otherwise the first event would not show as an increase.
+    /// A counter. It is initialized to 0, so that its first event shows as an increase.
     Counter,
     Gauge,
     /// A histogram of durations.

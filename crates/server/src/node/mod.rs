@@ -54,8 +54,8 @@ pub async fn serve_with_seed_source(
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Not generic, so that the code of a whole node is compiled once here, and not again in each
-/// program that serves.
+/// Creates the runtimes and runs the node. It is not generic, so that the node's code is compiled
+/// once, in this crate.
 fn serve_boxed(
     config: Config,
     draw_seed: SeedSource,

@@ -305,7 +305,8 @@ impl Running {
         Ok(running)
     }
 
-    /// Runs `task` until everything stops.
+    /// Spawns an essential background task, which is cancelled at shutdown. If it ends earlier, the
+    /// node stops.
     fn spawn(&self, runtime: &Runtime, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop_rest.clone();
         let until_stopped = self.guarded(async move {
@@ -426,8 +427,8 @@ impl Running {
     }
 }
 
-/// Starts the recording of mints, before the node serves any. The signing keys of an earlier
-/// process of this node are those that the state still knows.
+/// Starts the issuance log's writer, and tells it which signing keys the node's previous process
+/// may have used. Call it before the node mints.
 fn start_records(
     config: &Config,
     process: u64,

@@ -37,9 +37,9 @@ pub enum ServeError {
     /// A listener cannot be bound.
     #[error("cannot listen on `{key} = {address}`: {source}")]
     Listen {
-        /// The key of the configuration.
+        /// The name of the setting with the listen address.
         key: &'static str,
-        /// Its value.
+        /// The address that could not be bound.
         address: std::net::SocketAddr,
         /// An I/O error.
         source: io::Error,
@@ -107,8 +107,7 @@ impl ServeError {
     }
 }
 
-/// Whether the error is about the data on the disk, or the membership, and not a disk that
-/// failed to answer.
+/// Whether a restart cannot fix this consensus startup error, as with corrupt data or a wrong key.
 fn is_final(error: &StartError) -> bool {
     match error {
         StartError::OtherKey(_)

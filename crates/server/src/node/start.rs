@@ -58,7 +58,8 @@ pub(crate) fn seeds() -> SeedSource {
     Box::new(|seed| Ok(getrandom::fill(seed)?))
 }
 
-/// The parts of this process that follow the log, and answer from what they saw.
+/// The components that are created before consensus starts, because they consume applied entries or
+/// answer peers.
 pub(crate) struct Followers {
     pub(crate) recent: Arc<Recent>,
     pub(crate) subscriptions: Arc<Subscriptions>,
@@ -106,8 +107,8 @@ pub(crate) fn broken_rules(settings: &Settings) -> Vec<Inequality> {
     rules
 }
 
-/// Only logs them: if a node refused to start, a stricter build would take the cluster down,
-/// node by node as it is upgraded.
+/// Logs each rule that the stored settings violate. The node still starts, or an upgrade to a
+/// stricter build would take the cluster down.
 fn log_broken_rules(settings: &Settings) {
     for rule in broken_rules(settings) {
         error!(

@@ -13,7 +13,8 @@ const VARIABLES: [&str; 2] = [
     "OTEL_EXPORTER_OTLP_TRACES_HEADERS",
     "OTEL_EXPORTER_OTLP_HEADERS",
 ];
-/// Shorter words, such as a tenant's number, also occur in messages by chance.
+/// The minimum length of a word that is redacted. Shorter words, such as a tenant's number, also
+/// occur in messages by chance.
 const SHORTEST_SECRET: usize = 4;
 
 /// Reads the headers from the environment. An error quotes no part of the variable.
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn no_value_is_printed() {
+    fn header_values_are_kept_out_of_errors_and_debug_output() {
         for bad in ["hunter2", "=hunter2", "key: hunter2=", "key=hunter2%0A"] {
             let error = read("", &format!("a=1,{bad}")).unwrap_err();
             assert!(error.starts_with("entry 2 of OTEL_EXPORTER_OTLP_HEADERS"));

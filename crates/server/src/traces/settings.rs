@@ -59,7 +59,7 @@ mod tests {
         for good in ["http://127.0.0.1:4317", "https://collector.example/"] {
             assert_eq!(fault(good, 1.0), None, "{good}");
         }
-        // The path is that of OTLP over HTTP.
+        // `/v1/traces` is the path for OTLP over HTTP, which is not supported.
         for bad in ["127.0.0.1:4317", "grpc://x:4317", "http://x:4318/v1/traces"] {
             assert_eq!(fault(bad, 0.0), Some("traces.collector"), "{bad}");
         }

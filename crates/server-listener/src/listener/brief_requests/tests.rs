@@ -39,7 +39,7 @@ async fn connected<F: Future<Output = ()> + Send + 'static>(
     (client, server)
 }
 
-/// The task that answered.
+/// Sends a request, and returns the ID of the Tokio task that handled it.
 async fn ask(client: &SendRequest<String>, path: &str) -> hyper::Result<String> {
     let request = Request::get(format!("http://node{path}")).body(String::new());
     let answer = client.clone().send_request(request.unwrap()).await?;

@@ -103,7 +103,8 @@ impl Credentials {
         Self::with(&rcgen::PKCS_ECDSA_P256_SHA256)
     }
 
-    /// The certificate has expired, and is for another purpose: the node must use only its key.
+    /// Generates a key with an expired code-signing certificate, to show that the node uses only
+    /// the key.
     pub fn with(algorithm: &'static SignatureAlgorithm) -> Self {
         let key = KeyPair::generate_for(algorithm).unwrap();
         let mut params = CertificateParams::new(vec!["client.invalid".to_owned()]).unwrap();

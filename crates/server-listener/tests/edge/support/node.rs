@@ -75,7 +75,7 @@ impl Node {
         }
     }
 
-    /// A connection with the certificate of `person`, over HTTP/2.
+    /// Opens an HTTP/2 connection with the client certificate in `credentials`.
     pub async fn connect(&self, credentials: &Credentials) -> Client {
         soon(
             "a connection",
@@ -110,7 +110,7 @@ impl Node {
             .unwrap()
     }
 
-    /// Whether the service has no further event.
+    /// Whether no service event is queued. If one is, it is consumed.
     pub fn is_quiet(&mut self) -> bool {
         self.events.try_recv().is_err()
     }

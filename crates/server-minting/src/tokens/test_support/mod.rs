@@ -181,7 +181,7 @@ impl MinterFixture {
         self.measured(&wanted)
     }
 
-    /// Exchanges a token of the agent for a narrower one: its signature is verified, and the new one made.
+    /// Verifies one of the agent's tokens, and exchanges it for a new one.
     ///
     /// # Panics
     /// When it is refused.
@@ -254,8 +254,8 @@ impl MinterFixture {
         token
     }
 
-    /// Enrols instances of the agent, ten a second, so that few requests are still remembered at the
-    /// end.
+    /// Enrols `instances` instances of the agent. Log time advances by a second per ten instances,
+    /// so that few request IDs remain in the state.
     pub fn enrol(&mut self, instances: u32) {
         let agent = self.agent.clone();
         for number in 0..instances {

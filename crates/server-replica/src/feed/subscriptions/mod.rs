@@ -44,8 +44,8 @@ const MAX_PER_PRINCIPAL: usize = MAX_ROWS / 4;
 
 /// The verifiers of this process.
 pub struct Subscriptions {
-    /// How old this process has to be before it knows all verifiers, milliseconds: `V_max·κ` of the
-    /// longest max age (V) that still counts. 0 before any settings are known.
+    /// How long after startup verifiers may still hold leases from this node's previous process, in
+    /// milliseconds. 0 until the settings are known.
     horizon_ms: AtomicU64,
     /// Like `horizon_ms`, for gateways.
     gateway_horizon_ms: AtomicU64,
@@ -65,11 +65,11 @@ struct Lists {
     /// The verifiers that are not gateways.
     others: VerifierList,
     gateways: Gateways,
-    /// The lowest revision that any of these two reported as applied, when it was last read.
+    /// The lowest applied revision among other verifiers and among gateways, as last computed.
     least: [Option<Revision>; 2],
 }
 
-/// Who a row belongs to.
+/// The principal behind a subscription, and whether it is a gateway.
 #[derive(Clone, Debug)]
 pub(crate) struct Watcher {
     pub key: QuotaKey,
@@ -202,10 +202,9 @@ impl Subscriptions {
         self.publish_least(&mut lists, now);
     }
 
-    /// Makes or extends the row of a verifier that is about to be answered and can serve by the
-    /// answer until `until`. Must be called before the state is read that it is answered from.
-    /// Returns the row that the verifier has from now on, or `None` for a gateway that is not
-    /// registered here, which must not be answered.
+    /// Records or extends a verifier's lease until `until`. Call it before reading the state for
+    /// the pong. Returns the verifier's row, or `None` for an unregistered gateway, which must get
+    /// no pong.
     ///
     /// # Errors
     /// [`VerifierLimitReached`]: the verifier must not be answered.

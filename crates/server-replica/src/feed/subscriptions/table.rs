@@ -12,8 +12,8 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RowId(u64);
 
-/// No further verifier can be answered. None that is in the list is dropped for it, since changes
-/// would then be reported as enforced in verifiers that may not have them.
+/// The verifier table is full, in total or for one principal. No entry is evicted, because a change
+/// could then be reported as enforced at a verifier that lacks it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum VerifierLimitReached {
     #[error(

@@ -10,7 +10,8 @@ use super::*;
 
 /// The start of the process.
 const BEGAN: u64 = 1_000;
-/// `V_max·κ` of the default settings: 5 s · 110/90, rounded up.
+/// The longest verifier lease under the default settings, in milliseconds: 5 s · 110/90 for clock
+/// drift, rounded up.
 const HORIZON: u64 = 6_112;
 
 fn ms(milliseconds: u64) -> BootTime {

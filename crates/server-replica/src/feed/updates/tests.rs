@@ -100,7 +100,7 @@ impl Fake {
         fake
     }
 
-    /// Events are in `recent` before readers see their revision, as in a node.
+    /// Runs `event` on the fixture, and publishes the resulting changes to `recent`.
     fn happen(&self, event: impl FnOnce(&mut StateFixture) -> Vec<Event>) {
         let mut fixture = self.fixture.lock();
         let events = event(&mut fixture);
@@ -166,8 +166,8 @@ impl Watcher {
         }
     }
 
-    /// Reads one update, and returns whether there was any. A snapshot that ends has to be the
-    /// node's own state, with nothing of another.
+    /// Applies one update if one is ready, and returns whether it did. At the end of a snapshot,
+    /// asserts that the watcher's view equals the node's state.
     fn read(&mut self, feed: &mut Feed<&Fake>, fake: &Fake) -> Result<bool, Ended> {
         let Some(update) = feed.next().now_or_never() else {
             return Ok(false);
@@ -305,7 +305,7 @@ fn owner() -> Subject {
 /// The in-memory state is ahead of the published revision while its rows are written. A snapshot
 /// must not end at an unpublished state.
 #[test]
-fn a_snapshot_ends_when_readers_see_the_state_of_its_last_part() {
+fn a_snapshot_does_not_end_before_the_revision_of_its_last_part_is_published() {
     let fake = Fake::new(Recent::default());
     let mut feed = Feed::beginning(&fake, fake.fixture.lock().view.revision());
     let published = fake.fixture.lock().view.revision();
@@ -438,7 +438,7 @@ fn a_pong_is_sent_after_earlier_changes_and_before_later_ones() {
 }
 
 #[test]
-fn a_watcher_that_needs_changes_which_are_not_kept_is_cut_off_once() {
+fn a_feed_that_needs_evicted_changes_reports_too_slow_and_then_ends() {
     let few = || Fake::new(Recent::with_limits(4, usize::MAX));
     let too_much = |fake: &Fake| (0..5).for_each(|number| fake.revoke(1, number));
     let ends = |feed: &mut Feed<&Fake>| {
