@@ -151,7 +151,7 @@ deploy-files: $(BUILD_DEPLOYED) install-deploy ## Validate the deployment and mo
 deploy-check: deploy-files ## Run `make deploy-files`, then test faults, alerts and overload on three hosts (needs root)
 	@deploy/check/three-hosts.sh "$(DEPLOYED)"
 	@deploy/check/night.sh "$(DEPLOYED)" "$(TARGET)/deploy"
-	@deploy/check/overload.sh "$(DEPLOYED)"
+	@deploy/check/overload.sh "$(DEPLOYED)" $(if $(CHANCERY_BIN),,70)
 
 kubernetes: $(BUILD_DEPLOYED) released ## Run the Kubernetes docs in a real one-machine cluster (needs root); CHANCERY_BIN=… tests another binary
 	@CHANCERY_BIN="$(DEPLOYED)" tests/kubernetes/run.sh "$(TARGET)-kubernetes"

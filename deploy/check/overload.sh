@@ -2,23 +2,27 @@
 # Overloads three nodes with ten times as many callers as they can serve, and tests that throughput holds and that a
 # suspension still works. The nodes get a fraction of a CPU, so that the load can come from the same machine.
 #
-#   deploy/check/overload.sh CHANCERY
+#   deploy/check/overload.sh CHANCERY [PERCENT]
+#
+# PERCENT is the share of one CPU for all three nodes. The callers and the limits below assume 3,000 to 5,000 mints a
+# second: a release build needs the default of 30 for that, and a development build 70.
 set -eu
 # shellcheck source=deploy/check/hosts.sh
 . "$(dirname "$0")/hosts.sh"
 node_environment() { :; }
 found_cluster
 
-# ── Limit the three nodes to 30 % of one CPU in total ────────────────────────
+# ── Limit the three nodes to their share of one CPU ──────────────────────────
+quota=$((${2:-30} * 100))
 if [ -d /sys/fs/cgroup/cpu ]; then
     group=/sys/fs/cgroup/cpu/chancery-overload
     mkdir -p $group
     echo 10000 >$group/cpu.cfs_period_us
-    echo 3000 >$group/cpu.cfs_quota_us
+    echo $quota >$group/cpu.cfs_quota_us
 else
     group=/sys/fs/cgroup/chancery-overload
     mkdir -p $group
-    echo "3000 10000" >$group/cpu.max
+    echo "$quota 10000" >$group/cpu.max
 fi
 for n in 1 2 3; do cat node-$n.pid >$group/cgroup.procs; done
 
