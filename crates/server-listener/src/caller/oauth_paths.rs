@@ -44,17 +44,14 @@ pub(crate) fn rooted<B>(route: &'static Route, mut request: Request<B>) -> Reque
     if path == route.path {
         return request;
     }
-    let uri = match status_list_in(path) {
+    let path = match status_list_in(path) {
         // The route's path has a placeholder for the list's name.
-        Some(list) => {
-            let query = request.uri().query();
-            let query = query.map_or_else(String::new, |query| format!("?{query}"));
-            let path = STATUS_LIST_PATH.replace("{list}", list);
-            Uri::try_from(path + &query).unwrap_or_default()
-        }
-        None => Uri::from_static(route.path),
+        Some(list) => STATUS_LIST_PATH.replace("{list}", list),
+        None => route.path.to_owned(),
     };
-    *request.uri_mut() = uri;
+    let query = request.uri().query();
+    let query = query.map_or_else(String::new, |query| format!("?{query}"));
+    *request.uri_mut() = Uri::try_from(path + &query).unwrap_or_default();
     request
 }
 
@@ -87,7 +84,7 @@ mod tests {
         for (asked, found) in [
             ("/eu/oauth/status/17-3?time=1", "/oauth/status/17-3?time=1"),
             ("/oauth/status/17-3", "/oauth/status/17-3"),
-            ("/eu/oauth/token?x=1", TOKEN_PATH),
+            ("/eu/oauth/token?scope=read", "/oauth/token?scope=read"),
         ] {
             let request = Request::get(asked).body(()).unwrap();
             let route = route_below(request.uri().path()).unwrap();
