@@ -1,10 +1,10 @@
-//! An agent of a test: its key, its registration, its mints.
+//! Helpers that create and register test agents, and mint their tokens.
 
 use chancery_client::{Client, Error, Identity, Minted, meta, v1};
 
 use crate::cluster::{Cluster, TRUST_DOMAIN, long_retries};
 
-/// The audience of all tokens of the tests.
+/// The default audience of test tokens.
 pub const AUDIENCE: &str = "https://ledger.example/v1";
 /// The owner of the tests' agents.
 pub const OWNER: &str = "payments";
@@ -62,13 +62,13 @@ impl Agent {
         }
     }
 
-    /// Its key and certificate, the same at each call.
+    /// The agent's key and certificate, which are the same on every call.
     #[must_use]
     pub fn identity(&self) -> Identity {
         Identity::from_pem(&self.key, Some(&self.certificate)).unwrap()
     }
 
-    /// Its SDK client for the nodes at `positions`.
+    /// An SDK client that calls the nodes at `positions` as this agent.
     #[must_use]
     pub fn at(&self, cluster: &Cluster, positions: &[usize]) -> Client {
         cluster.client(positions, Some(self.identity()), long_retries())

@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 const KEY: &str = "a-key";
 const SECRET: &str = "a-secret";
 
-/// The server, which ends with the test's runtime.
+/// A local S3-compatible server, which runs until the test's runtime shuts down.
 pub struct BucketServer {
     address: SocketAddr,
     root: TempDir,
@@ -64,7 +64,7 @@ impl BucketServer {
         ]
     }
 
-    /// The file of an object.
+    /// The path of the file in which the server stores an object.
     #[must_use]
     pub fn file(&self, bucket: &str, key: &str) -> PathBuf {
         self.root.path().join(bucket).join(key)

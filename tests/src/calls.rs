@@ -1,4 +1,4 @@
-//! Reports of calls, sent without the SDK's reporter.
+//! Builds, sends and lists call log reports without the SDK's reporter.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -37,7 +37,7 @@ pub fn entry(agent: &str, token_id: &str, tool: &str) -> v1::TokenCalls {
     }
 }
 
-/// The batch with this number.
+/// Builds a call report with this sequence number.
 #[must_use]
 pub fn batch(sequence: u64, tokens: Vec<v1::TokenCalls>) -> v1::ReportCallsRequest {
     v1::ReportCallsRequest {

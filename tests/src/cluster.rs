@@ -12,7 +12,7 @@ use crate::{
     until::until,
 };
 
-/// The trust domain of every test.
+/// The default trust domain of test clusters.
 pub const TRUST_DOMAIN: &str = "test.example";
 /// The `iss` of every token.
 pub const ISSUER: &str = "https://chancery.test.example";
@@ -99,8 +99,8 @@ impl Cluster {
         cluster
     }
 
-    /// Creates a cluster of `size` voters. Its rotation lead is short, so that no test waits for a
-    /// rotation.
+    /// Creates a cluster of `size` voters, with a JWKS cache lifetime of one second so that key
+    /// rotations finish quickly.
     pub async fn of(size: usize) -> Self {
         Self::of_build(Build::this(), size).await
     }
@@ -353,7 +353,7 @@ pub fn long_retries() -> RetryPolicy {
     }
 }
 
-/// A short deadline, for a single response.
+/// A retry policy that gives up after 1.5 seconds.
 #[must_use]
 pub fn short_retries() -> RetryPolicy {
     RetryPolicy {

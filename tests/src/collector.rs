@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, transport::Server};
 
 use crate::node::Node;
 
-/// What nodes have sent.
+/// The trace export requests received from nodes.
 #[derive(Clone, Default)]
 struct Received(Arc<Mutex<Vec<Request<ExportTraceServiceRequest>>>>);
 
@@ -94,7 +94,7 @@ impl Collector {
         spans.collect()
     }
 
-    /// All that it was sent, as bytes.
+    /// All received export requests, encoded as protobuf and concatenated.
     #[must_use]
     pub fn bytes(&self) -> Vec<u8> {
         let received = self.received.0.lock();
@@ -104,7 +104,7 @@ impl Collector {
             .collect()
     }
 
-    /// A header of the first call, if there was one.
+    /// The value of the header `name` in the first export request.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<String> {
         let received = self.received.0.lock();

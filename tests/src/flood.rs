@@ -13,7 +13,8 @@ const FLEET: usize = 64;
 pub struct Flood(Vec<JoinHandle<()>>);
 
 impl Flood {
-    /// Starts `writers` callers. `name` must be different for each flood of a cluster.
+    /// Starts `writers` tasks that register agents continuously. `name` prefixes the agents' names,
+    /// and must be unique in the cluster.
     #[must_use]
     pub fn begin(cluster: &Cluster, name: &str, writers: usize) -> Self {
         let write = |writer: usize| {

@@ -129,7 +129,8 @@ impl Issuer {
         self.fill_in_forms(page, login, code, Browser::Local)
     }
 
-    /// Signs in with a browser on another machine. Returns the address that the browser cannot load.
+    /// Simulates signing in with a browser on another machine. Returns the loopback redirect URL,
+    /// which that browser cannot reach.
     #[must_use]
     pub fn sign_in_remotely(&self, page: &str, login: &str) -> String {
         self.fill_in_forms(page, login, "", Browser::Remote)

@@ -16,7 +16,7 @@ use crate::{chancery::binary, until::until};
 
 const ADMIN_TOKEN: &str = "known-to-the-test";
 
-/// Both servers, which run until this is dropped.
+/// A Kubernetes API server and its etcd, which run until this is dropped.
 pub struct KubeApiServer {
     /// The server's URL, which stands for `https://kubernetes.default.svc`.
     pub url: String,

@@ -33,7 +33,7 @@ const VERIFY_EVERY: Duration = Duration::from_millis(200);
 /// How often an agent is registered.
 const REGISTER_EVERY: Duration = Duration::from_millis(100);
 
-/// The responses to the load.
+/// Counts of the load's requests and their outcomes.
 #[derive(Debug, Default)]
 pub struct Tally {
     /// Mints that were asked for.
@@ -60,7 +60,7 @@ impl Tally {
     }
 }
 
-/// The load, and the nodes that serve it.
+/// A running load generator that mints, verifies and registers at the serving nodes.
 pub struct Load {
     /// The responses so far.
     pub tally: Arc<Tally>,
@@ -75,7 +75,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Begins, with the first node only.
+    /// Starts the load at the default rate, against the first node only.
     pub async fn begin(cluster: &Cluster) -> Self {
         Self::begin_at(cluster, rate()).await
     }
@@ -222,7 +222,7 @@ async fn verify_on(
     loop {
         tokio::time::sleep(VERIFY_EVERY).await;
         let tokens = std::mem::take(&mut *newest.lock().unwrap());
-        // Only a few of the tokens, from any nodes.
+        // Verify a sample of at most four tokens.
         let every = tokens.len().div_ceil(4).max(1);
         for minted in tokens.into_iter().step_by(every) {
             for (position, verifier) in &verifiers {

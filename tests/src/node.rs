@@ -58,7 +58,7 @@ impl Node {
         )
     }
 
-    /// Like [`Self::request`], for a node that runs in another place or with another build.
+    /// Like [`Self::request`], with the given launch options and build.
     #[must_use]
     pub fn request_at(
         home: &Path,
@@ -179,7 +179,7 @@ impl Node {
         self.start_with(&["--log", "info,openraft=error"]);
     }
 
-    /// Starts its process with options of its own.
+    /// Starts the node with these `chancery serve` options.
     ///
     /// # Panics
     /// If the process is already running.

@@ -63,7 +63,8 @@ impl WallClock {
 pub struct SlowDisk(File);
 
 impl SlowDisk {
-    /// Gives a node's next processes their own disk, without a delay at first.
+    /// Preloads the library that delays syncs, from the node's next start. The delay is initially
+    /// zero.
     #[must_use]
     pub fn of(place: &mut LaunchOptions, library: &Path, file: &Path) -> Self {
         add_library(place, library);
@@ -79,7 +80,7 @@ impl SlowDisk {
     }
 }
 
-/// Adds a library to those that are loaded before a node's own.
+/// Appends a library to a node's `LD_PRELOAD`.
 fn add_library(place: &mut LaunchOptions, library: &Path) {
     let libraries = place.environment.entry("LD_PRELOAD").or_default();
     if !libraries.is_empty() {
@@ -110,7 +111,7 @@ pub fn follow_disk(place: &mut LaunchOptions, library: &Path, directory: &Path, 
     environment.insert("CHANCERY_TEST_JOURNAL", OsString::from(journal));
 }
 
-/// Undoes [`follow_disk`] and all other libraries.
+/// Clears a node's extra environment, which disables [`follow_disk`] and all preloaded libraries.
 pub fn leave(place: &mut LaunchOptions) {
     place.environment.clear();
 }

@@ -62,7 +62,7 @@ pub fn file(commit: &str, name: &str) -> PathBuf {
     released.join(commit).join(name)
 }
 
-/// The data of a released commit, in a directory of its own.
+/// Extracts a released commit's data fixture into a temporary directory.
 #[must_use]
 pub fn unpack(commit: &str) -> TempDir {
     let home = tempfile::tempdir().unwrap();

@@ -9,7 +9,7 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
 };
 
-/// Trusts the root, and offers `protocols` (ALPN) unless they are empty.
+/// A client configuration that trusts `root`, presents `identity` and offers `protocols` (ALPN).
 pub fn config(root: &str, identity: Option<&Identity>, protocols: &[&[u8]]) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots

@@ -22,9 +22,9 @@ const PART: usize = 8;
 pub struct Secret {
     /// Its name in reports.
     pub name: String,
-    /// The secret: high entropy, and at least as many bytes as a trace has.
+    /// The secret's value, which must be random and at least eight bytes long.
     pub bytes: Vec<u8>,
-    /// The files that may have it.
+    /// The files that are allowed to contain the secret.
     pub homes: Vec<PathBuf>,
 }
 

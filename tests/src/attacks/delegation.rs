@@ -41,7 +41,7 @@ pub(super) async fn run(scene: &Fixture, report: &mut Report) {
     ended(scene, report, (&planner, &searcher), &acting).await;
 }
 
-/// Exchanges a token with another request than [`mint_request`].
+/// Exchanges `token`, using [`mint_request`] as modified by `change`.
 async fn exchange_for(
     client: &Client,
     token: &str,

@@ -19,7 +19,7 @@ use chancery_client::Error;
 
 use scene::Fixture;
 
-/// The outcomes.
+/// The outcomes of all attacks.
 #[derive(Debug, Default)]
 pub struct Report {
     /// How many attacks were refused.

@@ -21,7 +21,7 @@ fn claims_of(token: &str) -> Value {
     jsonwebtoken::dangerous::insecure_decode_claims(token).unwrap()
 }
 
-/// The token with other claims, and its previous signature.
+/// Alters a token's claims without updating its signature.
 fn altered(token: &str, alter: impl FnOnce(&mut Value)) -> String {
     let parts: Vec<_> = token.split('.').collect();
     let mut claims = claims_of(token);
@@ -144,8 +144,8 @@ async fn forged(scene: &Fixture, report: &mut Report) {
     }
 }
 
-/// Tokens that the identity provider signed, and that are not for this cluster, this agent or this
-/// time.
+/// Tries to enrol with correctly signed tokens that have the wrong audience, issuer, workload or
+/// validity period.
 async fn made_for_others(scene: &Fixture, report: &mut Report) {
     let platform = &scene.platform;
     let now = now_s();

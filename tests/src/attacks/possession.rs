@@ -1,4 +1,4 @@
-//! Tokens that are bound to a key (DPoP), in the hands of somebody who does not have it.
+//! Attacks on DPoP-bound tokens by callers that lack the private key.
 
 use std::time::Duration;
 

@@ -63,7 +63,7 @@ impl Fixture {
         self.token_of(pod, "prod", "billing")
     }
 
-    /// A token with the claims that a rule for pods reads.
+    /// Signs a Kubernetes service account token for a pod.
     pub(super) fn token_of(&self, pod: &str, namespace: &str, account: &str) -> String {
         let now = now_s();
         self.platform.sign(&serde_json::json!({

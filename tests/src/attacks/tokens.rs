@@ -33,7 +33,7 @@ async fn verdict(
     (!is_valid).then_some(answer.reason)
 }
 
-/// The token with other claims, and its previous signature.
+/// Alters a token's claims without updating its signature.
 fn with_claims(token: &str, change: impl FnOnce(&mut Value)) -> String {
     let parts: Vec<_> = token.split('.').collect();
     let payload = BASE64_URL_SAFE_NO_PAD.decode(parts[1]).unwrap();
@@ -209,7 +209,8 @@ pub(super) async fn run(scene: &Fixture, report: &mut Report) {
     );
 }
 
-/// A cluster with the same issuer URL, and an agent with the same name.
+/// Tries to verify and exchange a token from another cluster with the same issuer URL and agent
+/// name.
 async fn another_cluster(scene: &Fixture, report: &mut Report) {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "alice").await;

@@ -78,7 +78,8 @@ pub(super) async fn respond(state: Arc<State>, label: String, request: Request<B
     }
 }
 
-/// Every place where a request can carry a credential, with Basic credentials also decoded.
+/// Joins the request's `Authorization` header, decoded Basic credentials, `x-api-key` header and
+/// query into one string.
 fn credentials(request: &Request<Body>) -> String {
     let header = |name| {
         let value = request.headers().get(name);

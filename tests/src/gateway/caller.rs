@@ -249,7 +249,7 @@ impl Caller {
         body
     }
 
-    /// Starts a `POST` whose body is what the channel gets, until the channel is dropped.
+    /// Starts a `POST` that streams its body from the returned channel until the sender is dropped.
     #[must_use]
     pub fn upload(
         &self,

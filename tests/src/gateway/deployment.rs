@@ -25,7 +25,7 @@ pub const HOST: &str = "api.test";
 /// The secret of [`CONNECTION`].
 pub const SECRET: &str = "Zq7-upstream-secret-4f9c2e71b8d05a36";
 
-/// Everything between an agent and an outside API.
+/// A test cluster with its gateways and a mock upstream API.
 pub struct Deployment {
     /// The gateways `g1`, `g2`, …, which share a sealing key. They are dropped before the cluster,
     /// whose directory has their logs.

@@ -32,11 +32,11 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct GatewayStatus {
     /// Whether it forwards requests.
     pub ready: bool,
-    /// The revision of the latest connection that it has.
+    /// The revision of the latest connection change that the gateway has received.
     pub revision: u64,
     /// The ids of its sealing keys.
     pub key_ids: Vec<String>,
-    /// The revisions of the connections whose secrets it cannot open.
+    /// The revisions of the connections whose secrets the gateway cannot decrypt.
     pub unusable_revisions: Vec<u64>,
 }
 
@@ -48,13 +48,13 @@ pub struct Gateway {
     pub address: SocketAddr,
     /// Where it serves health checks and metrics.
     pub health: SocketAddr,
-    /// The environment of its next processes. They inherit no variable from the test.
+    /// The environment for the gateway's next start. It inherits no variable from the test.
     pub environment: Vec<(&'static str, OsString)>,
-    /// The `--endpoint` flags that keep its next processes from bypassing the relays. Without
-    /// them, it follows the membership.
+    /// The `--endpoint` flags that restrict the gateway to the relays from its next start. Without
+    /// them, it discovers the nodes and connects directly.
     pub endpoint_flags: Vec<String>,
     pub(super) identity: Identity,
-    /// The build of its next processes.
+    /// The binary that the gateway runs from its next start.
     pub build: Build,
     home: PathBuf,
     relays: Proxies,
@@ -188,7 +188,7 @@ impl Gateway {
         self.home.join(format!("{}.log", self.name))
     }
 
-    /// The output of all its processes.
+    /// The gateway's log output, across all restarts.
     #[must_use]
     pub fn log(&self) -> String {
         fs::read_to_string(self.log_file()).unwrap_or_default()
@@ -223,7 +223,7 @@ impl Gateway {
         self.relays.cut(NODES, GATEWAY);
     }
 
-    /// Ends [`Self::cut_off`].
+    /// Restores the traffic that [`Self::cut_off`] held back.
     pub fn heal(&self) {
         self.relays.heal();
     }

@@ -14,7 +14,7 @@ use tokio::{
     net::TcpStream,
 };
 
-/// The record of a socket, which outlives the socket.
+/// A TCP socket and its statistics, which remain available after it is closed.
 pub(super) struct Socket {
     /// `None` once it is closed.
     pub tcp: Option<TcpStream>,

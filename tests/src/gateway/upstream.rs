@@ -55,7 +55,7 @@ pub const NAMES: [&str; 13] = [
     "slack.com",
     "files.slack.com",
 ];
-/// Names that the certificate has too, and that are not mapped.
+/// Additional names in the server's certificate, which get no `--connect-to` flag.
 const UNMAPPED: [&str; 5] = [
     "localhost",
     "127.0.0.1",
@@ -81,18 +81,18 @@ pub struct Received {
     pub body: Bytes,
 }
 
-/// What the server has received with one label, the query parameter `label`.
+/// Traffic counts for the requests that share a value of the query parameter `label`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
     /// The number of requests.
     pub requests: u64,
     /// The bytes of request bodies and WebSocket messages.
     pub body_bytes: u64,
-    /// The TCP bytes read from the sockets that carried these requests.
+    /// The TCP bytes read from the sockets that carried requests with this label.
     pub socket_bytes: u64,
-    /// The number of these sockets.
+    /// The number of sockets that carried requests with this label.
     pub sockets: usize,
-    /// How many of them are open.
+    /// How many of the sockets that carried this label are still open.
     pub open_sockets: usize,
 }
 
@@ -204,7 +204,7 @@ impl Upstream {
         self.state.requests.lock().clone()
     }
 
-    /// The counts of a label.
+    /// The traffic counts for requests whose `label` query parameter has this value.
     #[must_use]
     pub fn seen(&self, label: &str) -> Seen {
         let counted = self.state.labels.lock().get(label).copied();

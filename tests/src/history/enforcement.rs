@@ -138,7 +138,7 @@ fn accepted(
         let OperationKind::Accepted { token } = &operation.deed else {
             continue;
         };
-        // Nothing is known about a token that is not of this history.
+        // Skip tokens whose mint was not recorded.
         let Some(facts) = facts.get(token.as_str()) else {
             continue;
         };

@@ -87,13 +87,13 @@ impl Commits {
         Self(known)
     }
 
-    /// The time of this revision or a later one.
+    /// The earliest time at which `revision` or a higher one was acknowledged.
     fn at(&self, revision: u64) -> Option<Moment> {
         let same = self.0.partition_point(|(known, _)| *known < revision);
         self.0.get(same).map(|(_, ended)| *ended)
     }
 
-    /// The time of a later revision.
+    /// The earliest time at which a revision higher than `revision` was acknowledged.
     fn by(&self, revision: u64) -> Option<Moment> {
         let later = self.0.partition_point(|(known, _)| *known <= revision);
         self.0.get(later).map(|(_, ended)| *ended)

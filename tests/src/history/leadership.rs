@@ -1,4 +1,5 @@
-//! Checks that votes are never taken back, and that equal revisions are equal states.
+//! Checks that a node never returns to an earlier term or leader, and that nodes at the same
+//! revision have the same state.
 
 use std::collections::BTreeMap;
 

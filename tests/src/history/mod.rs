@@ -92,13 +92,13 @@ pub enum Subject {
 /// How tokens are revoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
-    /// All tokens of a subject.
+    /// Revokes all existing tokens of a subject.
     RevokeTokens,
-    /// One token.
+    /// Revokes one token.
     Revoke,
-    /// All tokens of a subject, which cannot mint new ones until it is resumed.
+    /// Revokes all tokens of a subject, and blocks its mints until it is resumed.
     Suspend,
-    /// All tokens of an agent, which is removed.
+    /// Removes an agent, which revokes all its tokens.
     Remove,
 }
 
@@ -111,15 +111,15 @@ impl Verb {
 /// The outcome of a command, with its revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is durable.
+    /// The command was committed at this revision; its enforcement is not confirmed.
     Committed(u64),
-    /// It is enforced on every node.
+    /// The command is enforced on every node.
     Enforced(u64),
-    /// It is enforced on every node and in every subscribed verifier.
+    /// The command is enforced on every node and in every subscribed verifier.
     EnforcedInVerifiers(u64),
-    /// It was not executed, and will not be.
+    /// The command was not executed, and will not be.
     Refused,
-    /// It is unknown whether it was executed.
+    /// The command may or may not have been executed.
     Unknown,
 }
 
@@ -174,23 +174,23 @@ pub enum OperationKind {
     },
     /// A token was minted.
     Minted {
-        /// Its `jti`.
+        /// The token's ID (`jti`).
         token: String,
-        /// Its `sub`.
+        /// The token's agent (`sub`).
         agent: String,
-        /// Its `own`.
+        /// The agent's owner (`own`).
         owner: String,
-        /// Its `rev`.
+        /// The revision at which the token was minted (`rev`).
         rev: u64,
     },
     /// A token was accepted as valid.
     Accepted {
-        /// Its `jti`.
+        /// The accepted token's ID (`jti`).
         token: String,
     },
     /// A token was rejected.
     Rejected {
-        /// Its `jti`.
+        /// The rejected token's ID (`jti`).
         token: String,
     },
     /// The registration of an agent was read.
@@ -237,7 +237,7 @@ pub struct Operation {
     /// The session. The operations of one session follow one another, and each sends the newest
     /// consistency token.
     pub session: u32,
-    /// What answered.
+    /// The node or verifier that responded.
     pub place: Responder,
     /// When the client began it.
     pub begun: Moment,
@@ -267,13 +267,13 @@ pub struct Report {
     pub asked: Moment,
     /// When the response arrived.
     pub seen: Moment,
-    /// Its term.
+    /// The node's Raft term.
     pub term: u64,
     /// The leader's number; 0: unknown.
     pub leader: u64,
     /// The revision of its state.
     pub revision: u64,
-    /// The digest of that state.
+    /// The digest of the node's state at `revision`.
     pub digest: String,
 }
 
@@ -328,7 +328,7 @@ pub enum ViolationKind {
     AcceptedBeyondF,
     /// A verifier accepted a token more than `V·κ` after its revocation was acknowledged.
     AcceptedBeyondV,
-    /// A token was accepted from a state that has its revocation.
+    /// A token was accepted by a node or verifier that had already applied its revocation.
     AcceptedAgainstState,
     /// A token was minted by an operation that began after its agent's suspension or removal was
     /// enforced.
@@ -341,7 +341,7 @@ pub enum ViolationKind {
     ServedStale,
     /// A response to a session was based on an earlier state than one that the session had seen.
     SessionWentBack,
-    /// Something acknowledged is missing from a state that has to have it.
+    /// An acknowledged write is missing from a state that should include it.
     LostWrite,
     /// Two commands were acknowledged with one revision.
     RevisionTwice,

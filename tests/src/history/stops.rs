@@ -42,7 +42,8 @@ pub(super) fn judge(history: &History, guarantees: &Guarantees, verdict: &mut Ve
     }
 }
 
-/// When a suspension has to be enforced. Each disturbance before that restarts the time.
+/// The deadline for enforcing a suspension. Each disturbance before the deadline restarts the
+/// timer.
 fn due(begun: Moment, disturbances: &[Moment], guarantees: &Guarantees) -> Moment {
     let bound = guarantees.stop + guarantees.slack;
     let first = disturbances.partition_point(|moment| *moment <= begun);

@@ -153,7 +153,8 @@ pub struct Step {
     pub rest: Duration,
 }
 
-/// The faults of a round: one in rotation, so that each occurs, and others at random.
+/// Plans a round's faults: one chosen round-robin, so that every kind occurs, and the rest at
+/// random.
 #[must_use]
 pub fn plan(round: u64, steps: usize) -> Vec<Step> {
     let mut rng = Rng::with_seed(round);

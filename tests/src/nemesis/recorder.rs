@@ -63,7 +63,7 @@ impl Recorder {
         self.over.load(Ordering::Relaxed)
     }
 
-    /// The number of commands acknowledged so far.
+    /// The number of registrations, revocations and suspensions acknowledged so far.
     pub fn acknowledged(&self) -> usize {
         let history = self.history.lock().unwrap();
         let operations = history.operations.iter();
@@ -185,8 +185,8 @@ impl Session {
         tries.ended_with(answer)
     }
 
-    /// The operation for a call of this session. A command begins with its first attempt, any other
-    /// request with its last.
+    /// Converts a call to a history operation. A command's start time is that of its first attempt;
+    /// any other request's is that of its last.
     #[must_use]
     pub fn operation<T>(
         &self,
@@ -224,8 +224,8 @@ pub fn revision(consistency_token: &str) -> Option<u64> {
     Some(token.revision.0)
 }
 
-/// The outcome of a command. When the SDK says that nothing was changed, that counts as a promise,
-/// which is checked against the cluster.
+/// Classifies a command's result. Errors for which the SDK guarantees that nothing changed count as
+/// refusals, so the history checks test that guarantee.
 #[must_use]
 pub fn outcome<T>(
     answer: &Result<T, Error>,

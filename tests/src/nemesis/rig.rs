@@ -30,14 +30,14 @@ const DISK_MIB: u32 = 192;
 /// The number of commands that a node has to miss to get a snapshot.
 const MISSED: usize = 900;
 const LANES: usize = 16;
-/// The rate of the link to that node, low enough that the snapshot takes a while.
+/// The bandwidth to a node that receives a snapshot, in kbit/s: low, to prolong the transfer.
 const THROTTLED_KILOBITS: u32 = 600;
 /// How long to wait for a snapshot.
 const UNTIL_SENT: Duration = Duration::from_secs(25);
 
 /// The cluster and the means to make it fail.
 pub struct Rig {
-    /// The voters, then one learner.
+    /// The cluster, whose last node starts as a learner and the others as voters.
     pub cluster: Cluster,
     pub(super) clocks: Vec<WallClock>,
     pub(super) syncs: Vec<SlowDisk>,
@@ -303,8 +303,8 @@ impl Rig {
         node.unwrap().standing() == v1::node::Standing::Voter
     }
 
-    /// Has the last node miss more than the log keeps, and kills the leader while it sends the
-    /// snapshot.
+    /// Keeps the last node down until it needs a snapshot, and kills the leader during the
+    /// transfer.
     async fn install(&mut self, hold: Duration) -> String {
         let last = self.cluster.nodes.len() - 1;
         let others: Vec<usize> = (0..last).collect();

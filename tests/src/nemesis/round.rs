@@ -25,7 +25,7 @@ use crate::{
     until::until,
 };
 
-/// The promises of every node with the default settings.
+/// The timing guarantees of a cluster with default settings.
 pub const GUARANTEES: Guarantees = Guarantees {
     f: Duration::from_secs(2),
     v: Duration::from_secs(5),

@@ -4,14 +4,14 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The counts.
+/// Counts of the operations, faults and violations in one or more fault injection rounds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tally {
     /// Completed rounds.
     pub rounds: u64,
     /// Failed rounds: the cluster did not recover.
     pub failed: u64,
-    /// Faults.
+    /// Injected faults.
     pub faults: u64,
     /// Operations that were answered, or may have been executed.
     pub operations: u64,
@@ -60,7 +60,7 @@ impl Tally {
         self.seconds += other.seconds;
     }
 
-    /// Whether no rule was broken.
+    /// Whether at least one round completed, none failed, and no rule was broken.
     #[must_use]
     pub const fn is_clean(&self) -> bool {
         self.violations == 0 && self.failed == 0 && self.rounds > 0

@@ -18,7 +18,7 @@ pub const HARNESS: u8 = 200;
 /// The switch's number, which is its address on every link.
 const SWITCH: u8 = 254;
 
-/// The largest packet that a narrow link carries, in bytes.
+/// The MTU of a link that drops large packets, in bytes.
 const NARROW_MTU: u32 = 1_300;
 
 /// The lease namespace for subnet numbers.
@@ -264,7 +264,7 @@ fn namespaces() -> impl Iterator<Item = (u16, String)> {
     })
 }
 
-/// Removes the namespaces of processes that were killed before they could.
+/// Removes the network namespaces that killed test processes left behind.
 fn sweep() {
     for (subnet, name) in namespaces() {
         if let Some(_abandoned) = Lease::try_take(&format!("{SUBNET}/{subnet}")) {

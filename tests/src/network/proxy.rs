@@ -78,7 +78,7 @@ impl Proxies {
         self.listening.push(listening);
     }
 
-    /// Sets the process of a node, after each of its starts.
+    /// Records a node's process ID, which identifies its connections. Call this after each start.
     pub fn set_process(&self, node: u8, pid: u32) {
         self.links.processes.lock().unwrap().insert(node, pid);
     }
@@ -123,7 +123,7 @@ impl Links {
         delays.get(&(from, to)).copied().unwrap_or_default()
     }
 
-    /// The number of the node whose process connected from there; 0 when it is none of the cluster.
+    /// The number of the node that connected from `from` to `front`, or 0 if no node did.
     fn node_of(&self, from: SocketAddr, front: SocketAddr) -> u8 {
         let processes = self.processes.lock().unwrap().clone();
         let inode = inode(from, front);

@@ -134,7 +134,7 @@ pub struct Lost {
     pub files: usize,
     /// Writes, including those that were lost in part.
     pub writes: usize,
-    /// Pages with zeros before pages that were written.
+    /// Unsynced pages that were replaced by zeros.
     pub holes: usize,
 }
 
@@ -202,7 +202,7 @@ impl Disk {
         self.add(ino, mode, directory)
     }
 
-    /// Applies an operation of a process.
+    /// Applies a journaled file operation to the simulated disk.
     pub fn follow(&mut self, call: Call) {
         match call {
             Call::Created { ino, mode, path } => {

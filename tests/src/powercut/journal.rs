@@ -2,7 +2,7 @@
 
 use std::{ffi::OsStr, os::unix::ffi::OsStrExt, path::PathBuf};
 
-/// One call that succeeded.
+/// A successful file system call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
     /// A file was created.
@@ -53,7 +53,7 @@ pub enum Call {
     },
     /// A name was removed.
     Unlinked(PathBuf),
-    /// A file got another name.
+    /// A hard link was created.
     Linked {
         /// The existing name.
         from: PathBuf,

@@ -94,7 +94,7 @@ impl Counts {
         self.seconds += other.seconds;
     }
 
-    /// Whether no rule was broken.
+    /// Whether at least one round completed, none failed, and no rule was broken.
     #[must_use]
     pub const fn is_clean(&self) -> bool {
         self.violations == 0 && self.failed == 0 && self.rounds > 0

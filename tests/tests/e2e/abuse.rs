@@ -135,7 +135,7 @@ const FILES: usize = 700;
 /// The node reserves file descriptors for its databases, and unauthenticated clients get only a
 /// share of the rest.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_few_open_files_keeps_serving_registered_clients() {
+async fn a_node_with_a_low_open_file_limit_serves_registered_clients_in_a_connection_flood() {
     raise_open_files();
     let mut cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "paying").await;

@@ -109,7 +109,7 @@ async fn calls_are_listed_once_after_retries_and_the_loss_of_a_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reports_are_checked_searched_followed_and_archived() {
+async fn reported_calls_are_validated_and_can_be_searched_tailed_and_archived() {
     let mut cluster = Cluster::of(1).await;
     let home = cluster.path();
     let service = Service::register(&cluster, "ledger")

@@ -203,7 +203,7 @@ fn assert_refuses_to_start(cluster: &Cluster, position: usize, data: &std::path:
 
 /// Follows the replacement procedure that the empty-disk error recommends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_lost_its_disk_comes_back_under_a_new_number() {
+async fn a_node_that_lost_its_disk_is_replaced_by_one_with_a_new_node_number() {
     let mut cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "steady").await;
     cluster.nodes[2].kill();

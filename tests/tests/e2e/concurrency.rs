@@ -76,7 +76,7 @@ async fn flood(mut stream: MintStream, count: usize, answered: Arc<AtomicUsize>)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_of_one_agent_does_not_keep_another_waiting() {
+async fn a_flood_of_mints_by_one_agent_does_not_starve_another_agent() {
     const STREAMS: usize = 64;
     const EACH: usize = 400;
     let cluster = Cluster::of(1).await;

@@ -158,7 +158,7 @@ async fn a_new_signing_key_delays_readiness_only_while_peers_have_older_keys() {
     assert!(status.settling, "it waited until its issuer had settled");
 }
 
-/// Waits until verifiers know the signing keys of these nodes.
+/// Waits until these nodes' signing keys are old enough to be in every cached JWKS.
 async fn settled(cluster: &Cluster, positions: &[usize]) {
     for position in positions {
         until("the node's issuer had settled", || async {
@@ -200,7 +200,7 @@ async fn a_bound_token_is_refused_without_its_certificate() {
 
 /// A key is removed while mints for it are waiting: each is refused, or its token is revoked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn removing_a_key_also_stops_the_mints_that_are_waiting() {
+async fn mints_pending_when_an_agents_key_is_removed_yield_no_valid_token() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "robbed").await;
     let client = agent.at(&cluster, &[0]);

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use tonic::{Code, Status};
 use v1::{EnforcementState, Wait, subject::Subject, token_service_client::TokenServiceClient};
 
-/// The operator's client of one node, which may be slow.
+/// An operator client for one node, with a long retry deadline.
 fn operator_of(cluster: &Cluster, position: usize) -> Client {
     cluster.client(
         &[position],
@@ -22,7 +22,7 @@ fn operator_of(cluster: &Cluster, position: usize) -> Client {
     )
 }
 
-/// Suspends the agent, and waits for `wait`, at most this long.
+/// Suspends the agent, and waits up to `wait_at_most` for the enforcement stage `wait`.
 async fn suspend(
     operator: &Client,
     agent: &Agent,
@@ -63,7 +63,7 @@ async fn await_enforced(client: &Client, committed: &v1::Committed) -> v1::Enfor
     enforcement
 }
 
-/// The response of one node, which does not wait for a revision.
+/// Verifies a token at one node, without retries or a minimum revision.
 async fn verify_at(
     cluster: &Cluster,
     position: usize,
@@ -238,7 +238,7 @@ async fn while_no_leader_answers_enforcement_waits_for_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_shorter_wait_returns_the_enforcement_stage_reached_so_far() {
+async fn a_suspension_can_return_at_commit_and_its_enforcement_be_awaited_later() {
     let cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "hasty").await;
     let leader = cluster.leader(&[0, 1, 2]).await;

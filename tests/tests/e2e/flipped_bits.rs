@@ -31,11 +31,11 @@ const CONFIGURATION: &str = "snapshot_every = 200\n\n[records]\nsegment_bytes = 
 /// What a node did after its restart.
 #[derive(Debug)]
 enum Reaction {
-    /// It ended, with this exit code and this last line of its log.
+    /// The node exited, with this exit code and last log line.
     Refused(i32, String),
-    /// It serves the same state as before the bit flip.
+    /// The node serves the same state as before the bit flip.
     Unharmed,
-    /// It runs, but does not serve.
+    /// The node keeps running, but does not serve.
     Silent,
 }
 

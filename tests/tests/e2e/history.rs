@@ -22,7 +22,7 @@ fn history(cluster: &Cluster, filters: &[&str]) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settings_are_described_validated_with_a_calculation_and_changed() {
+async fn an_excessive_ttl_cap_is_refused_and_a_lowered_one_is_enforced_and_audited() {
     let cluster = Cluster::of(1).await;
     let path = cluster.path();
     let explain = as_root(&["settings", "explain", "--ttl-cap", "2h"]);

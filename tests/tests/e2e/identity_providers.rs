@@ -112,7 +112,7 @@ async fn a_ci_job_maps_to_its_repositorys_agent_with_any_subject_format() {
         let runner = process(&cluster);
         let token = github.sign(&job(subject, id));
         let enrolled = runner.enrol_by_platform(&token, "a job").await.unwrap();
-        // It is registered now, like the agent `ci`.
+        // Enrolment registered a new agent from the template `ci`.
         assert_eq!(
             enrolled.agent,
             format!("spiffe://{TRUST_DOMAIN}/ci/{id}"),
@@ -244,7 +244,7 @@ async fn a_provider_token_used_for_enrolment_cannot_be_reused_at_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_access_token_outlives_neither_the_providers_token_nor_the_rule() {
+async fn a_provider_token_caps_access_token_expiry_and_is_refused_once_no_rule_matches() {
     let platform = IdentityProvider::start().await;
     let cluster = cluster_on(&platform).await;
     let grant = format!("{AUDIENCE} ledger:read bearer");
@@ -274,7 +274,7 @@ mod interop {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs third-party programs: make test-extended"]
-    async fn any_oidc_issuer_can_be_an_identity_provider() {
+    async fn a_workload_enrols_with_a_token_from_a_third_party_oidc_issuer() {
         let cluster = cluster_on(&IdentityProvider::start().await).await;
         let issuer = Issuer::start(&cluster.path());
         operate(

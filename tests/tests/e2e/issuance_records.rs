@@ -251,8 +251,8 @@ fn now_ms() -> u64 {
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// `None` if this process must not mount. Only the server's own tests then show what happens
-    /// when the disk is full.
+    /// Mounts a 128 KiB tmpfs at `at`. Without permission, reports a skipped test and returns
+    /// `None`.
     fn mount(at: PathBuf) -> Option<Self> {
         let options = [
             "-t",

@@ -21,7 +21,7 @@ struct Unresponsive {
 }
 
 impl Unresponsive {
-    /// `None` where there is no IPv6.
+    /// Listens on `[::1]:port` and fills the accept backlog. Returns `None` without IPv6.
     async fn at(port: u16) -> Option<Self> {
         let address = SocketAddr::from((Ipv6Addr::LOCALHOST, port));
         let socket = TcpSocket::new_v6().ok()?;

@@ -54,7 +54,7 @@ struct Fixture {
     cluster: Cluster,
     billing: Identity,
     ledger: Identity,
-    /// Tokens that `billing` may exchange, or that prove a workload.
+    /// A token of the agent `boss` that `billing` may exchange.
     of_agent: String,
     of_person: String,
     of_workload: String,
@@ -135,7 +135,8 @@ impl Fixture {
         .await
     }
 
-    /// The status and the body of the response to a request that has `parameter` too.
+    /// Requests a token through `interface` with the extra `parameter`. Returns the status and
+    /// body.
     async fn request(&self, interface: Issuing, parameter: &str) -> (u16, Value) {
         let resource = format!("resource={AUDIENCE}");
         let both = format!("{resource}&{parameter}");
@@ -261,7 +262,8 @@ async fn oauth_parameters(scene: &Fixture) {
     assert_eq!(with_proof.unwrap().0, 400);
 }
 
-/// A token with `ledger:read` passes only the first of these requirements.
+/// Checks that every verification interface refuses a token when a requirement is unmet or
+/// misspelt.
 async fn requirements(scene: &Fixture) {
     let (_, answer) = scene.request(SocketForm, "scope=ledger:read").await;
     let (token, workload) = (answer["access_token"].as_str().unwrap(), &scene.workload);

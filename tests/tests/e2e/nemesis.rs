@@ -1,5 +1,5 @@
-//! Two rounds of `make nemesis` in every run of the tests: one in network namespaces (or behind
-//! proxies where these are not permitted), and one behind proxies.
+//! Runs two rounds of `make nemesis`: one in network namespaces (or behind proxies where these are
+//! not permitted), and one behind proxies.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

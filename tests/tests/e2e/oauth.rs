@@ -103,7 +103,7 @@ async fn an_id_jag_limits_the_token_under_both_grant_types() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lagging_node_recognizes_a_newly_registered_key() {
+async fn every_node_immediately_accepts_client_assertions_signed_with_a_new_key() {
     let cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "billing").await;
     cluster.settled().await;
@@ -139,7 +139,7 @@ async fn a_lagging_node_recognizes_a_newly_registered_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_needs_a_nonce_is_repeated_with_the_same_assertion() {
+async fn a_client_assertion_can_be_reused_after_a_dpop_nonce_challenge() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
     let identity = agent.identity();
@@ -203,7 +203,7 @@ async fn a_check_only_node_answers_a_dpop_token_request_with_503() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_token_exchange_names_the_invalid_parameter() {
+async fn a_failed_token_exchange_returns_the_matching_oauth_error_code() {
     let cluster = Cluster::of(1).await;
     let planner = Agent::register(&cluster, "planner").await;
     let tool = Agent::register(&cluster, "tool").await;

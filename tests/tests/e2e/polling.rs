@@ -461,7 +461,7 @@ async fn a_thousand_credentials_are_checked_in_one_message() {
     assert_eq!(reason(&refused.unwrap_err()), "METHOD_NOT_PERMITTED");
 }
 
-/// The claims of a token, as a verifier sends them that has checked the signature itself.
+/// A token's claims, as sent by a verifier that has already checked the signature.
 fn facts(minted: &chancery_client::Minted) -> Credential {
     let token = UnverifiedToken::parse(&minted.token).unwrap();
     let claims = token.claims();

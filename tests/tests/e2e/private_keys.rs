@@ -151,7 +151,7 @@ mod interop {
 
     #[test]
     #[ignore = "needs third-party programs: make test-extended"]
-    fn keys_imported_into_an_hsm_are_used_only_on_request() {
+    fn an_existing_hsm_key_is_adopted_only_with_key_exists_and_must_match_the_key_file() {
         let token = SoftToken::new("vendor");
         let build = token.connected(Build::this());
         let home = tempfile::tempdir().unwrap();

@@ -74,7 +74,7 @@ async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
     .await;
     succeed(&home, &RENEW);
     expect("either root", [(&old, true), (&both, true), (&new, true)]).await;
-    // The SDK, with the previous root; and an operator, with both.
+    // Mint with a client that trusts only the previous root, and with one that trusts both.
     mint(&former).await.unwrap();
     mint(&agent.at(&cluster, &[1])).await.unwrap();
 

@@ -254,7 +254,7 @@ async fn suspend_resume_and_revoke_tokens_affect_exactly_their_subject() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_token_is_revoked_and_one_agent_narrowed_and_removed() {
+async fn revoking_a_token_or_narrowing_or_removing_an_agent_affects_no_other_tokens() {
     let world = World::new().await;
     let tokens = world.mint_all(&ALL, "").await;
 

@@ -51,7 +51,7 @@ fn length() -> Duration {
     Duration::from_secs(seconds.map_or(60, |seconds| seconds.parse().unwrap()))
 }
 
-/// In a long test, processes have to run long enough to let signing keys expire.
+/// The number of key rotations between faults: more in long runs, so that signing keys can expire.
 fn rotations_between_faults() -> u64 {
     if length() > Duration::from_secs(120) {
         3

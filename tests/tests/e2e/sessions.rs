@@ -111,7 +111,7 @@ fn with_min_revision<T>(message: T, min_revision: &str) -> Request<T> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_response_returns_a_consistency_token_and_every_request_accepts_one() {
+async fn listing_agents_returns_a_consistency_token_and_validates_the_min_revision_header() {
     let cluster = Cluster::of(1).await;
     let channel = cluster.operator_at(0).channel().unwrap();
     let mut agents = AgentServiceClient::new(channel.clone());

@@ -127,7 +127,7 @@ impl Setup {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_group_gives_its_role_only_for_its_own_team() {
+async fn a_team_limit_applies_only_to_the_role_from_that_sso_group_rule() {
     let setup = Setup::start().await;
     setup.succeed(
         "profile",

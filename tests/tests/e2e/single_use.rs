@@ -35,14 +35,14 @@ impl Fixture {
         token_for(&agent, transfer().once()).await
     }
 
-    /// The verdict of a node on a token: why it is refused, or that it is accepted.
+    /// Redeems a token, and returns "accepted" or the reason for its refusal.
     async fn verdict(&self, service: &Client, token: &str) -> Result<String, Error> {
         let payer = self.agent.identity().certificate_thumbprint();
         let refusal = redeem(service, redemption(token, Some(transfer()), payer)).await?;
         Ok(refusal.unwrap_or_else(|| "accepted".to_owned()))
     }
 
-    /// The verdict, or the error if there is none.
+    /// Redeems a token, and returns the verdict or the error message.
     async fn used(&self, service: &Client, token: &str) -> String {
         let verdict = self.verdict(service, token).await;
         verdict.unwrap_or_else(|error| error.to_string())
@@ -76,7 +76,7 @@ async fn a_single_use_token_is_void_after_its_minting_node_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_draining_node_waits_for_its_single_use_tokens() {
+async fn a_draining_node_stays_up_until_its_single_use_tokens_are_redeemed() {
     let mut scene = Fixture::set().await;
     let open = scene.minted_at(2).await;
     scene.cluster.nodes[2].signal(Signal::TERM);

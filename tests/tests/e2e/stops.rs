@@ -52,7 +52,7 @@ fn issuer_of(token: &str) -> u32 {
 /// An isolated node does not know the newest signing key and the newest agent. It does not claim
 /// that they do not exist.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_is_revoked_although_the_first_node_does_not_know_its_signing_key() {
+async fn a_revocation_fails_over_from_an_isolated_node_that_lacks_the_tokens_signing_key() {
     let cluster = Cluster::on_three_hosts(|_| ()).await;
     let agent = Agent::register(&cluster, "leaked").await;
     let leader = cluster.leader(&[0, 1, 2]).await;
@@ -117,7 +117,7 @@ fn revoke_by_id(id: &str) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn revoking_a_token_id_reports_what_is_known_about_the_id() {
+async fn revoking_by_token_id_reports_the_signing_key_and_fails_if_that_key_is_unknown() {
     let cluster = Cluster::on_three_hosts(|_| ()).await;
     let home = cluster.path();
     let agent = Agent::register(&cluster, "leaked").await;
@@ -236,7 +236,7 @@ async fn the_last_responder_is_removed_only_with_an_explicit_option() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_with_all_its_connections_open_can_suspend() {
+async fn an_operator_over_its_connection_limit_can_still_suspend() {
     /// More connections than a node accepts from one operator.
     const MANY: usize = 270;
     let cluster = Cluster::of(1).await;
@@ -328,7 +328,7 @@ impl RunningCommand {
         std::fs::read_to_string(&self.errors).unwrap()
     }
 
-    /// Waits until it has reported that it waits.
+    /// Waits until the command prints a `waiting:` note.
     async fn await_waiting(&mut self) {
         until("it reported what it waits for", || {
             let ended = self.process.try_wait().unwrap();
@@ -339,7 +339,7 @@ impl RunningCommand {
         .await;
     }
 
-    /// Its exit code, and its output.
+    /// Waits for the command to exit, and returns its exit code and output.
     async fn ended(mut self) -> (Option<i32>, String) {
         let code = until("it ended", || {
             let ended = self.process.try_wait().unwrap();
@@ -406,7 +406,7 @@ async fn an_interrupted_suspension_reports_how_to_send_it_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lifting_a_suspension_is_never_silent() {
+async fn lifting_another_operators_suspension_needs_force_and_indirect_resumes_are_audited() {
     let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     Agent::register(&cluster, "billing").await;
@@ -447,7 +447,7 @@ async fn lifting_a_suspension_is_never_silent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_usual_spellings_work_and_a_misspelt_kind_suspends_nothing() {
+async fn command_aliases_work_and_a_misspelt_subject_kind_suspends_nothing() {
     let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let line = |line: &'static str| as_root(&line.split(' ').collect::<Vec<_>>());

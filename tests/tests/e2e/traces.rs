@@ -180,7 +180,7 @@ fn metric(cluster: &Cluster, name: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hanging_collector_drops_spans_but_fails_no_mint() {
+async fn a_node_drops_spans_but_fails_no_mint_while_the_collector_hangs() {
     // It accepts connections, and nobody reads from them.
     let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = hanging.local_addr().unwrap();

@@ -45,7 +45,7 @@ fn shown(cluster: &Cluster, name: &str) -> Value {
     operate(cluster, &["trust-domain", "show", name])
 }
 
-/// Trusts `name`, whose bundle the server has under the same path.
+/// Adds the trust domain `name`, with the bundle URL `{server}/{name}`.
 fn put(cluster: &Cluster, server: &str, name: &str) {
     let url = format!("{server}/{name}");
     let put = ["trust-domain", "put", name, "--bundle-url", &url];

@@ -166,7 +166,7 @@ async fn role_changes_and_sensitive_grants_need_two_operators() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_agent_is_suspended_but_not_again_after_a_resume() {
+async fn an_idle_agent_is_suspended_automatically_and_can_mint_after_a_resume() {
     let past = |node: &mut _| {
         let agents = [known("billing", 40), known("month-end", 95 * DAY_S)];
         remember(node, &agents, 1_000_000);

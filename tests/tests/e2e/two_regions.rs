@@ -22,7 +22,7 @@ const THIRD: usize = 4;
 /// The one-way latency between the regions.
 const BETWEEN_REGIONS: Duration = Duration::from_millis(35);
 const TO_THE_THIRD: Duration = Duration::from_millis(15);
-/// How old a node's state may be when it answers, and a little more for a busy machine.
+/// The time within which a partitioned node must stop minting: its read lease plus a margin.
 const REFUSES_WITHIN: Duration = Duration::from_secs(4);
 /// How long the leader must stay stable; longer than several elections.
 const QUIET_PERIOD: Duration = Duration::from_secs(4);

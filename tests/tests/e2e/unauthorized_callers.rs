@@ -251,7 +251,7 @@ fn resume(cluster: &Cluster, agent: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_ends_when_its_agent_is_suspended() {
+async fn a_mint_stream_ends_when_its_agent_is_suspended() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "streaming").await;
     let mut stream = agent.at(&cluster, &[0]).mint_stream().await.unwrap();
@@ -265,7 +265,7 @@ async fn a_stream_ends_when_its_agent_is_suspended() {
     assert_eq!(ended.reason(), Some("AGENT_SUSPENDED"), "{ended}");
 }
 
-/// Every method with a response stream that services may call.
+/// Covers every method with a response stream that services may call.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_ends_when_its_service_is_removed() {
     let cluster = Cluster::of(1).await;

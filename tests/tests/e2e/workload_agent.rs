@@ -91,7 +91,7 @@ impl WorkloadAgent {
         Some((status, serde_json::from_str(body).unwrap_or_default()))
     }
 
-    /// The encoded JWT-SVID.
+    /// Fetches an encoded JWT-SVID through the SPIFFE Workload API.
     pub async fn jwt_svid(&self, audience: &[&str], spiffe_id: &str) -> Result<Vec<u8>, Status> {
         let request = SvidRequest {
             audience: audience.iter().map(ToString::to_string).collect(),
@@ -103,7 +103,7 @@ impl WorkloadAgent {
         Ok(answer.svid)
     }
 
-    /// The encoded X.509-SVID.
+    /// Fetches an encoded X.509-SVID through the SPIFFE Workload API.
     pub async fn x509_svid(&self) -> Result<Vec<u8>, Status> {
         let path = "/SpiffeWorkloadAPI/FetchX509SVID";
         let answer: SvidResponse = self.grpc(path, SvidRequest::default()).await?;
@@ -126,7 +126,7 @@ impl WorkloadAgent {
         answer.ok_response.is_some()
     }
 
-    /// The first response of a call.
+    /// Calls a gRPC method on the socket, and returns its first response message.
     async fn grpc<T: Message + Default + 'static>(
         &self,
         path: &str,

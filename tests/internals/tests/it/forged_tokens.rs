@@ -17,7 +17,7 @@ use crate::seeds::Seeds;
 /// The node whose memory is stolen.
 const STOLEN: usize = 1;
 
-/// Three nodes, and the seeds of the signing keys of one of them.
+/// Starts three nodes. Returns them with the seeds of the `STOLEN` node's signing keys.
 async fn cluster() -> (Cluster, Seeds) {
     let mut cluster = Cluster::of(1).await;
     assert_eq!(cluster.admit(), STOLEN);
@@ -29,7 +29,7 @@ async fn cluster() -> (Cluster, Seeds) {
     (cluster, seeds)
 }
 
-/// The current signing key of the stolen node, and its private key.
+/// The number and the private key of the stolen node's current signing key.
 async fn stolen_issuer(cluster: &Cluster, seeds: &Seeds) -> (IssuerNumber, SigningKey) {
     let number = cluster.status(STOLEN).await.unwrap().issuer.unwrap();
     let request = v1::ListKeysRequest::default();
@@ -162,8 +162,8 @@ async fn no_token_of_a_revoked_signing_key_is_accepted_whatever_its_claims() {
     .await;
 }
 
-/// A token with a revision that was never committed is refused. Since only a thief of a signing key
-/// can sign it, the node logs an alarm; claims without a signature cause none.
+/// Asserts that a token with an uncommitted revision is refused, and that the node logs a key
+/// compromise alarm for the signed token but not for its unsigned claims.
 async fn reject_future_revision(
     cluster: &Cluster,
     agent: &Agent,

@@ -112,7 +112,7 @@ impl Node {
         self.signing().await
     }
 
-    /// Finds all parts of a key, and of the nonces of its signatures.
+    /// Searches the node's memory for the key with this seed index, and for its signatures' nonces.
     fn found(&self, seed: usize) -> Vec<Found> {
         let signed: Vec<&[u8]> = self.signed.iter().map(Vec::as_slice).collect();
         let parts = KeyParts::of(&self.seeds.all[seed], &signed);

@@ -12,18 +12,18 @@ use aho_corasick::AhoCorasick;
 use sha2::{Digest, Sha512};
 
 const PAGE: u64 = 4096;
-/// Pages read at a time, and how many bytes before them are read again.
+/// The number of pages read at a time. Consecutive reads overlap by `OVERLAP` bytes.
 const CHUNK: u64 = 4096;
 const OVERLAP: u64 = 512;
 
 /// A part of a secret that was found in memory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Found {
-    /// The part, and the form that it has.
+    /// The name and encoding of the part that was found, such as "nonce, in limbs".
     pub what: String,
     /// Its address.
     pub address: u64,
-    /// The mapping that has it.
+    /// The memory mapping that contains the address.
     pub mapping: Mapping,
 }
 
@@ -118,8 +118,8 @@ impl KeyParts {
         parts
     }
 
-    /// A number below the group's order, in three forms: as bytes, in limbs of 52 bits, and in
-    /// signed digits of 4 bits.
+    /// Adds search patterns for a scalar in three forms: bytes, 52-bit limbs and signed 4-bit
+    /// digits.
     fn number(&mut self, what: &str, number: &[u8; 32]) {
         self.bytes(&format!("{what}, reduced"), number);
         let limbs: Vec<u8> = (0..5)
@@ -139,7 +139,7 @@ impl KeyParts {
         self.every(&format!("{what}, in digits"), &digits, 24);
     }
 
-    /// Bytes as they are, and as words whose byte order a hash function reversed.
+    /// Adds search patterns for `bytes`, both unchanged and as byte-swapped 4- and 8-byte words.
     fn bytes(&mut self, what: &str, bytes: &[u8]) {
         self.every(what, bytes, 8);
         for (form, word) in [("in words of 8", 8), ("in words of 4", 4)] {

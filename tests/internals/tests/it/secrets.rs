@@ -30,7 +30,7 @@ use crate::seeds::Seeds;
 
 /// The position of the node whose signing keys the test knows.
 const SEEDED: usize = 3;
-/// The most detailed log of our own crates, and much of the others'.
+/// A log filter with `trace` for Chancery's crates and `debug` for most dependencies.
 const EVERYTHING: &str = "debug,h2=info,openraft=info,chancery=trace,chancery_server=trace,\
                           chancery_consensus=trace,chancery_client=trace";
 
@@ -200,7 +200,7 @@ fn signing_key(number: usize, seed: [u8; 32]) -> [Secret; 2] {
     [secret("seed", &seed), secret("expanded", &expanded[1..31])]
 }
 
-/// Three nodes with the most detailed logs, which trace each request, and a fourth whose seeds are known.
+/// Starts three nodes that log verbosely and trace every request, and a fourth with known seeds.
 async fn cluster(collector: &Collector) -> (Cluster, Seeds) {
     let mut cluster = Cluster::of(3).await;
     for position in 0..3 {

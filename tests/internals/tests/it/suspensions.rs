@@ -25,15 +25,15 @@ use v1::subject::Subject;
 /// provider's rule, and then gets a key.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Way {
-    /// It mints with its key.
+    /// The agent mints with its registered key.
     Key,
-    /// One of its jobs, which has enrolled, mints.
+    /// An enrolled CI job of the agent mints.
     Instance,
     /// A process enrols with a secret that was made earlier.
     Secret,
     /// The same job enrols again, with a new token and a new key.
     ProviderToken,
-    /// A job of another repository enrols, so that the template gives a new agent.
+    /// A job of another repository enrols, which creates a new agent from the template.
     Template,
     /// The job requests an X.509 certificate.
     Certificate,
@@ -472,7 +472,7 @@ async fn a_templates_throttle_limits_the_mints_of_its_agents_together() {
         "--profile=profile",
     ];
     succeed(&world.cluster.path(), &slow);
-    // Three, because the five-minute window may end in between.
+    // Try three agents, because the throttle's five-minute window may reset between two mints.
     let mut outcomes = Vec::new();
     for repository in 1..=3 {
         let job = world.enrol(repository, world.next()).await.unwrap();

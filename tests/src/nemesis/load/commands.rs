@@ -16,7 +16,7 @@ use crate::{
     nemesis::recorder::{Session, TimedCall, outcome},
 };
 
-/// How long a response waits for enforcement. After that every node is asked.
+/// How long a node may wait for enforcement before it responds. The load then polls every node.
 const WAIT_AT_MOST: prost_types::Duration = prost_types::Duration {
     seconds: 1,
     nanos: 0,

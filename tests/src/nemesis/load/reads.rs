@@ -30,7 +30,7 @@ impl Load {
         }
     }
 
-    /// One of the tokens revoked last, or any other.
+    /// Picks a random token to check, favouring recent ones. 60 % of the picks are revoked tokens.
     pub(super) fn choose(&self, rng: &mut Rng) -> Option<MintedToken> {
         let pools = [&self.revoked, &self.in_force];
         let pool = pools[usize::from(rng.u8(..100) < 40)].lock().unwrap();
@@ -121,8 +121,8 @@ impl Load {
         Some(status)
     }
 
-    /// Whether a node says, after everything is healed, that the newest change is enforced.
-    /// Otherwise its response.
+    /// Checks that a node reports the latest registration as enforced. If not, returns the node's
+    /// response as the error.
     pub async fn newest_is_enforced(&self, position: usize) -> Result<(), String> {
         let client = self.client(&[position], self.operator(), PATIENT);
         let newest = self.newest.lock().unwrap().clone();
@@ -148,7 +148,7 @@ impl Load {
         }
     }
 
-    /// Returns whether there was a response.
+    /// Reads an agent's registration and records the result. Returns `false` if the call failed.
     async fn read(&self, session: &Session, agent: &str) -> bool {
         let request = v1::GetRequest {
             id: agent.to_owned(),

@@ -13,13 +13,14 @@ use crate::{
 };
 
 impl Load {
-    /// Runs one verifier. Each verifier prefers another node.
+    /// Runs an SDK verifier that checks tokens and records its verdicts until the load ends.
+    /// `number` selects its preferred node.
     pub(super) async fn verify_in(self: Arc<Self>, number: u32, seed: u64) {
         let count = self.apis.len();
         let first = usize::try_from(number).unwrap();
         let positions: Vec<usize> = (0..count).map(|at| (first + at) % count).collect();
         let client = self.client(&positions, self.operator(), IMPATIENT);
-        // Waits for no node, so that it answers at once.
+        // Wait only briefly to catch up, so that the verifier answers quickly.
         let config = VerifierConfig {
             catch_up: Duration::from_millis(500),
             ..VerifierConfig::default()

@@ -99,8 +99,8 @@ async fn an_s3_backup_round_trips_and_needs_valid_credentials() {
     assert!(told.contains("NoSuchKey"), "{told}");
 }
 
-/// A store that has an object under every key, and answers `HEAD` and a conditional write with
-/// these statuses. Returns its URL, and whether the object was replaced.
+/// Starts a mock S3 server that answers `HEAD` and conditional writes with the given statuses.
+/// Returns its URL, and a flag that is set when an upload overwrites the object.
 async fn occupied_store(head: u16, conditional: u16) -> (String, Arc<AtomicBool>) {
     use axum::{extract::Request, http::StatusCode};
     let replaced = Arc::new(AtomicBool::new(false));

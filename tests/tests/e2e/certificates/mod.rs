@@ -79,7 +79,7 @@ async fn certify_as(cluster: &Cluster, agent: &Agent, position: usize, name: &st
     .await
 }
 
-/// The directory in which an agent finds its certificate, with the revocation lists of all nodes.
+/// Writes a certificate, its key, the workload root and all nodes' CRLs to a temporary directory.
 async fn directory(cluster: &Cluster, certified: &CertifiedKey) -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
@@ -151,7 +151,7 @@ async fn a_certificate_issued_just_before_a_crash_can_still_be_revoked_by_crl() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partitioned_node_signs_no_crl() {
+async fn a_node_without_a_read_lease_serves_no_crl() {
     let mut cluster = certifying_cluster().await;
     lists(&cluster).await;
     cluster.nodes[0].kill();
@@ -202,7 +202,7 @@ async fn an_agent_can_mint_with_its_issued_certificate_until_it_is_revoked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_sdk_verifier_rejects_the_certificate_of_a_stopped_agent_immediately() {
+async fn the_sdk_verifier_rejects_a_certificate_of_a_suspended_agent_or_an_untrusted_root() {
     let cluster = certifying_cluster().await;
     let agent = agent(&cluster, "worker").await;
     let certified = certify(&cluster, &agent, 0).await;

@@ -10,7 +10,7 @@ use chancery_tests::{
 
 const PROFILE: [&str; 2] = ["--profile", "profile"];
 
-/// Adds the profile of the first operator.
+/// Appends the first operator's `--profile` option to the arguments.
 fn command<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     [arguments, &PROFILE].concat()
 }

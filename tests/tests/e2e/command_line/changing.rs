@@ -9,7 +9,7 @@ use chancery_tests::{
 
 use super::shell::stderr;
 
-/// Adds the profile of the first operator.
+/// Appends the first operator's `--profile` option to the arguments.
 fn as_root<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     [arguments, &["--profile", "profile"]].concat()
 }

@@ -1,4 +1,4 @@
-//! A directory with an agent's key that is copied to another machine.
+//! Detects the use of a copy of an agent's key directory.
 
 use std::{fs, path::Path, process::Command};
 
@@ -32,7 +32,7 @@ fn copy(home: &Path) {
     assert!(copied.unwrap().success());
 }
 
-/// Mints a token with the key of a directory.
+/// Mints a bearer token with the key in `directory`, and writes it to the file `token`.
 fn token(home: &Path, directory: &str) {
     let mint = ["token", "mint", "--profile", directory, "--bearer"];
     let mint_request = ["--audience", AUDIENCE, "--scope", "tools:call"];
@@ -50,7 +50,7 @@ fn last_run(home: &Path, directory: &str) -> Option<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_running_program_detects_that_its_key_was_copied() {
+async fn running_a_second_program_with_a_copied_key_suspends_only_that_instance() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _dev: Dev = begin(home).await;
@@ -120,11 +120,11 @@ async fn a_running_program_detects_that_its_key_was_copied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_call_with_a_copy_of_an_exclusive_key_stops_the_instance() {
+async fn the_first_call_with_a_copy_of_an_exclusive_key_suspends_the_instance() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _dev: Dev = begin(home).await;
-    // Programs that it starts may use the key.
+    // Child processes of the program may use the exclusive key.
     let script = "\"$0\" whoami && cp -r \"$CHANCERY_PROFILE\" copy && echo >copied; \
                   while [ -e copied ]; do sleep 0.05; done";
     let binary = chancery_tests::chancery::binary();

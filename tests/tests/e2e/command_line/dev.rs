@@ -70,7 +70,7 @@ async fn the_commands_that_dev_prints_work_and_a_restart_keeps_the_data() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dev_runs_a_gateway_that_survives_a_restart_and_ends_with_it() {
+async fn the_dev_gateway_exits_with_dev_and_works_again_after_a_restart() {
     let (home, upstream) = (tempfile::tempdir().unwrap(), Upstream::start());
     let home = home.path();
     let options = upstream.flags(home);
@@ -182,7 +182,7 @@ async fn the_rust_example_of_the_quickstart_mints_and_verifies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dev_creates_the_same_files_as_the_commands_for_operators() {
+async fn dev_creates_the_same_files_and_permissions_as_a_manual_setup() {
     let home = tempfile::tempdir().unwrap();
     let mut dev = Dev::start(home.path(), Some("dev"));
     assert_eq!(dev.stop(), Some(0), "{}", dev.log());
@@ -203,7 +203,7 @@ async fn dev_creates_the_same_files_as_the_commands_for_operators() {
     assert_eq!(modes(&home.path().join("dev")), modes(&by_hand));
 }
 
-/// The permissions of every file, except for those that a running cluster has.
+/// The permissions of each file in `directory`, except files that the cluster creates at run time.
 fn modes(directory: &Path) -> BTreeMap<PathBuf, u32> {
     let written = [
         "node/data",

@@ -22,7 +22,7 @@ fn run_with(home: &Path, variables: &[(&str, &str)], line: &str) -> Output {
         .unwrap()
 }
 
-/// Every variable that the help of any command names.
+/// The environment variables of `whoami`, `serve` and `dev`, each set to the empty string.
 const VARIABLES: [(&str, &str); 3] = [
     ("CHANCERY_PROFILE", ""),
     ("CHANCERY_LOG", ""),

@@ -86,7 +86,7 @@ async fn usage_errors_refusals_and_outages_have_different_exit_codes() {
 
 /// The kernel of a paused node still accepts connections, but no handshake follows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_that_never_got_a_connection_has_changed_nothing() {
+async fn a_stalled_tls_handshake_is_reported_as_an_outage_not_an_unknown_outcome() {
     let cluster = Cluster::of(1).await;
     let paused = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let address = paused.local_addr().unwrap().to_string();

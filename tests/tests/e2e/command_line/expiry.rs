@@ -1,4 +1,4 @@
-//! What agents do when a certificate or their instance has expired.
+//! What `agent run` does when the issuing CA has expired or an operator ends its instance.
 
 use std::{collections::BTreeMap, ffi::OsString, fs, path::Path};
 
@@ -61,7 +61,7 @@ async fn a_program_starts_without_an_issuing_ca_and_gets_its_certificate_after_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_expired_instance_enrols_again_if_it_can_and_otherwise_exits() {
+async fn agent_run_enrols_again_or_exits_after_an_operator_ends_its_instance() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _dev = begin(home).await;

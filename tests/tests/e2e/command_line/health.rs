@@ -50,7 +50,7 @@ async fn a_node_reports_its_health_on_the_admin_port() {
     assert_eq!(get(&admin, "/").unwrap().0, 404);
 }
 
-/// Every metric has a help text and is measured in base units, and none contains an agent's id.
+/// Every metric has a help text, and none contains a SPIFFE ID.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_have_help_texts_and_contain_no_identities() {
     let cluster = Cluster::of(1).await;

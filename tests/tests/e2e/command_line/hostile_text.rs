@@ -23,7 +23,7 @@ fn is_control(character: char) -> bool {
         || ('\u{2066}'..='\u{2069}').contains(&character)
 }
 
-/// Asserts that the text controls no terminal, and returns it.
+/// Asserts that the text has no terminal control characters or injected line, and returns it.
 fn assert_plain(what: &str, text: &[u8]) -> String {
     let text = String::from_utf8(text.to_vec()).unwrap();
     let controls: Vec<char> = text.chars().filter(|letter| is_control(*letter)).collect();
@@ -47,7 +47,7 @@ fn both_forms(directory: &Path, arguments: &[&str]) -> [Output; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn text_of_other_users_cannot_control_a_terminal() {
+async fn terminal_control_characters_in_user_text_are_escaped_in_output_and_logs() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let agent = format!("spiffe://{TRUST_DOMAIN}/billing");

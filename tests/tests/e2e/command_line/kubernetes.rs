@@ -10,7 +10,8 @@ use std::{
 use chancery_tests::chancery::{Build, succeed};
 use serde_json::{Value, json};
 
-/// Links the proxy's socket to the test's. Without the option, kubectl drops the server URL's path.
+/// A fake `kubectl` that links the proxy's socket to the test's. It requires
+/// `--append-server-path`, without which the real one drops the server URL's path.
 const KUBECTL: &str = r#"#!/bin/sh
 [ "$2" = --append-server-path ] || exit 1
 ln -s "$PWD/api" "${3#--unix-socket=}"
@@ -67,7 +68,7 @@ fn a_credential_plugins_error_is_shown() {
 }
 
 #[test]
-fn no_cluster_is_created_beside_the_volume_of_a_pod_that_does_not_run() {
+fn init_refuses_to_create_a_cluster_while_a_data_volume_has_no_pod() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let request = "kubernetes request --pod chancery-0 --namespace chancery --dir volume --bundles . --out report";

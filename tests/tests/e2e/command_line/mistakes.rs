@@ -28,7 +28,7 @@ fn first_json(text: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unregistered_name_causes_a_warning_and_a_case_mismatch_an_error() {
+async fn suspending_an_unregistered_name_warns_and_a_case_mismatch_is_an_error() {
     let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let billing = Agent::register(&cluster, "biLLing").await;

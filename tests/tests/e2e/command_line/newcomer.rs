@@ -92,7 +92,7 @@ async fn a_node_is_not_admitted_under_another_clusters_root() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wrong_addresses_roots_and_keys_are_not_reported_as_an_outage() {
+async fn a_wrong_port_root_certificate_or_key_file_is_not_reported_as_an_outage() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let [api] = free_addresses().map(|address| address.to_string());
@@ -405,7 +405,7 @@ async fn errors_about_settings_name_their_options() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_added_with_duplicate_addresses_can_be_removed_safely() {
+async fn removing_a_node_that_shares_anothers_address_keeps_that_address_in_the_profile() {
     let cluster = Cluster::of(2).await;
     let home = cluster.path();
     let first = &json(&home, &with_profile(&["node", "list"]))[0];

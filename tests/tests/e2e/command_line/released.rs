@@ -22,7 +22,7 @@ use super::shell::stderr;
 const PROFILE: [&str; 2] = ["--profile", "cluster/profile"];
 const DATA: [&str; 2] = ["--data-dir", "cluster/node"];
 
-/// The data of each commit has fixed ports of its own, which concurrent runs of the tests share.
+/// Reserves the fixed ports in a release's data, so that concurrent test runs do not collide.
 fn lease_ports(commit: &str) -> Lease {
     Lease::take(&format!("ports of {commit}"))
 }

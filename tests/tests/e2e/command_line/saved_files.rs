@@ -53,7 +53,7 @@ const KEYS: &str = r#"{"keys": [{
 /// A key that signs what is posted to a webhook.
 const WEBHOOK_KEY: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n";
 
-/// Saves files again in another form, with the same permissions.
+/// Rewrites files in the text encoding `form`, keeping their permissions.
 fn save(home: &Path, files: &[&str], form: fn(&str) -> Vec<u8>) {
     for file in files {
         let file = home.join(file);
@@ -273,7 +273,7 @@ async fn every_command_reads_files_in_every_text_encoding() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_error_about_an_unreadable_file_names_the_line_and_the_cause() {
+async fn errors_for_a_non_utf8_or_empty_fleet_file_name_the_file_and_the_cause() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     fs::write(
@@ -311,7 +311,7 @@ fn openssl(home: &Path, line: &str) {
 
 /// Keys and certificates of other tools, with their usual file names and formats.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_and_certificates_of_other_tools_work() {
+async fn agents_can_mint_with_keys_and_certificates_generated_by_openssl() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let api = cluster.nodes[0].api();

@@ -19,7 +19,7 @@ use super::{
 
 const WRAPPERS: [&str; 2] = ["agent run billing", "workload --agent billing"];
 
-/// Records its process ID and its wrapper's, and each signal in the file `log`.
+/// A shell script that writes its own and its parent's PID to files, and logs signals to `log`.
 const RECORDER: &str = r#"
     for signal in INT HUP WINCH; do trap "echo $signal >>log" $signal; done
     trap 'echo USR1 >>log; exit 7' USR1
@@ -70,7 +70,7 @@ async fn take_pid(home: &Path, name: &str) -> Pid {
     pid
 }
 
-/// Waits until the program has logged so many signals, and returns them.
+/// Waits until the program has logged `count` signals, and returns their names.
 async fn logged(home: &Path, count: usize) -> String {
     until(&format!("the program had {count} signals"), || async {
         let log = fs::read_to_string(home.join("log")).ok()?;
@@ -117,7 +117,7 @@ async fn the_program_gets_each_signal_once_from_a_terminal_or_a_supervisor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_wrapper_mirrors_its_programs_startup_and_exit_status() {
+async fn the_program_inherits_limits_and_ignored_signals_and_exits_together_with_its_wrapper() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _dev = begin(home).await;
@@ -169,7 +169,7 @@ async fn the_wrapper_mirrors_its_programs_startup_and_exit_status() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_suspension_terminates_the_program_and_a_revocation_does_not() {
+async fn terminate_on_suspension_stops_the_program_on_a_suspension_but_not_a_revocation() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _dev = begin(home).await;

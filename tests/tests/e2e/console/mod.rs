@@ -62,7 +62,7 @@ async fn three_nodes() -> Cluster {
     cluster
 }
 
-/// Registers the agents of [`KNOWN`], one that was never used, and one that is described by markup.
+/// Registers the console test's agents, one with HTML in its description. Returns `billing`.
 async fn register_agents(cluster: &Cluster) -> Agent {
     let operator = cluster.operator();
     let billing = Agent::register(cluster, "billing").await;
@@ -256,7 +256,7 @@ async fn an_auditor_sees_why_actions_are_unavailable_and_the_sign_in_link_is_sin
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Chromium: make test-extended"]
-async fn pages_are_quick_with_a_hundred_thousand_agents() {
+async fn pages_load_and_stay_small_with_a_hundred_thousand_agents() {
     if !Browser::is_installed() {
         return;
     }

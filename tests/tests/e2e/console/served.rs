@@ -27,7 +27,7 @@ pub struct Console {
 }
 
 impl Console {
-    /// Starts it with a profile.
+    /// Starts `chancery console` with `profile`, and reads its sign-in link.
     pub fn start(home: &Path, profile: &str) -> Self {
         let mut process = Command::new(binary())
             .args(["console", "--output", "json", "--profile", profile])

@@ -26,7 +26,7 @@ async fn deploy() -> (Cluster, Agent, Client) {
     (cluster, triage, edge)
 }
 
-/// Monthly, so that the period hardly ever ends during a test.
+/// The key of a call budget at `github`. It is monthly, so that it rarely resets during a test.
 fn key(subject: Subject) -> Option<v1::BudgetKey> {
     Some(v1::BudgetKey {
         connection: "github".to_owned(),
@@ -46,7 +46,7 @@ async fn put(client: &Client, subject: &Subject, limit: u64) -> Result<Consisten
     Ok(committed.consistency_token.parse().unwrap())
 }
 
-/// All pages, with one budget on each.
+/// Lists all matching budgets, fetching one per page.
 async fn list(client: &Client, mut request: v1::ListBudgetsRequest) -> Vec<v1::Budget> {
     request.page_size = 1;
     let mut all = Vec::new();
@@ -116,7 +116,7 @@ async fn budgets_are_listed_by_filter_and_caller_and_streamed_to_gateways() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_leases_slices_and_a_raise_needs_approval() {
+async fn a_gateway_leases_budget_slices_and_raising_a_sensitive_budget_needs_approval() {
     let (cluster, triage, edge) = deploy().await;
     let (admin, own) = (cluster.operator(), Subject::Agent(triage.id));
     let token = put(&admin, &own, 100).await.unwrap().to_string();

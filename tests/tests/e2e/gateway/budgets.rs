@@ -134,7 +134,7 @@ impl Client {
     }
 }
 
-/// `None` if the connection or the stream failed.
+/// Sends a request once and reads the response. Returns `None` if the connection or stream fails.
 async fn attempt(caller: &Caller, request: Request<Body>) -> Option<Answer> {
     let (head, body) = caller.send(request).await.ok()?.into_parts();
     Some(Answer {

@@ -21,7 +21,8 @@ async fn forwarded_of_ten(caller: &Caller) -> usize {
     forwarded
 }
 
-/// Uses the API, because the CLI also asks the gateways themselves.
+/// Sets a call budget and waits until the cluster reports it as enforced at the gateways. Avoids
+/// the CLI, which would also poll the gateways directly.
 async fn enforce_budget(deployment: &Deployment, node: usize, agent: &Agent, limit: u64) {
     let operator = deployment
         .cluster
@@ -73,7 +74,7 @@ async fn an_enforced_budget_holds_whichever_node_is_paused() {
 }
 
 #[tokio::test]
-async fn a_throttle_is_not_enforced_while_a_gateway_serves_without_it() {
+async fn a_throttle_reported_as_enforced_holds_even_at_a_partitioned_gateway() {
     let deployment = Deployment::start(&[]).await;
     let agent = deployment.agent("a", &[GRANT]).await;
     // Wait out the verifier leases that a newly started node must assume to exist.

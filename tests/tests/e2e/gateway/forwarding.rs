@@ -120,7 +120,7 @@ async fn bodies_stream_in_both_directions_and_a_cut_stream_is_an_error() {
 }
 
 #[tokio::test]
-async fn an_upstream_with_the_wrong_certificate_gets_no_request() {
+async fn an_upstream_with_an_untrusted_certificate_gets_no_request() {
     let mut deployment = Deployment::start(&[]).await;
     let agent = deployment.agent("a", &["connection:api GET /"]).await;
     let mut flags = deployment.flags();

@@ -15,7 +15,7 @@ use chancery_tests::{
 use endpoints::{CLIENT_SECRET, COMPLAINT, Endpoints};
 use futures::future::join_all;
 
-/// Each connection's name and host.
+/// The OAuth connection's name and host.
 const OAUTH: (&str, &str) = ("oauth", "api.test");
 const OPENAI: (&str, &str) = ("openai", "api.openai.com");
 const ANTHROPIC: (&str, &str) = ("anthropic", "api.anthropic.com");

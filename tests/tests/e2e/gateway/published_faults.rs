@@ -1,4 +1,4 @@
-//! Faults that were published for other credential proxies, one test for each.
+//! Regression tests for vulnerabilities that were published for other credential proxies.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use chancery_tests::{
@@ -102,7 +102,7 @@ async fn a_redirect_does_not_carry_the_key_to_another_host() {
 
 /// GHSA-489g-7rxv-6c8q. Whatever a name once resolved to, the address in use is checked.
 #[tokio::test]
-async fn dns_rebinding_does_not_reach_a_private_address() {
+async fn a_host_that_resolves_to_loopback_is_refused_without_allow_network() {
     let mut deployment = Deployment::start(&[]).await;
     let port = deployment.upstream.address.port();
     let hosts = [format!("localhost:{port}"), format!("127.0.0.1:{port}")];
@@ -266,7 +266,7 @@ async fn every_request_in_a_tunnel_is_authorized_separately() {
 
 /// This exfiltration route is described in Anthropic's "How we contain Claude across products".
 #[tokio::test]
-async fn data_does_not_leave_through_an_allowed_host_under_another_key() {
+async fn a_request_with_a_foreign_credential_is_refused_even_for_an_allowed_host() {
     let deployment = Deployment::start(&[]).await;
     let query = ["--host=other.test", "--query=key"];
     deployment.add_connection("query", SECRET, &query).await;

@@ -15,7 +15,7 @@ use chancery_tests::{
 pub(super) const GITHUB: &str = "connection:github";
 const SECRET: &[u8] = b"the upstream's key";
 
-/// Every field but the provider is set, and no list is sorted.
+/// A connection specification with unsorted lists, and with every field set except the provider.
 pub(super) fn spec(name: &str) -> v1::ConnectionSpec {
     use v1::upstream::Credential::{BasicUser, Header, QueryParameter};
     let upstream = |host: &str, port, credential| v1::Upstream {
@@ -141,7 +141,7 @@ fn assert_usable(message: &v1::WatchConnectionsResponse, key: &SealingKey, token
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn admins_manage_connections_gateways_get_their_secrets_and_exact_grants_open_them() {
+async fn only_admins_edit_connections_only_gateways_get_secrets_and_only_exact_grants_mint() {
     let cluster = Cluster::of(1).await;
     let (admin, key) = (cluster.operator(), SealingKey::generate().unwrap());
     let [edge, next, rita] = [(); 3].map(|()| Identity::generate().unwrap());

@@ -22,7 +22,7 @@ use tokio::{sync::mpsc, task::JoinHandle};
 
 const GRANT: &str = "connection:api ANY /";
 const CHUNK: Bytes = Bytes::from_static(&[b'x'; 256]);
-/// A gateway's view is fresh for 5 s, and it is renewed every second.
+/// A lower bound on a gateway's remaining lease, which lasts 5 s and is renewed every second.
 const LEAST_LEASE_LEFT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -327,7 +327,7 @@ async fn no_byte_of_an_agent_or_its_delegate_arrives_after_stop_has_returned() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_that_is_cut_off_or_removed_is_never_reported_as_stopped_too_soon() {
+async fn stop_and_gateway_remove_wait_until_a_partitioned_gateway_stops_forwarding() {
     let deployment = Deployment::start(&[]).await;
     let agent = deployment.agent("a", &[GRANT]).await;
     let shown = deployment.succeed(&["revoke", "a", "--reason=x", "--until=gateways"]);

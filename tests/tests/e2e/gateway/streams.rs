@@ -66,7 +66,7 @@ fn update(deployment: &Deployment, agent: &str, options: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_stream_survives_only_the_removal_of_other_grants() {
+async fn a_stream_survives_removal_of_an_unrelated_grant_but_not_narrowing_or_revocation() {
     let deployment = Deployment::start(&[]).await;
     let lead = deployment.agent("lead", &[API, WIKI]).await;
     let helper = deployment.agent("helper", &[API, WIKI]).await;
@@ -154,7 +154,7 @@ mod upgrades {
 
     #[tokio::test]
     #[ignore = "needs a released binary: make test-extended"]
-    async fn at_a_released_node_a_stream_outlasts_its_token_and_any_revocation_cuts_it() {
+    async fn with_an_older_node_a_stream_outlives_its_token_but_not_an_unrelated_grant_removal() {
         let Some(released) = Release::LATEST.build() else {
             return;
         };

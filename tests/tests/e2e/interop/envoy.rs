@@ -91,7 +91,7 @@ async fn kept(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn envoy_accepts_valid_tokens_during_node_failures_and_none_after_a_suspension() {
+async fn envoy_accepts_tokens_during_node_failures_and_ext_authz_enforces_a_suspension() {
     let mut cluster = Cluster::of(3).await;
     let home = cluster.path();
     let command =

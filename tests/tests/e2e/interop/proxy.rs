@@ -29,7 +29,7 @@ use crate::webhooks::KEY;
 
 /// The error for a direct connection from the namespace to an outside server.
 const UNREACHABLE: &str = "Connection refused";
-/// Each is set to an empty value, which overrides the environment of the tests.
+/// The proxy variables that are set to empty values, to override inherited settings.
 const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY", "NO_PROXY"];
 
 async fn start_proxy(home: &Path, address: SocketAddr) -> Process {
@@ -67,7 +67,7 @@ impl Setup {
         command
     }
 
-    /// Checks that a command cannot connect, and then gives it the proxy.
+    /// Asserts that a command cannot connect directly, and then sets its `HTTPS_PROXY`.
     fn fails_without_proxy(&self, command: &mut Command) {
         let output = command.output().unwrap();
         let said = String::from_utf8(output.stderr).unwrap();

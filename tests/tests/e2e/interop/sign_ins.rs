@@ -77,7 +77,7 @@ impl Login {
         Self { process, asks }
     }
 
-    /// Waits for it to fail, and returns what it says.
+    /// Waits for `chancery login` to fail, and returns its standard error.
     fn failure(self) -> String {
         let output = self.process.wait_with_output().unwrap();
         assert!(!output.status.success());
@@ -111,7 +111,7 @@ fn refused(home: &Path, arguments: &[&str]) -> (String, String) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn a_team_signs_in_for_a_day_and_manages_its_own_agents() {
+async fn a_team_member_signs_in_with_sso_and_can_manage_only_the_teams_agents() {
     let (cluster, issuer) = cluster().await;
     let home = cluster.path();
     sign_in(&cluster, &issuer, "ann", "ann+payments+staff");
@@ -178,7 +178,8 @@ async fn an_on_call_operator_signs_in_with_a_device_code_and_signs_out() {
     assert!(said.contains("has these claims: "), "{said}");
 }
 
-/// The client has a secret, its tokens have several audiences, and the address has `'` and `+`.
+/// The OIDC client has a secret, its tokens have several audiences, and the user's email address
+/// contains `'` and `+`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
 async fn keycloak_signs_in_operators_and_identifies_people() {

@@ -84,7 +84,7 @@ fn revoke(cluster: &Cluster, token: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn every_kind_of_revocation_shows_in_the_status_list_at_every_node() {
+async fn every_nodes_status_list_shows_revoked_tokens_their_descendants_and_suspensions() {
     let cluster = listing_cluster(3).await;
     let mut tokens = Vec::new();
     for name in ["good", "suspended", "careless", "assistant"] {

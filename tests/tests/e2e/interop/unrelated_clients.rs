@@ -92,7 +92,7 @@ fn json_output(output: &Output) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn grpcurl_can_call_the_api_with_a_certificate_and_little_without() {
+async fn grpcurl_can_call_the_api_and_needs_a_client_certificate_for_protected_methods() {
     let cluster = one_node_and_an_agent().await;
     let home = cluster.path();
 
@@ -183,7 +183,7 @@ fn grpcio(cluster: &Cluster, profile: Option<&str>, calls: &[(&str, Value)]) -> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn grpcio_can_call_the_api_with_a_certificate_and_little_without() {
+async fn grpcio_can_call_the_api_and_needs_a_client_certificate_for_protected_methods() {
     let cluster = one_node_and_an_agent().await;
     let whoami = ("chancery.v1.PrincipalService.WhoAmI", json!({}));
 

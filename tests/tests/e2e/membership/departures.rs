@@ -119,7 +119,7 @@ async fn a_lost_node_is_removed_and_its_number_is_never_used_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removal_on_slow_disks_waits_for_its_own_earlier_requests() {
+async fn removing_a_lost_node_succeeds_when_slow_disks_make_it_outlast_a_request_timeout() {
     let files = tempfile::tempdir().unwrap();
     let library = compile("sync", files.path());
     let mut disks = Vec::new();

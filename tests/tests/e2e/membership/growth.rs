@@ -65,7 +65,7 @@ impl Scenario {
         }
     }
 
-    /// Adds a voter.
+    /// Adds a node as a voter, and starts sending load to it.
     async fn grow(&mut self) {
         let position = self.cluster.admit();
         let number = (position + 1).to_string();

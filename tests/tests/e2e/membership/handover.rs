@@ -171,7 +171,7 @@ async fn every_mint_and_call_is_found_after_all_nodes_were_replaced_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_node_leaves_a_gap_and_its_calls_are_copied_again() {
+async fn removing_a_lost_node_records_a_log_gap_and_replicates_its_call_records_again() {
     let mut cluster = Cluster::of(2).await;
     let mut sequence = 0;
     let (operator, agent) = (cluster.operator(), "spiffe://test.example/billing");

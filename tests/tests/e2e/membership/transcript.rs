@@ -28,7 +28,7 @@ impl Transcript {
         writeln!(self.text, "\n# {title}").unwrap();
     }
 
-    /// Runs a command that must succeed, and adds it.
+    /// Runs a command that must succeed, and adds its command line to the transcript.
     pub fn succeed(&mut self, cluster: &Cluster, arguments: &[&str]) -> Value {
         self.say(&format!("> chancery {}", arguments.join(" ")));
         json(&cluster.path(), &with_profile(arguments))
@@ -45,8 +45,7 @@ impl Transcript {
         }
     }
 
-    /// Adds the voters, learners and removed nodes. The leader is asked, because it knows of
-    /// changes first.
+    /// Adds the leader's list of voters, learners and removed nodes to the transcript.
     pub async fn members(&mut self, cluster: &Cluster, serving: &[usize]) {
         let leader = cluster.leader(serving).await;
         let endpoint = cluster.nodes[leader].api();
@@ -83,7 +82,7 @@ impl Transcript {
     }
 }
 
-/// Adds the operator's profile.
+/// Appends the operator's `--profile` option to the arguments.
 pub fn with_profile<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     [arguments, &["--profile", "profile"]].concat()
 }

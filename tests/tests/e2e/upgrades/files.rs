@@ -10,16 +10,16 @@ use std::{
 /// What the first release does with a kind of file. The latest release reads all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FirstRelease {
-    /// It reads the file.
+    /// The first release reads the file.
     Reads,
-    /// It does not know the file, and leaves it as it is for the next upgrade.
+    /// The first release ignores the file and leaves it unchanged.
     Ignores,
-    /// It would fail, or lose data, so no node writes the file at cluster version 1.
+    /// The first release would fail or lose data, so no node writes the file at cluster version 1.
     MustNotSee,
 }
 use FirstRelease::{Ignores, MustNotSee, Reads};
 
-/// The kinds, by their paths with `#` for a number.
+/// Each node file's path pattern (`#` is a number), and how the first release treats it.
 pub const KINDS: [(&str, FirstRelease); 24] = [
     ("node.toml", Reads),
     ("request.json", Reads),
@@ -47,7 +47,7 @@ pub const KINDS: [(&str, FirstRelease); 24] = [
     ("calls/#.index", Ignores),
 ];
 
-/// The kinds in the logs of removed nodes. `handover` rolls back a node with such logs.
+/// The path patterns of logs inherited from removed nodes. `handover` tests their rollback.
 const INHERITED: [(&str, FirstRelease); 7] = [
     ("records/inherited/#/handover.json", Ignores),
     ("records/inherited/#/#.seg", Ignores),

@@ -13,7 +13,7 @@ use super::files;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
-async fn inherited_logs_survive_a_rollback_and_a_released_node_leaves_a_gap() {
+async fn inherited_logs_survive_a_rollback_and_removing_an_older_node_leaves_a_log_gap() {
     for release in [Release::FIRST, Release::LATEST] {
         if let Some(released) = release.build() {
             remove_and_roll_back(&released).await;
@@ -68,7 +68,7 @@ async fn remove_and_roll_back(released: &Build) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
-async fn a_removal_before_the_upgrade_is_a_gap_at_the_time_of_the_removal() {
+async fn a_node_removed_before_the_upgrade_leaves_a_call_log_gap_dated_before_the_upgrade() {
     let Some(released) = Release::LATEST.build() else {
         return;
     };

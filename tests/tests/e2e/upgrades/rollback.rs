@@ -78,7 +78,7 @@ struct Rollback {
     cluster: Cluster,
     release: Release,
     billing: Agent,
-    /// What the steps so far have written.
+    /// The agents that earlier steps suspended.
     suspended: Vec<Agent>,
     tokens: Vec<String>,
     seen: BTreeSet<&'static str>,
@@ -300,7 +300,8 @@ async fn every_kind_of_file_survives_a_rollback_to_the_release_before_gateways()
     roll_back_and_forth(Release::BEFORE_GATEWAYS).await;
 }
 
-/// `def14724` writes its own format at cluster version 1, which the first cannot read.
+/// Release `def14724` writes issuance records that the first release cannot read, even at cluster
+/// version 1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
 async fn issuance_records_set_aside_by_a_rollback_are_readable_after_the_upgrade() {

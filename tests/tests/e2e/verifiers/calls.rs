@@ -20,7 +20,7 @@ use crate::workload_agent::WorkloadAgent;
 
 const JSON: &str = "content-type: application/json\r\n";
 
-/// Three nodes, and two services for one audience: one in this process, and one behind a workload
+/// A cluster and two services for one audience: one in this process, and one behind a workload
 /// agent. Both prefer the first node.
 struct Fixture {
     workload: WorkloadAgent,
@@ -130,7 +130,7 @@ impl Fixture {
     }
 }
 
-/// A bearer token that allows only the tool `read`.
+/// A mint request for a bearer token that allows only the tool `read`.
 fn reading() -> v1::MintRequest {
     v1::MintRequest {
         bearer: true,
@@ -179,7 +179,7 @@ async fn a_thousand_calls_are_each_logged_once_although_their_node_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_throttle_reaches_both_services_and_spares_other_agents() {
+async fn the_sdk_and_the_workload_agent_throttle_only_the_throttled_agents_calls() {
     let scene = Fixture::start(1).await;
     let ((agent, client), (_, other)) = (scene.agent("busy").await, scene.agent("calm").await);
     let mint = async |client: &Client| client.mint(reading()).await.unwrap().token;

@@ -102,7 +102,7 @@ async fn a_verifier_accepts_valid_tokens_and_rejects_revoked_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_verifier_follows_another_node_when_its_own_hangs_or_accepts_nothing() {
+async fn a_verifier_whose_node_hangs_fails_over_or_fails_closed_if_it_has_no_other_node() {
     let cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "verified").await;
     let token = mint(&agent.at(&cluster, &[0, 1, 2])).await.unwrap();

@@ -24,8 +24,8 @@ const EMULATED: [&str; 5] = [
 ];
 
 impl Scenario {
-    /// Like [`Self::begin`] with released nodes, of which the first is upgraded and gets all
-    /// requests.
+    /// Starts a cluster of released nodes, upgrades the first, and sends the operator's commands to
+    /// it.
     async fn with_one_upgraded(released: Build) -> Self {
         let mut scenario = Self::begin(released, &EMULATED).await;
         let upgraded = &mut scenario.cluster.nodes[0];
@@ -96,7 +96,7 @@ async fn suspensions_and_revocations_succeed_while_log_time_is_an_hour_ahead() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
-async fn no_command_waits_for_log_time_once_the_version_is_raised() {
+async fn raising_the_cluster_version_unblocks_registrations_after_log_time_ran_ahead() {
     let Some(released) = Release::FIRST.build() else {
         return;
     };

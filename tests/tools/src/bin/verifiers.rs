@@ -2,8 +2,8 @@
 //! [seconds]`.
 //!
 //! There is one node, and each verifier has a connection of its own. Prints how much CPU time and
-//! memory the node uses for each verifier, idle and with ten revocations per second, and how long a
-//! revocation takes to reach all of them.
+//! memory the node uses for each verifier, idle and with ten revocations per second, and the
+//! latency of the slowest revocation command.
 
 #![allow(clippy::print_stdout)]
 

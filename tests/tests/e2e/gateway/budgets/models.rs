@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 /// The input tokens that every response reports, if it reports any.
 const INPUT: u64 = 90;
-/// Every request has this size and this maximum, so that each reserves the same.
+/// The size to which request bodies are padded, so that each reserves the same number of tokens.
 const BODY_BYTES: usize = 300;
 const MAX_OUTPUT: u64 = 400;
 pub const RESERVATION: u64 = BODY_BYTES as u64 / 3 + MAX_OUTPUT;
@@ -68,7 +68,7 @@ impl Api {
         with_usage(body, total.map(|total| self.usage(total)))
     }
 
-    /// The same response as server-sent events.
+    /// A response as server-sent events, which report `total` tokens or no usage.
     pub fn events(self, total: Option<u64>) -> Vec<String> {
         let named = |data: Value| {
             let name = data["type"].as_str().unwrap();
@@ -109,7 +109,8 @@ impl Api {
         }
     }
 
-    /// OpenAI's details are parts of the counts beside them, and must not be added.
+    /// The API's `usage` object for `total` tokens. Its `*_details` counts are included in the
+    /// totals.
     fn usage(self, total: u64) -> Value {
         match self {
             Self::ChatCompletions => json!({

@@ -7,7 +7,7 @@ use chancery_tests::{agent::OWNER, gateway::CONNECTION, until::until};
 use super::{REFUSED, UNWELL, USAGE, deploy, expect, json};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_budget_is_enforced_when_set_returns_and_apply_manages_it() {
+async fn budget_set_takes_effect_before_it_returns_and_apply_can_add_and_remove_budgets() {
     let (d, agent) = deploy(1).await;
     for (line, code, expected) in [
         ("set a api 10.000 calls/day", USAGE, "not an amount"),

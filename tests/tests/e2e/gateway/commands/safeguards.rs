@@ -58,7 +58,7 @@ async fn a_secret_is_sealed_only_to_confirmed_settings_and_a_current_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn apply_keeps_a_gateway_that_can_decrypt_the_secrets() {
+async fn apply_refuses_to_replace_a_gateway_with_one_that_cannot_decrypt_the_secrets() {
     let (mut d, _) = deploy(2).await;
     let (home, flags) = (d.cluster.path(), d.flags());
     assert_eq!(d.gateways[1].stop().await, Some(0));

@@ -35,7 +35,8 @@ const SESSION: &str = "arn:aws:sts::123456789012:assumed-role/agents/triage";
 const TEST: [&str; 4] = ["connection", "test", "aws", "--agent=triage"];
 const REFUSED: &str = "CREDENTIAL_CALL_REFUSED";
 
-/// `aws_server.py`. It trusts the documents in `published` in its directory.
+/// A mock AWS server (`aws_server.py`), which trusts the OIDC documents in its `published`
+/// directory.
 struct Moto {
     _process: Process,
     directory: tempfile::TempDir,

@@ -45,7 +45,7 @@ pub fn router(repositories: &Path) -> Router {
     apis(repositories).layer(from_fn(authenticate))
 }
 
-/// The same APIs without authentication.
+/// Serves the mock provider APIs without authentication.
 pub fn apis(repositories: &Path) -> Router {
     let issues = json!([{ "number": 1, "title": "Hello, agent" }]);
     Router::new()
@@ -97,8 +97,8 @@ fn event_stream(events: Vec<String>) -> Response {
     ([("content-type", "text/event-stream")], body).into_response()
 }
 
-/// The fields are those of `types/chat/chat_completion.py` and `chat_completion_chunk.py` in
-/// openai-python; `_streaming.py` ends at `[DONE]`.
+/// Mocks the chat completions API, following `types/chat/chat_completion.py`,
+/// `chat_completion_chunk.py` and `_streaming.py` in openai-python.
 async fn chat_completion(Json(request): Json<Value>) -> Response {
     let with = |object, choice| json!({ "id": "1", "object": object, "created": 1, "model": "test", "choices": [choice] });
     if request["stream"] != true {
@@ -113,8 +113,8 @@ async fn chat_completion(Json(request): Json<Value>) -> Response {
     event_stream([&chunks[..], &["data: [DONE]\n\n".to_owned()]].concat())
 }
 
-/// The fields are those of `types/message.py` and `types/raw_*_event.py` in anthropic-sdk-python,
-/// in the order that `lib/streaming/_messages.py` accumulates them.
+/// Mocks Anthropic's Messages API, following `types/message.py`, `types/raw_*_event.py` and the
+/// event order of `lib/streaming/_messages.py` in anthropic-sdk-python.
 async fn message(headers: HeaderMap, Json(request): Json<Value>) -> Response {
     if !headers.contains_key("anthropic-version") {
         return StatusCode::BAD_REQUEST.into_response();
@@ -149,7 +149,8 @@ async fn message(headers: HeaderMap, Json(request): Json<Value>) -> Response {
     event_stream(events.map(frame).into())
 }
 
-/// `validate` in slack_sdk's `web/slack_response.py` requires status 200 and `ok`.
+/// Mocks Slack's `chat.postMessage`. `web/slack_response.py` in `slack_sdk` requires status 200 and
+/// `ok`.
 async fn post_message(Json(request): Json<Value>) -> Json<Value> {
     let message = json!({ "text": request["text"] });
     Json(json!({ "ok": true, "channel": request["channel"], "ts": "1", "message": message }))

@@ -14,8 +14,8 @@ use chancery_tests::gateway::{Deployment, Program};
 /// Set in the process that runs inside the namespace.
 const ISOLATED: &str = "CHANCERY_TEST_IS_ISOLATED";
 
-/// Whether this process has no network but loopback. If it has, this runs the test again in a new
-/// namespace, and the caller has to return.
+/// Returns `true` inside the loopback-only network namespace. Otherwise reruns the current test in
+/// such a namespace and returns `false`; the caller must then return.
 pub fn is_isolated() -> bool {
     if env::var_os(ISOLATED).is_some() {
         return true;
@@ -75,7 +75,8 @@ impl<'a> Clients<'a> {
         }
     }
 
-    /// The program has to exit as `succeeds` says, and to print each of `texts`.
+    /// Runs `program` under `agent run`. Records a failure unless its exit status matches
+    /// `succeeds` and it prints all `texts`.
     pub fn run(&mut self, program: &[&str], succeeds: bool, texts: &[&str]) {
         let command = self.deployment.agent_run(self.agent, program);
         self.check(command, program, succeeds, texts);

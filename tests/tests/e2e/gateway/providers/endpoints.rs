@@ -150,7 +150,7 @@ async fn oauth(State(endpoints): Shared, headers: HeaderMap, body: String) -> Re
     endpoints.issue("oauth", client, CLIENT_SECRET).await
 }
 
-/// The request is that of `auth/_workload.py` in openai-python 3.76.
+/// Mocks the token exchange endpoint that `auth/_workload.py` in openai-python 3.76 calls.
 async fn openai(State(endpoints): Shared, Json(request): Json<Value>) -> Response {
     let expected = json!({
         "grant_type": "urn:ietf:params:oauth:grant-type:token-exchange",
@@ -184,7 +184,8 @@ async fn anthropic(
     endpoints.exchange("anthropic", &request["assertion"]).await
 }
 
-/// Says which token it got and for whom. At `/reflect` it carelessly returns the token itself.
+/// A mock API that returns its bearer token's serial number and subject. At `/reflect` it echoes
+/// the token itself.
 async fn api(State(endpoints): Shared, uri: Uri, headers: HeaderMap) -> Response {
     let connection = match uri.host().unwrap_or_else(|| header(&headers, "host")) {
         "api.openai.com" => "openai",

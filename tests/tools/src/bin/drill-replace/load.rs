@@ -44,7 +44,8 @@ pub struct Load {
 }
 
 impl Load {
-    /// The agent and the service know only the first node.
+    /// Starts the clients. The minting agent and the service are configured with only the first
+    /// node.
     pub async fn start(deployment: &Deployment) -> Self {
         let cluster = &deployment.cluster;
         let agent = Agent::register(cluster, "billing").await.at(cluster, &[0]);
@@ -130,7 +131,7 @@ async fn call_api(caller: Caller, totals: Arc<Totals>) {
 pub struct Streams(Vec<(Caller, Incoming)>);
 
 impl Streams {
-    /// Opens some through `agent run`, and one directly at each gateway.
+    /// Opens two SSE streams per gateway: one directly, and one through the `agent run` proxy.
     pub async fn open(deployment: &Deployment, load: &Load) -> Self {
         let mut streams = Vec::new();
         for gateway in 0..deployment.gateways.len() {

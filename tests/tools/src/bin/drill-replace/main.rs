@@ -139,7 +139,8 @@ async fn rotate_sealing_key(deployment: &Deployment) {
     }
 }
 
-/// `node renew --all` would leave these new certificates alone, so each gets a join bundle.
+/// Renews each server certificate with a join bundle, because `node renew --all` skips certificates
+/// that are not yet due.
 async fn renew_server_certificates(deployment: &Deployment) {
     let cluster = &deployment.cluster;
     let served = async |node: usize| {

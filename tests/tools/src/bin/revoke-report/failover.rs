@@ -21,14 +21,14 @@ const MINTS: u32 = 100;
 /// The pause before and after the leader is killed.
 const QUIET_PERIOD: Duration = Duration::from_millis(1_500);
 
-/// The measurements.
+/// Write outages and mint outcomes, measured across leader failovers.
 #[derive(Default)]
 pub struct Failovers {
     /// From the kill to the first acknowledged write.
     pub outage: Durations,
     pub mints: u64,
     pub lost: u64,
-    /// Mints that were not answered by the first node that was asked.
+    /// The number of mint retries that the SDK made.
     pub tried_again: u64,
 }
 

@@ -39,8 +39,8 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Shorter than a read lease, so that the node still accepts tokens afterwards: this is the worst
-/// case.
+/// How long a node is paused. The worst case is a pause shorter than its read lease, after which it
+/// still accepts tokens.
 const PAUSE: Duration = Duration::from_millis(1_000);
 /// How long to watch for further acceptances after the response.
 const WATCH_AFTER: Duration = Duration::from_millis(300);
@@ -52,11 +52,11 @@ pub struct Measurements {
     pub last_acceptance: Durations,
     /// From sending each revocation to the start of the last acceptance in any verifier.
     pub in_verifiers: Durations,
-    /// From the sending to the response.
+    /// The time from sending each revocation to its response.
     pub answer: Durations,
-    /// How many were answered as enforced.
+    /// The number of revocations that were reported as enforced.
     pub enforced: usize,
-    /// Acceptances that began after such a response.
+    /// The number of tokens that a node accepted after their revocation was reported as enforced.
     pub after_enforced: usize,
 }
 

@@ -224,7 +224,7 @@ const fn verdict(well: bool) -> &'static str {
     if well { "OK" } else { "NOT" }
 }
 
-/// How much the counters rose, over all nodes.
+/// Formats the increase of each rejection counter, summed over all nodes.
 fn rejected(before: &[Metrics], after: &[Metrics]) -> String {
     let mut grown = BTreeMap::<&str, f64>::new();
     for (before, after) in before.iter().zip(after) {

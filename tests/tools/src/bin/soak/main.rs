@@ -85,7 +85,7 @@ fn open_many_files() {
     setrlimit(Resource::Nofile, limit).unwrap();
 }
 
-/// Returns whether everything passed.
+/// Runs the load and abuse phases, and returns whether all checks passed.
 async fn run(run: Run) -> bool {
     std::fs::create_dir_all(&run.out).unwrap();
     report("three nodes, keys that rotate every 30 s, tokens that live for a minute");

@@ -39,7 +39,7 @@ struct RegularMint {
     failed: bool,
 }
 
-/// The latency within a time.
+/// Mint latency in milliseconds, and mint counts, for one time interval.
 #[derive(Clone, Copy)]
 pub struct Latency {
     pub median: f64,

@@ -20,7 +20,7 @@ const CONFIGURATION: &str = "snapshot_every = 5000\nhistory_mib = 8\n\n[records]
                              segment_bytes = 4194304\nkeep_bytes = 16777216\n";
 /// The number of agents that are suspended, resumed and restricted all the time.
 const CHURNING_AGENTS: usize = 20;
-/// The grant set of these agents.
+/// The grant set of the agents that are repeatedly suspended and resumed.
 pub const GRANT_SET: &str = "ledgers";
 /// The number of registrations at a time.
 const AT_A_TIME: usize = 16;

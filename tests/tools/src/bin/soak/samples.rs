@@ -68,7 +68,7 @@ impl Sampler {
         self.nodes.iter().map(ObservedNode::metrics).collect()
     }
 
-    /// The most memory that each node used in a time, in KiB.
+    /// Each node's peak RSS between `from` and `to`, in KiB.
     pub fn most_between(&self, from: Instant, to: Instant) -> Vec<u64> {
         let samples = self.samples.lock().unwrap();
         let within = || samples.iter().filter(|it| (from..to).contains(&it.at));
@@ -79,7 +79,7 @@ impl Sampler {
         (0..self.nodes.len()).map(most).collect()
     }
 
-    /// How much of one processor all nodes together used in a time.
+    /// The average number of CPU cores that all nodes together used between `from` and `to`.
     pub fn cpu_between(&self, from: Instant, to: Instant) -> f64 {
         let samples = self.samples.lock().unwrap();
         let mut within = samples.iter().filter(|it| (from..to).contains(&it.at));

@@ -18,7 +18,7 @@ const BATCH_EVERY: Duration = Duration::from_millis(200);
 const BATCH: usize = 40;
 const BATCHES: u64 = 60;
 
-/// Verifies whole tokens.
+/// Calls `Verify` on valid tokens until the load ends, and counts refusals as failures.
 pub async fn verify(load: &Load<'_>) {
     let mut pace = each(VERIFY_EVERY);
     for turn in 0.. {
@@ -45,7 +45,7 @@ pub fn verification(token: MintedToken) -> v1::VerifyRequest {
     }
 }
 
-/// Checks whether tokens are valid.
+/// Calls `Check` on valid tokens until the load ends, and counts refusals as failures.
 pub async fn check(load: &Load<'_>) {
     let mut pace = each(CHECK_EVERY);
     for turn in 0.. {

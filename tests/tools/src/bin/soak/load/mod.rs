@@ -58,7 +58,7 @@ pub struct Load<'a> {
     pub cluster: &'a Cluster,
     pub steady: Vec<Arc<Caller>>,
     pub fickle: Vec<Arc<Caller>>,
-    /// Clients of the operator: over all nodes, and at each.
+    /// An operator client for all nodes.
     pub operator: Client,
     pub operators: Vec<Client>,
     /// Clients of the service, at each node.
@@ -135,7 +135,7 @@ impl<'a> Load<'a> {
         self.tally.note(kind, began.elapsed(), outcome)
     }
 
-    /// Counts a condition that has to be true.
+    /// Counts a success if `so` is true, and otherwise a failure with `error`.
     pub fn must(&self, kind: &'static str, so: bool, error: impl Display) {
         let outcome = if so { Ok(()) } else { Err(error) };
         self.tally.note(kind, Duration::ZERO, outcome);

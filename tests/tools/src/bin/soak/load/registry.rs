@@ -16,7 +16,7 @@ const CHANGE_SET_EVERY: Duration = Duration::from_secs(2);
 /// The number of temporary agents at a time.
 const GUESTS: usize = 50;
 
-/// Each agent mints once, on a connection of its own, and is removed when fifty more have come.
+/// Keeps registering temporary agents that mint once. Removes the oldest when there are over fifty.
 pub async fn come_and_go(load: &Load<'_>) {
     let mut pace = each(COME_EVERY);
     let mut guests = VecDeque::new();
@@ -59,7 +59,8 @@ async fn remove(load: &Load<'_>, id: String) -> Result<v1::RemoveResponse, chanc
     load.operator.remove_agent(request).await
 }
 
-/// The tokens of a suspended agent are refused; after it is resumed it can mint again.
+/// Keeps suspending and resuming agents, and checks that their tokens are refused and that they can
+/// mint again.
 pub async fn suspend_and_resume(load: &Load<'_>) {
     let mut pace = each(SUSPEND_EVERY);
     for turn in 0.. {

@@ -20,7 +20,8 @@ const TURNS: usize = 64;
 /// The maximum number of measurements. The list of 64 Ki changes is full after sixteen.
 const MAX_MEASUREMENTS: usize = 40;
 
-/// Whether all nodes stopped growing.
+/// Suspends and resumes agents to fill the nodes' recent-changes buffers. Returns whether all
+/// buffers stopped growing.
 pub async fn run(rig: &Rig) -> bool {
     let nodes: Vec<ObservedNode> = rig.cluster.nodes.iter().map(ObservedNode::of).collect();
     let measure = || -> Vec<f64> {
