@@ -16,7 +16,7 @@ const MAX_INSTANCES: usize = 250_000;
 #[derive(Debug, Clone, Copy)]
 struct SeenAddress {
     address: IpAddr,
-    /// When it last called from there, in seconds since the Unix epoch.
+    /// When the instance last minted from this address, in seconds since the Unix epoch.
     last: u64,
 }
 
@@ -27,13 +27,13 @@ struct InstanceAddresses {
     former: Option<SeenAddress>,
 }
 
-/// The instances that got tokens within the last minutes.
+/// The addresses of the instances that minted within the last ten minutes.
 #[derive(Debug, Default)]
 pub(crate) struct Instances(BTreeMap<InstanceNumber, InstanceAddresses>);
 
 impl Instances {
-    /// Records that an instance minted a token. IPv4 and IPv6 addresses are not compared, because
-    /// one process can have both.
+    /// Records the address from which an instance minted, and returns a signal if it alternates
+    /// between two. IPv4 and IPv6 addresses are not compared, because one process can have both.
     pub(crate) fn add(
         &mut self,
         instance: InstanceNumber,
@@ -68,7 +68,7 @@ impl Instances {
         })
     }
 
-    /// Forgets instances that are silent. `now`: seconds since the Unix epoch.
+    /// Forgets instances that have not minted for ten minutes. `now` is in Unix seconds.
     pub(crate) fn forget(&mut self, now: u64) {
         self.0
             .retain(|_, places| now.saturating_sub(places.present.last) < ALTERNATION_WINDOW_S);

@@ -11,7 +11,8 @@ use crate::{
 
 /// Maximum number of resources of one kind tracked per agent. The least recently used is evicted.
 const MAX_RESOURCES: usize = 32;
-/// More grants than an agent can hold, with its grant sets. An evicted grant would look unused.
+/// Maximum number of grants tracked per agent. It exceeds what an agent can hold, because an
+/// evicted grant would look unused.
 const MAX_GRANTS: usize = 1_024;
 /// The window in which refused requests are counted to detect probing.
 const PROBING_S: u64 = 600;
@@ -19,7 +20,7 @@ const PROBING_S: u64 = 600;
 /// What an agent did. Times are in seconds since the Unix epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AgentActivity {
-    /// When it first asked for a token, as far as is known; 0: never.
+    /// When the agent first requested a token, as far as is known; 0 means never.
     pub first: u64,
     /// When the agent last minted a token; 0 means never.
     pub last: u64,
@@ -35,7 +36,7 @@ pub struct AgentActivity {
     pub calls: Option<Box<AgentActivity>>,
     /// Like `calls`, for the calls of other agents with tokens that this one delegated.
     pub delegated_calls: Option<Box<AgentActivity>>,
-    /// The requests that were refused lately.
+    /// The requests refused as not allowed in the current ten-minute window.
     pub(crate) probing: Probing,
 }
 
@@ -178,12 +179,12 @@ impl AgentActivity {
         oldest.filter(|_| self.of(Kind::Audience).count() >= MAX_RESOURCES)
     }
 
-    /// When it was last active, or first asked for a token.
+    /// When the agent was last active or, if it never was, first requested a token.
     pub(crate) fn touched(&self) -> u64 {
         self.last_active().max(self.first)
     }
 
-    /// Discards timestamps later than `now`, which came from a clock that was ahead.
+    /// Clamps timestamps to `now` and resets later rate windows, which came from a fast clock.
     pub(crate) fn forget_after(&mut self, now: u64) {
         (self.first, self.last) = (self.first.min(now), self.last.min(now));
         for used in &mut self.uses {

@@ -3,7 +3,7 @@
 
 use crate::{DAY_S, HOUR_S};
 
-/// A stretch of time in which tokens are counted.
+/// The length of a window in which mints or calls are counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RateWindow {
     /// Five minutes.
@@ -15,10 +15,10 @@ pub enum RateWindow {
 }
 
 impl RateWindow {
-    /// All of them, the shortest first.
+    /// All window lengths, the shortest first.
     pub const ALL: [Self; 3] = [Self::Minutes, Self::Hour, Self::Day];
 
-    /// Its length, in seconds.
+    /// The window's length, in seconds.
     #[must_use]
     pub const fn seconds(self) -> u64 {
         match self {
@@ -138,7 +138,7 @@ impl Pace {
         }
     }
 
-    /// The highest count in any window of this length in the last four weeks.
+    /// The highest count in a completed window of this length, in this week or the four before.
     #[must_use]
     pub fn busiest(&self, span: RateWindow) -> u64 {
         let busiest = self.of(span).busiest.into_iter().max();

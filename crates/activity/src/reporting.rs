@@ -28,7 +28,7 @@ pub struct Reports {
 pub struct Reporting(BTreeMap<ArcStr, Reports>);
 
 impl Reporting {
-    /// Adds reports. Adding the same ones again changes nothing.
+    /// Merges a series of reports into the audience's latest series. Idempotent.
     pub fn add(&mut self, audience: &ArcStr, new: Reports) {
         let Some(known) = self.0.get_mut(audience) else {
             if self.0.len() < MAX_AUDIENCES {

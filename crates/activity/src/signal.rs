@@ -47,10 +47,10 @@ pub enum Signal {
         minted: u64,
         /// The previous peak.
         busiest: u64,
-        /// How far the peak was exceeded.
+        /// Notice or alert, depending on how far the peak was exceeded.
         level: Level,
     },
-    /// It made more calls than in its busiest period of four weeks.
+    /// The agent's call rate exceeded its peak of the last four weeks.
     CallPace {
         /// The length of the period.
         span: RateWindow,
@@ -58,12 +58,12 @@ pub enum Signal {
         calls: u64,
         /// The previous peak.
         busiest: u64,
-        /// How far the peak was exceeded.
+        /// Notice or alert, depending on how far the peak was exceeded.
         level: Level,
     },
-    /// Services refused many of its calls.
+    /// Services refused many of the agent's calls.
     RefusedCalls {
-        /// How many within ten minutes.
+        /// The number of refused calls within ten minutes.
         refused: u64,
     },
     /// The agent used a resource for the first time, after two weeks without a new one.
@@ -73,7 +73,7 @@ pub enum Signal {
         /// The number of refused requests within ten minutes.
         refused: u64,
     },
-    /// It got a token after a month without any.
+    /// The agent minted a token after at least 30 days without a mint.
     ActiveAfterDormancy {
         /// The number of days without a mint.
         silent_days: u64,
@@ -87,7 +87,7 @@ pub enum Signal {
     AlternatingAddresses {
         /// The instance.
         instance: InstanceNumber,
-        /// The addresses, in their order.
+        /// The two addresses, sorted.
         addresses: [IpAddr; 2],
     },
 }
@@ -127,7 +127,7 @@ pub(crate) fn mint_rate_signal(agent: &AgentActivity, now: u64) -> Option<Signal
     signals.max_by_key(Signal::level)
 }
 
-/// Applies the rules for mints to an agent's calls.
+/// Checks an agent's call rate against its peak, with the same thresholds as for mints.
 pub(crate) fn call_rate_signal(calls: &AgentActivity, now: u64) -> Option<Signal> {
     match mint_rate_signal(calls, now)? {
         Signal::Pace {
@@ -178,7 +178,7 @@ impl Signal {
         }
     }
 
-    /// What kind of signal it is, in lower case, stable.
+    /// The stable, lower-case name of this kind of signal.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {

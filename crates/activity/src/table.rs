@@ -1,4 +1,4 @@
-//! The activity table, which has every agent that has requested a token.
+//! The activity table, which tracks the mints and reported calls of each agent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,11 +29,11 @@ pub struct Uses {
     pub network: Option<ArcStr>,
     /// The agent or person on whose behalf the tokens were requested.
     pub delegator: Option<ArcStr>,
-    /// Why they were refused, if they were.
+    /// The reason code, if the requests were refused.
     pub refusal: Option<ArcStr>,
     /// The number of requests.
     pub requests: u32,
-    /// When the last of them came, in seconds since the Unix epoch.
+    /// When the last request arrived, in seconds since the Unix epoch.
     pub at: u64,
     /// Set if the entry only reports the address from which an instance minted.
     pub instance: Option<(InstanceNumber, IpAddr)>,
@@ -99,13 +99,13 @@ impl Uses {
 pub struct AgentAnomaly {
     /// The agent.
     pub agent: SpiffeId,
-    /// What it did.
+    /// The anomaly that was detected.
     pub signal: Signal,
     /// The audience with the largest share of the latest report, and that share in percent.
     pub mostly: Option<(ArcStr, u64)>,
 }
 
-/// How many tokens each agent got, for each service.
+/// Counts of mints or calls, by agent and then by audience.
 type ByAudience<'a> = BTreeMap<&'a SpiffeId, BTreeMap<&'a ArcStr, u64>>;
 
 fn by_audience(report: &[Uses]) -> ByAudience<'_> {
@@ -305,7 +305,7 @@ impl Activity {
         before.is_some_and(|(_, known)| revision <= *known)
     }
 
-    /// When the state had reached a revision, as far as is known, in seconds since the Unix epoch.
+    /// The time of the earliest sample at or past `revision`, in seconds since the Unix epoch.
     #[must_use]
     pub fn reached_by(&self, revision: u64) -> Option<u64> {
         let mut later = self.revisions.iter().rev();
@@ -344,7 +344,7 @@ impl Activity {
         self.agents.range::<SpiffeId, _>((from, Bound::Unbounded))
     }
 
-    /// How many agents ever asked for a token.
+    /// The number of agents in the table.
     #[must_use]
     pub fn len(&self) -> usize {
         self.agents.len()

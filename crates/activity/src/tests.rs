@@ -36,7 +36,7 @@ fn names(noticed: &[AgentAnomaly]) -> Vec<&'static str> {
 }
 
 #[test]
-fn exceeding_the_peak_rate_raises_a_notice_and_tripling_it_an_alert() {
+fn tripling_the_peak_mint_rate_raises_an_alert_and_old_peaks_expire() {
     let mut activity = steady();
     assert_eq!(activity.add(&[uses("a", NOW, 140)], NOW), []);
     let noticed = activity.add(&[uses("a", NOW + 1, 15)], NOW + 1);
@@ -132,7 +132,7 @@ fn merging_two_nodes_tables_keeps_the_activity_of_both() {
     assert_eq!(one.len(), 2);
 }
 
-/// A clock was 40 days ahead, for a moment.
+/// One report comes from a node whose clock is 40 days ahead.
 #[test]
 fn a_future_timestamp_does_not_mask_later_anomalies() {
     let mut activity = steady();
@@ -186,7 +186,7 @@ impl Simulated {
         }
     }
 
-    /// How many tokens it mints in a minute.
+    /// Simulates one minute, and returns how many tokens the agent mints in it.
     fn minute(&mut self, minute: u64, rng: &mut Rng) -> f64 {
         self.noise = 0.97 * self.noise + 0.1216 * normal(rng);
         #[expect(clippy::cast_precision_loss, reason = "minutes are few")]

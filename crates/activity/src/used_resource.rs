@@ -7,13 +7,13 @@ use arcstr::ArcStr;
 pub enum Kind {
     /// The audience of a token.
     Audience = 1,
-    /// The grant that allowed it.
+    /// The grant that allowed a mint.
     Grant = 2,
     /// One of the agent's registered keys. Instance keys are short-lived, and not tracked.
     Key = 3,
-    /// The network from which it asked.
+    /// The network from which the agent requested a token.
     Network = 4,
-    /// Another agent, or a person, for whom it acts.
+    /// Another agent, or a person, on whose behalf the agent acts.
     Delegator = 5,
 }
 
@@ -45,7 +45,7 @@ impl Kind {
 pub struct UsedResource {
     /// The kind of resource.
     pub kind: Kind,
-    /// Its name.
+    /// The resource's name, such as an audience or a network prefix.
     pub name: ArcStr,
 }
 

@@ -147,7 +147,7 @@ pub enum AdmissionError {
          machine's clock, then ask the operator for a new join bundle"
     )]
     Untrusted(String),
-    /// The file that TLS reads is the join bundle's certificate with some bits changed.
+    /// The server certificate file is a corrupted copy of the certificate in the join bundle.
     #[error(
         "`{certificate}` was damaged or edited, and clients would reject it: restore it from the \
          join bundle with `chancery join --dir {directory} {admission}`"
@@ -190,7 +190,7 @@ pub enum AdmissionError {
          the bundle's cluster"
     )]
     OtherRoot(String),
-    /// The root has replaced another one, which clients still trust.
+    /// The root CA cannot be replaced again until its predecessor is retired.
     #[error(
         "the root CA in `{0}` recently replaced another root, which is not retired yet: give all \
          clients the new root certificate, and then run `chancery root retire`"

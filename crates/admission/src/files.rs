@@ -92,7 +92,7 @@ pub fn read(path: &Path) -> Result<String, AdmissionError> {
     Ok(chancery_files::read(path, MAX_FILE_BYTES)?)
 }
 
-/// The file appears with all of its content, or not at all.
+/// Creates a file atomically and durably. Fails if the path exists.
 fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), AdmissionError> {
     let written = (|| {
         let mut file = tempfile::Builder::new()

@@ -135,7 +135,7 @@ impl Key {
     }
 }
 
-/// Signs statements with a key, wherever it is kept.
+/// Creates a signer for a key that is in memory or in a hardware token.
 pub(super) fn signer(key: &StoredKey) -> Result<PeerSigningKey, AdmissionError> {
     let crypto = |error: KeyError| AdmissionError::Crypto(error.to_string());
     match key {
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_never_print() {
+    fn debug_output_omits_the_private_keys() {
         let directory = tempfile::tempdir().unwrap();
         let keys = NodeKeys::generate_in(directory.path()).unwrap();
         let printed = format!("{keys:?}");

@@ -39,7 +39,7 @@ pub const FORMER_FILE: &str = "root-former.pem";
 /// The previous root CA, during a rotation.
 pub(super) struct PreviousRoot {
     pub(super) certificate: String,
-    /// The cross-certificate that it issued for the new root's key.
+    /// The cross-certificate that the previous root issued for the new root's key.
     link: String,
 }
 
@@ -165,7 +165,7 @@ impl Root {
         }
     }
 
-    /// Whether a chain of this length is what [`Self::with_rotation_chain`] makes now.
+    /// Whether a node's chain has the expected length: 3 during a root rotation, otherwise 1.
     pub(super) const fn fits(&self, length: usize) -> bool {
         length == if self.former.is_some() { 3 } else { 1 }
     }

@@ -222,8 +222,8 @@ impl Root {
         })
     }
 
-    /// A certificate for the same key and names as `former`, valid for another 90 days; `None` if
-    /// that is valid for more than `enough`.
+    /// Issues a 90-day certificate for the same key and names as `former`. Returns `None` if
+    /// `former` is valid for longer than `enough` and no root rotation requires a new chain.
     ///
     /// # Errors
     /// [`AdmissionError::OtherRoot`] when this root did not sign the previous one, or as
@@ -317,7 +317,7 @@ pub(super) fn params_for(common_name: &str) -> Result<CertificateParams, Admissi
     Ok(params)
 }
 
-/// RFC 5280 §4.1.2.2: positive, at most 20 octets, and unique for its issuer.
+/// Generates a random, positive, 16-byte certificate serial number (RFC 5280 §4.1.2.2).
 pub(super) fn random_serial() -> Result<([u8; 16], SerialNumber), AdmissionError> {
     let mut bytes = [0_u8; 16];
     getrandom::fill(&mut bytes).map_err(crypto)?;

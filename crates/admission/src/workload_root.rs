@@ -24,7 +24,7 @@ use super::{
 
 /// The file of the workload root's private key.
 pub const WORKLOAD_ROOT_KEY_FILE: &str = "workload-root.key";
-/// The file of its certificate, by which others verify agents.
+/// The file of the workload root's certificate, with which others verify agents.
 pub const WORKLOAD_ROOT_CERTIFICATE_FILE: &str = "workload-root.pem";
 
 /// The validity of an issuing CA's certificate, in days.
@@ -50,7 +50,7 @@ pub struct IssuingCa {
     pub name: String,
     /// The CA's key.
     pub key: PeerPublicKey,
-    /// Its current certificate, DER. Empty if it has none.
+    /// The CA's current certificate, DER. Empty if it has none.
     pub certificate: Vec<u8>,
     /// The serial numbers of the certificates that the key was given before.
     pub serials: Vec<[u8; 16]>,
@@ -174,7 +174,7 @@ impl WorkloadRoot {
         })
     }
 
-    /// The revocation list of the root, valid as long as a certificate that it gives.
+    /// Signs the root's revocation list (DER), which is valid for 90 days.
     fn revocations(
         &self,
         cas: &[IssuingCa],
@@ -227,7 +227,7 @@ pub fn is_renewal_due(cas: &[IssuingCa], crl: &[u8], now: SystemTime) -> bool {
     !(cas.iter().all(|ca| ca.is_gone || lasts(ca)) && serials_to_revoke(cas).all(is_revoked))
 }
 
-/// A number that is greater than that of every list made before (RFC 5280 §5.2.3).
+/// A CRL number that increases over time: `now` in Unix milliseconds (RFC 5280 §5.2.3).
 #[must_use]
 pub fn crl_number(now: SystemTime) -> SerialNumber {
     let since = now.duration_since(SystemTime::UNIX_EPOCH);

@@ -21,7 +21,7 @@ pub struct ArchiveWriter<W> {
 }
 
 impl<W: Write> ArchiveWriter<W> {
-    /// Writes to `output`, which should not need to be buffered.
+    /// Creates a writer that passes each part to `output` in one write, without buffering.
     pub const fn new(output: W) -> Self {
         Self {
             output,

@@ -78,7 +78,7 @@ impl Recipients {
         Ok(Self(keys))
     }
 
-    /// Encrypts what is written to the result.
+    /// Wraps `output` in a writer that encrypts to all recipients.
     ///
     /// # Errors
     /// The recipients' key types cannot be combined, or writing fails.

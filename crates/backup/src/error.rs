@@ -16,13 +16,13 @@ pub enum BackupError {
     /// The input is not a backup.
     #[error("the file is not a Chancery backup")]
     NotABackup,
-    /// A later build wrote it.
+    /// The backup has a newer format version than this build supports.
     #[error(
         "the backup has format version {0}, which this build does not support: use the build that \
          wrote it"
     )]
     LaterForm(u32),
-    /// It is encrypted, and no key was given.
+    /// The backup is encrypted, and no key was given.
     #[error("the backup is encrypted: pass the file with the private key that decrypts it")]
     KeyMissing,
     /// None of the keys decrypts the backup.
@@ -36,7 +36,7 @@ pub enum BackupError {
     BackupLocation {
         /// The path or URL.
         place: String,
-        /// What is wrong with it.
+        /// What is wrong with the location.
         why: String,
     },
     /// A disk or network error.
@@ -45,12 +45,12 @@ pub enum BackupError {
     /// The new node's data directory cannot be created.
     #[error(transparent)]
     Directory(#[from] StartError),
-    /// The new data directory could not be put in its place.
+    /// A data directory already exists, or cannot be renamed or removed.
     #[error("`{path}`: {source}")]
     Path {
         /// The directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }

@@ -111,7 +111,7 @@ fn at(path: &Path, error: &io::Error) -> BackupError {
     }
 }
 
-/// A backup that is being written. It is deleted if it is dropped unfinished.
+/// A backup that is being written. Dropping it discards an unfinished file or upload.
 pub enum Sink {
     /// Standard output.
     Standard(io::Stdout),
@@ -190,7 +190,7 @@ impl NewFile {
         })
     }
 
-    /// Never replaces another file, unlike a plain rename.
+    /// Gives the temporary file its final name. Unlike a plain rename, this never replaces a file.
     fn persist(&self) -> io::Result<()> {
         match fs::hard_link(&self.unfinished, &self.path) {
             // exFAT, SMB shares and mounted buckets have no hard links. Reserve the name first.

@@ -38,9 +38,9 @@ pub struct Progress {
 pub struct Summary {
     /// The header, which identifies the cluster and revision.
     pub head: BackupHead,
-    /// How many rows it has.
+    /// The number of rows in the backup.
     pub rows: u64,
-    /// How many agents are registered in it.
+    /// The number of registered agents in the backup.
     pub agents: usize,
 }
 
@@ -52,7 +52,7 @@ impl<'a> Archive<Box<dyn Read + 'a>> {
     pub fn decrypt(input: impl BufRead + 'a, keys: Option<&Keys>) -> Result<Self, BackupError> {
         let (input, was_encrypted) = encryption::open(input, keys)?;
         Self::open(input).map_err(|error| match error {
-            // Any other file looks like a damaged one.
+            // An unencrypted file without a readable header is probably not a backup at all.
             BackupError::Damaged(_) | BackupError::CutOff if !was_encrypted => {
                 BackupError::NotABackup
             }

@@ -14,7 +14,7 @@ use crate::{
 pub struct Archived {
     /// The number of segments, including the open one.
     pub segments: u64,
-    /// Their size.
+    /// The total size of the copied segments.
     pub bytes: u64,
     /// The last hash of the archive's chain.
     pub head: Hash,

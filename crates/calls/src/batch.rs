@@ -28,7 +28,7 @@ pub struct Batch {
     /// When the report was created, by the reporter's clock.
     #[prost(uint64, tag = "4")]
     pub time_ms: u64,
-    /// When the storing node received it, by that node's clock.
+    /// When the storing node received the report, by that node's clock.
     #[prost(uint64, tag = "5")]
     pub received_ms: u64,
     /// The position of the first of `tokens` within the report.
@@ -49,7 +49,7 @@ pub struct Gap {
     /// The number of calls.
     #[prost(uint64, tag = "1")]
     pub count: u64,
-    /// Why they are missing.
+    /// Why the calls were not recorded.
     #[prost(string, tag = "2")]
     pub cause: String,
 }

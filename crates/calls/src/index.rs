@@ -93,7 +93,7 @@ struct IndexedCall {
 pub(crate) struct Times {
     pub first_ms: u64,
     pub last_ms: u64,
-    /// When the last of them arrived.
+    /// When the node received the latest batch.
     pub received_ms: u64,
 }
 
@@ -323,7 +323,7 @@ impl Index {
         Ok((index, scan))
     }
 
-    /// Adds a frame, unless the index has no number left for it.
+    /// Adds a frame. Returns false if the index already has 65,536 frames.
     pub(crate) fn add(&mut self, Described(frame, terms): Described) -> bool {
         let Ok(number) = u16::try_from(self.frames.len()) else {
             return false;

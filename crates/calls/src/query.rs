@@ -73,7 +73,7 @@ impl Query {
         })
     }
 
-    /// The request with its period filled in, for other nodes.
+    /// The validated request with `since_ms` filled in, to be forwarded to other nodes.
     #[must_use]
     pub const fn request(&self) -> &v1::ListCallsRequest {
         &self.request

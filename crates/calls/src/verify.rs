@@ -32,7 +32,7 @@ pub struct Verified {
     pub segments: Option<(u64, u64)>,
     /// The number of records.
     pub records: u64,
-    /// The number of calls in them.
+    /// The number of calls that the records stand for.
     pub calls: u64,
     /// The number of calls in gaps.
     pub missing_calls: u64,

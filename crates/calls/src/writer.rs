@@ -102,7 +102,7 @@ impl Writer {
         }
     }
 
-    /// Runs `work`, unless an I/O error is recent.
+    /// Runs `work`. After an I/O error, fails for ten seconds, and then reloads the segments first.
     fn attempt<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> io::Result<T>,

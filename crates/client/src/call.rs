@@ -179,7 +179,8 @@ impl Tries {
         }
     }
 
-    /// Ends the attempt that is under way at the deadline, if there is one.
+    /// Withdraws the attempt in flight at the deadline. If it was sent, the outcome becomes
+    /// unknown.
     fn interrupt(&self, endpoints: &Endpoints) {
         let Some(delivery) = self.in_flight.lock().take() else {
             return;

@@ -21,7 +21,7 @@ const TCP_TIMEOUT: Duration = Duration::from_millis(1_500);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The TLS side of every connection of a client.
+/// Builds the TLS 1.3 configuration that all of a client's connections share.
 pub(crate) fn tls(
     roots: &str,
     identity: &SharedIdentity,
@@ -97,8 +97,7 @@ pub(crate) fn channel(
     )
 }
 
-/// When a name has several addresses, one that does not answer does not keep the client from the
-/// others (RFC 8305).
+/// A TCP connector that tries a name's other addresses if one does not answer (RFC 8305).
 fn tcp() -> HttpConnector {
     let mut tcp = HttpConnector::new();
     tcp.set_nodelay(true);

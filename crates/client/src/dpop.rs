@@ -79,8 +79,8 @@ impl DpopKey {
         nonce: Option<&str>,
     ) -> String {
         let mut random = [0; 16];
-        // If the RNG fails, the only risk is that this proof looks like a replay of another from
-        // the same second.
+        // If the RNG fails, the proof's `jti` is all zeros. A service then rejects further such
+        // proofs from this key as replays, for the whole replay window.
         let _ = getrandom::fill(&mut random);
         let now_s = SystemClock.now().wall;
         self.0

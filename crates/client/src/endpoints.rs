@@ -156,7 +156,7 @@ impl Endpoints {
         Some(node.clone())
     }
 
-    /// Prefers another node than this one, which failed.
+    /// Records that `node` failed, so that later calls prefer another node.
     pub(crate) fn avoid(&self, node: &Node, now: BootTime) {
         self.record_problem(node, Problem::Failed, now);
     }

@@ -45,7 +45,7 @@ pub struct Enrolment {
     pub agent: String,
     /// The nodes, `host:port`, in the order of preference.
     pub endpoints: Vec<String>,
-    /// The secret. Whoever has it first enrols with it.
+    /// The single-use secret. Only the first process to present it is enrolled.
     secret: String,
     /// The cluster's root certificate, in PEM.
     pub root: String,

@@ -90,7 +90,7 @@ pub enum Error {
     /// The stream ended before the response arrived. The string says why.
     #[error("the stream ended ({0}): open a new stream")]
     StreamEnded(String),
-    /// The operating system's random number generator failed while generating a request id.
+    /// The random number generator failed while generating a request id, a secret or a key.
     #[error("the operating system's random number generator failed: {0}")]
     Entropy(String),
 }

@@ -253,5 +253,5 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// Shared by every connection of a client.
+/// A client's identity, if it has one, shared by all of its connections.
 pub(crate) type SharedIdentity = Option<Arc<Identity>>;

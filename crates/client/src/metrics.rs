@@ -9,7 +9,7 @@ use crate::{attempt::Attempt, call::Idempotence, client::Client, error::Error};
 
 /// The path of the metrics on a node.
 const PATH: &str = "/metrics";
-/// More than any node's metrics have, in bytes.
+/// The maximum size of a metrics response, in bytes.
 const LONGEST: usize = 4 << 20;
 
 impl Client {

@@ -116,7 +116,7 @@ impl MintLimit {
         outcome
     }
 
-    /// Halves the limit, once for all attempts that were in flight together.
+    /// Lowers the limit to half of the slots in use, once for all concurrent attempts.
     fn lower(&self, attempt_began: BootTime) {
         let mut state = self.state.lock();
         if state.lowered_at.is_some_and(|at| attempt_began <= at) {

@@ -10,9 +10,9 @@ pub(crate) const PROBLEM_LIFETIME: Duration = Duration::from_secs(30);
 /// A reason to avoid a node, in increasing order of severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Problem {
-    /// Verifiers with a cached JWKS may not know its signing key yet.
+    /// Verifiers with a cached JWKS may not know the node's signing key yet.
     Settling,
-    /// It gave no usable response.
+    /// The node gave no usable response.
     Failed,
 }
 

@@ -34,12 +34,12 @@ pub enum InvalidProfile {
     /// A file cannot be read.
     #[error(transparent)]
     File(#[from] FileError),
-    /// `client.toml` has a missing, unknown or invalid setting.
+    /// `client.toml` or `pin.toml` has a missing, unknown or invalid setting.
     #[error("`{}` is not a client profile: {why}", .path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
-        /// What is wrong in it.
+        /// The TOML error.
         why: toml::de::Error,
     },
     /// The private key or its certificate cannot be used.
@@ -47,15 +47,15 @@ pub enum InvalidProfile {
     Identity {
         /// The key's file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the key or its certificate.
         why: InvalidIdentity,
     },
     /// An endpoint or the root cannot be used.
     #[error("`{}`: {why}", .path.display())]
     Endpoint {
-        /// The file that names them.
+        /// The path of `client.toml`.
         path: PathBuf,
-        /// What is wrong with them.
+        /// What is wrong with the endpoint or the root certificate.
         why: InvalidEndpoint,
     },
 }

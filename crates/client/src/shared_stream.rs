@@ -25,11 +25,11 @@ const IDLE: Duration = Duration::from_secs(15);
 /// The outcome of a request.
 #[derive(Debug)]
 pub(crate) enum Answer {
-    /// The node answered it, with a token or a refusal.
+    /// The node responded with a token or a refusal.
     Received(Result<MintResponse, Status>),
-    /// The stream ended before its response came.
+    /// The stream ended before the response arrived.
     Lost(Status),
-    /// The stream had ended before it was sent.
+    /// The stream had ended before the request was sent.
     NotSent,
 }
 
@@ -155,7 +155,7 @@ impl Reader {
         }
     }
 
-    /// Returns why the stream ended.
+    /// Opens the stream and delivers its responses. Returns why the stream ended.
     async fn read(&self, channel: Channel, requests: mpsc::Receiver<MintStreamRequest>) -> Status {
         let mut client = TokenServiceClient::new(channel);
         let opening = client.mint_stream(ReceiverStream::new(requests));

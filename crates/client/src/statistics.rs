@@ -32,7 +32,7 @@ impl Counters {
         self.calls.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// `number` counts the attempts of one call from 0.
+    /// Counts a retry, unless `number` is 0, a call's first attempt.
     pub(crate) fn try_began(&self, number: u32) {
         if number > 0 {
             self.retries.fetch_add(1, Ordering::Relaxed);

@@ -76,7 +76,7 @@ fn take(calls: &mut v1::ToolCalls, limit: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The limit of a number, which may have a least and a greatest value.
+/// Finds or adds the numeric range for the argument `name`. Fails if it has a list of values.
 fn numeric<'a>(
     arguments: &'a mut Vec<v1::ArgumentLimit>,
     name: &str,

@@ -89,8 +89,7 @@ pub fn read_secret(path: &Path) -> Result<Zeroizing<String>, FileError> {
     read_text(path, Readers::OwnerOnly, MAX_KEY_FILE)
 }
 
-/// The file is opened once, so that the file whose permissions were checked is the file that is
-/// read.
+/// Reads a text file, and checks a secret's permissions on the open handle to avoid a race.
 fn read_text(path: &Path, readers: Readers, most: usize) -> Result<Zeroizing<String>, FileError> {
     let failed = |source| FileError::Read {
         path: path.to_owned(),

@@ -14,11 +14,11 @@ use zeroize::Zeroizing;
 
 use crate::text::pem_lines;
 
-/// RFC 8017 A.1.
+/// The `rsaEncryption` OID (RFC 8017 A.1).
 const RSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
-/// RFC 5480 §2.1.1.
+/// The `id-ecPublicKey` OID (RFC 5480 §2.1.1).
 const EC: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
-/// RFC 5480 §2.1.1.1, by the length of a private key.
+/// The private key length and OID of P-256, P-384 and P-521 (RFC 5480 §2.1.1.1).
 const CURVES: [(usize, ObjectIdentifier); 3] = [
     (32, ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7")),
     (48, ObjectIdentifier::new_unwrap("1.3.132.0.34")),
@@ -50,7 +50,7 @@ pub enum InvalidKey {
          DIR`"
     )]
     OpenSsh,
-    /// The text holds something else.
+    /// The text holds no private key. The string says what was found instead.
     #[error(
         "the file contains no private key ({0}): a PEM private key begins with `-----BEGIN PRIVATE \
          KEY-----`, or with `EC` or `RSA` before `PRIVATE`"

@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum NotText {
-    /// A character is in neither encoding, for example in the code page of an older program.
+    /// This line is neither valid UTF-8 nor UTF-16. It may use a legacy code page.
     #[error("line {0} has a character that is neither UTF-8 nor UTF-16: save the file as UTF-8")]
     Encoding(usize),
     /// The bytes are binary: DER, an archive, a picture.

@@ -23,14 +23,14 @@ pub enum KeyError {
         /// What is wrong with it.
         why: InvalidKey,
     },
-    /// Nobody can be asked for the passphrase.
+    /// A passphrase or PIN is needed, but there is no file for it and no terminal to prompt on.
     #[error(
         "{what} needs a passphrase, but there is no terminal to prompt on ({source}): set \
          {PASSPHRASE_FILE} to a file that contains the passphrase, or pass it to the service as \
          the systemd credential `chancery-passphrase` (`LoadCredentialEncrypted=`)"
     )]
     NobodyToAsk {
-        /// The key or the token.
+        /// The key file or PKCS #11 token that needs the passphrase.
         what: String,
         /// The error of the terminal.
         source: io::Error,
@@ -44,7 +44,7 @@ pub enum KeyError {
     /// The text is no usable URI of a key in a token.
     #[error("`{uri}` does not identify a key in a PKCS #11 token: {why}")]
     Uri {
-        /// The text, without its values where these may be secret.
+        /// The URI, truncated before any PIN.
         uri: String,
         /// What is wrong with it.
         why: String,
@@ -54,7 +54,7 @@ pub enum KeyError {
     Token {
         /// The URI.
         uri: String,
-        /// What was found.
+        /// Why the key cannot be used.
         why: String,
     },
     /// A key could not be made on this machine.

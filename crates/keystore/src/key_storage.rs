@@ -81,7 +81,8 @@ impl KeyStorage {
         self.keep(key.map_err(|error| KeyError::Crypto(error.to_string()))?)
     }
 
-    /// Stores an existing key.
+    /// Encodes an existing key for this storage, or imports it into the PKCS #11 token. The caller
+    /// writes the returned file.
     ///
     /// # Errors
     /// As [`Self::generate`]; some tokens take no keys from outside.

@@ -62,7 +62,7 @@ impl fmt::Debug for Passphrase {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
     File,
-    /// It was typed for another key.
+    /// The passphrase was typed earlier, for another key.
     Remembered,
     Typed,
 }

@@ -32,18 +32,18 @@ use crate::{
     uri::TokenUri,
 };
 
-/// Reaches every token that is configured on the machine (p11-kit).
+/// The default PKCS #11 module: p11-kit, which proxies every token configured on the machine.
 const EVERY_MODULE: &str = "libp11-kit.so.0";
 /// P-256 in DER (RFC 5480 §2.1.1.1).
 const P256: [u8; 10] = [0x06, 0x08, 0x2A, 0x86, 0x48, 0xCE, 0x3D, 0x03, 0x01, 0x07];
-/// An uncompressed point of P-256 as an OCTET STRING, as `CKA_EC_POINT` has it.
+/// The DER OCTET STRING header that precedes an uncompressed P-256 point in `CKA_EC_POINT`.
 const POINT_HEADER: [u8; 2] = [0x04, 65];
 
 /// The modules that this process has loaded. Each is initialised once in a process.
 static MODULES: Mutex<BTreeMap<PathBuf, Pkcs11>> = Mutex::new(BTreeMap::new());
 
-/// The PINs that tokens have refused, by their serial numbers. Most tokens lock after a few of
-/// them.
+/// Each refused PIN with its token's serial number. They are not retried, because most tokens lock
+/// after a few wrong attempts.
 static REFUSED: Mutex<Vec<(String, Passphrase)>> = Mutex::new(Vec::new());
 
 /// A P-256 key in a token. It signs by ECDSA with SHA-256.
@@ -230,8 +230,7 @@ impl fmt::Debug for TokenKey {
     }
 }
 
-/// Tokens give both numbers of an ECDSA signature one after the other; certificates and TLS have
-/// them in a SEQUENCE (RFC 3279 §2.2.3).
+/// Converts a raw `r || s` ECDSA signature to the DER form of X.509 and TLS (RFC 3279 §2.2.3).
 fn in_der(signature: &[u8]) -> pkcs8::der::Result<Vec<u8>> {
     let (r, s) = signature.split_at(signature.len() / 2);
     let numbers = [UintRef::new(r)?.to_der()?, UintRef::new(s)?.to_der()?].concat();

@@ -4,14 +4,14 @@ use std::{fs, time::Duration};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Processor time of all its threads since it started.
+/// The CPU time that all threads of this process have used since it started.
 #[must_use]
 pub fn cpu_time() -> Duration {
     let used = clock_gettime(ClockId::ProcessCPUTime);
     Duration::try_from(used).unwrap_or_default()
 }
 
-/// Memory that it holds (its resident set), bytes; `None` where `/proc` does not say.
+/// This process's resident set size in bytes; `None` if `/proc` does not report it.
 #[must_use]
 pub fn resident_bytes() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;

@@ -21,12 +21,12 @@ pub enum DiskSpace {
     Kept,
 }
 
-/// A disk, in bytes.
+/// The free and total space of a file system, in bytes.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct Disk {
     /// Free for this process.
     pub free: u64,
-    /// 0 for an in-memory file system without a limit.
+    /// The total size; 0 for an in-memory file system without a limit.
     pub total: u64,
 }
 

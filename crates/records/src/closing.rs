@@ -27,7 +27,7 @@ const TRY_AGAIN: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Closed {
     pub(super) segment: u64,
-    /// The size of its file, if it was compressed.
+    /// The segment's file size, if it was compressed.
     pub(super) bytes: Option<u64>,
     pub(super) sums: Option<SumsHead>,
 }
@@ -37,7 +37,7 @@ pub(super) struct Closed {
 enum Job {
     /// Roll up and compress this segment. The version is the format of the next segment.
     Close(u64, Version),
-    /// All segments up to this one are deleted.
+    /// Delete all segments up to and including this one.
     Delete(u64),
 }
 
@@ -50,6 +50,8 @@ pub(super) struct Closer {
 }
 
 impl Closer {
+    /// Starts the closer thread, at low priority.
+    ///
     /// # Errors
     /// When the system cannot create a thread.
     pub(super) fn start(closing: SegmentProcessor) -> io::Result<Self> {
@@ -159,7 +161,7 @@ fn work(
     }
 }
 
-/// The closed segments of a directory.
+/// Rolls up, compresses and deletes the closed segments in a directory.
 pub(super) struct SegmentProcessor {
     directory: PathBuf,
     node: NodeNumber,

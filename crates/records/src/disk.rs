@@ -76,6 +76,8 @@ pub(super) struct EndedSegment {
 pub(super) struct Directory(PathBuf);
 
 impl Directory {
+    /// Opens the directory, and creates it durably if it is missing.
+    ///
     /// # Errors
     /// An I/O error.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
@@ -132,7 +134,7 @@ impl Directory {
     }
 }
 
-/// A file within the directory.
+/// An open segment file, whose writes are refused when only reserved disk space is left.
 #[derive(Debug)]
 struct Segment {
     file: File,

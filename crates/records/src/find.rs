@@ -18,7 +18,7 @@ pub struct Filter {
     pub agent: Option<String>,
     /// One of the agent's owners.
     pub owner: Option<String>,
-    /// Its audience.
+    /// The token's audience.
     pub audience: Option<String>,
     /// Issued at or after this, in seconds since the Unix epoch.
     pub since: Option<u64>,
@@ -35,7 +35,7 @@ pub struct Filter {
 /// A token that was minted, as its record describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// Its id.
+    /// The token's id.
     pub id: TokenId,
     /// The node that minted it.
     pub node: NodeNumber,
@@ -55,7 +55,7 @@ pub struct Found {
     pub grant_sets: Vec<String>,
     /// The tokens it was derived from.
     pub ancestors: Vec<TokenId>,
-    /// Its `scope` claim; `None` when that is longer than 1 KiB, or the record has format 1.
+    /// The token's `scope` claim; `None` if it is longer than 1 KiB, or the record has format 1.
     pub scope: Option<String>,
     /// SHA-256 of its `scope` claim.
     pub scope_sha256: [u8; 32],
@@ -64,7 +64,7 @@ pub struct Found {
     pub grant: Option<String>,
     /// The network that the request came from.
     pub network: Option<Network>,
-    /// Its `rev`.
+    /// The revision at which the token was minted.
     pub revision: Revision,
     /// Seconds since the Unix epoch.
     pub issued_at: u64,
@@ -99,8 +99,8 @@ struct Search<'a> {
 }
 
 impl Visitor for Search<'_> {
-    /// Decides by the issue times of the segment's records, which the next header has. The time at
-    /// which the segment began says nothing about them, since a clock may have been set back.
+    /// Whether a segment's issue times, which the next header records, overlap the filter's period.
+    /// The segment's start time is not used, because the clock may have been set back.
     fn wants(&self, _header: &SegmentHeader, next: Option<&SegmentHeader>) -> bool {
         let (since, until) = (self.filter.since, self.filter.until);
         next.is_none_or(|next| next.previous.issued.overlaps(since, until))
@@ -123,7 +123,7 @@ impl Visitor for Search<'_> {
 }
 
 impl Filter {
-    /// Copies nothing, since it runs for every record.
+    /// Whether a record matches every field that is set.
     fn matches(&self, record: &Record, names: &Names) -> bool {
         let texts = |kind, list| names.texts(kind, list).unwrap_or_default();
         let agent = |sought: &String| {

@@ -42,7 +42,7 @@ pub fn segment_mark(input: &[u8]) -> bool {
     round_trips(input, mark, Mark::encode)
 }
 
-/// A gap.
+/// Fuzzes the decoder of gap frames. Accepted input must round-trip.
 pub fn segment_gap(input: &[u8]) -> bool {
     round_trips(input, Gap::decode(input).ok(), Gap::encode)
 }
@@ -83,7 +83,7 @@ pub fn segment_refusal(input: &[u8]) -> bool {
     true
 }
 
-/// Names, each of exactly one kind.
+/// Fuzzes the decoder of name frames. Each accepted name must have exactly one kind.
 pub fn segment_names(input: &[u8]) -> bool {
     let mut names = Names::default();
     if names.add(input).is_err() {

@@ -96,7 +96,7 @@ pub fn inherited_nodes(log: &Path) -> io::Result<Vec<NodeNumber>> {
 /// have expired.
 #[derive(Debug, Clone)]
 pub struct InheritedLog {
-    /// The node that wrote it.
+    /// The removed node that wrote the log.
     pub node: NodeNumber,
     /// Where its files are.
     pub directory: PathBuf,
@@ -137,7 +137,7 @@ impl InheritedLog {
         .map(drop)
     }
 
-    /// Whether it has records to search.
+    /// Whether the inherited log has any segment files.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -174,7 +174,7 @@ impl InheritedLog {
     }
 }
 
-/// The number of the log's [`LogFile::Expired`].
+/// The last segment of an inherited log that retention has deleted, from its marker file.
 pub(crate) fn expired_through(directory: &Path) -> io::Result<Option<u64>> {
     Ok(numbered(directory, EXPIRED)?.pop())
 }
@@ -195,7 +195,7 @@ fn numbered(directory: &Path, suffix: &str) -> io::Result<Vec<u64>> {
     Ok(numbers)
 }
 
-/// A damaged receipt is read as a gap, until the node copies an intact one.
+/// Reads the handover receipt, if there is one. A damaged receipt counts as an incomplete handover.
 fn receipt(directory: &Path) -> io::Result<Option<Receipt>> {
     let bytes = durable::if_present(fs::read(directory.join(RECEIPT)))?;
     Ok(bytes.map(|bytes| {

@@ -41,7 +41,7 @@ pub struct Issued {
 pub struct GrantUsed {
     /// The grant set that contains the grant; `None` for an inline grant.
     pub set: Option<GrantSetName>,
-    /// Its audience.
+    /// The grant's audience pattern.
     pub audience: AudiencePattern,
 }
 

@@ -41,7 +41,7 @@ impl Network {
             .unwrap_or_default()
     }
 
-    /// `None` unless there are 3 or 6 bytes.
+    /// Builds a network from a 3-byte IPv4 or 6-byte IPv6 prefix; `None` for any other length.
     pub(super) fn of_prefix(prefix: &[u8]) -> Option<Self> {
         match *prefix {
             [a, b, c] => Some(Self {

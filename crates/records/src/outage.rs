@@ -10,7 +10,7 @@ use tracing::{error, info, warn};
 /// How often dropped records are logged.
 const REPORT_DROPS_EVERY: Duration = Duration::from_secs(60);
 
-/// What was logged so far.
+/// Tracks which write failures and dropped records were logged, to avoid repeating messages.
 #[derive(Debug, Default)]
 pub(super) struct Outage {
     /// Whether the write failure has been logged.
@@ -22,7 +22,7 @@ pub(super) struct Outage {
 }
 
 impl Outage {
-    /// Nothing could be written; at most `room` records can wait.
+    /// Logs a write failure, once per outage. `room` is the capacity of the queues.
     pub(super) fn begin(&mut self, error: &io::Error, room: usize) {
         if std::mem::replace(&mut self.reported, true) {
             return;
@@ -36,7 +36,7 @@ impl Outage {
         );
     }
 
-    /// All `uncounted` records that may be dropped have been dropped.
+    /// Logs, once per outage, that the limit of `uncounted` dropped records has been reached.
     pub(super) fn exhaust(&mut self, uncounted: u64) {
         if !self.reported || std::mem::replace(&mut self.exhausted, true) {
             return;
@@ -48,7 +48,7 @@ impl Outage {
         );
     }
 
-    /// Everything was written and synced.
+    /// Ends the outage, and logs the recovery if the failure was logged.
     pub(super) fn end(&mut self) {
         self.exhausted = false;
         if std::mem::take(&mut self.reported) {
@@ -56,7 +56,7 @@ impl Outage {
         }
     }
 
-    /// Logs that `records` records were dropped, which are counted as a gap.
+    /// Logs that `records` records were dropped, at most once a minute.
     pub(super) fn dropped(&mut self, records: u64) {
         let now = SystemClock::boot();
         let quiet = |reported| now.since(reported).unwrap_or_default() < REPORT_DROPS_EVERY;

@@ -55,6 +55,8 @@ impl RecordQueue {
         self.enqueueing.load(Ordering::SeqCst) == 0
     }
 
+    /// Enqueues a record without blocking.
+    ///
     /// # Errors
     /// The record, when the queue is full.
     #[expect(

@@ -30,7 +30,7 @@ pub(super) enum Step {
     Gap(Gap),
     /// All segments up to this one were deleted.
     Deleted(u64),
-    /// A frame of names, a mark or the last frame: the reader has used it.
+    /// A frame of names, a mark or the closing frame, which the reader has processed itself.
     Passed,
     /// The end of the segment, after a whole frame.
     End,
@@ -45,7 +45,7 @@ pub(super) enum Step {
 pub(super) enum OpenError {
     /// The file cannot be read.
     Io(io::Error),
-    /// It does not begin with a valid header.
+    /// The file does not begin with a valid header.
     Damaged(String),
 }
 
@@ -298,7 +298,7 @@ impl<R: Read> SegmentReader<R> {
         rows.filter_map(RefusalRow::decode)
     }
 
-    /// The signing keys of these records.
+    /// The signing key of each record in the last frame.
     pub(super) fn issuers(&self) -> impl Iterator<Item = IssuerNumber> + '_ {
         self.records().map(|record| record.id.issuer())
     }

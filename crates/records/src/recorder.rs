@@ -282,7 +282,7 @@ impl Recorder {
             .is_ok()
     }
 
-    /// Whether all queues are full. The others are checked only when this thread's own is.
+    /// Whether no record can be enqueued: all queues are full, or the first segment is not ready.
     pub fn is_full(&self) -> bool {
         !self.has_begun()
             || (self.own_queue().is_none_or(RecordQueue::is_full)

@@ -22,7 +22,7 @@ const MAX_AUDIENCES: u32 = 16;
 pub struct Refused {
     /// The agent that asked.
     pub agent: SpiffeId,
-    /// What it asked for.
+    /// The requested audience.
     pub audience: Option<Audience>,
     /// The network that the request came from.
     pub network: Option<Network>,

@@ -90,7 +90,7 @@ impl EndedSegments {
         through
     }
 
-    /// Forgets the segments up to `through`, which somebody else deletes.
+    /// Stops tracking the segments up to `through`. The closer thread deletes their files.
     pub(super) fn forget_through(&mut self, through: u64) {
         self.0.retain(|ended| ended.segment > through);
     }

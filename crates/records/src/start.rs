@@ -31,7 +31,7 @@ pub enum RecordsError {
          writable for this process, or repair the disk", path.display()
     )]
     Directory {
-        /// Their directory.
+        /// The issuance log's directory.
         path: PathBuf,
         /// An I/O error.
         source: io::Error,

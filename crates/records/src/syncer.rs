@@ -15,7 +15,7 @@ use super::disk::SegmentFile;
 struct Job {
     file: Arc<dyn SegmentFile>,
     up_to: u64,
-    /// Woken when it is done.
+    /// The writer thread, which is woken when the sync has finished.
     writer: Thread,
 }
 
@@ -30,6 +30,8 @@ pub(super) struct Syncer {
 }
 
 impl Syncer {
+    /// Starts the thread that syncs files.
+    ///
     /// # Errors
     /// When the system cannot create a thread.
     pub(super) fn start() -> io::Result<Self> {

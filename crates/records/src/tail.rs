@@ -39,12 +39,12 @@ impl Tail {
         self.base + self.bytes.len() as u64
     }
 
-    /// How many of its bytes are in the file.
+    /// How many of the segment's bytes have been written to the file.
     pub(super) const fn written(&self) -> u64 {
         self.base + self.written as u64
     }
 
-    /// How many of its bytes are synced.
+    /// How many of the segment's bytes are synced.
     pub(super) const fn safe(&self) -> u64 {
         self.base
     }

@@ -45,7 +45,7 @@ pub(super) struct UsageCounter {
 
 impl UsageCounter {
     pub(super) fn add(&mut self, issued: Issued) {
-        // A gateway requested it, with its own key and from its own address.
+        // Skip assertions: a gateway requests them, with its own key and from its own address.
         if issued.audience.is_for_assertions() {
             return;
         }

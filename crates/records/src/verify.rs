@@ -32,7 +32,7 @@ pub struct SegmentReport {
     pub records: u64,
     /// The size of the file, in bytes.
     pub bytes: u64,
-    /// How it ends.
+    /// Whether the segment is closed, open, cut short or damaged.
     pub standing: Standing,
 }
 

@@ -47,16 +47,16 @@ pub(super) trait Visitor {
         true
     }
 
-    /// A frame of records.
+    /// Called for each frame of records. Returning `Break` stops the walk.
     fn records(&mut self, reader: &SegmentReader) -> ControlFlow<()>;
 
-    /// A frame of refused requests.
+    /// Called for each frame of refused requests.
     fn refusals(&mut self, _reader: &SegmentReader) {}
 
     /// A whole frame was read.
     fn passed(&mut self, _reader: &SegmentReader) {}
 
-    /// A gap, in a segment.
+    /// Called for each gap that a segment records.
     fn gap(&mut self, segment: u64, gap: Gap);
 
     /// A segment was read to its end.
@@ -71,7 +71,7 @@ pub(super) struct Walked {
     pub(super) deleted_through: u64,
     /// The first segment that is there.
     pub(super) first: u64,
-    /// How many records the segments before it had.
+    /// The number of records that precede the first remaining segment.
     pub(super) records_before: u64,
 }
 

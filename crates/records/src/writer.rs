@@ -378,8 +378,7 @@ impl<D: Disk> Writer<D> {
         Ok(())
     }
 
-    /// Fails when the unsynced bytes, which are kept to be written again, have reached their limit.
-    /// Has them synced then.
+    /// Starts a sync and returns an error if the buffer of unsynced bytes is full.
     fn check_unsynced_limit(&mut self) -> io::Result<()> {
         let is_full = |segment: &Segment| segment.tail.is_full();
         if !self.segment.as_ref().is_some_and(is_full) {
@@ -570,8 +569,8 @@ impl<D: Disk> Writer<D> {
         }
     }
 
-    /// Once records may be dropped, writes how many may be missing, before any is. Dropping is
-    /// allowed when that is on the disk, so it is synced at once and not after a second.
+    /// If drops are expected, appends a mark with the number of records that may be dropped, and
+    /// requests an immediate sync. Dropping is allowed only once that mark is on disk.
     fn reserve(&mut self) {
         let more = self.reservation().saturating_sub(self.reserved);
         if more == 0 {

@@ -27,9 +27,9 @@ const IDENTITY: &[u8] = &[OWN, b'i'];
 pub(crate) enum Durability {
     /// The write is synced to disk.
     Synced,
-    /// The kernel: the write survives a crash of the process, but not of the machine.
+    /// The write reaches the kernel, so it survives a crash of the process but not of the machine.
     Written,
-    /// Nothing: the write is durable only after [`Database::flush`].
+    /// The write skips the write-ahead log, and is durable only after [`Database::flush`].
     Memory,
 }
 
@@ -79,7 +79,7 @@ impl Database {
         Ok(database)
     }
 
-    /// Opens the marker's node's database.
+    /// Opens a database for writing, and checks that it belongs to the node in `marker`.
     pub(crate) fn open(path: &Path, cache: &Cache, marker: &Marker) -> Result<Self> {
         Self::must_exist(path)?;
         framing::must_be_readable(path)?;
@@ -152,7 +152,7 @@ impl Database {
         }
     }
 
-    /// RocksDB names its manifest in `CURRENT`: without it there is no database.
+    /// Fails unless `path` holds a database, which is recognized by its `CURRENT` file.
     pub(crate) fn must_exist(path: &Path) -> Result<()> {
         if path.join("CURRENT").is_file() {
             Ok(())
@@ -163,8 +163,8 @@ impl Database {
         }
     }
 
-    /// RocksDB opens only some of the tables at its start. A manifest that lost a compaction names
-    /// tables that are gone, and opening it for writing would remove those that replaced them.
+    /// Fails if an SST file in the manifest is missing; opening checks only some of them. Opening
+    /// such a database for writing would delete the files that replaced the missing ones.
     fn must_have_all_tables(&self) -> Result<()> {
         let tables =
             (self.raw.live_files()).map_err(Error::rocksdb(self.path(), "list the tables"))?;

@@ -189,7 +189,7 @@ pub enum Error {
         found: u64,
         /// The last entry that the node had applied.
         reached: u64,
-        /// The file that records this.
+        /// The `.reached` file, which records the last applied entry.
         mark: PathBuf,
     },
     /// A database holds data that was never written to it.
@@ -210,7 +210,7 @@ pub enum Error {
         path: PathBuf,
         /// The operation that failed.
         doing: &'static str,
-        /// The error that it reported.
+        /// The underlying I/O error.
         source: Arc<io::Error>,
     },
     /// A RocksDB operation failed.
@@ -220,7 +220,7 @@ pub enum Error {
         path: PathBuf,
         /// The operation that failed.
         doing: &'static str,
-        /// The error that it reported.
+        /// The database's error message.
         why: String,
     },
     /// An earlier write failed; what is on the disk is unknown from there on.

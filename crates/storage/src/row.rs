@@ -25,7 +25,7 @@ pub struct Row {
     pub value: Bytes,
 }
 
-/// One change.
+/// A put or a delete of one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowWrite {
     /// Which table.

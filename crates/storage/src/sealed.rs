@@ -18,7 +18,7 @@ pub(crate) struct Kind {
 }
 
 impl Kind {
-    /// The bytes to write.
+    /// Wraps `content` in a header and a SHA-256 checksum.
     pub(crate) fn seal(&self, content: &[u8]) -> Vec<u8> {
         let mut sealed = Vec::with_capacity(HEADER + content.len() + CHECKSUM);
         sealed.extend_from_slice(MAGIC);

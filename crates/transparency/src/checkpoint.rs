@@ -21,7 +21,7 @@ pub fn origin(trust_domain: &str, lineage: Lineage) -> String {
 pub struct Checkpoint {
     /// The name of the log.
     pub origin: String,
-    /// Its tree.
+    /// The size and root hash of the log's Merkle tree.
     pub tree: TreeHead,
 }
 

@@ -16,13 +16,13 @@ pub(crate) fn hash_of(text: &str) -> Option<Hash> {
     bytes_of(text)?.try_into().ok()
 }
 
-/// Numbers are decimal, without leading zeros.
+/// Parses a canonical decimal number, without a sign or leading zeros.
 pub(crate) fn number_of(text: &str) -> Option<u64> {
     let number: u64 = text.parse().ok()?;
     (number.to_string() == text).then_some(number)
 }
 
-/// For fields that are hashes: `#[serde(with = "crate::encoded")]`.
+/// Serializes a hash as base64, for `#[serde(with = "crate::encoded")]`.
 pub(crate) fn serialize<S: serde::Serializer>(hash: &Hash, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_str(&encode(hash))
 }
@@ -32,7 +32,7 @@ pub(crate) fn deserialize<'de, D: serde::Deserializer<'de>>(from: D) -> Result<H
     hash_of(&text).ok_or_else(|| serde::de::Error::custom("expected 32 bytes encoded as base64"))
 }
 
-/// For fields that are paths: `#[serde(with = "crate::encoded::path")]`.
+/// Serializes a Merkle path as base64 strings, for `#[serde(with = "crate::encoded::path")]`.
 pub(crate) mod path {
     use super::{Hash, encode, hash_of};
 

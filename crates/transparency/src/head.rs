@@ -13,7 +13,7 @@ pub struct Head {
     pub node: u64,
     /// When the head was recorded, in seconds since the Unix epoch by the cluster wall clock.
     pub noted_at: u64,
-    /// The revision at which the cluster's log has it.
+    /// The revision at which the head was committed to the Raft log.
     pub revision: u64,
     /// The issuance log segment that was being written.
     pub segment: u64,
@@ -42,14 +42,14 @@ pub struct RecordsTree {
 }
 
 impl Head {
-    /// The leaf.
+    /// Serializes the head as the JSON leaf of the transparency log.
     #[must_use]
     pub fn leaf(&self) -> String {
         // Serialization cannot fail, because JSON can represent every field.
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// The tree over the records.
+    /// The size and root of the Merkle tree over this head's mints, if it has one.
     #[must_use]
     pub fn mints(&self) -> Option<TreeHead> {
         let tree = self.tree?;

@@ -19,7 +19,7 @@ pub struct LogKeys {
 /// A checkpoint that enough nodes have signed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedCheckpoint {
-    /// What they signed.
+    /// The verified checkpoint.
     pub checkpoint: Checkpoint,
     /// The number of nodes that signed.
     pub signed: usize,

@@ -18,7 +18,7 @@ pub struct Mint<'a> {
     pub token_id: Cow<'a, str>,
     /// The agent that the token is about.
     pub subject: Cow<'a, str>,
-    /// The agents that act for it, the outermost first.
+    /// The agents that act for the subject, the outermost first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub actors: Vec<Cow<'a, str>>,
     /// The owners who are accountable for the agents.
@@ -26,7 +26,7 @@ pub struct Mint<'a> {
     pub owners: Vec<Cow<'a, str>>,
     /// The service that it is for.
     pub audience: Cow<'a, str>,
-    /// What it allows; absent when that was too long to record.
+    /// The token's scopes; absent if only their hash was recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Cow<'a, str>>,
     /// The hash of the scopes, where these are absent.
@@ -35,18 +35,18 @@ pub struct Mint<'a> {
     /// The grant that allowed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grant: Option<Cow<'a, str>>,
-    /// The grant sets that the agent had.
+    /// The grant sets under which the token was minted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub grant_sets: Vec<Cow<'a, str>>,
     /// The tokens that it was derived from.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<Cow<'a, str>>,
-    /// The hash of the key that asked for it.
+    /// The thumbprint of the key that authenticated the mint request.
     pub key: Cow<'a, str>,
     /// The network that the request came from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Cow<'a, str>>,
-    /// The revision by which it was decided (`rev`).
+    /// The revision at which the token was minted (`rev`).
     pub revision: u64,
     /// Seconds since the Unix epoch.
     pub issued_at: u64,
@@ -78,7 +78,7 @@ pub enum Unproved {
     /// The proof does not describe a mint.
     #[error("the proof contains no issuance record, so it is not a proof of a Chancery token")]
     NoMint,
-    /// The head does not have the mint.
+    /// The mint is not in the head's tree, or its signing key is outside the head's range.
     #[error("the token's record in the proof does not match the hash of the node's issuance log")]
     OtherMint,
     /// The log does not have the head.
@@ -87,8 +87,8 @@ pub enum Unproved {
 }
 
 impl MintProof {
-    /// Reads and verifies the mint of a proof against the tree that the checkpoint is about. The signatures are
-    /// verified before, by [`LogKeys`](crate::LogKeys).
+    /// Verifies that `log` includes the proof's head, and that the head includes its mint. The
+    /// caller must first verify the checkpoint's signatures with [`LogKeys`](crate::LogKeys).
     ///
     /// # Errors
     /// [`Unproved`].

@@ -20,7 +20,7 @@ const SIGNATURE: &str = "— ";
 pub struct Note {
     /// What is signed. It ends with a newline.
     pub text: String,
-    /// Each with the name and the id of its key.
+    /// The signatures, each with the name and the id of its key.
     pub(crate) signatures: Vec<Signature>,
 }
 

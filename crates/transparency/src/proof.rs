@@ -13,7 +13,7 @@ const FIRST_LINE: &str = "c2sp.org/tlog-proof@v1";
 /// An unverified proof that a log includes a leaf.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlogProof {
-    /// What the leaf is made from.
+    /// Application data from which the leaf is derived: here, the JSON of a `MintProof`.
     pub extra: Vec<u8>,
     /// The index of the leaf.
     pub index: u64,

@@ -85,7 +85,7 @@ fn empty_root() -> Hash {
     Sha256::digest([]).into()
 }
 
-/// The largest power of two below `size`, which is 2 or more.
+/// The largest power of two that is less than `size`. Requires `size >= 2`.
 const fn left_size(size: u64) -> u64 {
     1 << (size - 1).ilog2()
 }

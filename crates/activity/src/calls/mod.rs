@@ -13,13 +13,13 @@ const LOWEST_LIMIT: u64 = 10;
 /// How calls relate to the agent that they are counted for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallKind {
-    /// The agent made them, and they were accepted.
+    /// Accepted calls by the agent itself.
     Accepted,
-    /// Another agent made them with a token that this one delegated, and they were accepted.
+    /// Accepted calls by another agent, with a token that this agent delegated.
     Delegated,
-    /// The agent made them, and they were not allowed.
+    /// Calls by the agent that were refused as not allowed.
     Refused,
-    /// The agent made them, and they failed because of a throttle, a revocation or an outage.
+    /// Calls by the agent that failed because of a throttle, a revocation or an outage.
     Blocked,
 }
 
@@ -34,7 +34,7 @@ pub struct Calls {
     pub kind: CallKind,
     /// The number of calls.
     pub count: u32,
-    /// When a node received them, in seconds since the Unix epoch.
+    /// When a node received the report, in seconds since the Unix epoch.
     pub at: u64,
 }
 
@@ -44,7 +44,7 @@ pub struct Calls {
 pub struct CallEvidence {
     /// The accepted calls, including those with tokens that the agent delegated.
     pub calls: u64,
-    /// When the last of them was reported.
+    /// When the last accepted call was reported.
     pub last_call: Option<u64>,
     /// The start and end of the period in which every call would have been reported. `None` if only
     /// mints can show use.
@@ -135,8 +135,8 @@ impl AgentActivity {
         evidence
     }
 
-    /// The period in which the agent held tokens only for matching audiences that reported calls,
-    /// and from which nothing was evicted.
+    /// The period in which all of the agent's calls to audiences that match `pattern` are known:
+    /// their services were reporting, and no entry was evicted.
     fn reported_period(
         &self,
         pattern: &AudiencePattern,

@@ -20,7 +20,8 @@ use crate::{
 };
 
 const REQUEST_DOMAIN: &[u8] = b"chancery join request v1";
-/// No certificate or revocation list, which the root CA also signs, begins with these bytes.
+/// The domain separator of signed answers. No certificate or revocation list, which the root CA
+/// also signs, begins with these bytes.
 const ANSWER_DOMAIN: &[u8] = b"chancery join answer v1";
 
 /// What the operator tells the new node.
@@ -50,7 +51,7 @@ impl Document for RequestMessage {
 #[serde(deny_unknown_fields)]
 struct AnswerMessage {
     root_certificate: String,
-    /// Empty for [`JoinAnswer::Pending`].
+    /// The join bundle as JSON. Empty for [`JoinAnswer::Pending`].
     bundle: String,
     /// An ECDSA P-256 signature over SHA-256, ASN.1 DER, hex.
     signature: String,
@@ -140,7 +141,8 @@ impl JoinToken {
         [REQUEST_DOMAIN, terms.as_ref(), request.as_bytes()].concat()
     }
 
-    /// All parts but the last have a fixed length.
+    /// The bytes that the root CA signs in an answer. They are unambiguous, because all parts but
+    /// the last have a fixed length.
     fn signed_bytes(&self, request: &NodeRequest, bundle: &str) -> Vec<u8> {
         let token = digest(&SHA256, self.text().as_bytes());
         let key = request.peer_key().thumbprint();

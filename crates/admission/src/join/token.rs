@@ -23,16 +23,16 @@ const CHECKSUM_BYTES: usize = 4;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum JoinTokenError {
-    /// It does not begin like one.
+    /// The text lacks the `chancery-join-` prefix.
     #[error(
         "the value is not a join token: copy the line that starts with `chancery-join-` from the \
          output of `chancery node invite` or `chancery init`"
     )]
     NotAToken,
-    /// It has an unknown version.
+    /// The token has an unknown version.
     #[error("the join token was created by a newer release: upgrade Chancery on this machine")]
     Version,
-    /// It is truncated or altered.
+    /// The token is truncated or altered.
     #[error("the join token is incomplete or was altered: copy the whole token again, as one line")]
     Damaged,
 }
@@ -117,7 +117,7 @@ impl JoinToken {
         })
     }
 
-    /// The token as one word. It contains the secret.
+    /// Encodes the token, including its secret, as a string without spaces.
     #[must_use]
     pub fn text(&self) -> Zeroizing<String> {
         let mut bytes = Zeroizing::new([&self.secret[..], &self.terms()].concat());

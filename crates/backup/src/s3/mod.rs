@@ -27,9 +27,10 @@ use tokio::runtime::Handle;
 use self::transport::Transport;
 use crate::error::BackupError;
 
-/// The size of a part; there may be 10,000 of them.
+/// The part size of a multipart upload. S3 allows 10,000 parts.
 const PART: usize = 16 << 20;
-/// The settings that are taken from the variables of the same names. Others could redirect a backup.
+/// The credential settings that are read from environment variables. This is an allowlist, because
+/// other settings could redirect a backup.
 const CREDENTIALS: [Key; 10] = [
     Key::AccessKeyId,
     Key::SecretAccessKey,

@@ -1,5 +1,5 @@
-//! The HTTP client of `object_store`. Its default client follows redirects, to which it would send the
-//! session token, and requests an IAM role's credentials through the proxy without TLS.
+//! The HTTP client that replaces the default of `object_store`. The default follows redirects with
+//! the session token, and requests an IAM role's credentials through the proxy without TLS.
 
 use std::time::Duration;
 
@@ -50,7 +50,8 @@ impl Transport {
     }
 }
 
-/// Any other request without TLS is for an IAM role's credentials, at an address on this machine.
+/// Whether `url` is HTTPS or on the bucket's server. Any other request fetches an IAM role's
+/// credentials from a local address, and must bypass the proxy.
 fn may_use_proxy(url: &Uri, store: &Uri) -> bool {
     url.scheme() == Some(&Scheme::HTTPS) || url.authority() == store.authority()
 }

@@ -68,7 +68,7 @@ fn put_field(number: u32, message: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(message);
 }
 
-/// Empties `message` into a field, unless it is empty.
+/// Appends `message` to `out` as a protobuf field, and clears it. Skips an empty message.
 fn move_field(number: u32, message: &mut Vec<u8>, out: &mut Vec<u8>) {
     if !message.is_empty() {
         put_field(number, message, out);

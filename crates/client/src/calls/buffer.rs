@@ -16,7 +16,7 @@ use super::Entry;
 const MAX_RECORDS: usize = 50_000;
 /// The number of records at which the reporter does not wait for its interval.
 const SEND_AT: usize = 4_000;
-/// The maximum number of kinds of calls that one token has. Further calls lose their method and
+/// The number of records per token beyond which calls that match no record lose their method and
 /// tool, so an agent that invents names cannot fill the buffer.
 const MAX_KINDS: usize = 128;
 /// The maximum number of records of calls without a token. Anybody can make such calls.

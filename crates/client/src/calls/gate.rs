@@ -54,7 +54,7 @@ impl PolicyGate {
         }
     }
 
-    /// Whether the policy of a later state is already in effect.
+    /// Whether the applied policy is from a later revision than `state`.
     pub(super) fn is_past(&self, state: ConsistencyToken) -> bool {
         let progress = self.0.borrow();
         progress.has(state) && progress.applied != Some(state)

@@ -83,7 +83,8 @@ impl<'a> Entry<'a> {
 pub(crate) struct Calls {
     pub(crate) throttles: Throttles,
     pub(crate) throttles_gate: PolicyGate,
-    /// The calls that were dropped or refused, except those that the buffer still counts.
+    /// The number of calls that the buffer dropped or whose report a node refused. Excludes drops
+    /// that the buffer still counts.
     lost: AtomicU64,
     sensitive: ArcSwap<Vec<AudiencePattern>>,
     reporting: AtomicU8,
@@ -164,7 +165,7 @@ impl Calls {
         let _ = sent.wait_for(|sent| *sent >= round).await;
     }
 
-    /// Empties the buffer.
+    /// Drains the buffer, and returns its calls decoded.
     #[cfg(test)]
     pub(crate) fn take(&self) -> Vec<chancery_wire::v1::TokenCalls> {
         self.buffer.lock().take().decoded()

@@ -12,8 +12,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(60);
 
 impl Calls {
-    /// Follows the policy at one node. The verifier drops this future when it turns to another
-    /// node. Until then, the last policy stays in effect.
+    /// Streams and applies the call policy from one node, reconnecting until the future is dropped.
+    /// The last policy stays in effect while the stream is down.
     pub(crate) async fn follow_policy(&self, channel: &Channel) -> Infallible {
         self.reached(Phase::Enforcing).await;
         loop {

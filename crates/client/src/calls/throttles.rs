@@ -31,7 +31,7 @@ pub(crate) struct Throttles {
 
 #[derive(Debug, Default)]
 struct Throttle {
-    /// Calls per period, and the end in milliseconds since the Unix epoch.
+    /// Each limit's calls per five minutes, and its expiry in milliseconds since the Unix epoch.
     limits: Vec<(u64, u64)>,
     /// When the bucket will be full again, in nanoseconds of boot time.
     full_at: u64,
@@ -81,7 +81,8 @@ impl Throttles {
             .collect()
     }
 
-    /// [`Self::take`] for the agents in a credential and their templates.
+    /// Counts calls against the throttles of a credential's subject, actors and templates. Returns
+    /// the time to wait if one is exceeded.
     pub(crate) fn take_for(
         &self,
         claims: &Claims,

@@ -35,7 +35,7 @@ pub(super) struct MemberList {
 }
 
 impl MemberList {
-    /// `None` if the response has no valid consistency token.
+    /// Builds the list from a node's response; `None` if that has no valid consistency token.
     pub(super) fn new(seeds: &[String], response: v1::ListMembersResponse) -> Option<Self> {
         let state: ConsistencyToken = response.consistency_token.parse().ok()?;
         let members = response.members.into_iter().map(|member| Member {
@@ -52,7 +52,7 @@ impl MemberList {
         })
     }
 
-    /// The seeds, with the members in place of those that were removed.
+    /// The seeds that were not removed. If any was removed, all other members are appended.
     pub(super) fn endpoints(&self) -> Vec<String> {
         let mut endpoints = self.seeds.clone();
         endpoints.retain(|seed| !self.removed.contains(seed));
@@ -87,7 +87,7 @@ impl MemberList {
             .max_by_key(|list| (list.cluster_id, list.revision))
     }
 
-    /// Returns whether the list could be saved.
+    /// Saves the list in `directory`, or else in `$STATE_DIRECTORY`. Returns whether that worked.
     pub(super) fn save(&self, directory: &Path) -> bool {
         paths(directory).any(|path| self.write(&path).is_ok())
     }
@@ -104,7 +104,8 @@ impl MemberList {
     }
 }
 
-/// A systemd service often has a read-only profile, and a writable `$STATE_DIRECTORY`.
+/// The possible paths of the members file: in `directory`, then in `$STATE_DIRECTORY`. A systemd
+/// service often has a read-only profile.
 fn paths(directory: &Path) -> impl Iterator<Item = PathBuf> {
     let state = std::env::var_os("STATE_DIRECTORY").unwrap_or_default();
     let state = std::env::split_paths(&state).find(|path| path.is_absolute());
@@ -137,7 +138,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn members_replace_only_removed_seeds() {
+    fn members_are_added_to_the_endpoints_only_if_a_seed_was_removed() {
         assert_eq!(list("balancer", "n2 n3", "n1").endpoints(), ["balancer"]);
         assert_eq!(list("n1", "n1 n2", "").endpoints(), ["n1"]);
         assert_eq!(list("n1 n3", "n2 n3", "n1").endpoints(), ["n3", "n2"]);

@@ -25,7 +25,7 @@ use crate::{client::Client, endpoints::Endpoints, profile::Profile};
 
 /// How long a client's first call or subscription may wait for the tracker.
 const START_TIMEOUT: Duration = Duration::from_millis(300);
-/// Long enough to give up on the first seed, and to reach another node.
+/// How long `current_endpoints` waits for the members: enough to fail over from the first seed.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The startup progress of the membership tracker.
@@ -34,7 +34,7 @@ enum Progress {
     Started,
     /// The tracker has fetched and saved the members, or callers should stop waiting for that.
     Asked,
-    /// It has probed the members, and chosen one.
+    /// The tracker has probed the members, and chosen the preferred node.
     Chosen,
 }
 
@@ -49,14 +49,15 @@ enum Mode {
 pub(crate) struct Membership {
     seeds: Vec<String>,
     mode: Mutex<Mode>,
-    /// Set by the first call; `None` for fixed endpoints.
+    /// The tracker task, started by the first call; `None` for fixed endpoints.
     tracker: OnceLock<Option<AbortHandle>>,
     refresh: Arc<Notify>,
     progress: watch::Sender<Progress>,
 }
 
 impl Membership {
-    /// A client with a single endpoint calls exactly that node by default.
+    /// Defaults to following the membership if there are several seeds, and to a fixed endpoint if
+    /// there is one.
     pub(crate) fn new(seeds: Vec<String>) -> Self {
         Self {
             mode: Mutex::new(match seeds.len() {

@@ -34,7 +34,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(8);
 /// How long a new client waits for its first seed before it probes the other nodes too.
 const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Short-lived programs exit before the first probes, which cost a TLS handshake each.
+/// The delay before the first probes, which spares short-lived programs their TLS handshakes.
 const PROBE_DELAY: Duration = Duration::from_secs(2);
 /// How long a successful probe is valid.
 const PROBE_LIFETIME: Duration = Duration::from_secs(600);
@@ -54,7 +54,8 @@ enum Reply {
 /// What is known about an address.
 #[derive(Clone, Copy)]
 enum Contact {
-    /// Nodes of older releases have no round-trip time, and are used only for failover.
+    /// The node responded, with this round-trip time. Nodes of older releases have none, and are
+    /// used only for failover.
     Reachable(Option<Duration>),
     Unreachable,
 }
@@ -316,7 +317,8 @@ impl Tracker {
     }
 }
 
-/// Asks twice, because the first round-trip time includes the handshake.
+/// Requests the members from a node, twice if it is serving, because the first round-trip time
+/// includes the handshake.
 async fn probe(node: Option<Arc<Node>>, report: v1::ListMembersRequest) -> Reply {
     let Some(node) = node else {
         return Reply::Failed;

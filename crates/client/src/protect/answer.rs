@@ -12,9 +12,9 @@ use crate::verifier::Rejected;
 /// Why a request is rejected.
 #[derive(Debug)]
 pub(super) enum Denied {
-    /// It has no token.
+    /// The request has no token.
     NoToken,
-    /// Its `Authorization` cannot be read as a token.
+    /// The `Authorization` header is malformed, or a `DPoP` request lacks a single proof or a path.
     InvalidRequest,
     Rejected(Rejected),
 }

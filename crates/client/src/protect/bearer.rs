@@ -11,7 +11,7 @@ pub(crate) enum Bearer<'a> {
     Bound(&'a str),
     /// No token: no header, or another scheme.
     Absent,
-    /// It cannot be read, or there are several headers: then it would be unclear which one counts.
+    /// The header is malformed, or occurs more than once.
     Invalid,
 }
 
@@ -27,8 +27,8 @@ impl<'a> Bearer<'a> {
         value.to_str().map_or(Self::Invalid, Self::parse)
     }
 
-    /// `Bearer` or `DPoP`, in any case (RFC 9110 §11.1), spaces, and a token of the characters of
-    /// `b64token`.
+    /// Parses an `Authorization` value: the case-insensitive scheme `Bearer` or `DPoP` (RFC 9110
+    /// §11.1), spaces, and a `b64token`.
     pub(crate) fn parse(value: &'a str) -> Self {
         let (scheme, rest) = value.split_once(' ').unwrap_or((value, ""));
         let is_bound = scheme.eq_ignore_ascii_case("dpop");

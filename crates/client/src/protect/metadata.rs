@@ -47,7 +47,7 @@ impl ResourceMetadata {
         Some(document.to_string())
     }
 
-    /// Scheme and host, and the path without a slash at its end.
+    /// Splits the resource URL into its origin and its path, without a trailing slash.
     fn parts(&self) -> (&str, &str) {
         let url = self.resource.trim_end_matches('/');
         let host = url.find("://").map_or(0, |at| at + 3);

@@ -19,7 +19,8 @@ use crate::{
 /// How long a handler has to check a tool call before its request is recorded without one.
 pub(super) const HANDLER_TIME: Duration = Duration::from_secs(1);
 
-/// Records the request when it is dropped, so also when the client has gone.
+/// A guard that adds the request to the call log when dropped, even if the client has disconnected.
+/// It does nothing if the handler has recorded a tool call.
 pub(super) struct Recording {
     request: Arc<OpenRequest>,
     token: Accepted,

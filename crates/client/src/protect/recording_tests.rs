@@ -13,7 +13,8 @@ use crate::{
     verifier::fixture::{AUDIENCE, Fixture, WALL, bound_to, claims, id, token},
 };
 
-/// The handler checks the tool in the header `tool`, and never answers `/slow`.
+/// Sends a POST to a protected service, whose handler checks the tool named in the `tool` header
+/// and never answers `/slow`.
 async fn call(
     fixture: &Fixture,
     path: &str,
@@ -67,7 +68,7 @@ fn recorded(fixture: &Fixture) -> Vec<String> {
 const GRPC: (&str, &str) = ("content-type", "application/grpc");
 
 #[tokio::test]
-async fn each_request_is_recorded_once_with_its_tool_and_never_its_path() {
+async fn each_request_is_recorded_once_with_its_tool_or_grpc_method_but_no_http_path() {
     let (fixture, good) = (Fixture::strict(), token(&claims()));
     for (path, headers) in [
         ("/accounts/secret", vec![]),

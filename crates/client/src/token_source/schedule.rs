@@ -94,7 +94,8 @@ impl Schedule {
         }
     }
 
-    /// A token was minted that was requested at `now`.
+    /// Stores a token that was requested at `now`, and schedules its renewal. Ignores a token that
+    /// was requested before a verifier's last refusal.
     pub(super) fn minted(&mut self, token: Arc<Minted>, now: Elapsed, entropy: u64) {
         if self.refused_at.is_some_and(|refused| now < refused) {
             return;
@@ -115,8 +116,8 @@ impl Schedule {
         });
     }
 
-    /// A verifier refused the token with this id. If the current token has another id, it was
-    /// replaced already and nothing changes.
+    /// Discards the current token and backs off, because a verifier refused it. Does nothing if
+    /// `token_id` is not the current token's.
     pub(super) fn token_refused(&mut self, token_id: &str, now: Elapsed, entropy: u64) {
         let Some(current) = self
             .current
@@ -132,8 +133,8 @@ impl Schedule {
         self.pause(PauseReason::TokenRefused, now, entropy);
     }
 
-    /// The cluster refused a mint. If it did because of a suspension, the current token is revoked
-    /// for good.
+    /// Backs off after the cluster refused a mint. A suspension also discards the current token,
+    /// which is revoked, and caches the refusal.
     pub(super) fn mint_refused(&mut self, refusal: &Refusal, now: Elapsed, entropy: u64) {
         if is_suspension(&refusal.reason) {
             self.current = None;
@@ -144,7 +145,7 @@ impl Schedule {
         }
     }
 
-    /// A mint failed, but not because of a suspension.
+    /// Delays the next renewal after a mint failed for a reason other than a suspension.
     pub(super) fn mint_failed(&mut self, now: Elapsed, entropy: u64) {
         if self.current.is_some() {
             self.failures = self.failures.saturating_add(1);

@@ -277,7 +277,7 @@ impl Verifier {
         }
     }
 
-    /// Reports a request that was refused because its token is absent, or else cannot be read.
+    /// Reports a request that was refused for a missing token (`is_absent`) or a malformed one.
     pub fn record_unreadable(&self, audience: &Audience, method: &str, is_absent: bool) {
         self.calls().start();
         let reason = if is_absent { "NO_TOKEN" } else { "MALFORMED" };

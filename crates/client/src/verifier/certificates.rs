@@ -105,7 +105,7 @@ impl Inner {
 struct Presented {
     statement: CertificateStatement,
     key: KeyThumbprint,
-    /// The node whose issuing CA signed it.
+    /// The node whose issuing CA signed the certificate.
     node: NodeNumber,
 }
 
@@ -117,7 +117,7 @@ impl Presented {
         }
     }
 
-    /// Checks the chain.
+    /// Verifies the chain against `roots`, and extracts the claims, the key and the issuing node.
     fn read(
         chain: &[CertificateDer<'_>],
         roots: &WorkloadRoots,

@@ -17,7 +17,7 @@ use thiserror::Error;
 )]
 pub(crate) struct Unreadable(&'static str);
 
-/// Reads all of them, in their order.
+/// Decodes changes in order. Fails if any of them is unreadable.
 pub(crate) fn decode_changes(changes: Vec<v1::ViewChange>) -> Result<Vec<Change>, Unreadable> {
     changes.into_iter().map(decode_change).collect()
 }

@@ -109,7 +109,7 @@ impl Registration {
         Self::checked(shared, &Basis::Token(accepted.token.clone()), listen, check)
     }
 
-    /// Like [`Self::new`]. `check` says whether a view has already ended the token.
+    /// Starts to monitor a token for revocation, unless `check` rejects it in the current view.
     pub(super) fn checked<T>(
         shared: &Arc<Shared>,
         basis: &Basis,

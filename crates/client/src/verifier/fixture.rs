@@ -112,7 +112,7 @@ pub(crate) struct Fixture {
 }
 
 impl Fixture {
-    /// Must be called within a Tokio runtime.
+    /// Creates a verifier with a fresh view at revision 20. Needs a Tokio runtime.
     pub(crate) fn new(when_stale: WhenStale, catch_up: Duration) -> Self {
         let clock = TestClock::new();
         let inner = Inner {

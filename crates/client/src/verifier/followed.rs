@@ -169,7 +169,7 @@ impl MonitoredTokens {
         }
     }
 
-    /// Ends all tokens. Call this once the verifier accepts no more of them.
+    /// Ends all monitored tokens as stale, once the verifier has stopped accepting tokens.
     pub(super) fn close(&self) {
         let mut tokens = self.tokens.lock();
         tokens.end_all();

@@ -84,7 +84,7 @@ pub(super) const GOODBYE: u64 = u64::MAX;
 pub(super) enum Acknowledge {
     /// The view's current revision.
     View,
-    /// At most this one, because work that a later change may have ended is still running.
+    /// At most this revision, because work that a later change may have ended is still running.
     UpTo(Revision),
     /// Reports [`GOODBYE`], so that no change waits for this verifier.
     Everything,
@@ -97,7 +97,7 @@ pub(super) struct Follower {
     view: Option<Arc<View>>,
     terms: Option<Terms>,
     stage: Stage,
-    /// When the ping was sent that this stream has not answered yet.
+    /// The send time of this stream's unanswered ping, if there is one.
     unanswered: Option<BootTime>,
     /// When the last ping was sent, on any stream.
     last_ping: Option<BootTime>,
@@ -109,7 +109,7 @@ pub(super) struct Follower {
     /// The revision to acknowledge without waiting for the ping interval
     /// ([`report_soon`](Self::report_soon)).
     to_report: Revision,
-    /// See [`take_affected`](Self::take_touched).
+    /// The tokens that the last message may have revoked.
     affected: Affected,
 }
 
@@ -164,7 +164,7 @@ impl Follower {
         self.acknowledge = acknowledge;
     }
 
-    /// Pings without the usual interval until this revision is reported. A change of policy has no
+    /// Pings at the minimum interval until this revision is acknowledged. A change of policy has no
     /// delta, so the view reaches its revision only through a pong.
     pub(super) const fn report_soon(&mut self, revision: Revision) {
         self.to_report = revision;

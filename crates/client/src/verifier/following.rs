@@ -88,7 +88,7 @@ impl Shared {
         }
     }
 
-    /// Makes this view and every later one stale for good, and then ends all monitored tokens.
+    /// Makes the current view and all later ones permanently stale, and ends all monitored tokens.
     pub(super) fn close(&self) {
         // Either this sees a view that is being published, or `publish` sees the flag.
         self.is_closed.store(true, Ordering::SeqCst);

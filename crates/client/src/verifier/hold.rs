@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_renewal_overrides_only_the_watermarks_that_the_node_has_seen() {
+    async fn a_renewed_hold_survives_earlier_watermarks_but_not_later_ones_or_a_revoked_token() {
         let fixture = fixture(WhenStale::Refuse);
         let paused = hold(&fixture, 1);
         let renew = |rev| {
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_hold_outlasts_its_token() {
+    async fn a_hold_stays_valid_after_its_token_expires() {
         let fixture = fixture(WhenStale::Refuse);
         let hold = hold(&fixture, 1);
         fixture.clock.pass(Duration::from_secs(1_000));

@@ -54,7 +54,7 @@ const MAX_WAITING: usize = 4_096;
 /// What a verifier does with tokens while its view is not fresh.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WhenStale {
-    /// They are refused: [`Rejected::Stale`].
+    /// Tokens are refused with [`Rejected::Stale`].
     #[default]
     Refuse,
     /// Tokens are accepted for a limited time, **outside Chancery's guarantees**: a token that was
@@ -306,7 +306,8 @@ impl Verifier {
         self.calls().lost()
     }
 
-    /// For the gateway, which follows the connections and budgets itself.
+    /// The gate with which a gateway holds this verifier's view back until it has applied the
+    /// matching changes to connections and budgets.
     #[doc(hidden)]
     #[must_use]
     pub fn connections_gate(&self) -> &crate::PolicyGate {

@@ -128,7 +128,8 @@ pub enum Rejected {
          that it can reach a node, and try again"
     )]
     Stale,
-    /// The token may be newer than the view, and the view did not catch up in time.
+    /// The verifier could not decide: the view did not catch up with the token in time, the cache
+    /// of `DPoP` proofs is full, or a single-use token could not be redeemed.
     #[error("the verifier timed out while checking whether the token is valid: try again")]
     Unsure,
     /// An agent in the token is throttled, and has made as many calls as it may.

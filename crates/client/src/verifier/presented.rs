@@ -62,7 +62,8 @@ impl Verifier {
         self.verify_request(token, expected, presented, false).await
     }
 
-    /// `redeems`: whether the caller redeems the token if it is single-use.
+    /// Verifies a token and its proofs, and rejects a replayed `DPoP` proof. Single-use tokens are
+    /// accepted only if `redeems` says that the caller will redeem them.
     pub(super) async fn verify_request(
         &self,
         token: &str,

@@ -34,7 +34,7 @@ impl Verifier {
         Duration::from_secs(accepted.exp.saturating_sub(now))
     }
 
-    /// Changes each time that an agent becomes throttled.
+    /// A receiver that is notified whenever an agent becomes throttled.
     #[must_use]
     pub fn throttles_added(&self) -> watch::Receiver<()> {
         self.calls().throttles.added.subscribe()

@@ -22,7 +22,7 @@ impl Fixture {
         self.verifier.verify_now(token, &ledger(), &bearer())
     }
 
-    /// The code of a refusal.
+    /// Verifies a token that must be refused, and returns the reason code.
     fn refused(&self, token: &str) -> &'static str {
         match self.now(token) {
             Err(Rejected::Refused(reason)) => reason.code(),
@@ -49,7 +49,7 @@ async fn a_valid_token_is_accepted_without_waiting() {
 }
 
 #[tokio::test]
-async fn a_full_cache_keeps_new_tokens_until_their_calls_are_reported() {
+async fn a_full_signature_cache_keeps_most_of_the_recently_verified_tokens() {
     let fixture = Fixture::strict();
     let tokens = (0..2_000).map(|number| {
         let scope = format!("ledger:{number}").parse().unwrap();
@@ -137,7 +137,7 @@ async fn a_token_that_differs_by_one_byte_is_not_accepted_from_the_cache() {
     );
 }
 
-/// The cache looks a token up by its signature, so this one leads to the genuine token.
+/// The cache is keyed by signature, so a forged token that reuses one finds the genuine entry.
 #[tokio::test]
 async fn a_signature_that_verified_does_not_vouch_for_other_claims() {
     let fixture = Fixture::strict();
@@ -233,7 +233,7 @@ async fn acceptance_with_a_stale_view_is_flagged_and_time_limited() {
 }
 
 #[tokio::test]
-async fn a_verifier_that_was_never_fresh_accepts_nothing_under_any_policy() {
+async fn a_token_from_before_a_restore_is_rejected_even_if_stale_views_are_allowed() {
     let at_most = Duration::from_secs(1_000);
     let stale = WhenStale::AcceptOutsideThePromise { at_most };
     let mut fixture = Fixture::new(stale, Duration::ZERO);
@@ -255,7 +255,7 @@ async fn a_verifier_that_was_never_fresh_accepts_nothing_under_any_policy() {
 }
 
 #[tokio::test]
-async fn tokens_newer_than_the_view_share_one_ping() {
+async fn one_pong_completes_all_verifications_that_wait_for_a_newer_view() {
     let fixture = Fixture::strict();
     let young = Claims {
         rev: Revision(25),

@@ -32,6 +32,8 @@ impl Close {
         out
     }
 
+    /// Decodes the payload of a closing frame.
+    ///
     /// # Errors
     /// [`DecodeError`].
     pub(crate) fn decode(mut payload: &[u8]) -> Result<Self, DecodeError> {

@@ -111,6 +111,8 @@ impl Gap {
         out
     }
 
+    /// Decodes the payload of a gap frame.
+    ///
     /// # Errors
     /// [`DecodeError`].
     pub(crate) fn decode(mut payload: &[u8]) -> Result<Self, DecodeError> {

@@ -61,7 +61,7 @@ impl IssuedWithin {
 }
 
 impl Default for IssuedWithin {
-    /// The value when nothing is known of the records.
+    /// The unbounded range, for a segment whose issue times are unknown.
     fn default() -> Self {
         Self {
             earliest: 0,
@@ -73,9 +73,9 @@ impl Default for IssuedWithin {
 /// Where a segment ends.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct SegmentEnd {
-    /// The hash of its last frame; zeros when there is no segment.
+    /// The hash of the segment's last frame; zeros when there is no segment.
     pub(crate) hash: Hash,
-    /// How many of its bytes are valid. An incomplete frame may follow them.
+    /// The segment's valid length in bytes. An incomplete frame may follow.
     pub(crate) length: u64,
     /// When its records were issued.
     pub(crate) issued: IssuedWithin,
@@ -141,6 +141,8 @@ impl SegmentHeader {
         out
     }
 
+    /// Decodes a segment header, and checks its magic bytes and format version.
+    ///
     /// # Errors
     /// [`DecodeError`].
     pub(crate) fn decode(mut payload: &[u8]) -> Result<Self, DecodeError> {

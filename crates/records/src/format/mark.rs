@@ -45,6 +45,8 @@ impl Mark {
         out
     }
 
+    /// Decodes a mark, and verifies its checksum.
+    ///
     /// # Errors
     /// [`DecodeError`].
     pub(crate) fn decode(payload: &[u8]) -> Result<Self, DecodeError> {

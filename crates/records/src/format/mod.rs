@@ -38,16 +38,16 @@ pub(super) use rollups::{RollupHeader, RollupRow};
 /// Why a payload is not valid for its kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum DecodeError {
-    /// Its length is not one that its kind can have.
+    /// The named payload has the wrong length.
     #[error("{0} has the wrong length")]
     Length(&'static str),
-    /// It has a value that its kind does not know.
+    /// The named payload contains an invalid value.
     #[error("{0} has an unknown value")]
     Value(&'static str),
     /// The file does not begin with the magic bytes of a segment.
     #[error("the file is not an issuance log segment")]
     Magic,
-    /// It was written by a newer release.
+    /// The file has this unsupported format version.
     #[error(
         "the file has format version {0}, and this build reads versions 1 and 2: use a newer \
          chancery"

@@ -128,7 +128,7 @@ impl NameTable {
         self.number(NameKind::Network, network.prefix())
     }
 
-    /// Whether the segment should end here.
+    /// Whether the table has reached its count or size limit, so the segment must be rotated.
     pub(crate) fn is_full(&self) -> bool {
         self.numbers.len() >= MAX_NAMES || self.bytes >= MAX_NAMES_BYTES
     }
@@ -259,7 +259,7 @@ impl Names {
             .flatten()
     }
 
-    /// A network.
+    /// The network prefix with this number; `None` if the number refers to no network.
     pub(crate) fn network(&self, number: u32) -> Option<Network> {
         let (found, name) = self.get(number)?;
         (found == NameKind::Network)

@@ -26,11 +26,11 @@ pub(crate) struct Record {
     pub(crate) owners: u32,
     pub(crate) audience: u32,
     pub(crate) grant_sets: u32,
-    /// The audience of the grant that allowed it. Not in version 1.
+    /// The name index of the grant that allowed the token; 0 if there is none, or in version 1.
     pub(crate) grant: u32,
     pub(crate) ancestors: u32,
     pub(crate) key: u32,
-    /// From where the request came. Not in version 1.
+    /// The name index of the requester's network; 0 if it is unknown, or in version 1.
     pub(crate) network: u32,
     pub(crate) scope: Scope,
     pub(crate) rev: Revision,
@@ -50,7 +50,7 @@ pub(crate) struct Record {
 pub(crate) enum Scope {
     /// The index in the name table of the claim, or of its hash if the claim is long.
     Named(u32),
-    /// Its hash, in version 1.
+    /// The SHA-256 hash of the claim, as version 1 stores it.
     Hashed(Hash),
 }
 

@@ -41,6 +41,8 @@ impl RollupHeader {
         out
     }
 
+    /// Decodes a rollup file's header, and checks its magic bytes and format version.
+    ///
     /// # Errors
     /// [`DecodeError`].
     pub(crate) fn decode(mut payload: &[u8]) -> Result<Self, DecodeError> {
@@ -88,7 +90,7 @@ pub(crate) struct RollupRow {
     pub(crate) owners: u32,
     /// 0 if the row covers several audiences.
     pub(crate) audience: u32,
-    /// 0: none was needed, or it is not known.
+    /// The name index of the grant; 0 if none was needed, or it is unknown.
     pub(crate) grant: u32,
     /// The reason for refusing the requests; 0 if they succeeded.
     pub(crate) refusal: u32,

@@ -15,7 +15,7 @@ pub(super) const HOUR_S: u64 = 3_600;
 /// The node's cumulative uptime at the start and end of a segment, in milliseconds.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SegmentTimes {
-    /// Where the segment is damaged.
+    /// The byte offset of the segment's first damaged frame, if any.
     pub(super) damaged_at: Option<u64>,
     pub(super) begun_ms: u64,
     pub(super) ended_ms: u64,

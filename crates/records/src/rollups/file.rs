@@ -230,7 +230,7 @@ pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Deletes a file.
+/// Deletes a rollup file, and returns its size.
 pub(super) fn remove(directory: &Path, number: u64) -> io::Result<u64> {
     let path = path(directory, number);
     let bytes = fs::metadata(&path)?.len();

@@ -27,14 +27,14 @@ use super::{
     walk::{NO_SEGMENTS, segments},
 };
 
-/// What an agent did in an hour, for one audience, under one grant.
+/// The attributes by which an hourly rollup groups token requests.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HourlyRollupKey {
     /// When the hour began, in seconds since the Unix epoch.
     pub hour: u64,
     /// The tokens' subject.
     pub agent: String,
-    /// Its owners then. Unknown for refused requests.
+    /// The agent's owners at the time. Empty for refused requests.
     pub owners: Vec<String>,
     /// The audience; `None` if the row covers several.
     pub audience: Option<String>,

@@ -22,7 +22,7 @@ pub const ROLLUPS_KEEP_MS: u64 = 400 * 86_400_000;
 const KEEP_BYTES: u64 = 4 << 30;
 /// A rollup file is written once its segments span this duration.
 const EVERY_MS: u64 = 3_600_000;
-/// The maximum number of rows in one file.
+/// The number of pending rows at which a rollup file is written early.
 const MAX_ROWS: usize = 100_000;
 /// The maximum bytes of names in pending rows. It leaves space for one more segment's names within
 /// the reader's limit.
@@ -41,7 +41,7 @@ pub(crate) struct RollupWriter {
     /// Every segment up to this one is in a file.
     through: u64,
     head: Option<SumsHead>,
-    /// Each file, with its time and its size.
+    /// Each rollup file's number, the node's cumulative uptime at its end, and its size.
     kept: Vec<(u64, u64, u64)>,
 }
 

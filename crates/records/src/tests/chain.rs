@@ -110,7 +110,7 @@ fn a_missing_segment_is_detected_even_if_it_is_the_last() {
 
 /// A segment of another chain does not fit, although it is valid in itself.
 #[test]
-fn a_segment_of_another_chain_is_found() {
+fn a_segment_of_another_chain_is_reported_as_damage() {
     let (node, other) = (three_segments(), three_segments());
     fs::copy(other.segment(2), node.segment(2)).unwrap();
     assert!(!node.verify().damage.is_empty());
@@ -118,7 +118,7 @@ fn a_segment_of_another_chain_is_found() {
 
 /// The files of two nodes in one directory are reported by `verify` and by `find`.
 #[test]
-fn the_files_of_two_nodes_are_told_apart() {
+fn a_segment_of_another_node_is_reported_as_damage() {
     let node = three_segments();
     let another = WriterIdentity {
         node: NodeNumber(4),

@@ -52,10 +52,9 @@ fn compressed_segments_are_readable_and_the_chain_continues_after_them() {
     assert_eq!(node.find(&Filter::default()).len(), 3_010);
 }
 
-/// A changed byte is found, or the segment has the same contents: some bits of the compression mean
-/// nothing.
+/// A flipped bit is reported as damage, unless it leaves the decompressed records unchanged.
 #[test]
-fn a_changed_byte_of_a_compressed_segment_changes_no_record() {
+fn a_bit_flip_in_a_compressed_segment_is_detected_or_harmless() {
     let (node, found) = sealed();
     let path = crate::format::compressed_path(node.path(), 2);
     let sound = fs::read(&path).unwrap();

@@ -25,7 +25,7 @@ fn killed(minted: u64) -> TestNode {
 
 /// Tries every length to which the last write may have been cut.
 #[test]
-fn a_restart_records_a_gap_that_names_the_issuer() {
+fn a_restart_after_a_crash_records_a_gap_that_names_the_signing_keys() {
     let killed = killed(3);
     let whole = fs::read(killed.segment(1)).unwrap();
     let reader = SegmentReader::open(killed.path(), 1, u64::MAX).unwrap();
@@ -80,7 +80,7 @@ fn a_restart_after_a_clean_stop_has_no_gap() {
 
 /// The machine lost power, and its disk has zeros where it did not finish writing.
 #[test]
-fn trailing_zeros_are_classified_as_a_power_loss() {
+fn trailing_zeros_mean_power_loss_after_a_reboot_and_volume_loss_otherwise() {
     let node = killed(3);
     let whole = fs::read(node.segment(1)).unwrap();
     fs::write(node.segment(1), [&whole[..], &[0; 5_000]].concat()).unwrap();
@@ -231,7 +231,7 @@ fn a_hole_in_what_was_synced_is_damage() {
 
 /// Somebody removed the whole directory, or it was lost.
 #[test]
-fn a_node_that_had_issuers_and_has_no_records_begins_with_a_gap() {
+fn an_empty_log_begins_with_a_gap_if_the_node_had_signing_keys_before() {
     let node = TestNode::new();
     let opened = |process| {
         assert_eq!(process, None, "whichever it was");

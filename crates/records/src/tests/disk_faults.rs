@@ -63,7 +63,7 @@ fn mint_until_refused(recorder: &Recorder) -> u64 {
 }
 
 #[test]
-fn a_full_disk_refuses_mints_and_loses_none() {
+fn in_refuse_mode_a_full_disk_refuses_mints_and_loses_no_accepted_record() {
     let (node, faults) = (node(), Faults::none());
     let records = start_on(&node, &faults);
     let recorder = records.recorder().clone();
@@ -95,7 +95,7 @@ fn a_full_disk_refuses_mints_and_loses_none() {
 }
 
 #[test]
-fn a_full_disk_drops_records_and_counts_each() {
+fn in_drop_mode_a_full_disk_drops_records_and_counts_them_exactly() {
     let (node, faults) = (node(), Faults::none());
     let records = start_on(&node, &faults);
     let recorder = records.recorder().clone();
@@ -127,7 +127,7 @@ fn a_full_disk_drops_records_and_counts_each() {
     }
 }
 
-/// Records may be dropped only once the file says that they may be missing.
+/// Enables dropping, and waits until the log has recorded that records may be missing.
 fn until_it_may_drop(recorder: &Recorder) {
     until("its first segment was begun", || !recorder.is_full());
     assert!(!recorder.may_drop(), "nobody has asked for it");

@@ -109,7 +109,7 @@ fn roll_back(node: &TestNode) {
 }
 
 #[test]
-fn a_segment_that_a_rollback_set_aside_is_read_and_still_checked() {
+fn a_segment_that_a_downgraded_build_could_not_read_is_still_searched_and_verified() {
     let node = TestNode::new();
     let records = node.start(1, 1);
     mint(records.recorder(), 8, 5);

@@ -64,7 +64,7 @@ fn proved(node: &TestNode, heads: &[Head], token: TokenId) -> std::io::Result<Op
     Ok(proved.map(|(_, proof)| proof))
 }
 
-/// Checks a proof against a log that has only its head.
+/// Verifies a proof against a log that has only its head, and returns the token's subject.
 fn subject(proof: &MintProof) -> String {
     let root = leaf_hash(proof.head.as_bytes());
     let checkpoint = "a\n0\nAA==\n\n— a AAAAAAA=\n";
@@ -162,7 +162,7 @@ fn a_leaf_is_the_json_of_its_mint() {
 }
 
 #[test]
-fn a_cancelled_read_stops() {
+fn cancelling_next_head_returns_an_interrupted_error() {
     let (node, _, heads) = minted(plain());
     let ended = next_head(node.path(), None, &noted_end(&heads), &|| false);
     assert_eq!(ended.unwrap_err().kind(), std::io::ErrorKind::Interrupted);

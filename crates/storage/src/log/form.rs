@@ -66,7 +66,7 @@ pub(super) fn put_change(batch: &mut WriteBatch, change: &Change) {
     }
 }
 
-/// RocksDB refuses a range that ends before it begins.
+/// Adds the deletion of the entries `[from, to)` to a batch, unless the range is empty or reversed.
 fn delete(batch: &mut WriteBatch, from: u64, to: u64) {
     if from < to {
         batch.delete_range(entry_key(from), entry_key(to));

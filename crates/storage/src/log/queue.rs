@@ -124,7 +124,7 @@ impl LedgerAndQueue {
         Drained { waiting, committed }
     }
 
-    /// The flushed index once these changes are on the disk, if it was `flushed` before.
+    /// Computes the new flushed index after `drained` was synced, and trims the in-memory tail.
     pub(super) fn settle(&mut self, drained: &Drained, mut flushed: Option<u64>) -> Option<u64> {
         for waiting in &drained.waiting {
             flushed = match &waiting.change {

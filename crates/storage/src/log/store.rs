@@ -110,8 +110,8 @@ impl LogStore {
         Self::start(directory.clone(), database, ledger, sink)
     }
 
-    /// All entries that recovery found count as flushed: RocksDB writes them into synced tables
-    /// before it opens.
+    /// Starts the group-commit thread. All recovered entries count as flushed, because opening the
+    /// database writes them into synced tables.
     pub(super) fn start(
         directory: DataDirectory,
         database: Arc<Database>,

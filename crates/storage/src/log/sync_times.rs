@@ -27,7 +27,7 @@ impl SyncTimes {
         metrics::gauge!("chancery_log_sync_recent_seconds").set(recent.as_secs_f64());
     }
 
-    /// The recent mean, with a sync that ended `now`.
+    /// Adds a sync that ended at `now`, and returns the recent mean duration.
     fn mean_with(&mut self, took: Duration, now: Instant) -> Duration {
         let age = now.duration_since(*self.since.get_or_insert(now));
         if age >= WINDOW {

@@ -26,9 +26,9 @@ pub(crate) const BEYOND: u8 = 2;
 pub(crate) enum Durability {
     /// The write is synced to disk.
     Synced,
-    /// The kernel: survives the process, not the machine.
+    /// The write reaches the kernel, so it survives a crash of the process but not of the machine.
     Written,
-    /// Nothing: [`Database::flush`] comes later.
+    /// The write stays in memory, and is lost in a crash before [`Database::flush`].
     Memory,
 }
 
@@ -116,7 +116,7 @@ pub(crate) struct Content {
     is_there: bool,
     /// How many pending batches have been acknowledged as durable.
     promised: usize,
-    /// How many were pending before the crash, and survived it.
+    /// The number of unsynced batches that survived the last crash.
     pub(super) survived: usize,
 }
 

@@ -10,7 +10,8 @@ use crate::{
     database::Database,
 };
 
-/// What a state will be once it is open.
+/// The result of inspecting the state database at startup: its applied index, and whether it must
+/// be rolled back because of a gap.
 pub(crate) struct FoundState {
     path: PathBuf,
     /// The index through which the log is applied to it.

@@ -161,7 +161,7 @@ fn a_log_with_a_damaged_manifest_is_refused_and_left_alone() {
 }
 
 #[test]
-fn a_power_loss_that_spares_a_newer_write_ahead_log_but_not_the_older_one_loses_no_revocation() {
+fn a_power_loss_that_truncates_only_the_older_wal_loses_no_revocation() {
     let live = member();
     let (log, state) = open(live.path()).open_stores().unwrap();
     revoke(&log, &state, 0);
@@ -195,7 +195,7 @@ fn a_power_loss_that_spares_a_newer_write_ahead_log_but_not_the_older_one_loses_
 }
 
 #[test]
-fn a_state_that_lost_its_newest_table_is_refused_and_keeps_the_file() {
+fn a_state_whose_manifest_lost_the_newest_table_is_refused_and_left_unchanged() {
     let live = member();
     let (log, state) = open(live.path()).open_stores().unwrap();
     for index in 0..=LAST {
@@ -242,7 +242,7 @@ fn losing_writes_of_a_release_without_gap_detection_is_still_detected() {
 }
 
 #[test]
-fn a_record_whose_type_is_flipped_to_that_of_a_recycled_file_is_refused_and_not_read_for_ever() {
+fn a_record_type_corrupted_to_recycled_fails_the_open_instead_of_hanging() {
     let node = after_two_runs(None);
     for database in ["log", STATE] {
         for file in [manifest, wal] {

@@ -27,7 +27,7 @@ fn entries_are_readable_before_they_are_on_the_disk() {
 }
 
 #[test]
-fn a_hundred_appends_and_a_vote_that_wait_share_one_sync_and_are_called_back_in_order() {
+fn queued_appends_and_a_vote_share_one_sync_and_complete_in_order() {
     let home = member();
     let log = open_log(home.path());
     let disk = BusyDisk::of(&log);

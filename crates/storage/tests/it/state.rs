@@ -44,7 +44,7 @@ fn numbers(path: &Path) -> Vec<u64> {
 }
 
 #[test]
-fn rows_and_the_applied_index_are_written_atomically() {
+fn rows_and_the_applied_index_survive_a_restart_and_the_index_cannot_decrease() {
     let home = member();
     let state = open_state(home.path());
     assert_eq!((state.applied(), state.sync().unwrap()), (None, None));

@@ -82,7 +82,7 @@ fn inclusion_and_consistency_proofs_verify_for_all_small_trees() {
     }
 }
 
-/// The three hashes of RFC 6962's own tests: nothing, one empty leaf, and its eight leaves.
+/// Checks the roots of the empty tree and of the eight-leaf reference tree.
 #[test]
 fn tree_roots_match_the_rfc_6962_test_vectors() {
     let mut frontier = Frontier::default();
@@ -163,7 +163,7 @@ fn mint(number: u8) -> String {
     serde_json::to_string(&mint).unwrap()
 }
 
-/// The proof of the seventh of twelve mints, in the fifth of nine heads.
+/// Builds a proof for the mint at index 7 of twelve, in the head at index 4 of nine.
 fn proved() -> TlogProof {
     let mut mints = Tree::of(0);
     (0..12).for_each(|number| mints.push(leaf_hash(mint(number).as_bytes())));

@@ -44,7 +44,7 @@ fn watermark(subject: &str, revision: u64) -> Change {
     }
 }
 
-/// Delegated by a token of signing key 2.
+/// The claims of a delegated token whose parent token was signed with key 2.
 fn delegated() -> Claims {
     Claims {
         client_id: "spiffe://example.org/searcher".parse().unwrap(),

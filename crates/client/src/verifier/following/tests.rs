@@ -35,7 +35,7 @@ struct MockFeed {
     /// The revision at which the gateway connections last changed.
     connections: AtomicU64,
     is_silent: AtomicBool,
-    /// It answers from the state that it had a second ago.
+    /// Whether pongs report a state that is one second old, as from a partitioned node.
     is_cut_off: AtomicBool,
     answered: AtomicUsize,
     /// The revision of the last ping.
