@@ -88,7 +88,8 @@ impl Etcd {
         Some(started)
     }
 
-    /// Puts of new keys by 64 clients. A `batch` of more than one is a transaction.
+    /// Measures 64 clients that put new keys. If `batch` exceeds 1, each call is a transaction of
+    /// that many puts.
     ///
     /// # Panics
     /// When a put fails.

@@ -57,7 +57,7 @@ impl Followed {
         black_box(verified).is_ok()
     }
 
-    /// Presents the next token.
+    /// Verifies the next token in the cycle, and returns whether it was accepted.
     pub fn next_is_accepted(&mut self) -> bool {
         self.next = (self.next + 1) % self.tokens.len();
         self.accepts(black_box(&self.tokens[self.next]))

@@ -9,10 +9,10 @@ use crate::sample::Sample;
 
 const PROFILE: [&str; 2] = ["--profile", "profile"];
 
-/// Runs a load of which every request must be answered, and returns its report.
+/// Runs `chancery bench` with the arguments `load`, and returns its JSON report.
 ///
 /// # Panics
-/// When a request was not answered.
+/// When a request failed.
 #[must_use]
 pub fn run(home: &Path, load: &[&str]) -> Value {
     let report = outlived(home, load);
@@ -20,10 +20,10 @@ pub fn run(home: &Path, load: &[&str]) -> Value {
     report
 }
 
-/// Runs a load, given as words with spaces between them, at all nodes of a cluster.
+/// Runs `chancery bench` with the space-separated arguments `load` against all nodes.
 ///
 /// # Panics
-/// When a request was not answered.
+/// When a request failed.
 #[must_use]
 pub fn sample(cluster: &Cluster, load: &str, span: Duration) -> Sample {
     let mut command = format!("{load} --warm-up 500ms --for {}ms", span.as_millis());
@@ -40,7 +40,7 @@ pub fn sample(cluster: &Cluster, load: &str, span: Duration) -> Sample {
     }
 }
 
-/// Like [`run`], for a load that may fail.
+/// Like [`run`], but tolerates failed requests.
 #[must_use]
 pub fn outlived(home: &Path, load: &[&str]) -> Value {
     let report = chancery::json(home, &[&["bench"], load, &PROFILE[..]].concat());
@@ -75,7 +75,7 @@ pub fn delay_us(report: &Value) -> f64 {
     report["delay_us"]["p50"].as_f64().unwrap()
 }
 
-/// The number of requests without a response.
+/// The total number of failed requests in the report.
 ///
 /// # Panics
 /// When the report has no such field.

@@ -4,8 +4,8 @@ use std::{fs, path::Path, process::Command};
 
 use chancery_tests::gateway::Process;
 
-/// Starts it in `home`, with `servers` in its `http` block, and a certificate and key in PEM.
-/// `None` when it is not installed.
+/// Starts nginx in `home`, with `servers` in its `http` block, and a certificate and key in PEM.
+/// Returns `None` if nginx is not installed.
 #[must_use]
 pub fn start(home: &Path, certificate: &str, key: &str, servers: &str) -> Option<Process> {
     fs::write(home.join("nginx.pem"), certificate).unwrap();

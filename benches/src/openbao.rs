@@ -101,7 +101,8 @@ disable_mlock = true
         self.server.id()
     }
 
-    /// Connections of a workload that has logged in by its certificate, and may have tokens.
+    /// Initializes and configures the server, logs a workload in with its certificate, and returns
+    /// that workload's sessions.
     ///
     /// # Panics
     /// When the server refuses something.

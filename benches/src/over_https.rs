@@ -26,7 +26,7 @@ pub struct OverHttps {
 }
 
 impl OverHttps {
-    /// Starts the node.
+    /// Starts a node, and registers an agent that can mint over both gRPC and HTTPS.
     pub async fn begin() -> Self {
         let cluster = Cluster::of(1).await;
         // Use the same signature algorithm for gRPC and HTTPS.

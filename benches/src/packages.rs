@@ -43,7 +43,8 @@ const TYPESCRIPT: [&str; 4] = [
     "typescript_new_serial",
 ];
 
-/// Run it in the repository's root. The packages' dependencies are installed in `tools`.
+/// Benchmarks the Python and TypeScript packages, installing their dependencies in `tools`. The
+/// working directory must be the repository's root.
 pub async fn by_packages(tools: &Path) -> Vec<Ratio> {
     let mut ratios = by_package(tools, "python", PYTHON).await;
     ratios.extend(by_package(tools, "typescript", TYPESCRIPT).await);

@@ -8,7 +8,7 @@ use serde::Serialize;
 /// One ratio of `report.json`.
 #[derive(Clone, Debug, Serialize)]
 pub struct Ratio {
-    /// The name of its field.
+    /// The ratio's key in `report.json`.
     pub name: &'static str,
     /// Which measurement is divided by which control.
     pub meaning: &'static str,

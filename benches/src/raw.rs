@@ -79,7 +79,7 @@ fn on_all_cores<O: FnMut()>(prepare: impl Fn() -> O + Copy + Send + 'static) -> 
     median(busy.into_iter().map(|core| core.join().unwrap()))
 }
 
-/// One P-256 signature by the same library, in microseconds.
+/// The time of one P-256 signature with AWS-LC, on one core, in microseconds.
 ///
 /// # Panics
 /// Does not panic in practice.
@@ -119,7 +119,7 @@ fn p256_pair() -> EcdsaKeyPair {
     EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).unwrap()
 }
 
-/// One Ed25519 signature by the same library, on one core, in microseconds.
+/// The time of one Ed25519 signature with AWS-LC, on one core, in microseconds.
 #[must_use]
 pub fn ed25519_signature_us() -> f64 {
     let message = signing_input();
@@ -158,7 +158,7 @@ pub fn signing_input() -> Vec<u8> {
     input.as_bytes().to_vec()
 }
 
-/// The quickest of many runs, in microseconds.
+/// The mean time per call in the fastest of several batches, in microseconds.
 pub fn quickest_us(mut measured: impl FnMut()) -> f64 {
     let mut quickest = f64::MAX;
     for _ in 0..TIMES {

@@ -22,7 +22,7 @@ const ADDRESS: &str = "127.7.7.9";
 const PORT: &str = "6379";
 /// The number of ids in the database.
 const REVOKED: &str = "1000000";
-/// The number of requests in each measurement, times the number that is pipelined.
+/// The number of pipelined batches in each measurement.
 const ASKED: u32 = 100_000;
 /// The number of ids that are asked for; half of them are not in the database.
 const ASKED_ABOUT: &str = "2000000";

@@ -177,7 +177,7 @@ impl Point {
         }
     }
 
-    /// Runs until the benchmark exits.
+    /// Starts a thread that serves an empty handler behind `Protect` until the benchmark exits.
     fn protect(home: &Path, name: &str, mode: CallReporting) -> Self {
         let (socket, profile) = (home.join(format!("protect-{name}")), home.join("ledger"));
         let (path, (started, thread)) = (socket.clone(), mpsc::channel());

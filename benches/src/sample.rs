@@ -9,7 +9,7 @@ use crate::{
     resident::{cpu_time, resident_bytes},
 };
 
-/// One round of one system.
+/// One system's measurements in one round.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Sample {
     /// Operations per second.
@@ -18,7 +18,7 @@ pub struct Sample {
     pub cpu_us: f64,
     /// The median latency of a call.
     pub p50_ms: f64,
-    /// Its 99th percentile.
+    /// The 99th percentile of call latency.
     pub p99_ms: f64,
     /// The resident memory of the largest server, at the end.
     pub memory_mb: f64,
@@ -53,7 +53,7 @@ impl Meter {
         }
     }
 
-    /// Ends it, with the latency of every call.
+    /// Ends the round, and computes its sample from the latencies of all calls.
     ///
     /// # Panics
     /// If `latencies` is empty.

@@ -97,7 +97,7 @@ plugins {{
         self.server.id()
     }
 
-    /// Connections of an agent that may have tokens for one workload.
+    /// Registers a workload, attests a SPIRE agent for it, and returns that agent's connections.
     ///
     /// # Panics
     /// When the server refuses the agent.

@@ -1,5 +1,5 @@
-//! Measures each step by itself. Compare the figures with each other: the times depend on the
-//! machine.
+//! Microbenchmarks of signing, minting, validation and registry updates. Compare the results only
+//! with each other, because the times depend on the machine.
 //!
 //! `make bench-steps STEPS=judge` runs only the benchmarks with `judge` in their names.
 

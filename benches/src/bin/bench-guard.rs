@@ -72,7 +72,8 @@ fn is_comparable() -> bool {
     comparable
 }
 
-/// The instructions of [`counted`], which runs in a process of its own.
+/// Runs the operation `work` in a child process under Callgrind, and returns the total instruction
+/// count of all repetitions.
 fn instructions(work: &str) -> f64 {
     let counted = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])

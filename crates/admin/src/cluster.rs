@@ -251,7 +251,8 @@ impl ClusterAccess {
         Ok(self.effective()?.root)
     }
 
-    /// The file of the private key, when no certificate was found for it.
+    /// The path of the identity's private key if it has no stored certificate, and otherwise
+    /// `None`.
     pub fn key_without_certificate(&self) -> Result<Option<PathBuf>, Failure> {
         let Some(key) = self.effective()?.identity else {
             return Ok(None);

@@ -49,9 +49,8 @@ pub fn write_pin(directory: &Path, pin: &ClusterPin) -> Result<(), Failure> {
     Ok(replace_public(&directory.join(PIN_FILE), text.as_bytes())?)
 }
 
-/// Points a profile at a cluster and its nodes. If that is another cluster than before, the pin
-/// keeps the addresses that the profile no longer lists, and those in `previous`. The caller tells
-/// the user.
+/// Pins a profile to `cluster` and replaces its endpoints. If the cluster changes, the pin records
+/// the dropped endpoints and those in `previous`. Prints nothing.
 pub fn repoint(
     directory: &Path,
     cluster: ClusterId,
@@ -155,7 +154,7 @@ pub fn write_identity(directory: &Path, identity: &Identity) -> Result<(), Failu
     Ok(())
 }
 
-/// Reads a private key, and its certificate from the usual places.
+/// Reads a private key, and its certificate if one is stored with it.
 pub fn read_identity(key: &Path) -> Result<Identity, Failure> {
     reject_certificate(key)?;
     Identity::from_file(key).map_err(|error| match error {

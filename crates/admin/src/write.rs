@@ -162,7 +162,8 @@ impl WriteRequest {
         self.stage_reached(committed, &gateways).await
     }
 
-    /// The wait for gateways, which is over at once if this command does not wait for them.
+    /// Creates the tracker for gateway enforcement. It is already complete if this command need not
+    /// wait for gateways.
     pub fn gateway_wait(&self, committed: &v1::Committed) -> GatewayWait<'_> {
         let reported = committed.enforcement.clone().unwrap_or_default();
         let is_wanted = match self.until {
@@ -183,7 +184,8 @@ impl WriteRequest {
         self.within.saturating_sub(self.begun.elapsed())
     }
 
-    /// The part of [`Self::committed`] that follows the wait for gateways.
+    /// Waits, up to the timeout, for the requested enforcement by nodes or verifiers, and returns
+    /// the stage reached. Call it after waiting for gateways.
     pub async fn stage_reached(
         &self,
         mut committed: v1::Committed,

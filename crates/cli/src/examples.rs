@@ -20,7 +20,8 @@ pub fn with_examples(chancery: Command) -> Command {
     add_to_children(chancery, &all)
 }
 
-/// `examples` are those of this command, each with the words that follow the command's name.
+/// Recursively adds examples to the help of each subcommand. Each pair holds the words after this
+/// command's name, and the example's full text.
 fn add_to_children(command: Command, examples: &[(&str, &str)]) -> Command {
     command.mut_subcommands(|child| {
         let own = examples.iter().filter_map(|(words, example)| {
@@ -32,7 +33,7 @@ fn add_to_children(command: Command, examples: &[(&str, &str)]) -> Command {
     })
 }
 
-/// A group of commands shows only its first examples.
+/// Appends the examples to the command's help. A command with subcommands gets at most four.
 fn add(command: Command, examples: &[(&str, &str)]) -> Command {
     let most = if command.has_subcommands() {
         4

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_help_names_every_exit_code() {
+    fn the_help_lists_exit_codes_1_to_5() {
         for kind in [
             Kind::Local,
             Kind::Usage,

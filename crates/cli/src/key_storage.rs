@@ -21,7 +21,7 @@ pub struct KeyStorageArgs {
 }
 
 impl KeyStorageArgs {
-    /// Whether neither option is given.
+    /// Whether neither `--key-passphrase` nor `--key-token` is given.
     pub const fn is_default(&self) -> bool {
         !self.key_passphrase && self.key_token.is_none()
     }

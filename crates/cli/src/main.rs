@@ -164,7 +164,8 @@ fn asks_for_json(arguments: impl Iterator<Item = String>) -> bool {
             .any(|pair| matches!(pair, [option, form] if option == "--output" && form == "json"))
 }
 
-/// One thread is enough, except for `bench`: a node and a gateway create their own runtimes.
+/// Checks the CPU, and runs the command on a Tokio runtime. Only `bench` gets a multi-threaded one;
+/// a node and a gateway create their own.
 fn run(command: &Command, output: Output) -> Result<(), Failure> {
     processor::check()?;
     let mut runtime = if command.needs_threads() {

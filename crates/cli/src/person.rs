@@ -133,7 +133,7 @@ mod tests {
 
     const DOMAIN: &str = "spiffe://example.org/";
 
-    /// Each rule is a path, and perhaps ` claim=value`.
+    /// Builds an identity provider from rules of the form `PATH` or `PATH claim=value`.
     fn platforms(rules: &[&str]) -> v1::ListPlatformsResponse {
         let rule = |text: &&str| {
             let (path, claim) = text.split_once(' ').unwrap_or((text, ""));

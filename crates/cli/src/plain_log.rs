@@ -13,7 +13,7 @@ pub struct PlainLog<W> {
 }
 
 impl<W: Write> PlainLog<W> {
-    /// For log lines of text.
+    /// Creates an escaping writer for plain-text log lines.
     pub fn text(to: W) -> Self {
         Self {
             to,
@@ -21,7 +21,7 @@ impl<W: Write> PlainLog<W> {
         }
     }
 
-    /// For log lines of JSON.
+    /// Creates an escaping writer for JSON log lines.
     pub fn json(to: W) -> Self {
         Self {
             to,

@@ -24,7 +24,8 @@ pub struct Unregistered {
     pub similar: Vec<String>,
 }
 
-/// Looks up a subject that is not registered.
+/// For an unregistered subject, finds registered names that differ only in case, and whether the ID
+/// is a person's.
 pub async fn look_up(client: &Client, subject: &Subject) -> Result<Unregistered, Failure> {
     let mut found = Unregistered::default();
     let mut page_token = String::new();

@@ -83,7 +83,8 @@ impl Stop {
         self.write.meta()
     }
 
-    /// Sends the command until it is answered, always under the same request id.
+    /// Sends the command, retrying with the same request ID until it is answered, interrupted, or
+    /// reaches a timeout from the command line.
     pub async fn send<T: Default + Send + 'static>(
         &self,
         call: impl Into<Call<T>>,

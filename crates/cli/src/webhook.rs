@@ -21,7 +21,7 @@ use zeroize::Zeroizing;
 
 use crate::output::Output;
 
-/// The lengths of a key that the standard allows, bytes.
+/// The signing key lengths, in bytes, that Standard Webhooks allows.
 const KEY_BYTES: std::ops::RangeInclusive<usize> = 24..=64;
 const KEY_PREFIX: &str = "whsec_";
 const MAX_ROOTS: usize = 1 << 20;

@@ -94,7 +94,8 @@ impl Access {
         )))
     }
 
-    /// Why a request is not answered.
+    /// Checks the `Host` and `Origin` headers. Returns an error status and message if the request
+    /// must be rejected.
     fn refuse(&self, method: &Method, headers: &HeaderMap) -> Option<(StatusCode, String)> {
         let text = |name| {
             headers

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cause_of_refusals_has_a_badge() {
+    fn badges_show_an_agents_suspension_expiry_and_active_throttle() {
         let throttle = |agent: &str, until: u64| v1::Finding {
             agent: agent.to_owned(),
             slowed_until_ms: Some(until * 1_000),

@@ -23,7 +23,7 @@ const GAP_S: u64 = 30;
 pub(crate) struct Chart {
     /// How far it reaches back: `15 min`.
     pub(crate) reach: String,
-    /// The load at its upper edge.
+    /// The label of the y-axis maximum.
     pub(crate) top: String,
     /// The chart in words, for screen readers.
     pub(crate) summary: String,
@@ -92,7 +92,7 @@ impl Chart {
     }
 }
 
-/// The means of the samples since `begin`.
+/// Averages the samples since `begin` into equal time buckets, one per point.
 fn points(samples: &[Sample], begin: u64, window: u64) -> Vec<Point> {
     let width = (window / POINTS).max(1);
     let mut points: Vec<Point> = Vec::new();
@@ -151,7 +151,7 @@ const fn seconds(span: u64) -> f64 {
     span as f64
 }
 
-/// A number without its fraction.
+/// Rounds to the nearest integer.
 pub(crate) fn whole(number: f64) -> u64 {
     #[expect(
         clippy::cast_possible_truncation,

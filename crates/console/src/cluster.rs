@@ -24,7 +24,7 @@ fn is_unknown_method(error: &Error) -> bool {
     refusal.reason == "METHOD_NOT_IN_TABLE" || refusal.code == tonic::Code::Unimplemented
 }
 
-/// The cluster, as the operator may read it.
+/// The console's API clients, which authenticate as the operator.
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster {
     reads: Client,

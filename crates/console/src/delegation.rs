@@ -19,11 +19,11 @@ const MAX_LOOKUPS: usize = 64;
 #[template(path = "delegator.html")]
 pub(crate) struct Delegator {
     pub(crate) id: String,
-    /// Absent for a person.
+    /// The link to the delegator's page, or `None` if its name is not a SPIFFE ID.
     pub(crate) agent: Option<AgentLink>,
     pub(crate) minted: u64,
     pub(crate) last: Option<When>,
-    /// It is shown further up already.
+    /// Whether this delegator already appears in the tree, and so is not expanded again.
     pub(crate) is_repeated: bool,
     pub(crate) acts_for: Vec<Delegator>,
 }

@@ -97,8 +97,8 @@ impl Console {
     }
 }
 
-/// An address on loopback that no other program uses. Browsers send the cookies of an address to
-/// all its ports, and `127.0.0.1` may have pages of other users of the machine.
+/// A random loopback address, with port 0. Browsers send a host's cookies to all its ports, so on
+/// `127.0.0.1` other users' servers could receive the session cookie.
 ///
 /// # Errors
 /// When the operating system gives no random bytes.

@@ -55,7 +55,8 @@ pub(crate) async fn scan(cluster: Cluster) -> Result<Vec<Sample>, Problem> {
     Ok(samples(&lengths, request.page_token.is_empty(), now))
 }
 
-/// `lengths` are oldest first. If `is_all`, the logs were empty before the first of them.
+/// Computes mint rate samples from issuance log lengths, which must be oldest first. If `is_all`,
+/// each log was empty before its first length.
 fn samples(lengths: &[Length], is_all: bool, now: u64) -> Vec<Sample> {
     let Some(first) = lengths.first() else {
         return Vec::new();

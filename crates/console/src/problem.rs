@@ -30,7 +30,7 @@ impl Problem {
         }
     }
 
-    /// Whether what was asked for does not exist.
+    /// Whether the error means that the agent is not registered.
     pub(crate) fn is_unknown(&self) -> bool {
         self.reason == reasons::AGENT_UNKNOWN
     }

@@ -25,9 +25,9 @@ pub(crate) enum Column {
 /// Which agents to sort, and how.
 #[derive(Debug)]
 pub(crate) struct Query {
-    /// Empty for all owners.
+    /// The owner whose agents are ranked; empty for all owners.
     pub(crate) owner: String,
-    /// A part of the id, in lower case.
+    /// A lower-case substring that an agent's ID must contain.
     pub(crate) text: String,
     pub(crate) column: Column,
     pub(crate) is_descending: bool,
@@ -45,7 +45,8 @@ impl Ranking {
         self.first.iter().map(|(_, id)| id.clone()).collect()
     }
 
-    /// Agents must be added in the order of their ids.
+    /// Ranks an agent by `value` if it matches the query, keeping only the top entries. Agents must
+    /// be added in ID order.
     fn add(&mut self, query: &Query, id: String, value: u64) {
         if !query.text.is_empty() && !id.to_lowercase().contains(&query.text) {
             return;

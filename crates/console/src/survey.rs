@@ -83,8 +83,8 @@ pub(crate) async fn scan(
     }
 }
 
-/// When each agent after `after`, up to `until`, got its last token, if that was long ago. An agent without such a time
-/// never got one.
+/// Maps the owner's agents that have been idle for a day to the time of their last token, if any.
+/// Covers at least the IDs from `after` to `until`.
 async fn idle(
     cluster: &Cluster,
     owner: &str,

@@ -145,8 +145,8 @@ impl Table {
         self
     }
 
-    /// Sorts the rows as the query parameter `name` says, and links the headings of the columns that
-    /// have sort keys. Numbers, times and states are sorted in descending order first.
+    /// Sorts the rows by the query parameter `name`, and turns sortable headings into links. The
+    /// first click on a number, time or state column sorts in descending order.
     pub(crate) fn sorted(mut self, fields: &Fields, name: &str) -> Self {
         let sort = Sort::of(fields.get(name));
         for (at, column) in self.columns.iter_mut().enumerate() {

@@ -155,7 +155,7 @@ pub async fn run(
 }
 
 impl<A: NodeAdmin> Controller<'_, A> {
-    /// Makes at most one change.
+    /// Runs one reconciliation step: makes at most one change, or else renews certificates if due.
     async fn poll(&mut self) -> Result<Progress, Failure> {
         let (replicas, pods, bundles) = tokio::try_join!(
             stateful_set::replicas(self.api),
@@ -322,7 +322,8 @@ impl<A: NodeAdmin> Controller<'_, A> {
         Ok(number)
     }
 
-    /// Repeats the request until the node's last read lease has expired.
+    /// Removes a node, repeating the request until the cluster reports completion or a timeout
+    /// passes.
     async fn remove(
         &mut self,
         client: &Client,

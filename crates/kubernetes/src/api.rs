@@ -92,7 +92,8 @@ impl Api {
         deleted.await.map(drop)
     }
 
-    /// Returns `None` for the status `expected`, and fails for any other error.
+    /// Sends an API request and returns its JSON body. Returns `None` for the error status
+    /// `expected`, and fails for any other.
     async fn call(
         &self,
         method: Method,

@@ -10,11 +10,12 @@ use tokio::{
     time::{Duration, timeout},
 };
 
-/// Long enough for a credential plugin that asks the user to sign in.
+/// The timeout for kubectl's startup. It allows for a credential plugin that asks the user to sign
+/// in.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How much of kubectl's standard error is kept.
 const STDERR_BYTES: usize = 2_048;
-/// kubectl has printed its error when it responds, but the pipe may not have been read yet.
+/// How long to wait for kubectl's error output, which may arrive after its HTTP response.
 const STDERR_DELAY: Duration = Duration::from_millis(200);
 
 /// A `kubectl proxy` or `kubectl port-forward`, which is stopped when this is dropped.

@@ -22,7 +22,7 @@ pub const NEEDS_APPROVAL: &str = "SECOND_PERSON_NEEDED";
 pub struct Nodes<'a> {
     api: &'a Api,
     cluster: &'a ClusterAccess,
-    /// Clients are kept, so that a node does not see a new connection for each poll.
+    /// The cached route to each pod, so that polls reuse their connections.
     routes: BTreeMap<PodName, Route>,
     /// The latest change that this process made, which every later read has to reflect.
     pub consistency_token: String,

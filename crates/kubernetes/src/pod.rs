@@ -62,8 +62,8 @@ pub fn request(
         .map_err(|error| Failure::local(format_args!("`{}`: {error}", out.display())))
 }
 
-/// Keeps a removed node's files, because they include its issuance log. The join request moves
-/// last, so that an interrupted move is resumed.
+/// Moves a removed node's files into `archive`, to preserve its issuance log. The join request
+/// moves last, so that an interrupted move is resumed.
 fn move_node_files(directory: &Path, archive: &Path) -> Result<(), Failure> {
     let failed = |error| Failure::local(format_args!("`{}`: {error}", directory.display()));
     create_private_directory(archive)?;

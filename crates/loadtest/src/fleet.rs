@@ -15,8 +15,8 @@ use crate::{
 
 /// The mints of one agent per second: 10,000 calls per hour, each with its own token.
 const MINTS_PER_AGENT: f64 = 2.8;
-/// The cores that 1,000 such agents and the nodes need together: 10,000 agents need four cores on
-/// each of three nodes, and four for themselves.
+/// The total CPU cores needed per 1,000 simulated agents: 10,000 agents need four cores on each of
+/// three nodes, and four for the load generator.
 const CORES_FOR_1000: f64 = 1.6;
 
 /// The cost of connecting all agents.

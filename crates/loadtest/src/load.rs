@@ -91,8 +91,8 @@ pub(crate) async fn run(
     })
 }
 
-/// Lets each sender send one request, and returns the number of answers. Only a limited number
-/// connects at a time.
+/// Sends one request from each sender, with limited concurrency. Returns the number of senders, or
+/// fails if any request failed.
 pub(crate) async fn send_each_once(senders: Vec<Sender>) -> Result<u64, LoadError> {
     let requests = stream::iter(senders).map(|mut sender| async move { sender.send().await });
     let answers: Vec<_> = requests.buffer_unordered(AT_ONCE).collect().await;

@@ -53,7 +53,8 @@ pub(crate) fn echoes(client: Client) -> Echoes {
     })
 }
 
-/// Sends as many bytes as a batch has. Returns the size of the batch.
+/// Has the node echo a message as large as the encoded batch. Returns the number of credentials in
+/// the batch.
 pub(crate) async fn echo(echoes: &Echoes, batch: &[v1::Credential]) -> Result<u64, String> {
     let text = "x".repeat(request(batch).encoded_len());
     let sent = ServerReflectionRequest {

@@ -89,8 +89,9 @@ pub async fn extend(
     Ok(())
 }
 
-/// New and lower budgets come before the agents and grants that they limit. Higher and removed
-/// budgets come after them, so that an interrupted run never allows more than either state.
+/// Inserts the budget changes into the plan. New and lower budgets come before the agents and
+/// grants that they limit. Higher and removed budgets come after them, so that an interrupted run
+/// never allows more than the old or the new state.
 pub fn insert(desired: &DesiredState, found: &[v1::Budget], planned: &mut Vec<Planned>) {
     let found = found
         .iter()

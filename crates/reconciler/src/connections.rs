@@ -1,4 +1,5 @@
-//! The gateways and connections in the files: their plan, and the checks before and after it.
+//! Plans changes to gateways and connections, checks sealing keys beforehand, and confirms delivery
+//! afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +35,7 @@ pub struct DesiredConnection {
 }
 
 /// Adds the changes of gateways and connections to a plan: additions first, because grants name
-/// connections, and removals last. Files that mention neither cause no call.
+/// connections, and removals last. Also checks the planned grants against their connections.
 pub async fn extend(
     client: &Client,
     desired: &DesiredState,

@@ -114,7 +114,8 @@ impl Plan {
         dry_run::check(client, &self.planned, notes).await
     }
 
-    /// Applies the changes, and waits until gateways have them. Call both checks first.
+    /// Applies the changes, and waits until gateways have them. Call `check_confirmed` and
+    /// `check_safe` first.
     pub async fn apply(&self, client: &Client, reason: &str, notes: Notes) -> Result<(), Failure> {
         let last_budget = execute::all(client, &self.planned, reason, notes).await?;
         connections::confirm(client, &self.planned, notes).await?;

@@ -11,7 +11,8 @@ use crate::plan::Planned;
 /// How many keys one request may name.
 const BATCH: usize = 1_000;
 
-/// Marks each key that the plan gives to an agent and that needs confirmation.
+/// Flags for confirmation each agent key that the plan adds and that was previously removed during
+/// a suspension.
 pub async fn mark(client: &Client, planned: &mut [Planned]) -> Result<(), Failure> {
     let of_agents = planned.iter().filter(|it| it.view.kind == "agent");
     let added: Vec<_> = of_agents.flat_map(|it| &it.view.added_keys).collect();

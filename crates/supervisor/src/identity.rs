@@ -40,7 +40,7 @@ pub struct EnrolmentOptions {
 }
 
 impl EnrolmentOptions {
-    /// The agent as it was named, for messages.
+    /// The agent's name as the user gave it, or "the agent", for messages.
     fn agent(&self) -> &str {
         self.agent.as_deref().unwrap_or("the agent")
     }
@@ -56,7 +56,8 @@ impl EnrolmentOptions {
         }
     }
 
-    /// Whether the agent with this SPIFFE ID is the one that was named.
+    /// Whether the SPIFFE ID `id` matches the requested agent. Any ID matches if no agent was
+    /// specified.
     fn is_for(&self, id: &str) -> bool {
         (self.agent.as_deref()).is_none_or(|name| names(id, name))
     }

@@ -88,7 +88,8 @@ impl Next {
 }
 
 impl LastRun {
-    /// Call this before enrolling, because it checks whether a saved key already exists.
+    /// Creates the run tracker. Call it before enrolling, because it checks whether a saved key
+    /// already exists.
     pub(crate) fn of(options: &EnrolmentOptions, instance: &Instance) -> Self {
         Self {
             home: instance.home.clone(),

@@ -84,8 +84,9 @@ impl ProgramProxy {
         }
     }
 
-    /// Points the program at the proxy. `command` must already have the program's own limit on open
-    /// files, because this process needs up to two for each of the program's sockets.
+    /// Sets the proxy variables in `command`, and raises this process's open-file limit, because
+    /// the proxy needs up to two files per program socket. `command` must already carry the
+    /// original limit.
     pub(crate) fn attach(&self, command: &mut Command) {
         for (name, value) in &self.environment.changes {
             match value {

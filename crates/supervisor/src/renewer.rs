@@ -58,7 +58,8 @@ pub(crate) struct CredentialRenewer {
 }
 
 impl CredentialRenewer {
-    /// Makes the profile, the first tokens and the first certificate.
+    /// Enrols or reuses the instance, writes its first tokens and certificate, and starts the
+    /// workload socket and, if needed, the proxy.
     pub(crate) async fn prepare(
         instance: &Instance,
         options: &RunOptions,

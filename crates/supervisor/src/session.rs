@@ -19,7 +19,7 @@ pub struct InstanceSession {
     instance: Instance,
     run: LastRun,
     notes: Notes,
-    /// Receives every answer of the cluster about the instance.
+    /// Publishes the agent's state after each `WhoAmI` call.
     agent: watch::Sender<Option<Arc<Agent>>>,
     /// A client that authenticates as the instance.
     pub client: Client,
@@ -53,7 +53,8 @@ impl InstanceSession {
         Ok((session, who))
     }
 
-    /// Registers this run with the cluster if it reuses a saved key.
+    /// Registers this run with the cluster if it reuses a saved key. Does nothing for an exclusive
+    /// run, which is already registered.
     pub async fn register_run(&mut self) -> Result<(), Failure> {
         match self.instance.run {
             Some(_) => Ok(()),

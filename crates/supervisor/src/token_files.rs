@@ -59,7 +59,7 @@ impl TokenFiles {
         &self.directory
     }
 
-    /// The file of the first grant.
+    /// The path of the first token file, if there is one.
     pub fn first(&self) -> Option<&Path> {
         self.files.first().map(|file| file.path.as_path())
     }
@@ -133,7 +133,8 @@ impl TokenFiles {
         }
     }
 
-    /// Writes the tokens that are new. All are minted concurrently.
+    /// Concurrently mints the tokens that are due, and writes each token file that is outdated or
+    /// missing.
     pub async fn write(&mut self) -> Result<(), Failure> {
         let written = join_all(self.files.iter_mut().map(TokenFile::write)).await;
         written.into_iter().collect()
@@ -160,8 +161,8 @@ impl TokenFile {
     }
 }
 
-/// A grant with rules and no scopes is for a connection that was added or removed later. Any other
-/// `connection:` audience that is not registered belongs to an ordinary service.
+/// Whether the grant is for a gateway connection: its `connection:` audience is registered, or it
+/// has rules and no scopes, which covers connections added or removed later.
 fn is_for_connection(grant: &v1::Grant, registered: &BTreeSet<String>) -> bool {
     let has_only_rules = grant.scopes.is_empty() && !grant.tool_calls.is_empty();
     let name = grant.audience.strip_prefix(AUDIENCE_PREFIX);

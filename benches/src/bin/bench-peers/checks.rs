@@ -1,4 +1,4 @@
-//! Revocation checks over the network, beside key look-ups in Redis.
+//! Compares revocation checks over the network with key look-ups in Redis.
 
 use chancery_benches::{load::sample, ratio::Ratio, redis::Redis, sample::Comparison};
 

@@ -1,4 +1,5 @@
-//! Many agents with a connection each, beside nginx answering empty requests on as many.
+//! Compares mints by many agents, each on its own connection, with empty requests to nginx on the
+//! same number of connections.
 
 use std::{
     collections::VecDeque,
@@ -138,7 +139,8 @@ impl Fleet {
         })
     }
 
-    /// An overloaded node sheds calls. They are retried, which adds to their latency and cost.
+    /// Makes one call on the longest-idle connection, and retries with backoff if an overloaded
+    /// server sheds it. Retries count toward latency and CPU time.
     async fn call(self: Arc<Self>) {
         let mut connection = self.idle.lock().unwrap().pop_front().unwrap();
         let mut backoff = Duration::from_millis(250);
@@ -158,7 +160,8 @@ impl Fleet {
         })
     }
 
-    /// Latency counts from the time at which a call was due.
+    /// Sends `rate` calls per second until `end`. Returns their latencies, measured from each
+    /// call's scheduled time.
     async fn at_rate(self: &Arc<Self>, rate: u32, end: Instant) -> Vec<Duration> {
         let (connections, mut latencies) = (self.idle.lock().unwrap().len(), Vec::new());
         let call = |turn: Turn| {

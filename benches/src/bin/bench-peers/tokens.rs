@@ -1,4 +1,4 @@
-//! Tokens on a few busy connections, beside SPIRE and Vault or `OpenBao`.
+//! Compares token issuance on a few busy connections with SPIRE, and with Vault or `OpenBao`.
 
 use chancery_benches::{
     closed_loop::{CONNECTIONS, load},
@@ -70,7 +70,7 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
 /// A connection of an agent, and the audience that it asks for.
 type Caller = (Channel, &'static str);
 
-/// One agent's connections, for tokens by either algorithm.
+/// Registers an agent, and returns its callers for `EdDSA` tokens and for ES256 tokens.
 async fn callers(cluster: &Cluster) -> (Vec<Caller>, Vec<Caller>) {
     let put = ["audience", "put", ES256_AUDIENCE, "--algorithm", "ES256"];
     succeed(

@@ -1,4 +1,4 @@
-//! Durable registrations beside etcd's puts, with three nodes and 64 clients each.
+//! Compares durable registrations with etcd's puts, with three nodes and 64 clients each.
 
 use chancery_benches::{
     etcd::Etcd,

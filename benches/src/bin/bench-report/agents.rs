@@ -12,7 +12,7 @@ use chancery_server_minting::tokens::test_support::MinterFixture;
 
 use crate::{ROUNDS, SHORT};
 
-/// The number of agents that a node has beside those that mint.
+/// The number of idle agents in the small registry and in the large one.
 const FEW: u32 = 1_000;
 const MANY: u32 = 10_000_000;
 /// The number of instances of one agent.

@@ -48,7 +48,7 @@ const SPENT: &str = "chancery_gateway_budget_spent_total";
 /// For each agent, a caller with its token on each side.
 type Fleet = Vec<[Caller; 2]>;
 
-/// Log entries and CPU time of a gateway that enforces budgets.
+/// Measures the Raft log entries and the gateway CPU time that budgets cost.
 pub async fn with_budgets() -> Vec<Ratio> {
     println!("{AGENTS} agents with budgets");
     raise_file_limit();
@@ -97,8 +97,8 @@ pub async fn with_budgets() -> Vec<Ratio> {
     ]
 }
 
-/// A gateway keeps an upstream socket for each agent. With a server process for each gateway, no
-/// process needs many more files than there are agents.
+/// Restarts the gateway with a dedicated upstream server process, which is returned. A gateway
+/// keeps one upstream socket per agent, so a shared server would need twice as many open files.
 async fn restart_with_own_upstream(gateway: &mut Gateway) -> Process {
     let mut command = Command::new(env::current_exe().unwrap());
     command.arg(gateway.directory()).arg(UPSTREAM_PART);
@@ -120,7 +120,8 @@ pub fn serve_upstream(directory: &Path) {
     io::copy(&mut io::stdin(), &mut io::sink()).unwrap();
 }
 
-/// The agents may mint bearer tokens, so that they can share connections to the gateways.
+/// Registers the agents. They may mint bearer tokens, so that they can share connections to the
+/// gateways.
 async fn register(deployment: &Deployment) -> Vec<Agent> {
     let grants = SIDES.map(|name| format!("{} GET /", audience(name)));
     let model = deployment.agent("model", &[&grants[0], &grants[1]]).await;
@@ -144,7 +145,7 @@ async fn register(deployment: &Deployment) -> Vec<Agent> {
     agents
 }
 
-/// Returns once the gateways have every budget.
+/// Sets a budget for each agent, and waits until the gateways have them all.
 async fn put_budgets(deployment: &Deployment, agents: &[Agent]) {
     let operator = deployment.cluster.operator();
     let put = async |agent: &Agent| {
@@ -209,7 +210,8 @@ async fn connect(deployment: &Deployment, agents: &[Agent]) -> Fleet {
         .collect()
 }
 
-/// Any retry is part of the call's cost.
+/// Makes one call, and retries while the budget is reserved or unavailable. Retries count toward
+/// the measured cost.
 async fn call(caller: &Caller) {
     let mut answer = caller.get("/small").await;
     for _ in 0..10 {

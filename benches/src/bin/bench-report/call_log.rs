@@ -40,7 +40,8 @@ fn agent(number: u64) -> String {
     format!("spiffe://test.example/fleet/agent-{number}")
 }
 
-/// Each batch has 400 different agents, so an agent's records are as scattered as they can be.
+/// Builds a report with one record for each of 400 agents, so that an agent's records are scattered
+/// across the log.
 fn interleaved(sequence: u64, time_ms: u64, count: u32) -> v1::ReportCallsRequest {
     let record = |number: u64| {
         let who = number * 7_919 % AGENTS;
@@ -67,7 +68,8 @@ async fn send(service: &Client, batches: impl Iterator<Item = v1::ReportCallsReq
     stream::iter(batches).for_each_concurrent(4, store).await;
 }
 
-/// A `ReportCallsRequest` with encoded entries, which takes little of the node's CPU to send.
+/// A `ReportCallsRequest` with pre-encoded entries, so that the sender leaves most of the machine's
+/// CPU to the node.
 #[derive(Clone, Message)]
 struct EncodedReport {
     #[prost(uint64, tag = "2")]

@@ -13,7 +13,8 @@ use chancery_tests::{
 const WARM_UP: usize = 2_000;
 const COUNTED: usize = 8_000;
 
-/// Each agent connects, mints a token and stays connected.
+/// Measures a node's memory per idle connection. Each agent connects, mints a token and stays
+/// connected.
 pub async fn idle_connections() -> Ratio {
     raise_file_limit();
     let cluster = Cluster::of(1).await;

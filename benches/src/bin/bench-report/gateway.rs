@@ -213,7 +213,8 @@ async fn per_request(deployment: &Deployment, agent: &Agent) -> Vec<Ratio> {
     ratios
 }
 
-/// One process that keeps its connections, verifies the upstream, adds a key and logs nothing.
+/// Starts nginx as a single-process reverse proxy that reuses connections, verifies the upstream's
+/// certificate and adds an API key.
 fn start_nginx(deployment: &Deployment, address: SocketAddr) -> Process {
     let (home, upstream) = (deployment.cluster.path(), &deployment.upstream);
     let server = upstream.address;
@@ -235,7 +236,8 @@ fn start_nginx(deployment: &Deployment, address: SocketAddr) -> Process {
         .expect("nginx is needed: run `make interop-tools`")
 }
 
-/// Measured in a new process, which has no freed memory to reuse.
+/// The gateway's memory per idle SSE stream, in KiB. Restarts the gateway first, so that it has no
+/// freed memory to reuse.
 async fn idle_stream_kib(deployment: &mut Deployment, agent: &Agent, host: &str) -> f64 {
     let flags = deployment.flags();
     deployment.gateways[0].kill();

@@ -88,8 +88,8 @@ pub async fn at_twice_the_capacity() -> Vec<Ratio> {
     ]
 }
 
-/// Returns the share of the capacity that the clients get, and the slowest stop. The capacity is
-/// the rate of the same clients with `in_flight` mints at a time.
+/// Offers a node twice its capacity. Returns goodput divided by capacity, and the duration of the
+/// slowest `chancery stop`. Capacity is the clients' mint rate with `in_flight` concurrent mints.
 async fn measure(quota: &CpuQuota, count: usize, in_flight: usize) -> (f64, Duration) {
     let cluster = Cluster::of(1).await;
     let clients = connect(&cluster, count).await;
@@ -155,7 +155,8 @@ async fn connect(cluster: &Cluster, count: usize) -> Vec<Client> {
     clients
 }
 
-/// Times whole commands, including their start and their TLS handshake.
+/// Runs `chancery stop` several times, and returns the longest duration, including process startup
+/// and the TLS handshake.
 async fn slowest_stop(home: PathBuf, from: Instant) -> Duration {
     let mut slowest = Duration::ZERO;
     for number in 0..STOPS {

@@ -20,7 +20,8 @@ use crate::ROUNDS;
 
 const AGENTS: u32 = 1_000_000;
 
-/// This build and the released one start in alternation, on the same data.
+/// Compares the time from restart to first mint of this build and an earlier release, which
+/// alternate on the same data.
 pub async fn restart() -> Option<Ratio> {
     let released = Release::BEFORE_GATEWAYS.build()?;
     println!("restarts with {AGENTS} agents");

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_amount_is_read_exactly_or_refused() {
+    fn amounts_parse_with_separators_and_suffixes_and_malformed_ones_are_rejected() {
         for (text, expected) in [
             ("0", 0),
             ("10000", 10_000),

@@ -96,7 +96,8 @@ impl Definition {
         })
     }
 
-    /// The provider, with its settings in order of their names.
+    /// Validates the provider's settings, and returns the provider, if any, with its settings
+    /// sorted by name.
     pub fn checked_provider(&self) -> Result<Option<v1::Provider>, String> {
         if self.provider.is_empty() {
             return match self.settings.is_empty() {

@@ -23,12 +23,13 @@ pub struct Probe<'a> {
     pub status: Result<GatewayStatus, String>,
 }
 
-/// Asks every address of every gateway once.
+/// Fetches the status from every address of every gateway once.
 pub async fn probe(gateways: &[v1::Gateway]) -> Vec<Probe<'_>> {
     probe_until(gateways, |_| true).await
 }
 
-/// Asks each address again while it answers with a status that is not final, up to [`TIMEOUT`].
+/// Polls each gateway address until its status satisfies `is_final`, a request fails, or
+/// [`TIMEOUT`] passes.
 async fn probe_until(
     gateways: &[v1::Gateway],
     is_final: impl Fn(&GatewayStatus) -> bool,
@@ -118,7 +119,8 @@ pub struct Delivery {
     error: Option<String>,
 }
 
-/// Waits until the reachable gateways have these connections as they are in `registry`.
+/// Waits, up to a timeout, until the reachable gateways have the named connections at their
+/// revisions in `registry`. Returns the state of each gateway address.
 pub async fn wait(registry: &Registry, names: &[&str]) -> Vec<Delivery> {
     let changed = names.iter().filter_map(|name| registry.find(name));
     let revisions: Vec<u64> = changed.map(|it| it.changed_revision).collect();

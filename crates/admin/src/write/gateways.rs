@@ -37,7 +37,8 @@ enum Progress {
 }
 
 impl<'a> GatewayWait<'a> {
-    /// Without a client there is nothing to wait for.
+    /// Creates a wait for the change with this consistency token. Without a client, the wait is
+    /// already complete.
     pub fn new(client: Option<&'a Client>, consistency_token: &str) -> Self {
         Self {
             client,
@@ -47,8 +48,8 @@ impl<'a> GatewayWait<'a> {
         }
     }
 
-    /// For a command that can remove its caller's own key or role. The caller cannot ask about
-    /// gateways after that, and the command has succeeded nevertheless.
+    /// Makes an initial authentication or permission error end the wait successfully. For commands
+    /// that may remove the caller's own key or role.
     pub const fn may_remove_caller(mut self) -> Self {
         self.may_remove_caller = true;
         self

@@ -245,7 +245,7 @@ async fn own_name(client: &Client) -> Result<String, Failure> {
     })
 }
 
-/// Registers the owner if it is missing, and returns whether it was.
+/// Registers the owner if it is missing. Returns true if it was created.
 async fn add_owner(args: &AllowArgs, client: &Client, name: &str) -> Result<bool, Failure> {
     let write = args.write.request()?;
     let request = v1::AddOwnerRequest {

@@ -209,7 +209,7 @@ impl GainView {
         }
     }
 
-    /// A row for each grant that it gives access to, or one row without a grant.
+    /// One table row for each grant that this gain makes usable, or a single row if there are none.
     fn rows(&self) -> Vec<GainRow> {
         let value = match (&*self.kind, self.value.parse::<u64>()) {
             ("rate", Ok(0)) => "unlimited".to_owned(),

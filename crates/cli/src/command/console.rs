@@ -49,7 +49,7 @@ struct LinkView {
 }
 
 const COLUMNS: [Column; 1] = [("link", "/link")];
-/// The console itself limits how long it waits for a node.
+/// The retry timeout of the per-node clients. The console also applies its own timeout.
 const TIMEOUT: DurationArg = DurationArg(std::time::Duration::from_secs(10));
 
 pub async fn run(args: &ConsoleArgs, output: Output) -> Result<(), Failure> {

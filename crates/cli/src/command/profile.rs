@@ -97,7 +97,7 @@ async fn pin(cluster: &ClusterAccess, output: Output) -> Result<(), Failure> {
     output.record(&view, &COLUMNS)
 }
 
-/// The cluster that all nodes that answer belong to.
+/// The cluster ID of the reachable nodes. Fails if they disagree, or if none is reachable.
 async fn only_cluster(cluster: &ClusterAccess, endpoints: &[String]) -> Result<ClusterId, Failure> {
     let began = Instant::now();
     let mut nodes = probe(cluster, endpoints).await?;

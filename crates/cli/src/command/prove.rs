@@ -153,7 +153,7 @@ async fn prove(
     Ok(proof)
 }
 
-/// Asks each node, until one has the record.
+/// Asks each node in turn for a proof of the token's issuance record, until one has it.
 async fn find(
     nodes: &[(String, Client)],
     patient: &[(String, Client)],

@@ -119,8 +119,8 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The addresses of a profile without those of the lost nodes; `None` unless the profile is pinned
-/// to the cluster that was recovered. One without a pin keeps working as it is.
+/// The profile's endpoints without the lost nodes. `None` unless the profile is pinned to the
+/// `previous` cluster ID; an unpinned profile needs no update.
 fn remaining_endpoints(
     directory: &Path,
     previous: ClusterId,

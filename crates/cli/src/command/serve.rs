@@ -163,8 +163,8 @@ pub async fn serve_until(
         .map_err(failure)
 }
 
-/// Errors that a restart does not solve have the exit code of a refusal, so that a
-/// supervisor does not restart the process forever.
+/// Converts a server error to a `Failure`. Errors that a restart cannot fix get the exit code of a
+/// refusal, so that a service manager does not restart the process forever.
 fn failure(error: ServeError) -> Failure {
     let is_final = error.is_final();
     let mut failure = match error {

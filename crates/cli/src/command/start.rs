@@ -26,7 +26,7 @@ pub struct StartArgs {
     join_token: Option<PathBuf>,
 }
 
-/// Replaces this process by the package's program.
+/// Replaces this process with the Debian package's `chancery-found` helper.
 pub fn run(args: &StartArgs) -> Result<(), Failure> {
     let mut found = Command::new(FOUND);
     match &args.join_token {

@@ -422,8 +422,8 @@ impl VerbView {
         });
     }
 
-    /// Notes that nothing is registered under the suspended name. Fails if a registered subject was
-    /// probably meant, or if that is not known.
+    /// Adds a warning that the suspended name is unregistered. Fails if a registered name differs
+    /// only in case, or if the lookup for such names failed.
     fn note_unregistered(
         &mut self,
         found: Result<Unregistered, Failure>,
@@ -476,8 +476,8 @@ impl VerbView {
         ))
     }
 
-    /// Notes the nodes of other clusters that serve clients. Fails if there are any, or if that is
-    /// not known.
+    /// Adds a warning about serving nodes of other clusters. Fails if there are any, or if probing
+    /// for them failed.
     fn note_other_clusters(
         &mut self,
         others: Result<Vec<ProbedNode>, Failure>,

@@ -99,7 +99,7 @@ enum ReportCalls {
     Off,
 }
 
-/// Where programs look for the socket.
+/// The default path of the workload agent's socket.
 const SOCKET: &str = "/run/chancery/workload.sock";
 /// The timeout for removing the instance at exit.
 const REMOVE_INSTANCE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -12,7 +12,7 @@ use super::{environment, sources::upper_snake_literals};
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Catalogue {
-    /// Literals that look like reason codes.
+    /// String literals that look like reason codes, but are not.
     not_codes: BTreeSet<String>,
     groups: Vec<Group>,
 }

@@ -29,8 +29,8 @@ pub(crate) enum Progress {
     /// The action is being retried after this error.
     Waits(Problem),
     Done(String),
-    /// It was carried out, but its effect is not confirmed, or nothing is registered under the
-    /// name.
+    /// The action was applied, but its enforcement is unconfirmed, its agent is unregistered, or
+    /// the agent has since been resumed.
     Warning(String),
     Failed(Problem),
 }

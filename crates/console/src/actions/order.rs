@@ -114,7 +114,7 @@ impl OperatorAction {
         }
     }
 
-    /// What it will do.
+    /// A description of the action's effect, for the confirmation page.
     pub(crate) const fn effect(&self) -> &'static str {
         match self {
             Self::Slow { .. } => {
@@ -277,7 +277,7 @@ async fn is_enforced(client: &Client, committed: &v1::Committed) -> bool {
 /// Whether the gateways enforce a change.
 #[derive(Debug, Clone, Copy)]
 enum Gateways {
-    /// The cluster has none.
+    /// The cluster has no gateways.
     Absent,
     Enforced,
     Unconfirmed,

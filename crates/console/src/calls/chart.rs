@@ -38,7 +38,7 @@ pub(crate) struct CallChart {
 pub(crate) struct Series {
     pub(crate) outcome: &'static str,
     pub(crate) total: String,
-    /// Its segment of each bar (SVG 2 §9.3).
+    /// The SVG path of this outcome's segments in all bars (SVG 2 §9.3).
     pub(crate) path: String,
 }
 

@@ -72,7 +72,7 @@ pub(crate) async fn scan(
 }
 
 impl Calls {
-    /// The hour that ends with the current minute.
+    /// An empty result for the hour that ends with the current minute.
     fn ending(now: u64) -> Self {
         let until = now / 60 * 60 + 60;
         Self {

@@ -39,7 +39,7 @@ struct Agent {
     badges: Vec<Badge>,
     /// Why the operator cannot throttle, suspend or resume it.
     denied: Option<String>,
-    /// What keeps it from getting tokens: `it`, `owner payments`.
+    /// The suspended subjects that affect the agent, such as `its owner payments`.
     suspended: Vec<String>,
     is_suspended: bool,
     ends: Option<When>,

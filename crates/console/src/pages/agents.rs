@@ -136,7 +136,8 @@ async fn ranked(
     })
 }
 
-/// `None` if the agent has been removed since it was listed.
+/// Fetches an agent and builds its table row. Returns `None` if the agent was removed since it was
+/// listed.
 async fn row(
     cluster: &Cluster,
     id: &str,

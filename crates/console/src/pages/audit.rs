@@ -63,7 +63,7 @@ async fn search(context: &Context, frame: &Frame, fields: &Fields) -> Result<Tab
         }
     };
     for entry in &mut found {
-        // Only the first objects are shown.
+        // Move matching objects to the front, because only the first few are shown.
         let is_match = |object: &str| {
             words
                 .iter()
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_a_minute_in_utc() {
+    fn time_filters_parse_as_utc_minutes_and_invalid_ones_are_rejected() {
         assert_eq!(time_ms(""), Ok(0));
         assert_eq!(time_ms("1970-01-02T00:01"), Ok(86_460_000));
         for invalid in [

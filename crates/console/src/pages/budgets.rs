@@ -98,7 +98,8 @@ impl Context {
         table.without("Connection")
     }
 
-    /// The first budgets of each filter, which comes with the address of its whole list.
+    /// Builds a table from the first page of budgets for each filter. Each filter is paired with
+    /// the URL of its full list, for the "More budgets" link.
     async fn budget_summary(
         &self,
         filters: Vec<(v1::ListBudgetsRequest, String)>,

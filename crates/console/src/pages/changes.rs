@@ -26,7 +26,7 @@ pub(super) fn sender(actor: &str) -> &str {
     actor.strip_prefix("operator:").unwrap_or(actor)
 }
 
-/// `suspend: agent:spiffe://example.org/billing`
+/// Summarizes an audit log entry, such as `suspend: agent:spiffe://example.org/billing`.
 pub(super) fn brief(entry: &v1::HistoryEntry) -> String {
     let about = entry.about.first().map_or("", String::as_str);
     match entry.about.len() {

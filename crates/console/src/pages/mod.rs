@@ -86,7 +86,7 @@ pub(crate) fn routes(context: Arc<Context>) -> Router {
         .with_state(context)
 }
 
-/// A page, with its status.
+/// Renders a template as an HTML response with this status.
 fn page(status: StatusCode, template: &impl Template) -> Response {
     match template.render() {
         Ok(text) => (status, Html(text)).into_response(),

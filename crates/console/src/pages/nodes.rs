@@ -74,7 +74,8 @@ fn row(node: &v1::Node, cluster: &v1::StatusResponse, asked: &[Asked]) -> Vec<Ce
     ]
 }
 
-/// `own` is the node's own status. The console polls only the nodes in the operator's profile.
+/// The node's health badges. `own` is its self-reported status, and `is_polled` says whether the
+/// console polls it directly.
 fn state(node: &v1::Node, own: Option<&v1::StatusResponse>, is_polled: bool) -> Vec<Badge> {
     let health = match (own, node.heard_ms) {
         (Some(status), _) if status.fresh => (Level::Well, "up"),

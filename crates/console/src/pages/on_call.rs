@@ -175,7 +175,7 @@ async fn check_team(context: &Context, frame: &Frame, findings: &mut [Finding]) 
     join_all(checks).await;
 }
 
-/// Sorts findings with alerts first, then newest first.
+/// Sorts findings with alerts first, then newest first, and keeps the first `shown`.
 fn by_severity(mut findings: Vec<v1::Finding>, shown: usize, now: u64) -> Vec<Finding> {
     findings.sort_by_key(|finding| (!finding.alert, Reverse(finding.raised_ms)));
     let findings = findings.into_iter().take(shown);

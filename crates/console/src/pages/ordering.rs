@@ -33,7 +33,7 @@ struct Asked {
     frame: Frame,
     order: OperatorAction,
     agent: Option<AgentLink>,
-    /// The agent's current mint rate.
+    /// The number of tokens that the agent has minted this hour.
     pace: Option<String>,
     last: Option<When>,
     /// The finding's description; empty for an action on an agent.

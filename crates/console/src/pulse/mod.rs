@@ -29,7 +29,7 @@ pub(crate) const REACH_S: u64 = 6 * 3_600;
 #[derive(Debug, Clone)]
 pub(crate) struct Asked {
     pub(crate) endpoint: String,
-    /// Absent while it does not answer.
+    /// The node's status, or `None` if it did not respond.
     pub(crate) status: Option<v1::StatusResponse>,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct Sample {
     /// Seconds since the Unix epoch.
     pub(crate) at: u64,
     pub(crate) minted: f64,
-    /// Unknown for the time before the console started.
+    /// Refused mints per second. `None` for the time before the console started.
     pub(crate) refused: Option<f64>,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct PollResult {
     pub(crate) nodes: Nodes,
     pub(crate) asked: Vec<Asked>,
     pub(crate) who: Result<Who, Problem>,
-    /// Absent until two answers can be compared.
+    /// The current mint and refusal rates. `None` until a node has answered two consecutive polls.
     pub(crate) load: Option<Sample>,
 }
 
@@ -152,7 +152,7 @@ impl Pulse {
         beat.clone()
     }
 
-    /// From the oldest to the newest.
+    /// The recorded load samples, oldest first.
     pub(crate) fn samples(&self) -> Vec<Sample> {
         self.samples.lock().iter().copied().collect()
     }

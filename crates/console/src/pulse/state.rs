@@ -7,7 +7,7 @@ use chancery_client::v1::{self, node::Standing};
 use super::Asked;
 use crate::text::{counted, sentence};
 
-/// A leader hears from its peers several times a second.
+/// A node counts as unreachable once the leader has not heard from it for this long.
 pub(crate) const SILENT_MS: u64 = 5_000;
 
 /// The severity of a condition.

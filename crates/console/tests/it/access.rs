@@ -15,7 +15,7 @@ struct Answer {
     body: String,
 }
 
-/// A console at an address of its own, and the link that it gives.
+/// Starts a console on a random loopback address, without a cluster. Returns it and its address.
 async fn started() -> (Console, SocketAddr) {
     let nobody = TcpListener::bind("127.0.0.1:0").unwrap();
     let node = nobody.local_addr().unwrap().to_string();

@@ -37,7 +37,8 @@ pub struct Launcher {
 }
 
 impl Launcher {
-    /// The program gets the limit on open files that this process has now.
+    /// Records this process's current open-file limit, which the program gets even if this process
+    /// raises its own later.
     pub fn new(json_errors: bool) -> Self {
         Self {
             open_files: getrlimit(Resource::Nofile).current,

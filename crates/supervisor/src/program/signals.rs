@@ -35,7 +35,8 @@ impl Signals {
         Ok(signals)
     }
 
-    /// Handles the remaining signals too: the program may install a handler for an ignored one.
+    /// Installs handlers for all forwarded signals, even ignored ones, which the program may choose
+    /// to handle.
     pub(super) fn listen_to_all(&mut self) -> Result<(), Failure> {
         self.add(|_| true)
     }

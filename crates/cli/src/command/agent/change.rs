@@ -108,7 +108,8 @@ pub async fn register(args: &RegisterArgs, output: Output) -> Result<(), Failure
     output.record(&view, &COLUMNS)
 }
 
-/// Reads the registration, replaces what the options give, and sends all of it.
+/// Reads the agent's registration, applies the given options, and writes the whole registration
+/// back.
 pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let former = get_agent(&client, &args.id, String::new()).await?;

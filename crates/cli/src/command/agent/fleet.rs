@@ -54,7 +54,7 @@ pub struct FleetArgs {
 struct FleetView {
     /// The number of agents in the file.
     agents: usize,
-    /// The number of them that were registered before, with the same keys, grants and limits.
+    /// The number of agents that were already registered with the same keys, grants and limits.
     already_registered: usize,
     /// The state of the last command; absent when all agents were registered before.
     committed: Option<CommittedView>,
@@ -156,7 +156,8 @@ fn resumable(failure: Failure, done: usize) -> Failure {
 }
 
 impl FleetArgs {
-    /// Reads every line, before the first agent is registered.
+    /// Parses the whole fleet file and reads every key, so that errors appear before any agent is
+    /// registered.
     fn agents(&self) -> Result<Vec<ListedAgent>, Failure> {
         let text = chancery_files::read(&self.fleet, MAX_FILE).map_err(Failure::local)?;
         let lines = fleet_lines(&text).map_err(|InvalidLine { line, why }| {

@@ -185,7 +185,7 @@ pub struct AgentView {
     suspension: &'static str,
     /// The suspensions that affect the agent: its own, and those of its templates, owners and grant sets.
     kept_down_by: Vec<String>,
-    /// The templates that it was created from, the nearest first.
+    /// The template agents from which this agent was created, the nearest first.
     #[serde(skip_serializing_if = "Option::is_none")]
     templates: Option<Vec<String>>,
     grants: Vec<GrantView>,

@@ -24,7 +24,7 @@ use crate::{
 const PARTS_AHEAD: usize = 4;
 /// The idle timeout of the backup stream.
 const SILENCE: Duration = Duration::from_secs(60);
-/// How many nodes are tried one after the other, if a backup breaks off.
+/// The maximum number of attempts if a backup is interrupted. Each starts at the next node.
 const TRIES: usize = 3;
 
 /// Arguments of `backup create`.

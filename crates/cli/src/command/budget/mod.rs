@@ -73,7 +73,7 @@ pub struct ChangeArgs {
 #[derive(Serialize)]
 struct ChangeView {
     budget: String,
-    /// `None` after a removal.
+    /// The new limit, or `None` if the budget was removed.
     limit: Option<u64>,
     previous_limit: Option<u64>,
     committed: CommittedView,

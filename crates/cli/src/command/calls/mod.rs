@@ -131,7 +131,8 @@ pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A removed agent's calls stay in the log, so an unknown name is not an error.
+/// Whether the cluster reports that no agent has this ID. That only merits a warning, because a
+/// removed agent's calls stay in the log.
 async fn is_unknown(client: &Client, id: &str) -> bool {
     let request = v1::GetRequest {
         id: id.to_owned(),
@@ -173,7 +174,7 @@ fn failure(error: Error) -> Failure {
 }
 
 impl CallsArgs {
-    /// The request, without its principal.
+    /// Validates the filters and builds the search request. The caller fills in `principal`.
     fn request(&self, now: SystemTime) -> Result<v1::ListCallsRequest, Failure> {
         // The value is not repeated in the error: it may be a whole token.
         if (self.token.as_ref()).is_some_and(|id| id.parse::<TokenId>().is_err()) {

@@ -26,7 +26,7 @@ pub struct Notes {
 pub struct GapView {
     pub id: String,
     time: String,
-    /// 0 if the number of calls is unknown.
+    /// The number of lost calls, or 0 if it is unknown.
     pub count: u64,
     reporter: String,
     cause: String,

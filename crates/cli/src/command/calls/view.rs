@@ -41,7 +41,7 @@ pub struct RecordView {
     count: u32,
     /// The caller. Empty if the call had no valid token.
     agent: String,
-    /// The subject, unless it is the caller.
+    /// The token's subject if the token was delegated, and otherwise empty.
     on_behalf_of: String,
     subject: String,
     actors: Vec<String>,

@@ -144,7 +144,7 @@ async fn follow(
     })
 }
 
-/// The last checkpoint that was kept.
+/// Reads the checkpoint that an earlier check saved in `directory`, if any.
 fn last(directory: &Path) -> Result<Option<(Note, Checkpoint)>, Failure> {
     let path = directory.join(CHECKPOINT);
     if !path.exists() {

@@ -30,7 +30,8 @@ fn remembered(cluster: &ClusterAccess, spec: &v1::ConnectionSpec) -> Option<Stri
     Some(read(&file(cluster, spec)?).ok()?.trim().to_owned())
 }
 
-/// Refuses settings that match neither the `given` digest nor, without one, the profile's.
+/// Fails unless the digest of the connection's settings equals `given` or, if none is given, the
+/// digest saved in the profile.
 pub fn require(
     cluster: &ClusterAccess,
     spec: &v1::ConnectionSpec,
@@ -56,7 +57,8 @@ pub fn require(
     )))
 }
 
-/// Records these settings in the profile. A read-only profile does not fail the command.
+/// Saves the digest of the connection's settings in the profile. A write error only causes a
+/// warning.
 pub fn remember(cluster: &ClusterAccess, spec: &v1::ConnectionSpec, output: Output) {
     let (Some(profile), Some(file)) = (cluster.profile(), file(cluster, spec)) else {
         return;

@@ -199,8 +199,8 @@ pub fn settings_help() -> String {
     lines.join("\n")
 }
 
-/// Sets the path that `url` stands for, and returns its host. Errors do not quote the URL, which
-/// may hold a secret.
+/// Stores the URL's path in `api` as its MCP path or base URL path, and returns the host. Errors do
+/// not quote the URL, which may hold a secret.
 fn take_url<'a>(url: &'a str, api: &mut Definition) -> Result<&'a str, Failure> {
     let rest = url.strip_prefix("https://").ok_or_else(|| {
         Failure::usage("--url must begin with `https://`: gateways send secrets only over TLS")
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_sorted_and_the_region_names_the_hosts() {
+    fn settings_are_sorted_and_the_aws_region_is_substituted_into_host_names() {
         let aws =
             "--preset aws --set role-arn=arn:aws:iam::123456789012:role/a=b --set region=eu-west-1";
         let aws = spec(aws).unwrap();

@@ -93,7 +93,7 @@ pub fn write(directory: &Path, key: &PublicSealingKey) -> Result<(), Failure> {
     Ok(replace_public(&directory.join(FILE), line.as_bytes())?)
 }
 
-/// Makes `key` the profile's key. A read-only profile does not fail the command.
+/// Saves `key` as the profile's default sealing key. A write error only causes a warning.
 pub fn remember(cluster: &ClusterAccess, key: &PublicSealingKey, output: Output) {
     let Some(profile) = cluster.profile() else {
         return;

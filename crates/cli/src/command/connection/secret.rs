@@ -118,7 +118,8 @@ impl SecretArgs {
     }
 }
 
-/// Why the upstreams cannot be sent this secret. The reason quotes no part of it.
+/// Checks that the secret is well-formed for this connection. The error quotes no part of the
+/// secret.
 fn check(secret: &str, spec: &v1::ConnectionSpec) -> Result<(), String> {
     if secret.is_empty() {
         return Err("is empty".to_owned());
@@ -245,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_may_be_any_text() {
+    fn a_basic_auth_secret_may_be_non_ascii_but_needs_a_colon_if_no_user_is_set() {
         let mut spec = openai();
         spec.upstreams[0].credential = Some(Credential::BasicUser(String::new()));
         assert_eq!(read("a:pä ss\n".as_bytes(), &spec).unwrap(), "a:pä ss");

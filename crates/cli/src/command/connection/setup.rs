@@ -39,7 +39,8 @@ struct Claims {
 }
 
 impl Setup {
-    /// `None` for a connection without a provider that this build knows.
+    /// Builds the provider set-up instructions from the cluster's settings. Returns `None` if the
+    /// connection has no provider that this build knows.
     pub async fn read(client: &Client, spec: &v1::ConnectionSpec) -> Result<Option<Self>, Failure> {
         let Some(Ok(provider)) = spec.provider.as_ref().map(Settings::parse) else {
             return Ok(None);
@@ -142,7 +143,7 @@ impl Setup {
     }
 }
 
-/// Lets assertions for one connection assume a role, whose ARN is `arn:PARTITION:iam::ACCOUNT:…`.
+/// Builds the IAM trust policy that lets one connection's assertions assume the role `role_arn`.
 fn trust_policy(role_arn: &str, claims: &Claims) -> Value {
     let account = role_arn.split_once(":role/").map_or(role_arn, |it| it.0);
     let issuer = claims.issuer.trim_start_matches("https://");

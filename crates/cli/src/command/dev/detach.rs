@@ -43,7 +43,8 @@ pub(super) struct Startup {
 }
 
 impl Startup {
-    /// In a background process, also starts a new session, so that closing the terminal has no effect.
+    /// Creates the start-up reporter. In a background process, also calls `setsid`, so that closing
+    /// the terminal does not stop it.
     pub(super) fn begin(is_background: bool, output: Output) -> io::Result<Self> {
         let mut foreground = None;
         if is_background {
@@ -68,7 +69,8 @@ impl Startup {
         self.output.record(value, &[])
     }
 
-    /// Lets the foreground process return. After a failure, it first stops this process.
+    /// Sends the start-up outcome to the foreground process, which then exits. On failure, the
+    /// foreground process first terminates this one.
     pub(super) fn finish(&self, outcome: Result<(), Failure>) {
         self.send(&Message::Finished(outcome));
     }

@@ -186,7 +186,8 @@ impl DevGateway {
         })
     }
 
-    /// Waits until the gateway has exited. The nodes must still run, so that it can sign off.
+    /// Stops the gateway, and waits until it has exited. Call it before stopping the nodes, so that
+    /// the gateway can sign off.
     pub(super) async fn stop(&self) {
         self.stopping.cancel();
         let supervisor = self.supervisor.lock().take();

@@ -7,7 +7,7 @@ use chancery_admin::Failure;
 /// The distance between the ports of one node and those of the next.
 const PORT_STEP: u16 = 10;
 
-/// The ports of a node. Its certificate and its files name them.
+/// A node's API, peer and admin ports.
 #[derive(Clone, Copy)]
 pub(super) struct Ports {
     pub(super) api: u16,
@@ -31,8 +31,8 @@ impl Ports {
         })
     }
 
-    /// Checks that the ports of `count` nodes differ and are free, before any file names them. Only a
-    /// new cluster can choose others.
+    /// Checks that the ports of `count` nodes are distinct and free. If the cluster `is_new`, the
+    /// error suggests choosing other ports.
     pub(super) fn must_be_free(self, count: u16, is_new: bool) -> Result<(), Failure> {
         let mut ports = Vec::new();
         for number in 1..=count {

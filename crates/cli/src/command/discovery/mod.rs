@@ -84,7 +84,8 @@ impl DiscoveryCommand {
     }
 }
 
-/// The JWKS comes first, so that the discovery document never names one that is missing.
+/// Writes the JWKS and then the discovery document, so that the document never refers to a missing
+/// JWKS.
 async fn publish(issuer: &Issuer, destination: &Destination) -> Result<(), Failure> {
     destination.write(JWKS_PATH, issuer.jwks()).await?;
     let document = issuer.discovery_document();
@@ -109,7 +110,8 @@ fn warn_if_private(issuer: &Issuer, output: Output) {
     }
 }
 
-/// Prints a line for each change, and a note when an outage begins. Fails only if it cannot print.
+/// Polls the signing keys, and republishes the documents on each change and periodically. Reports
+/// and retries errors; returns only if printing fails.
 async fn watch(client: &Client, destination: &Destination, output: Output) -> Result<(), Failure> {
     let mut published: Option<(Issuer, Instant)> = None;
     let mut problem = None;

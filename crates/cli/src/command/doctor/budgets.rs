@@ -11,7 +11,7 @@ use super::finding::Finding;
 /// The most exhausted budgets that the report lists by name.
 const MAX_NAMED: usize = 10;
 
-/// A limit of 0 is deliberate, and is not reported.
+/// Returns warnings for exhausted budgets, except those with a deliberate limit of 0.
 pub(super) async fn check(client: &Client) -> Vec<Finding> {
     let budgets = match list_budgets(client, v1::ListBudgetsRequest::default()).await {
         Ok(budgets) => budgets,

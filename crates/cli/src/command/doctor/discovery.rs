@@ -30,7 +30,8 @@ struct Jwk {
     kid: String,
 }
 
-/// Reads the documents from `published` or, without it, from the issuer URL.
+/// Checks the published discovery document and JWKS against the cluster's keys. Reads them from
+/// `published`, or else from the issuer URL.
 pub(super) async fn check(client: &Client, published: Option<&Destination>) -> Option<Finding> {
     let issuer = match Issuer::read(client).await {
         Ok(issuer) => issuer,

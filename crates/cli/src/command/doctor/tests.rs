@@ -69,7 +69,7 @@ fn a_healthy_cluster_has_no_findings() {
 }
 
 #[test]
-fn each_fault_names_its_node_and_what_to_do() {
+fn each_node_problem_yields_one_finding_with_a_severity_and_a_remedy() {
     use Severity::{Fault, Warning};
     let gone = found(|node, _| {
         node.status = None;

@@ -23,7 +23,8 @@ use crate::{
 const START_TIMEOUT: DurationArg = DurationArg(Duration::from_secs(10 * 60));
 const CALL_TIMEOUT: DurationArg = DurationArg(Duration::from_secs(3));
 
-/// Writes nothing until the node has presented the token, so the command can simply be repeated.
+/// Prints a join token, creates the cluster when the first node presents it, and waits until that
+/// node serves. Until the node presents the token, no file is written.
 pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
     let settings = args.checked_settings()?;
     let invitee = args.node.checked(&args.names)?;

@@ -328,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_checked_before_anything_is_written() {
+    fn a_too_short_read_lease_is_a_usage_error() {
         let args = SettingsArgs {
             freshness: Some("700ms".parse().unwrap()),
             ..SettingsArgs::default()

@@ -116,7 +116,7 @@ fn already_joined(args: &JoinArgs, token: &JoinToken, output: Output) -> Result<
         .next("start that node with `chancery serve`, or join with a new directory in --dir"))
 }
 
-/// A configuration file that was prepared in advance overrides the options.
+/// The API and peer listen addresses: from an existing `node.toml`, or else from the options.
 fn listen_addresses(args: &JoinArgs, node: &NewNode) -> Result<(SocketAddr, SocketAddr), Failure> {
     let path = args.dir.join(CONFIG_FILE);
     if !path.exists() {

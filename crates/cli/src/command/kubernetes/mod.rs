@@ -87,7 +87,7 @@ fn object_name(name: &str) -> Result<String, &'static str> {
     Ok(name.to_owned())
 }
 
-/// The arguments of another command, from its command line.
+/// Parses `words` as the arguments of another subcommand.
 fn arguments<T: Args>(words: impl IntoIterator<Item = OsString>) -> Result<T, Failure> {
     let command = T::augment_args(clap::Command::new("chancery").no_binary_name(true));
     let matches = command.try_get_matches_from(words);

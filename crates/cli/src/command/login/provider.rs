@@ -86,7 +86,7 @@ pub struct Provider {
     client_id: String,
     secret: Option<ClientSecret>,
     scopes: Vec<Scope>,
-    /// Binds the ID token to the key.
+    /// The session key's thumbprint, sent as the OIDC nonce to bind the ID token to that key.
     nonce: String,
 }
 
@@ -339,7 +339,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_may_be_strings() {
+    fn oauth_responses_may_give_expires_in_and_interval_as_strings() {
         let response = json!({
             "access_token": "a", "token_type": "Bearer", "expires_in": "3599", "interval": "7",
             "device_code": "1", "user_code": "2", "verification_uri": "https://sso.example",

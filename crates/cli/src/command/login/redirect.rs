@@ -25,7 +25,7 @@ const LAST_PAGE: Duration = Duration::from_secs(1);
 /// The port of a pasted redirect unless one is given. Nothing is expected to listen there.
 const UNUSED_PORT: u16 = 47411;
 
-/// The redirect URI, before the browser is sent there.
+/// An OAuth redirect URI and, unless the user pastes the result, its listener.
 pub struct Redirect {
     /// `None` if the user pastes the address.
     listener: Option<TcpListener>,

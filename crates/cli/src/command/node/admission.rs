@@ -44,7 +44,8 @@ pub struct Draft {
 }
 
 impl AdmissionArgs {
-    /// Does everything that can fail on this machine, before the cluster is called.
+    /// Reads the join request, checks the root CA and signs the node's certificate, so that local
+    /// errors appear before the cluster is called.
     pub fn draft(&self, cluster: &ClusterAccess) -> Result<Draft, Failure> {
         let request = NodeRequest::read(&self.request)?;
         let root = load_root(&self.ca)?;

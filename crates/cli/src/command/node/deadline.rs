@@ -35,7 +35,7 @@ impl WaitArgs {
         Deadline::ending(Some(self.wait.unwrap_or(WAIT)), output)
     }
 
-    /// For commands that remove something: without `--wait` there is no limit.
+    /// Starts the deadline for a node removal, which has no time limit without `--wait`.
     pub fn begin_stop(&self, output: Output) -> Deadline {
         Deadline::ending(self.wait, output)
     }

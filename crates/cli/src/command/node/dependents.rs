@@ -49,7 +49,7 @@ impl Dependents {
         (!groups.is_empty()).then(|| groups.join("; "))
     }
 
-    /// A note on the clients whose configuration decides whether they find another node.
+    /// A note that lists the node's clients with fixed endpoints, which must be updated by hand.
     pub fn note(&self, node: u64) -> Option<String> {
         let names = self.names(Cause::FixedEndpoints)?;
         Some(format!(
@@ -71,8 +71,8 @@ impl Dependents {
     }
 }
 
-/// Waits until the node's clients have found another member. Unless `force` is set, refuses a
-/// removal that would strand one.
+/// Waits briefly for the node's clients to find another member. Unless `force` is set, fails if a
+/// client would be stranded. In a non-interactive run, outdated endpoints only cause a warning.
 pub(super) async fn check(
     client: &Client,
     (node, force): (u64, bool),

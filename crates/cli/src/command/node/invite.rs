@@ -103,7 +103,8 @@ pub async fn run(args: &InviteArgs, output: Output) -> Result<(), Failure> {
 }
 
 impl InviteArgs {
-    /// `chancery start` and `chancery dev` put the root CA beside the profile.
+    /// The root CA's directory: `--ca`, or `./chancery-ca` if it exists, or else `ca` beside the
+    /// profile, where `chancery start` and `chancery dev` create it.
     fn ca(&self) -> PathBuf {
         let default = PathBuf::from("chancery-ca");
         let beside = self.cluster.profile().map(|it| it.with_file_name("ca"));
@@ -143,7 +144,8 @@ fn added_earlier(
     Ok(Some(*number))
 }
 
-/// Waits for a node that already has its join bundle, and so never presents the token.
+/// Waits until a node that an earlier run added is serving. Such a node may already have its join
+/// bundle, and never present the new token.
 async fn once_serving(client: &Client, number: Option<u64>) -> Option<u64> {
     while catch_up_problem(client, number?).await.is_some() {
         tokio::time::sleep(RETRY_PAUSE).await;

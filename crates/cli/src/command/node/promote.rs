@@ -1,4 +1,4 @@
-//! `chancery node promote`: waits until the learner has caught up.
+//! `chancery node promote`: promotes a learner to a voter once it has caught up.
 
 use chancery_admin::{
     Failure,

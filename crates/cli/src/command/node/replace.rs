@@ -114,8 +114,8 @@ pub async fn run(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
     )
 }
 
-/// Admits the node of the request, unless it was admitted before, and returns its
-/// number.
+/// Adds the replacement node and writes its join bundle, unless an earlier run did. Returns the
+/// node's number.
 async fn admitted(
     args: &ReplaceArgs,
     client: &Client,

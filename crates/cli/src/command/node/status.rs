@@ -131,7 +131,7 @@ pub async fn run(args: &StatusArgs, output: Output) -> Result<(), Failure> {
     worst.map_or(Ok(()), Err)
 }
 
-/// What the operator has to do about the cluster version, if anything, by the leader's report.
+/// Advice on raising the cluster version, if the leader reports a member that supports a newer one.
 fn upgrade_note(answers: &[Answer]) -> Option<String> {
     let leads = |answer: &&Answer| {
         let status = answer.view.status.as_ref();

@@ -9,7 +9,8 @@ use super::rule;
 /// What happens to the rules that a command does not repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Omitted rules are removed if the command is evidently an edit of the existing rules.
+    /// Omitted rules are removed. The command is refused unless a new rule has the same agent or
+    /// claims as an existing one.
     Edit,
     /// Omitted rules are kept.
     Add,
@@ -104,7 +105,7 @@ fn is_same(one: &v1::PlatformRule, other: &v1::PlatformRule) -> bool {
 mod tests {
     use super::*;
 
-    /// Each rule is an agent and the value of `sub`.
+    /// Builds an identity provider with one rule for each pair of agent and `sub` value.
     fn platform(rules: &[(&str, &str)]) -> v1::Platform {
         let rule = |(agent, sub): &(&str, &str)| v1::PlatformRule {
             agent: (*agent).to_owned(),

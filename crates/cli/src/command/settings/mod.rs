@@ -109,7 +109,7 @@ struct SettingsView {
     committed: Option<CommittedView>,
 }
 
-/// The headings are the options that change the settings.
+/// The output columns. A changeable setting's heading is the name of its option.
 const COLUMNS: [Column; 24] = [
     ("trust domain", "/trust_domain"),
     ("issuer-url", "/issuer_url"),

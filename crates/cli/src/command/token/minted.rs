@@ -39,7 +39,8 @@ impl OutArgs {
         self.out.as_deref().map_or(Ok(()), check_is_new)
     }
 
-    /// Prints the token alone, or, when it was written to a file or as JSON, its id and expiry.
+    /// Writes the token to `--out` and prints its metadata. Without `--out`, prints the bare token,
+    /// or both as JSON.
     pub fn show(&self, minted: &Minted, output: Output) -> Result<(), Failure> {
         if !is_compact_jws(&minted.token) {
             return Err(Failure::unexpected("well-formed token"));
@@ -71,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_cannot_be_made_is_refused_before_anything_is_minted() {
+    fn an_output_file_is_refused_if_it_exists_or_its_directory_is_missing() {
         let home = tempfile::tempdir().unwrap();
         let there = home.path().join("token");
         assert!(check_is_new(&there).is_ok());
