@@ -331,8 +331,7 @@ fn point_of(uri: &TokenUri, session: &Session, key: ObjectHandle) -> Result<Vec<
         let Some(Attribute::EcPoint(point)) = read(half, AttributeType::EcPoint) else {
             return None;
         };
-        let bare = point.strip_prefix(&POINT_HEADER).unwrap_or(&point);
-        (bare.len() == 65).then(|| bare.to_vec())
+        raw_point(&point).map(<[u8]>::to_vec)
     });
     point.ok_or_else(|| {
         wrong(
@@ -341,6 +340,15 @@ fn point_of(uri: &TokenUri, session: &Session, key: ObjectHandle) -> Result<Vec<
              store both the private and the public key of a P-256 pair in the token",
         )
     })
+}
+
+/// The 65 bytes of a P-256 point, which a token returns either raw or in a DER octet string.
+fn raw_point(point: &[u8]) -> Option<&[u8]> {
+    match point.len() {
+        65 => Some(point),
+        67 => point.strip_prefix(&POINT_HEADER),
+        _ => None,
+    }
 }
 
 /// Opens a session in the token of the URI, and logs in.
@@ -503,4 +511,17 @@ fn wrong(uri: &TokenUri, why: &str) -> KeyError {
 
 fn crypto(error: impl fmt::Display) -> KeyError {
     KeyError::Crypto(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_raw_point_may_begin_like_a_der_header() {
+        let raw = [&POINT_HEADER[..], &[7; 63]].concat();
+        let wrapped = [&POINT_HEADER[..], &raw].concat();
+        assert_eq!(raw_point(&raw), Some(&raw[..]));
+        assert_eq!(raw_point(&wrapped), Some(&raw[..]));
+    }
 }
