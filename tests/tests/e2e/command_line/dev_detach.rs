@@ -74,6 +74,7 @@ fn detach_returns_once_the_cluster_is_ready_and_stop_once_it_has_exited() {
     assert!(stderr(&second).contains("already running"));
     succeeded(dev.chancery("owner add payments --profile d/profile"));
 
+    assert_eq!(dev.chancery("dev --stop typo").status.code(), Some(1));
     assert!(succeeded(dev.chancery("dev --stop d")).starts_with("stopped"));
     assert_eq!(dev.listening(), [false; 4]);
     succeeded(dev.start());

@@ -59,6 +59,12 @@ impl Drop for PidFile {
 /// Stops the `chancery dev` that runs in `directory`, if any, and waits until it has exited.
 pub(super) async fn stop(directory: &Path, output: Output) -> Result<(), Failure> {
     let (path, shown) = (directory.join(FILE), shell_word(directory));
+    if !path.exists() {
+        let problem = format!("{shown} is not the directory of a development cluster");
+        return Err(
+            Failure::local(problem).next("name the directory that you gave to `chancery dev`")
+        );
+    }
     let holder = || {
         lock_on(&path)
             .map_err(|error| Failure::local(format_args!("`{}`: {error}", path.display())))
