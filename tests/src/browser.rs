@@ -59,7 +59,7 @@ impl Browser {
             address: format!("127.0.0.1:{}", port.expect("the driver listens")),
             session: String::new(),
         };
-        let mint_request = json!({
+        let capabilities = json!({
             "browserName": "chrome",
             "goog:loggingPrefs": { "performance": "ALL" },
             "goog:chromeOptions": { "args": [
@@ -71,7 +71,7 @@ impl Browser {
         });
         let begun = browser.ask(
             "POST /session",
-            &json!({ "capabilities": { "alwaysMatch": mint_request } }),
+            &json!({ "capabilities": { "alwaysMatch": capabilities } }),
         );
         browser.session = begun["sessionId"].as_str().unwrap().to_owned();
         browser

@@ -136,9 +136,9 @@ impl Links {
 /// The inode of the socket that is connected from `local` to `remote` (proc(5), `/proc/net/tcp`).
 /// Connections to other addresses can have the same local one, those that ended a minute ago too.
 fn inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
-    let mint_request = format!(" {} {} ", in_table(local)?, in_table(remote)?);
+    let addresses = format!(" {} {} ", in_table(local)?, in_table(remote)?);
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    let (_, after) = table.split_once(&mint_request)?;
+    let (_, after) = table.split_once(&addresses)?;
     after.split_whitespace().nth(6)?.parse().ok()
 }
 
@@ -152,12 +152,11 @@ fn in_table(address: SocketAddr) -> Option<String> {
 }
 
 fn has_socket(pid: u32, inode: u64) -> bool {
-    let mint_request = format!("socket:[{inode}]");
+    let socket = format!("socket:[{inode}]");
     let open = fs::read_dir(format!("/proc/{pid}/fd"));
     open.is_ok_and(|open| {
         open.filter_map(Result::ok).any(|entry| {
-            fs::read_link(entry.path())
-                .is_ok_and(|target| target.as_os_str() == mint_request.as_str())
+            fs::read_link(entry.path()).is_ok_and(|target| target.as_os_str() == socket.as_str())
         })
     })
 }

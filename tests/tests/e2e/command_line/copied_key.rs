@@ -35,8 +35,8 @@ fn copy(home: &Path) {
 /// Mints a bearer token with the key in `directory`, and writes it to the file `token`.
 fn token(home: &Path, directory: &str) {
     let mint = ["token", "mint", "--profile", directory, "--bearer"];
-    let mint_request = ["--audience", AUDIENCE, "--scope", "tools:call"];
-    let minted = succeed(home, &[&mint[..], &mint_request].concat());
+    let options = ["--audience", AUDIENCE, "--scope", "tools:call"];
+    let minted = succeed(home, &[&mint[..], &options].concat());
     fs::write(home.join("token"), minted).unwrap();
 }
 
