@@ -8,7 +8,7 @@ use std::error::Error;
 const ROOT: &str = "proto";
 const FILES: [&str; 3] = ["workload.proto", "secret.proto", "authorization.proto"];
 
-/// Messages that carry a key or a token. Their `Debug` is written by hand (`src/redaction.rs`).
+/// Messages that carry a key or a token. Their `Debug` is written by hand (`src/*/protocol.rs`).
 const SECRET: [&str; 7] = [
     ".X509SVID",
     ".JWTSVID",

@@ -53,7 +53,7 @@ struct DigestRound {
 }
 
 impl Comparison {
-    /// Starts to ask for the digests at revision `at`, and drops what was reported before.
+    /// Starts a round that collects the nodes' state digests at `at`, discarding any earlier round.
     pub(crate) fn begin(&self, at: Revision) {
         let digests = BTreeMap::new();
         *self.0.lock() = Some(DigestRound { at, digests });

@@ -86,7 +86,7 @@ pub(crate) struct Inner {
     pub(crate) log: LogGauge,
     pub(crate) transfers: Arc<Transfers>,
     pub(crate) stopping: watch::Sender<bool>,
-    /// Becomes true when a task has ended that must run as long as the node.
+    /// Becomes true when an essential background task has exited or panicked.
     pub(crate) task_ended: watch::Sender<bool>,
     pub(crate) running: Mutex<Option<Running>>,
 }
@@ -107,7 +107,7 @@ pub(crate) struct Running {
     pub(crate) released: Released,
 }
 
-/// Reads. None of them waits for the log.
+/// Read-only methods. None of them waits for Raft replication.
 impl Consensus {
     /// This node's number.
     pub fn node(&self) -> NodeNumber {
@@ -168,8 +168,8 @@ impl Consensus {
         self.inner.readers.read(reading).await
     }
 
-    /// Reads the transparency log on this node's disk. It shares the permits of
-    /// [`history`](Self::history); `read` should end when the function that it gets returns false.
+    /// Runs `read` on this node's transparency log, under the same concurrency limit as
+    /// [`history`](Self::history). `read` should stop when its callback argument returns false.
     ///
     /// # Errors
     /// Those of `read`, or this node is stopping.
@@ -193,7 +193,7 @@ impl Consensus {
         history.as_ref().map(|(store, _)| store.footprint())
     }
 
-    /// What this node's log has written since the start; `None` after a shutdown.
+    /// Write statistics of this node's Raft log since the process started; `None` after a shutdown.
     pub fn log_statistics(&self) -> Option<LogStatistics> {
         self.inner.log.read()
     }
@@ -272,7 +272,7 @@ impl Consensus {
         self.inner.published.reach(revision, within).await
     }
 
-    /// Waits until readers see a later revision than this one.
+    /// Waits until this node has applied and published a revision later than `revision`.
     pub async fn wait_past(&self, revision: Revision) {
         self.inner.published.pass(revision).await;
     }
@@ -286,8 +286,8 @@ impl Consensus {
         async move { self.inner.read_leases.renew_lease_now(within).await }.boxed()
     }
 
-    /// Waits for a read lease that begins after this call: that of the next tick, or, if the tick
-    /// is long, one that is requested after a short wait.
+    /// Waits for a read lease that is requested after this call. It uses the next scheduled
+    /// renewal, and requests an extra one if that takes longer than 100 ms.
     ///
     /// # Errors
     /// [`Unproved`] when none came within the time.

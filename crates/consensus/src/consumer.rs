@@ -12,6 +12,6 @@ pub trait Consumer: Send + Sync + 'static {
     /// is the state after the last of them.
     fn publish(&self, state: &State, revision: Revision, events: &[Event]);
 
-    /// The whole state was loaded or replaced.
+    /// Rebuilds the read model after the whole state was loaded from disk or from a snapshot.
     fn replace(&self, state: &State);
 }

@@ -54,7 +54,7 @@ pub(crate) fn read_ahead<T: Send + 'static, U: Send + 'static, E: From<io::Error
 }
 
 const BATCH_ITEMS: usize = 1_024;
-/// The number of batches that may wait.
+/// The maximum number of batches that the producer thread may queue for the consumer.
 const AHEAD: usize = 4;
 
 enum Batch<T, U> {

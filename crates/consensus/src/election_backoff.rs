@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::clock::Clocks;
 
-/// Faster syncs fit into any election timeout, and cause no backoff.
+/// A disk sync that takes at least this long makes the node delay elections.
 const SLOW_SYNC: Duration = Duration::from_millis(50);
 /// The backoff lasts this multiple of the last sync's duration. A voter hears from the winner after
 /// two syncs on other nodes, and the third is a margin.
@@ -55,7 +55,7 @@ impl ElectionBackoff {
         result
     }
 
-    /// Backs off if the last sync was slow.
+    /// Pauses this node's pre-votes for a while if its last disk sync was slow.
     pub(crate) fn start(&self) {
         let mut state = self.state.lock();
         if state.last_sync >= SLOW_SYNC {

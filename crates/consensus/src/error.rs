@@ -56,7 +56,7 @@ pub struct Ended(pub(crate) String);
 pub struct Removed {
     /// This node.
     pub node: chancery_credential::NodeNumber,
-    /// The peers that reported it.
+    /// The peers that reported this node's removal.
     pub by: Vec<chancery_credential::NodeNumber>,
 }
 
@@ -68,7 +68,8 @@ fn numbers(by: &[chancery_credential::NodeNumber]) -> String {
 /// The cluster could not be created.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {
-    /// Only node 1 with an empty log can create it.
+    /// This node cannot create the cluster: it is not node 1, its cluster ID or peer key does not
+    /// match the command, or Raft failed to initialize.
     #[error("this node cannot create a cluster: {0}")]
     NotHere(String),
     /// The bootstrap command failed.

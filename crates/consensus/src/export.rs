@@ -35,8 +35,8 @@ pub struct ExportHead {
     pub rows: u64,
 }
 
-/// A copy whose rows are read from the disk, chunk by chunk. The data directory stays open as long as
-/// it exists.
+/// A backup of the state, whose rows are read from disk in chunks. It keeps the data directory open
+/// until it is dropped.
 pub struct Export {
     head: ExportHead,
     rows: Rows,

@@ -55,7 +55,7 @@ const REQUEST_DELAY: Duration = Duration::from_millis(100);
 /// The shortest tick, whatever the settings say.
 const SHORTEST_TICK: Duration = Duration::from_millis(10);
 
-/// How often a node checks whether it is stale, and after how long it logs that.
+/// How often a node checks that it has a valid read lease, in order to log a prolonged lack of one.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const LOG_AFTER: Duration = Duration::from_secs(5);
 
@@ -70,7 +70,7 @@ pub(crate) struct ReadIndex {
 /// Why there is no lease.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LeaseRefusal {
-    /// Not at this moment; a later request may succeed.
+    /// A temporary failure, such as no leader or a timeout. A later lease request may succeed.
     #[error("no read index is available at the moment: {0}")]
     NotNow(String),
     /// The node is ineligible, for example because its clock is skewed or it is being removed.
@@ -78,7 +78,7 @@ pub(crate) enum LeaseRefusal {
     NotThisNode(String),
 }
 
-/// No lease came within the time.
+/// The node obtained no new read lease before the timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this node could not reach a leader with a quorum in time, so it has no read lease and its \
@@ -109,7 +109,7 @@ pub(crate) struct ReadLeases {
     pub(crate) current_tick: watch::Sender<Duration>,
     /// Notified when a caller requests a lease.
     pub(crate) requested: Arc<Notify>,
-    /// Notified when a caller waits for the next tick.
+    /// Notified when a caller waits for the next scheduled lease renewal, to bring it forward.
     pub(crate) awaited: Arc<Notify>,
     /// Why the last lease failed; `None` after one that succeeded.
     pub(crate) last_failure: Mutex<Option<String>>,
@@ -195,7 +195,7 @@ impl ReadLeases {
         false
     }
 
-    /// The newest cluster version that a node's build knows, as long as the node answers.
+    /// The newest cluster version that `node` supports; `None` if it has not reported recently.
     pub(crate) fn version_of(&self, node: NodeNumber) -> Option<u32> {
         self.versions
             .known_by(node, self.clocks.boot(), self.tick())
@@ -326,7 +326,8 @@ impl ReadLeases {
         self.comparison.settle(&voters)
     }
 
-    /// The read index for node `from`, if this node leads and a quorum confirms that now.
+    /// Grants node `from` a read lease: checks that it may serve, records the lease in the ledger,
+    /// and returns a read index once a quorum confirms that this node leads.
     ///
     /// This always uses ReadIndex, because a Raft leader lease would rely on clocks that agree.
     pub(crate) async fn answer(
@@ -429,7 +430,8 @@ impl ReadLeases {
         lease
     }
 
-    /// Waits for a lease that begins after this call, and requests one after [`REQUEST_DELAY`].
+    /// Waits for a read lease that begins after this call. Requests one only if none has arrived
+    /// within [`REQUEST_DELAY`].
     fn lease_from_now_on(
         &self,
         within: Duration,

@@ -74,8 +74,8 @@ pub(crate) enum NotLeading {
     Stalled(#[from] Stalled),
 }
 
-/// The leader accepts no commands and confirms no read index. It could not apply a suspension or
-/// revocation, so no node may continue to serve on an older state.
+/// The leader has failed to apply its log entries for several seconds. It refuses commands and read
+/// leases, because it could not apply a suspension or revocation.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error(
     "the leader has been unable to apply its Raft log entries for several seconds, so another node \
@@ -88,7 +88,7 @@ type Round = Shared<BoxFuture<'static, Result<LogId, NotLeading>>>;
 /// Confirms that this node leads, in rounds that may overlap.
 pub(crate) struct Leadership {
     electorate: Electorate,
-    /// The number of requests so far.
+    /// The number of read index requests so far. It numbers each request.
     requests: AtomicU64,
     last: Mutex<Last>,
     is_stalled: AtomicBool,
@@ -119,7 +119,7 @@ impl Leadership {
         }
     }
 
-    /// `Some` while this node takes no commands although it leads.
+    /// `Some` while this leader fails to apply its log entries, and therefore refuses commands.
     pub(crate) fn stalled(&self) -> Option<Stalled> {
         self.is_stalled.load(Ordering::Acquire).then_some(Stalled)
     }
@@ -197,7 +197,7 @@ enum Evidence {
     Heartbeats,
 }
 
-/// The voters, which confirm whether this node leads.
+/// Asks the voters to confirm that this node still leads.
 #[derive(Clone)]
 struct Electorate {
     own: NodeNumber,

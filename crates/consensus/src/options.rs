@@ -136,7 +136,7 @@ pub struct Options {
     pub process: u64,
     /// The key that peers have pinned.
     pub peer: PeerIdentity,
-    /// The peers that the operator named.
+    /// The operator-supplied peers that this node trusts when it joins the cluster.
     pub admission: Admission,
     /// The listener for peers, and the connections to them.
     pub transport: Arc<dyn Transport>,
@@ -210,7 +210,7 @@ pub(crate) fn raft_config(
     }
 }
 
-/// The tick before the replicated settings are known.
+/// The read lease renewal interval that is used until the replicated settings are known.
 pub(crate) fn default_tick(timing: Timing) -> Duration {
     Duration::from_millis(timing.tick_ms)
 }

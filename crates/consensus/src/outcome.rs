@@ -71,7 +71,7 @@ pub enum ProposeError {
         /// The leader, if it is known and was not this node.
         leader: Option<NodeNumber>,
     },
-    /// It may have been appended.
+    /// The command may or may not have been appended to the log. Retry with the same request id.
     #[error(
         "the outcome of the command is unknown ({0}): send it again with the same request id, \
          which ensures that it is applied only once"

@@ -11,7 +11,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// enough to drain quickly over a slow link.
 const BUDGET_KIB: u32 = 256;
 
-/// Whether a command goes before others.
+/// Whether a command bypasses the queue: a suspension, a revocation, a cluster version upgrade, the
+/// bootstrap command or a node's own command.
 pub(crate) const fn is_urgent(command: &Command, actor: &Actor) -> bool {
     // `RaiseVersion` must not queue, because the check that all nodes support the version happens
     // just before.
@@ -20,7 +21,7 @@ pub(crate) const fn is_urgent(command: &Command, actor: &Actor) -> bool {
         || matches!(actor, Actor::Node(_) | Actor::Bootstrap)
 }
 
-/// A leader's budget for non-urgent commands.
+/// Limits the total size of the non-urgent commands that a leader has in flight.
 pub(crate) struct Budget(Arc<Semaphore>);
 
 impl Default for Budget {

@@ -32,10 +32,10 @@ use parking_lot::Mutex;
 
 use crate::{freshness::ReadLeases, outcome::Outcome, published::Published};
 
-/// How long a lease is waited for: several ticks. Without one, the command goes into the log.
+/// How long an early rejection waits for a read lease. Without one, the command goes into the log.
 const LEASE_WAIT: Duration = Duration::from_millis(500);
 
-/// Rejections that are remembered, at about 300 bytes each.
+/// How many rejections without a log entry the leader remembers, at about 300 bytes each.
 const MAX_REJECTIONS: usize = 1 << 17;
 
 /// Decides on the leader which commands need no entry in the log.

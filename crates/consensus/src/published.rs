@@ -177,7 +177,7 @@ impl Published {
         matches!(tokio::time::timeout(within, reached).await, Ok(Ok(_)))
     }
 
-    /// Resolves when readers see a later revision.
+    /// Waits until this node has published a revision later than `revision`.
     pub(crate) async fn pass(&self, revision: Revision) {
         let mut applied = self.applied.subscribe();
         // An error is impossible: `self` owns the sender.

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// The timeout of a lease request: two intercontinental round trips. Requests overlap, so a lost
 /// one delays no other.
 pub(crate) const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the first lease after an election takes at most where nodes are close to each other.
+/// The time allowed for the first read lease renewal after an election, on a low-latency network.
 const FIRST_RENEWAL: Duration = Duration::from_millis(300);
 /// The longest pause between two leases, unless the tick is longer.
 const MAX_RENEWAL_PAUSE: Duration = Duration::from_millis(250);

@@ -32,7 +32,7 @@ pub(crate) struct Elapsed;
 
 pub(crate) struct Timeout<F> {
     future: Pin<Box<F>>,
-    /// `None` after [`disable_timeout`].
+    /// The timer that ends the wait; `None` after [`disable_timeout`].
     deadline: Option<Pin<Box<Sleep>>>,
 }
 

@@ -50,7 +50,7 @@ pub(crate) async fn within<T>(name: &'static str, work: impl Future<Output = T>)
     run(open, work).await
 }
 
-/// Begins the span of a call to a peer, and names it in the call's metadata.
+/// Begins the client span of a call to a peer, and adds its trace context to the gRPC metadata.
 pub(crate) fn calling(method: &'static str, metadata: &mut MetadataMap) -> Option<OpenSpan> {
     let open = OpenSpan::of_call(&Context::current(), method, SpanKind::Client)?;
     global::get_text_map_propagator(|propagator| {
@@ -59,7 +59,7 @@ pub(crate) fn calling(method: &'static str, metadata: &mut MetadataMap) -> Optio
     Some(open)
 }
 
-/// Begins the span of a peer's call, within the span that its metadata name.
+/// Begins the server span of a peer's call, under the trace context in the gRPC metadata.
 pub(crate) fn called(method: &'static str, metadata: &MetadataMap) -> Option<OpenSpan> {
     let parent = global::get_text_map_propagator(|propagator| {
         propagator.extract_with_context(&Context::new(), &Headers(metadata))

@@ -18,9 +18,9 @@ use crate::{
 /// A member of the cluster, as this node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its number.
+    /// The member's node number.
     pub number: NodeNumber,
-    /// Its record in the membership.
+    /// The member's name, addresses and peer key.
     pub record: PeerRecord,
     /// Whether it votes, and counts for a quorum. A learner does neither.
     pub voter: bool,
@@ -35,7 +35,7 @@ pub struct Member {
     /// How far its wall clock is ahead of the median of the voters', milliseconds; known on the leader
     /// only.
     pub clock_ahead_ms: Option<i64>,
-    /// The snapshot that this node is sending it.
+    /// The progress of the snapshot that this node is sending to the member, if any.
     pub sending: Option<SnapshotProgress>,
 }
 
@@ -54,7 +54,7 @@ pub struct Status {
     pub committed: Revision,
     /// The last entry whose effects can be read here.
     pub applied: Revision,
-    /// The newest snapshot on this disk; 0: none.
+    /// The revision of the newest snapshot on this node's disk; 0 if there is none.
     pub snapshot: Revision,
     /// The last revision that was purged from this node's log.
     pub purged: Revision,
@@ -68,7 +68,7 @@ pub struct Status {
     pub unproved: Option<String>,
     /// The number of entries that this node knows of and has not applied yet.
     pub behind: u64,
-    /// The snapshot that this node is receiving.
+    /// The progress of the snapshot that this node is receiving, if any.
     pub receiving: Option<SnapshotProgress>,
 }
 

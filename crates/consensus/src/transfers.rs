@@ -19,7 +19,7 @@ const LOG_EVERY_BYTES: u64 = 64 << 20;
 pub struct SnapshotProgress {
     /// Rows that were transferred so far.
     pub rows: u64,
-    /// The size of their keys and values in bytes.
+    /// The total size of the keys and values transferred so far, in bytes.
     pub bytes: u64,
     /// About how many rows there are in all: the number that the sender had when it began.
     pub of_rows: u64,

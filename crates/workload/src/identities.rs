@@ -63,7 +63,7 @@ impl VerifierSlot {
         self.0.unknown.load(Ordering::Relaxed) > 0
     }
 
-    /// Waits until the verifier has reached a node for the first time, if there will be a verifier.
+    /// Waits up to `within` for the verifier to first reach a node, unless there is no verifier.
     pub(crate) async fn started(&self, within: Duration) {
         if self.0.has_started.load(Ordering::Relaxed) {
             return;
@@ -234,7 +234,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_waits_only_while_a_verifier_may_be_starting() {
+    async fn waiting_for_the_verifier_ends_once_no_profile_can_belong_to_a_service() {
         let checking = VerifierSlot::awaited(1);
         let mut started = std::pin::pin!(checking.started(Duration::from_secs(60)));
         assert!(started.as_mut().now_or_never().is_none());

@@ -40,7 +40,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// The timeout for reporting buffered calls at shutdown.
 const FLUSH_WITHIN: Duration = Duration::from_secs(2);
 
-/// What an upgraded connection takes over from its HTTP connection.
+/// A connection's shutdown signal and connection-limit permit, which a `/lease` upgrade keeps.
 pub(crate) struct ConnectionContext {
     pub(crate) stop: CancellationToken,
     _slot: Option<OwnedSemaphorePermit>,
@@ -49,7 +49,7 @@ pub(crate) struct ConnectionContext {
 /// Serves programs until `stop` is cancelled, which aborts requests in progress.
 ///
 /// # Errors
-/// The socket can no longer accept connections.
+/// Currently none: failures to accept a connection are logged and retried.
 pub async fn serve(
     listener: UnixListener,
     access: Access,

@@ -29,7 +29,7 @@ pub enum BindError {
     /// A process is listening on the socket at the path.
     #[error("another program is listening on the socket")]
     InUse,
-    /// The operating system refused.
+    /// An I/O error occurred while checking the path or creating the socket.
     #[error(transparent)]
     Io(#[from] io::Error),
 }

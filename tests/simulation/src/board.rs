@@ -119,7 +119,7 @@ impl Board {
         state.admitted_at = state.admitted_at.max(at.0);
     }
 
-    /// What a new join bundle contains.
+    /// The contents of a new join bundle: all admitted peers, and the latest admission's revision.
     pub fn admission(&self) -> (Vec<(NodeNumber, PeerRecord)>, Revision) {
         let state = self.0.lock();
         let peers = state

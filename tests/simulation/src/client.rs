@@ -33,7 +33,7 @@ pub struct Client {
 const AHEAD_MS: u64 = 1_500;
 const BEHIND_MS: u64 = 50_000;
 
-/// How long a process may take after its start until its first read lease.
+/// For how long after a node's start the client sends rapid revocations, in microseconds.
 const RETURNING_US: u64 = 800_000;
 /// The timeout of one attempt.
 const ATTEMPT: Duration = Duration::from_secs(3);

@@ -38,7 +38,7 @@ impl MachineClock {
         }
     }
 
-    /// Starts the clock of a new process, within its runtime, at `boot_ns`.
+    /// Resets the boot clock to `boot_ns` for a new process. Call it within that process's runtime.
     pub fn start(&self, boot_ns: u64) {
         self.base_ns.store(boot_ns, Ordering::Relaxed);
         *self.started.lock() = Some(Instant::now());

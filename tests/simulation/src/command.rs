@@ -138,7 +138,7 @@ fn simulate(run: &Run) -> ExitCode {
     let pace = plan.pace;
     let report = World::new(plan, run.trace).run();
     print(run.seed, pace, &report, began.elapsed());
-    // The exit code shows whether the oracle noticed the mistake.
+    // Exit with 1 if the oracle found any violation.
     ExitCode::from(u8::from(!report.violations.is_empty()))
 }
 

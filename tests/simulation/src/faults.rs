@@ -4,7 +4,8 @@ use chancery_storage::simulated::{Crash, Moment};
 
 use crate::{machine::Stopped, network::Impairment};
 
-/// A fault. The last number of most is its duration in microseconds.
+/// A fault to inject. In most variants, the first number is the affected node and the last is the
+/// duration in microseconds.
 #[derive(Clone, Debug)]
 #[allow(dead_code, reason = "some of it is only shown")]
 pub enum Fault {
@@ -20,11 +21,11 @@ pub enum Fault {
     Drain(u64, u64),
     /// A process or a machine is stopped, while its boot clock continues.
     Stop(u64, Stopped, u64),
-    /// The leader is stopped when it has sent entries that no node has answered yet.
+    /// The leader is paused at a moment when its log has entries that are not committed yet.
     StopWhileReplicating(Stopped, u64),
     /// A node is cut off from all others.
     Isolate(u64, u64),
-    /// One direction of one link is cut.
+    /// `(from, to, duration)`: one direction of one link is cut.
     CutOneWay(u64, u64, u64),
     /// The nodes are cut into two halves, which both reach one more node.
     Bridge(Vec<u64>, u64, Vec<u64>, u64),
@@ -34,11 +35,11 @@ pub enum Fault {
     Impair(u64, u64, Impairment, u64),
     /// All connections between two nodes are closed.
     Reset(u64, u64),
-    /// A disk's syncs are slow.
+    /// `(node, latency, duration)`, both in microseconds: the node's disk syncs are slow.
     SlowDisk(u64, u64, u64),
-    /// A boot clock gets another rate, which stays.
+    /// `(node, rate)`: the node's boot clock runs at this rate from now on; 1,000,000 is exact.
     Rate(u64, u64),
-    /// A wall clock is wrong by some milliseconds.
+    /// `(node, offset in milliseconds, duration)`: the node's wall clock is wrong.
     Wall(u64, i64, u64),
     /// Several wall clocks are wrong by the same time. The duration does not depend on the plan's
     /// pace, since the time after which the product trusts a clock does not either.
@@ -48,12 +49,12 @@ pub enum Fault {
     Narrow(u64, Vec<u64>, u64),
 }
 
-/// The rates that a clock may have.
+/// The speeds at which a simulated clock may run, in parts per million of true time: ±10%.
 pub const RATES: std::ops::RangeInclusive<u64> = 900_000..=1_100_000;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// How often each kind of fault happens in a run.
+/// The relative weight of each kind of fault in a run, and the average time between faults.
 #[derive(Clone, Copy, Debug)]
 pub struct FaultRates {
     pub crashes: u32,
@@ -202,7 +203,7 @@ impl Fault {
         match random.u8(0..8) {
             0 => Self::Reset(one, other),
             1 => Self::SlowDisk(one, random.u64(2_000..200_000), span),
-            // A sync takes this long, or half of it.
+            // Each sync takes between half and all of the drawn latency.
             2 => Self::SlowDisk(one, random.u64(1_000_000..4_000_000), span),
             3 => Self::SlowDisk(one, random.u64(10_000_000..20_000_000), span),
             4 => {

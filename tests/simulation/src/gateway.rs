@@ -14,7 +14,7 @@ use crate::{budgets, client::Client};
 
 /// Further calls are refused while this many wait for a lease.
 const MAX_WAITING: u32 = 8;
-/// Each fault of a report or of a response happens once in this many times.
+/// Each message fault (loss, duplication or delay) has a chance of one in this number.
 const FAULT_ODDS: u8 = 8;
 
 /// Runs one process of a gateway after another, until the fault phase is over.
@@ -42,7 +42,7 @@ struct Process {
     gateway: usize,
     started: Instant,
     account: Account,
-    /// The limit that the process has heard of.
+    /// The last budget limit that this simulated gateway process saw, in calls.
     limit: u64,
     /// The slice of the latest report, and the responses to that report.
     awaited: Option<(u64, UnboundedReceiver<SliceLease>)>,

@@ -9,7 +9,7 @@ use chancery_credential::{InstanceNumber, KeyThumbprint, Revision, SecretHash};
 
 use crate::{board::Phase, client::Client, cluster::agent_spec};
 
-/// The agent of the instances. Others suspend and resume it meanwhile.
+/// The index of the agent whose instances are enrolled. Other clients suspend and resume it.
 const AGENT: usize = 0;
 const LASTS_MS: u64 = 600_000;
 const RENEWAL: Duration = Duration::from_secs(2);

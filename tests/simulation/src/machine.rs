@@ -47,8 +47,7 @@ struct Process {
     /// The boot clock when the process began, plus the time for which the machine was stopped
     /// since.
     base_ns: u64,
-    /// How far the process's time has advanced, milliseconds, and how far it has to advance,
-    /// microseconds.
+    /// How far the process's runtime has advanced since it started, in milliseconds.
     ran_ms: u64,
     due_us: u64,
     /// The time for which only the process was stopped, microseconds.
@@ -171,7 +170,7 @@ impl Machine {
             .running(|| runtime.block_on(async { tokio::time::sleep_until(until).await }));
     }
 
-    /// Runs `work` as if the process did it.
+    /// Runs `work` with this machine's runtime and clock; `None` if no process is running.
     pub fn within<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         let process = self.process.as_ref()?;
         let _guard = process.runtime.enter();

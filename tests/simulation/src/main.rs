@@ -70,7 +70,7 @@ mod watching;
 #[cfg(simulation)]
 mod world;
 
-/// A simulated cluster allocates memory all the time.
+/// Uses mimalloc for speed, because the simulation is allocation-heavy.
 #[cfg(simulation)]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -13,7 +13,7 @@ const MAX_MEMBERS: usize = 7;
 /// A retry limit high enough that a node's addition or removal completes despite faults.
 const UNTIL_DONE: usize = 1_000;
 
-/// Creates a cluster of `voters` voters.
+/// Grows the one-node cluster to `voters` voters, by joining and promoting nodes.
 pub async fn make(client: &mut Client, voters: usize) {
     for _ in 1..voters {
         loop {

@@ -52,7 +52,7 @@ pub struct Setup {
     pub network: Network,
     pub oracle: Arc<Mutex<Oracle>>,
     pub board: Board,
-    /// Random, and different for each process.
+    /// This process's random seed, which also serves as its process id.
     pub seed: u64,
     pub compaction: Compaction,
     pub timing: Timing,

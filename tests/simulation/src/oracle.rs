@@ -26,7 +26,7 @@ use crate::{
 
 /// Lease duration (F) in a cluster with the default durations, milliseconds.
 pub const FRESHNESS_MS: u64 = 2_000;
-/// The max age (V) of verifiers in such a cluster, milliseconds.
+/// The verifiers' max age (V) in a cluster with the default durations, in milliseconds.
 pub const V_MS: u64 = 3_000;
 /// The inaccuracy that the length of a simulated step causes.
 const SLACK_US: u64 = 8_000;
@@ -38,7 +38,7 @@ const fn longest_us(bound_ms: u64) -> u64 {
     bound_ms * 1_000 * 10 / 9 + SLACK_US
 }
 
-/// The greatest allowed durations, microseconds.
+/// The time limits that the oracle checks, all in microseconds.
 #[derive(Default)]
 struct Bounds {
     /// How long a node serves after a read lease, in true time.
@@ -51,9 +51,9 @@ struct Bounds {
     /// clock.
     waits_for_verifiers: u64,
 }
-/// The number of tokens that are checked repeatedly.
+/// How many recently minted tokens the oracle keeps for nodes and verifiers to check.
 const TOKENS: usize = 128;
-/// The greatest number of readings of a machine's boot clock.
+/// How many readings of each machine's boot clock the oracle keeps.
 const READINGS: usize = 32_768;
 
 /// A token that was minted.
@@ -62,9 +62,9 @@ pub struct Minted {
     pub claims: Claims,
     pub key_id: KeyId,
     pub issuer: IssuerNumber,
-    /// The signed token; only some are signed.
+    /// The encoded JWT; `None` for most tokens, which the simulation does not sign, to save time.
     pub token: Option<String>,
-    /// The token that was exchanged for it.
+    /// The subject token that was exchanged for this token, if any.
     pub parent: Option<Arc<Minted>>,
     /// The highest revision that the nodes which minted this token or its ancestors could have
     /// seen.
@@ -133,9 +133,9 @@ pub struct Oracle {
     pub readings: BTreeMap<u64, Readings>,
     pub acknowledged: Vec<Acknowledged>,
     leaders: BTreeMap<u64, u64>,
-    /// When a leader of an earlier term was last observed while a later one existed.
+    /// When leadership last changed or a deposed leader was last seen, in true microseconds.
     former_led_us: u64,
-    /// When the latest process of a node started.
+    /// When any node's process last started, in microseconds of true time.
     pub returned_us: u64,
     pub violations: Vec<String>,
     pub counts: Counts,
@@ -146,8 +146,8 @@ pub struct Oracle {
     enforced_in_verifiers: BTreeMap<u64, u64>,
     /// Whether the view of each verifier was fresh at its last check.
     pub fresh_verifiers: BTreeMap<u64, bool>,
-    /// By when each revision should be enforced, on nodes (`false`) or in verifiers too (`true`),
-    /// as the current leader said.
+    /// The enforcement deadlines that leaders announced. Maps (revision, whether verifiers are
+    /// included) to the leader's (term, node) and the deadline in microseconds.
     promises: BTreeMap<(u64, bool), (Option<(u64, u64)>, u64)>,
     stops: Suspensions,
     /// The single-use tokens.
@@ -162,7 +162,7 @@ pub struct EnforcedRevisions {
     pub in_verifiers: u64,
 }
 
-/// How often everything happened.
+/// Event counts and other statistics of one simulation run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
     pub mints: u64,
@@ -177,7 +177,7 @@ pub struct Counts {
     pub enforced_in_verifiers: u64,
     pub verifications: u64,
     pub verified: u64,
-    /// Suspensions that were requested until they were enforced.
+    /// How many of the responder's suspensions were confirmed as enforced.
     pub stops: u64,
     /// Redemptions of single-use tokens.
     pub redeemed: u64,
@@ -313,8 +313,8 @@ impl Oracle {
         }
     }
 
-    /// Checks a machine that would accept tokens now, with a state of this revision: it must
-    /// include what was reported as enforced before.
+    /// Reports a violation if a node or verifier is serving at a `revision` below
+    /// `enforced_through`, the highest revision already reported as enforced.
     pub fn serves(&mut self, machine: u64, revision: Revision, enforced_through: u64) {
         if revision.0 < enforced_through {
             self.violated(format!(
@@ -327,7 +327,7 @@ impl Oracle {
         self.readings.get(&node)?.before(boot_ns)
     }
 
-    /// Checks an answer that was based on a state of this revision and reported this age.
+    /// Checks that the state behind an answer is as fresh as it claims, and at most `bound_us` old.
     fn check_reported_age(&mut self, node: u64, standing: Standing, boot_ns: u64, bound_us: u64) {
         let as_of = boot_ns.saturating_sub(standing.age.as_nanos() as u64);
         // Leases are stored in whole milliseconds.
@@ -538,7 +538,8 @@ impl Oracle {
         }
     }
 
-    /// Whether a write at `revision` was acknowledged.
+    /// Whether a client was told that a write succeeded at exactly `revision`. Acknowledgements
+    /// that arrived after one for a higher revision are not recorded.
     pub fn has_answered(&self, revision: u64) -> bool {
         let newest_first = self.answered.iter().rev();
         newest_first

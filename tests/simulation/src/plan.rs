@@ -17,14 +17,14 @@ pub struct Plan {
     /// disks: F, V, elections, lifetimes, faults, and the pauses of clients.
     pub pace: u64,
     pub voters: usize,
-    /// How long faults happen, in true time.
+    /// The length of the fault phase, in microseconds of true time.
     pub trial_us: u64,
-    /// The true time of one step.
+    /// The length of one simulation step, in microseconds of true time.
     pub step_us: u64,
     pub tick_ms: u64,
     pub latency_us: Range<u64>,
     pub flush_us: Range<u64>,
-    /// The longest sync of the slow disks, which stay slow from the first fault to the end.
+    /// The longest disk sync in microseconds, in runs whose disks stay slow; otherwise `None`.
     pub slow_sync_us: Option<u64>,
     /// Whether every node is replaced, instead of random changes of the membership.
     pub replaces_all: bool,
@@ -39,9 +39,10 @@ pub struct Plan {
     /// to exhaust a budget.
     pub begins_upgraded: bool,
     pub service_pause_us: u64,
-    /// Whether clocks run as fast or as slow as they may.
+    /// Whether each machine's clock starts at the fastest or the slowest permitted rate.
     pub has_extreme_clocks: bool,
-    /// Whether faults, except for those of clocks, only hit a minority of the voters at a time.
+    /// Whether some majority of voters is always spared crashes, pauses, slow disks, and cut or
+    /// impaired links among themselves. Clock faults and connection resets can still hit it.
     pub spares_a_majority: bool,
     pub fault_rates: FaultRates,
 }

@@ -60,7 +60,7 @@ impl RunResult {
     }
 }
 
-/// The number of a process, and all its output.
+/// A child process's sequence number in the pool, its stdout and its stderr.
 type Written = (u64, Vec<u8>, Vec<u8>);
 
 /// The running processes.
@@ -116,7 +116,7 @@ impl ProcessPool {
         }
         loop {
             let (turn, stdout, stderr) = self.written.1.recv().ok()?;
-            // A process that was stopped.
+            // Skip the output of a process that `stop_all` killed.
             let Some((seed, mut child)) = self.in_progress.remove(&turn) else {
                 continue;
             };

@@ -40,16 +40,16 @@ pub struct Service {
     /// The pause between two rounds, microseconds.
     pub pause_us: u64,
     pub single_use: Arc<SingleUse<SystemClock>>,
-    /// Different for each process.
+    /// A random id of this node's current process, which changes at each restart.
     pub process: u64,
 }
 
-/// What is minted.
+/// The randomly chosen parameters of one simulated mint.
 struct MintSpec {
     agent: usize,
     /// Whether the token is signed.
     signed: bool,
-    /// The token that is exchanged for it.
+    /// The subject token, if this mint is a token exchange.
     parent: Option<Arc<Minted>>,
 }
 

@@ -19,7 +19,7 @@ pub struct Truth {
     /// The effect of each entry, as text that is the same on every node.
     entries: BTreeMap<u64, String>,
     digests: BTreeMap<u64, [u8; 32]>,
-    /// The highest revision that any node had applied, and when.
+    /// The recent history of the highest revision applied on any node, with the time of each rise.
     reached: VecDeque<Decided>,
     watermarks: BTreeMap<Subject, Vec<Decided>>,
     suspended: BTreeMap<Subject, Vec<(Decided, bool)>>,
@@ -77,7 +77,8 @@ impl Truth {
         Ok(())
     }
 
-    /// Records the digest of a node's whole state at a revision.
+    /// Records a state digest, and returns an error if it differs from another at the same
+    /// revision.
     pub fn digest(&mut self, revision: u64, digest: [u8; 32]) -> Result<(), String> {
         if revision == 0 {
             return Ok(());

@@ -31,7 +31,7 @@ pub struct Setup {
     pub oracle: Arc<Mutex<Oracle>>,
     pub board: Board,
     pub seed: u64,
-    /// The nodes that it knows, in the order in which it tries them.
+    /// The nodes that the verifier connects to, in the order in which it tries them.
     pub nodes: Vec<u64>,
     /// The max age (V) that it asks for; none: the cluster's default.
     pub max_age_ms: Option<u64>,
@@ -64,7 +64,7 @@ pub async fn run(setup: Setup) {
     }
 }
 
-/// Verifies one token, which may wait until the view has caught up.
+/// Verifies one token with the SDK's verifier, and has the oracle check any acceptance.
 async fn verify(setup: Arc<Setup>, verifier: Verifier, minted: Minted) {
     let began_us = setup.oracle.lock().true_us;
     let expected = Expectations::of(minted.claims.aud.clone());

@@ -1,4 +1,4 @@
-//! Agents, in commands and in rows.
+//! Encodes and decodes agents, in commands and in state rows.
 
 use std::sync::Arc;
 

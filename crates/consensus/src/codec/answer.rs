@@ -1,4 +1,4 @@
-//! Answers and rejections: the outcomes of commands.
+//! Encodes and decodes the outcomes of commands: answers and rejections.
 
 use chancery_authority::{Answer, Reason, Rejection};
 use chancery_credential::{EpochNumber, InstanceNumber, IssuerNumber, NodeNumber, Revision};

@@ -1,4 +1,4 @@
-//! Token settings of an audience.
+//! Encodes and decodes an audience's token settings: signing algorithm and use of status lists.
 
 use chancery_authority::AudienceRecord;
 use chancery_credential::{Algorithm, Revision};

@@ -62,7 +62,7 @@ pub(crate) fn decode_log_id(bytes: Bytes) -> Result<LogId, Undecodable> {
 pub(crate) struct AppliedRecord {
     pub(crate) last: Option<LogId>,
     pub(crate) membership: StoredMembership,
-    /// The digest of the state that the rows contain.
+    /// The digest of the replicated state at this log position.
     pub(crate) digest: [u8; 32],
     /// The revision at which this state was found to differ from that of most voters.
     pub(crate) differs_at: Option<Revision>,

@@ -56,7 +56,7 @@ pub(crate) const VERSION: u32 = 1;
 /// A stored message or one from a peer cannot be understood.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Undecodable {
-    /// Written by a newer build.
+    /// The message has a format version that this build cannot read, usually from a newer build.
     #[error(
         "{what} has format version {found}, but this build reads version {VERSION}: upgrade this \
          node to the build that the rest of the cluster runs"

@@ -187,13 +187,13 @@ pub(crate) fn read_transferred(
 pub(crate) struct SnapshotHead {
     pub(crate) vote: Vote,
     pub(crate) meta: SnapshotMeta,
-    /// The digest of the state that its rows contain.
+    /// The digest of the state in the snapshot.
     pub(crate) digest: [u8; 32],
-    /// About how many rows there are.
+    /// The approximate number of rows in the snapshot.
     pub(crate) rows: u64,
 }
 
-/// The digest of a node's state at the revision `at`.
+/// Encodes the digest of a node's state at revision `at` as a peer message.
 pub(crate) fn state_digest(at: Revision, digest: &[u8; 32]) -> pb::StateDigest {
     pb::StateDigest {
         revision: at.0,

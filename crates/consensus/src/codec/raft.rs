@@ -13,7 +13,7 @@ use crate::{
     raft::{CommittedLeaderId, Entry, LeaderId, LogId, Membership, StoredMembership, Vote},
 };
 
-/// Returns a part that is optional in the protocol and required here, or an error that names it.
+/// Unwraps an optional protobuf field, or returns an error that names the missing field.
 pub(crate) fn required<T>(part: Option<T>, name: &'static str) -> Result<T, Undecodable> {
     part.ok_or(Undecodable::Missing(name))
 }

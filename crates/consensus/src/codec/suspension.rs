@@ -1,4 +1,4 @@
-//! Suspensions, and the links through which they cover subjects that have left the registry.
+//! Encodes and decodes suspensions, and the links that tie a subject to agents, keys and the like.
 
 use chancery_authority::{Link, Linked, Row, SuspendedBy, SuspensionRecord};
 use chancery_credential::{Revision, Subject};

@@ -16,8 +16,8 @@ pub(super) struct AppliedTimes(VecDeque<Step>);
 struct Step {
     revision: Revision,
     at: BootTime,
-    /// The greatest verifier max age times κ (V_max·κ) as of that revision. A node that lacks the
-    /// revision cannot have granted a longer age.
+    /// How long verifiers may rely on an answer that lacks this revision: the greatest verifier max
+    /// age as of the revision, times the clock drift factor.
     verifiers_outlive: Duration,
 }
 

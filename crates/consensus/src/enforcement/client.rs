@@ -65,7 +65,8 @@ impl EnforcementClient {
         }
     }
 
-    /// What this node knows without the leader: what it has applied is committed.
+    /// The fallback when no leader answers: committed if this node applied `revision`, else
+    /// unknown.
     fn own_answer(&self, revision: Revision) -> Enforcement {
         Enforcement::only(if self.enforcement.published.revision() >= revision {
             EnforcementState::Committed

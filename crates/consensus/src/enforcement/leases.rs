@@ -27,11 +27,11 @@ pub(crate) struct PendingLease {
     pub(crate) verifiers_outlive: Duration,
 }
 
-/// Groups, in the order in which their leases were recorded.
+/// The read leases granted to one node, in groups, in the order in which they were recorded.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leases(VecDeque<Group>);
 
-/// Leases that are treated as one.
+/// Read leases that are tracked as one entry, with their lowest revision and latest expiry.
 #[derive(Clone, Copy, Debug)]
 struct Group {
     /// The leader's applied revision when it recorded the group's first lease. No lease in the
@@ -103,8 +103,8 @@ impl Leases {
         }
     }
 
-    /// Adds the leases of `others`, and one for everything that may have been given earlier, which
-    /// expires at `before`.
+    /// Adds the leases of `others`, and a placeholder for unrecorded earlier leases, which expires
+    /// at `before`.
     pub(super) fn join(&mut self, others: Self, before: BootTime) {
         self.0.push_back(Group::new(Revision(0), before));
         self.0.extend(others.0);

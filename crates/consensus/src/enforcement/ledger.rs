@@ -25,7 +25,7 @@ use super::{
     process::Process,
 };
 
-/// What a process reports about itself.
+/// A node process's progress report to the leader: the revisions that it and its verifiers have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Report {
     pub(crate) process: Process,
@@ -33,7 +33,7 @@ pub(crate) struct Report {
     pub(crate) applied: Revision,
     /// The revision that all of the node's subscribed verifiers have reached; `None` if unknown.
     pub(crate) verifiers: Option<Revision>,
-    /// Like `verifiers`, for gateways only.
+    /// The revision that all of the node's subscribed gateways have reached; `None` if unknown.
     pub(crate) gateways: Option<Revision>,
 }
 
@@ -82,7 +82,7 @@ pub(crate) struct LeaseLedger {
     reports: BTreeMap<NodeNumber, LatestReport>,
     /// The last known peer key of each node.
     keys: BTreeMap<NodeNumber, KeyThumbprint>,
-    /// When this process had applied which revision. This is valid in any term, too.
+    /// The times at which this process applied recent revisions. They are kept across terms.
     applied_times: AppliedTimes,
     /// The highest revisions known to be enforced on all nodes, at all gateways and in all
     /// verifiers. They never decrease, whichever node leads.
@@ -465,7 +465,7 @@ pub(crate) struct Outstanding {
     holders: Vec<(NodeNumber, LeaseHolder, BootTime)>,
     /// The nodes whose verifiers may rely on an older answer, and until when.
     verifiers: Vec<(NodeNumber, BootTime)>,
-    /// Like `verifiers`, for gateways only.
+    /// The nodes whose gateways may rely on an answer from before the change, and until when.
     gateways: Vec<(NodeNumber, BootTime)>,
 }
 
@@ -478,7 +478,7 @@ pub(crate) struct EnforcementProgress {
     pub(crate) waiting_for: Vec<(NodeNumber, BootTime)>,
     /// Nodes whose verifiers may still rely on an older answer, and until when.
     pub(crate) verifiers: Vec<(NodeNumber, BootTime)>,
-    /// Like `verifiers`, for gateways only.
+    /// Nodes whose gateways may still rely on an answer from before the change, and until when.
     pub(crate) gateways: Vec<(NodeNumber, BootTime)>,
 }
 

@@ -180,7 +180,8 @@ impl Enforcer {
         Some(state.node(node)?.peer_key.thumbprint())
     }
 
-    /// This process's own report.
+    /// This process's progress report: its applied revision and those of its verifiers and
+    /// gateways.
     pub(crate) fn own_report(&self) -> Report {
         // Read the verifiers' revisions first, so that they cannot be ahead of the applied
         // revision.
@@ -233,7 +234,7 @@ impl Enforcer {
             tokio::select! {
                 () = changed(&mut reported) => {}
                 () = changed(&mut verifiers) => {}
-                // Rounded up, so that it does not wake just before.
+                // Sleep an extra millisecond, so as not to wake just before the deadline.
                 () = tokio::time::sleep(next + Duration::from_millis(1)) => {}
             }
         }

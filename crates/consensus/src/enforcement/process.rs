@@ -18,8 +18,8 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Whether both claim to be the same start of the same directory. Only one can be, so the
-    /// directory was copied.
+    /// Whether these are different processes (their random numbers differ) with the same
+    /// incarnation and start count. That happens only if the data directory was copied.
     pub(crate) const fn is_copy_of(&self, other: &Self) -> bool {
         self.incarnation == other.incarnation
             && self.start == other.start

@@ -9,23 +9,23 @@ use chancery_wire::peer as pb;
 
 use super::ledger::EnforcementProgress;
 
-/// What a caller waits for.
+/// The level of enforcement that a caller waits for after a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Wait {
     /// The change is committed.
     Committed,
     /// No node accepts the credentials that the change revokes.
     Nodes,
-    /// In addition, no gateway accepts them or still forwards traffic for them.
+    /// No node or gateway accepts the revoked credentials, or still forwards traffic for them.
     Gateways,
-    /// In addition, no subscribed verifier accepts them.
+    /// No node, gateway or other subscribed verifier accepts the revoked credentials.
     Verifiers,
 }
 
 /// How far the enforcement of a change is known to have come. It never goes back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EnforcementState {
-    /// Whether it was committed is not known here.
+    /// This node does not know whether the change was committed.
     Unknown,
     /// Durable. Some node may still serve without it, on an earlier read lease.
     Committed,
@@ -49,9 +49,9 @@ pub struct Enforcement {
     pub verifiers: bool,
     /// The longest that a verifier may still lack the change; `None` if unknown.
     pub verifiers_at_most: Option<Duration>,
-    /// Like `verifiers`, for gateways only.
+    /// Whether the change is enforced on all nodes and also at all gateways.
     pub gateways: bool,
-    /// Like `verifiers_at_most`, for gateways only.
+    /// The longest that a gateway may still lack the change; `None` if unknown.
     pub gateways_at_most: Option<Duration>,
 }
 
@@ -117,7 +117,8 @@ impl Enforcement {
         }
     }
 
-    /// When to check again if nothing is reported.
+    /// The longest remaining time until the level `wait` is reached; `None` if unknown or
+    /// immediate.
     pub(super) fn next(&self, wait: Wait) -> Option<Duration> {
         match wait {
             Wait::Committed => None,

@@ -1,4 +1,4 @@
-//! What this node's subscribed verifiers know.
+//! Tells enforcement which revision this node's subscribed verifiers and gateways have reached.
 
 use chancery_authority::Settings;
 use chancery_credential::Revision;
@@ -11,9 +11,9 @@ pub const GATEWAY_MAX_AGE_MS: u64 = 5_000;
 /// Which verifiers a change waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VerifierLevel {
-    /// Only those that are gateways.
+    /// Only the verifiers that are gateways.
     Gateways,
-    /// All of them, gateways included.
+    /// All subscribed verifiers, including gateways.
     All,
 }
 

@@ -54,7 +54,7 @@ pub struct HistoryEntry {
     pub named: Vec<String>,
     /// Its actor, the node that it came through, its reason and its request id.
     pub meta: Meta,
-    /// Its outcome.
+    /// The command's answer, or the reason why it was rejected.
     pub verdict: Result<Answer, Rejection>,
     /// The revision at which the request was decided. It is before `revision` when the request was
     /// sent again.

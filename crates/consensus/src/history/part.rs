@@ -7,8 +7,8 @@ use chancery_storage::StateStore;
 
 use super::{HistoryEntry, TABLE};
 
-/// The kind of actor, and whether the command was applied. The entries of one class displace none
-/// of another.
+/// A retention class of audit log entries: the kind of actor and whether the command was accepted,
+/// or issuance log heads. Each class has its own size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Class(u8);
 

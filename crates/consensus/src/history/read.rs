@@ -134,7 +134,8 @@ impl HistoryQuery {
     }
 }
 
-/// Merges all partitions, or only those with issuance log heads, newest entry first.
+/// Merges audit log partitions, newest entry first: either those with issuance log heads, or all
+/// the others.
 struct Partitions<'a> {
     store: &'a StateStore,
     is_wanted: &'a dyn Fn() -> bool,
@@ -223,7 +224,7 @@ struct PartitionReader {
     ended: bool,
 }
 
-/// An entry that was read ahead; of a large one only the key.
+/// A prefetched audit log entry. If the entry is large, only its key is kept.
 struct ReadAhead {
     key: Bytes,
     value: Option<Bytes>,

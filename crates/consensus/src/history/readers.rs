@@ -62,7 +62,7 @@ impl Readers {
     }
 }
 
-/// Sets its flag to false when it is dropped.
+/// Cancels an audit log read when dropped, by clearing the flag that the reader polls.
 struct CancelGuard(Arc<AtomicBool>);
 
 impl Drop for CancelGuard {

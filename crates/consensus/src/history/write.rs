@@ -198,7 +198,7 @@ impl Writer {
     }
 }
 
-/// What a batch writes.
+/// The audit log rows to insert and delete for one batch of applied commands.
 #[derive(Default)]
 struct Batch {
     rows: Vec<RowWrite>,

@@ -37,7 +37,8 @@ const TURN_LIMIT: Duration = Duration::from_secs(5);
 const WRITE_LIMIT: Duration = Duration::from_secs(8);
 
 impl Members {
-    /// Makes the change, if this node leads and a command asked for it.
+    /// Makes a membership change on this node, which must lead, if an admin's command requested it.
+    /// With `look_only`, it only checks that the change is possible.
     pub(crate) async fn change_here(&self, asked: ChangeRequest) -> Result<Progress, ChangeError> {
         let ChangeRequest { change, look_only } = asked;
         let turn = tokio::time::timeout(TURN_LIMIT, self.turn.lock()).await;

@@ -60,7 +60,8 @@ impl Members {
         self.write(nothing_more, true).await
     }
 
-    /// A leader does not take away its own vote: one of the voters that remain has to lead first.
+    /// Returns the voter to transfer the leadership to if the joint change takes away this leader's
+    /// vote, and `None` if the leader stays a voter.
     fn must_hand_over(&self, metrics: &Metrics) -> Result<Option<NodeNumber>, ChangeError> {
         let configs = metrics.membership_config.get_joint_config();
         let Some(remaining) = configs

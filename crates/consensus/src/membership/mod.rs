@@ -80,7 +80,7 @@ pub enum ChangeError {
     /// to wait for.
     #[error("{0}")]
     NotYet(String),
-    /// It may have been appended. Asking again is harmless.
+    /// The membership change may or may not have been appended to the log. Retrying is safe.
     #[error("the outcome of the membership change is unknown ({0}): try again")]
     Unknown(String),
 }

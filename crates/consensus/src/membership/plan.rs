@@ -35,9 +35,9 @@ pub enum MembershipChange {
 pub enum Departure {
     /// The node is running, and is removed after its last read lease has expired.
     Graceful,
-    /// It will not come back, and is removed at once.
+    /// The node is permanently down, and is removed at once.
     Lost,
-    /// An attacker may control it, and it is removed at once.
+    /// An attacker may control the node, so it is removed at once.
     Compromised,
 }
 
@@ -50,9 +50,9 @@ pub(crate) struct MembershipState {
     /// it heard from only before that may have stopped, and a change that relied on it would
     /// never complete.
     pub(crate) answering: BTreeSet<NodeNumber>,
-    /// Members that the leader has heard from lately: none of these is lost.
+    /// Members that the leader has heard from in the last 2 s. They cannot be removed as lost.
     pub(crate) heard: BTreeSet<NodeNumber>,
-    /// By how many entries each is behind the leader, where that is known.
+    /// How many log entries each member is behind the leader, if known.
     pub(crate) lag: BTreeMap<NodeNumber, u64>,
     /// The leader, which is one of the voters.
     pub(crate) leader: NodeNumber,
@@ -66,7 +66,7 @@ pub(crate) struct MembershipState {
     pub(crate) off: BTreeSet<NodeNumber>,
 }
 
-/// The step to take.
+/// The Raft operation that the leader performs next for a requested membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plan {
     /// The membership is as requested already.
@@ -251,7 +251,7 @@ impl fmt::Display for VoterCounts {
     }
 }
 
-/// The step that makes the change.
+/// Checks that a membership change is safe, and returns the next Raft operation for it.
 ///
 /// # Errors
 /// [`Refusal`]: nothing may be changed.
@@ -283,9 +283,9 @@ impl MembershipState {
         Ok(Plan::Enrol(node))
     }
 
-    /// A new key applies from when it is appended. Until the node connects with it, for which it
-    /// may first have to learn that the change was committed, the other voters have to form the
-    /// quorum.
+    /// Plans the update of a member's record, such as a new peer key. The key applies once it is
+    /// appended, and the node may not reconnect until it is committed, so the other voters must
+    /// form a quorum.
     fn renew(&self, node: NodeNumber) -> Result<Plan, Refusal> {
         self.check_quorum()?;
         if self.voters.contains(&node) {

@@ -59,7 +59,8 @@ impl StallCounter {
 }
 
 impl Members {
-    /// Lets another node lead whenever this one leads and should not, until dropped.
+    /// Monitors this node while it leads, and steps down if its wall clock is skewed or it stops
+    /// applying entries. Runs until dropped.
     pub(crate) async fn step_down_when_unfit(self: Arc<Self>) {
         let (mut clock_checks, mut stall, mut silent_at) = (0, StallCounter::default(), None);
         let (mut logged_step, mut silent_nodes) = (None, BTreeSet::new());

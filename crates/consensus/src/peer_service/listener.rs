@@ -37,7 +37,7 @@ const HANDSHAKES_OF_ADDRESS: usize = 64;
 /// connection per lane, and for dead connections that were not closed.
 const CONNECTIONS: usize = 1_024;
 const CONNECTIONS_OF_KEY: usize = 12;
-/// How often the keys of open connections are checked.
+/// How often the listener looks for connections whose key is no longer a peer's, to close them.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// The pause after the listener failed to accept, for example because no file descriptors were
 /// left.

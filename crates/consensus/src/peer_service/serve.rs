@@ -14,7 +14,7 @@ use crate::peers::{
     transport::Transport,
 };
 
-/// A connection whose peer does not answer a ping is closed, which frees its slot.
+/// The interval between HTTP/2 pings. A connection whose peer does not answer one is closed.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEPALIVE_LIMIT: Duration = Duration::from_secs(2);
 /// The maximum size of a peer's request headers.

@@ -40,7 +40,7 @@ pub(crate) struct Peers {
     pub(crate) raft: Raft,
     pub(crate) book: Arc<PeerBook>,
     pub(crate) store: StateStore,
-    /// How far the log is on the disk.
+    /// The index through which this node's Raft log is synced to disk.
     pub(crate) flushed: Arc<FlushedIndex>,
     pub(crate) read_leases: Arc<ReadLeases>,
     pub(crate) proposer: Arc<Proposer>,
@@ -113,7 +113,7 @@ fn check_vote_sender(book: &PeerBook, from: NodeNumber, vote: &Vote) -> Result<(
     }
 }
 
-/// Entries and snapshots come from leaders only.
+/// Rejects an append or a snapshot whose vote is a candidate's rather than an elected leader's.
 fn check_elected(vote: &Vote) -> Result<(), Status> {
     if vote.committed {
         Ok(())

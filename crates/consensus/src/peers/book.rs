@@ -28,7 +28,7 @@ pub struct Admission {
     pub as_of: Revision,
 }
 
-/// A peer that this node's own log does not know as a member yet.
+/// A peer that this node knows from its join bundle or from another peer, not from its own log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ReportedPeer {
     number: NodeNumber,
@@ -102,7 +102,7 @@ impl PeerBook {
         })
     }
 
-    /// Takes the membership from Raft from here on.
+    /// Makes the peer book follow Raft's live membership instead of the one loaded at startup.
     pub(crate) fn follow(&self, metrics: WatchReceiverOf<Types, Metrics>) {
         // A second call would pass the same receiver.
         let _ = self.metrics.set(metrics);

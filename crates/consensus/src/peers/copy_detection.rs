@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{enforcement::Process, peer_record::PeerRecord};
 
-/// How long the other process has to answer. An address that nobody answers delays a start by this.
+/// The timeout for probing this node's own peer address for another process with the same key.
 const ANSWER_LIMIT: Duration = Duration::from_millis(750);
 /// How long peers have to report this node's last known progress. Unreachable peers delay startup
 /// by this long.

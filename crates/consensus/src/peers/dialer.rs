@@ -40,7 +40,7 @@ pub(crate) enum Lane {
     Changes,
     /// Snapshots.
     Snapshots,
-    /// Requests that wait until a change is enforced, each of which takes long.
+    /// Long-running requests that wait until a change is enforced.
     Enforcer,
     /// Messages of other crates (`messaging`), of which there can be many.
     Messages,

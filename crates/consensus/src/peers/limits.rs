@@ -11,8 +11,8 @@ pub(crate) const MAX_APPEND_BYTES: usize = 4 * 1024 * 1024;
 /// The maximum size of an encoded command, far above the largest message that a client can send.
 pub(crate) const MAX_COMMAND_BYTES: usize = 1024 * 1024;
 
-/// The maximum number of commands forwarded in one call, and the maximum size of each. A larger
-/// command is sent alone.
+/// The maximum number of commands that are forwarded to the leader in one call. A command larger
+/// than `MAX_GROUPED_BYTES` is sent alone.
 pub(crate) const MAX_GROUP_COMMANDS: usize = 64;
 pub(crate) const MAX_GROUPED_BYTES: usize = 2 * 1024;
 

@@ -157,7 +157,7 @@ impl<K: Clone + Eq + Hash> SlotTable<K> {
 }
 
 impl<K: Clone + Eq + Hash> PoolSlot<K> {
-    /// Resolves when the slot was evicted for another one.
+    /// Resolves when this slot is evicted from the pool. Its holder should then disconnect.
     pub fn given_up(&self) -> impl Future<Output = ()> + Send + use<K> {
         self.given_up.clone().cancelled_owned()
     }

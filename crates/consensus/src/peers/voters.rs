@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{raft::Raft, status::voters_of};
 
-/// How often each connection is used: after this time a voter that was restarted is connected
-/// again.
+/// How often this node calls every other voter, to keep the connections open and to reconnect to
+/// voters that have restarted.
 const EVERY: Duration = Duration::from_secs(10);
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 

@@ -17,7 +17,7 @@ pub(crate) struct Forwarded {
     pub(crate) from: NodeNumber,
     pub(crate) command: Command,
     pub(crate) meta: Meta,
-    /// Whether its caller sent it before.
+    /// Whether the client marked this command as a retry of an earlier request.
     pub(crate) retried: bool,
     /// Whether its caller waits until it is enforced.
     pub(crate) awaited: bool,
@@ -76,10 +76,9 @@ impl Proposer {
         }
     }
 
-    /// Checks a command that a node requests in its own name. A node may only manage its own
-    /// signing keys. The commands of maintenance come from the leader itself and are never
-    /// forwarded: another node could revoke the tokens of others, by a garbage-collection horizon
-    /// or an expiry that comes too early, or stop other nodes.
+    /// Refuses a forwarded command that only the leader may send, or that retires another node's
+    /// signing key. With the leader's maintenance commands, a follower could revoke other nodes'
+    /// tokens early, or stop other nodes.
     fn check_node_command(
         &self,
         from: NodeNumber,

@@ -18,7 +18,7 @@ use crate::{
 pub(super) const GROUPS_SINCE: u32 = 11;
 /// The longest that a batch of commands waits for the previous batch's RPC to finish.
 const LONGEST_WAIT: Duration = Duration::from_millis(1);
-/// How long the end of a call is waited for after its last answer.
+/// How long to wait for the gRPC trailers after the last response to a forwarded batch.
 const TRAILERS_LIMIT: Duration = Duration::from_secs(1);
 
 type Answer = oneshot::Sender<Result<pb::ProposeResponse, AttemptError>>;

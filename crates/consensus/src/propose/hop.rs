@@ -89,8 +89,8 @@ fn read_response(
     }
 }
 
-/// The error for a call that failed. The call was not sent at all, was refused before it was
-/// processed, or was lost on the way.
+/// Classifies a failed call to the leader: retryable if it was never sent, refused if the leader
+/// rejected it, and otherwise of unknown outcome.
 pub(super) fn lost(leader: NodeNumber, status: &tonic::Status) -> AttemptError {
     let reason = format!("node {leader}: {}", status.message());
     match status.code() {

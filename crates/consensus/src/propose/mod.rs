@@ -48,7 +48,7 @@ pub(crate) const FORWARDING: &str = "chancery.peer.v1.PeerService/Propose";
 /// The pause before the next attempt: about the time in which an election makes progress.
 const PAUSE: Duration = Duration::from_millis(25);
 
-/// The unit of the times in a stamp.
+/// The resolution of the timestamps that the leader puts on commands.
 const STAMP_RESOLUTION: Duration = Duration::from_millis(1);
 
 /// What the caller states about its request.

@@ -71,8 +71,8 @@ impl Proposer {
         Some(self.counted.read(term, applied_ms, now))
     }
 
-    /// The log time of an entry that this node would append now, as the leader. It shows whether
-    /// log time is due to be moved.
+    /// The log time that this leader would stamp on an entry now. Maintenance uses it to decide
+    /// whether to advance log time.
     pub(crate) fn leading_time_ms(&self) -> Option<u64> {
         self.log_time_ms(self.median_clock_ms())
     }
@@ -112,9 +112,9 @@ impl Proposer {
         self.skew.median_ms(own, voters_of(&self.raft))
     }
 
-    /// The stamp for an entry. The median of the voters' clocks is known a moment after this node
-    /// began to lead. A suspension or revocation waits no longer than that moment, and is then
-    /// stamped with log time.
+    /// Builds the leader's stamp (times and entropy) for a command. Without clock readings from a
+    /// majority of voters, most commands fail with a retryable error. A suspension or revocation
+    /// waits briefly for them, and is then stamped regardless.
     pub(super) async fn stamp(&self, command: &Command) -> Result<Stamp, AttemptError> {
         let mut clocks_ms = self.median_clock_ms();
         for _ in 0..CLOCK_PAUSES {

@@ -30,9 +30,9 @@ impl Proposer {
         common(known, wanted)
     }
 
-    /// The outcome of a command that raises the version, when it must not be appended. A member
-    /// that does not know the version would stop at the entry. And a version that is already in
-    /// effect needs no entry; a member that knows no later version may not know the command either.
+    /// Answers a `RaiseVersion` command without appending it: success if the version is already in
+    /// effect, and a rejection if a member may not support it. `None` for any other command, or if
+    /// the upgrade can proceed.
     pub(super) fn version_outcome(&self, command: &Command) -> Option<Outcome> {
         let Command::RaiseVersion(wanted) = command else {
             return None;
@@ -52,8 +52,8 @@ impl Proposer {
         Some(self.unsupported_by(node, knows))
     }
 
-    /// The outcome of a command that no node may send at the current cluster version, because some
-    /// members may not know it.
+    /// Returns a `VersionTooLow` rejection if the command needs a higher cluster version than the
+    /// current one, and otherwise `None`.
     pub(super) async fn version_missing_for(&self, command: &Command) -> Option<Outcome> {
         let needed = command.needs_version();
         let is_too_low = || self.published.state.read().version() < needed;
@@ -72,8 +72,8 @@ impl Proposer {
         })
     }
 
-    /// Checks on a follower that the leader supports a command, which the leader's build may be
-    /// unable to decode.
+    /// Rejects a `RaiseVersion` command on a follower if the leader's build is known not to support
+    /// that version. Returns `None` in all other cases.
     pub(super) fn unsupported_by_leader(
         &self,
         leader: NodeNumber,

@@ -1,5 +1,4 @@
-//! What openraft sends to one peer: entries, votes, and whole snapshots, each over a connection of
-//! its own.
+//! Sends and receives Raft's traffic between nodes: log entries, heartbeats, votes and snapshots.
 
 pub(crate) mod acceptances;
 pub(crate) mod network;

@@ -53,7 +53,7 @@ const ELECTION_LIMIT: Duration = Duration::from_secs(8);
 /// The maximum number of leadership transfer requests. At each, the successor waits up to an
 /// election timeout for its log to be flushed.
 const TRANSFER_ATTEMPTS: usize = 8;
-/// The first and the longest pause after a peer could not be reached.
+/// The initial backoff after a peer could not be reached. It doubles up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 

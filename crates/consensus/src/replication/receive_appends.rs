@@ -22,8 +22,8 @@ const GRACE: Duration = Duration::from_millis(20);
 type Request = AppendEntriesRequest<Types>;
 type Response = Result<StreamAppendResult<Types>, Fatal<Types>>;
 
-/// The responses to `requests`, in order, up to the first failure. Heartbeats have streams of
-/// their own, so a stream is left to openraft's pipeline from its first entry on.
+/// Passes appends to Raft and yields the responses in order, up to the first failure. Heartbeats
+/// are handled one by one; from the first append with entries, openraft pipelines the rest.
 pub(crate) fn respond(
     raft: Raft,
     backoff: Arc<ElectionBackoff>,
@@ -46,8 +46,8 @@ pub(crate) fn respond(
     parts.flatten()
 }
 
-/// An accepted heartbeat states that the log is durable through `prev_log_id`, and that this node
-/// had voted for no later leader when the heartbeat arrived. Later entries affect neither.
+/// Answers a heartbeat. If openraft is slow to respond, accepts it anyway, provided that the
+/// leader's vote is current, the log is durable through `prev_log_id` and the disk is not too slow.
 async fn heartbeat(raft: &Raft, backoff: &ElectionBackoff, request: Request) -> Response {
     let (vote, previous) = (request.vote, request.prev_log_id);
     let is_acceptable = async {

@@ -13,7 +13,7 @@ use crate::{peer_record::PeerRecord, raft::Types};
 /// the append. It is reused only after its last response has arrived, so that a late response is
 /// never attributed to a later append.
 pub(super) struct ReusedStream {
-    /// The peer's record when it was opened.
+    /// The peer's addresses and key at the time when this stream was opened.
     pub(super) record: PeerRecord,
     pub(super) requests: mpsc::UnboundedSender<AppendEntriesRequest<Types>>,
     pub(super) answers: BoxStream<'static, Result<StreamAppendResult<Types>, RPCError<Types>>>,

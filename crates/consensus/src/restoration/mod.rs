@@ -32,7 +32,7 @@ use crate::{
 /// Rows that are written at once.
 const BATCH: usize = 1_024;
 
-/// A data directory that is being filled.
+/// A restore in progress, which fills a new data directory with the previous cluster's rows.
 pub struct Restoration {
     identity: DirectoryIdentity,
     inherited: Inheritance,

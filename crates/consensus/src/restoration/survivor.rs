@@ -56,13 +56,13 @@ impl Survivor {
         self.identity
     }
 
-    /// The state that it has applied.
+    /// The replicated state that the surviving node had applied.
     #[must_use]
     pub const fn state(&self) -> &State {
         &self.state
     }
 
-    /// The last revision that is on its disk.
+    /// The last revision on the surviving node's disk, including log entries that it never applied.
     #[must_use]
     pub fn last(&self) -> Revision {
         Revision(
@@ -73,7 +73,7 @@ impl Survivor {
         )
     }
 
-    /// The nodes of its cluster that voted.
+    /// The voters of the survivor's cluster, except those that were revoked or are being removed.
     #[must_use]
     pub fn voters(&self) -> Vec<NodeNumber> {
         let voting = self
@@ -83,7 +83,7 @@ impl Survivor {
         voting.map(|node| node.number).collect()
     }
 
-    /// The other nodes of its cluster, and where their peers reached them.
+    /// The number and peer address of each other active node in the survivor's cluster.
     pub fn others(&self) -> impl Iterator<Item = (NodeNumber, &str)> {
         let own = self.identity.node;
         let others = (self.state.nodes()).filter(move |it| it.number != own && it.stands());

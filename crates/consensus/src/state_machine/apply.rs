@@ -108,8 +108,8 @@ impl StateMachine {
         }
     }
 
-    /// Compares this node's state with that of most voters. States from before this process started
-    /// cannot be compared.
+    /// For a `CompareState` command, returns `Some` if this node's state digest at that revision
+    /// differs from the majority's. `None` for other commands, or if this node lacks the digest.
     fn compare(&self, command: &Command) -> Option<Differs> {
         let Command::CompareState { at, digest } = command else {
             return None;

@@ -29,13 +29,13 @@ pub(crate) enum LoadError {
     Disk(#[from] io::Error),
     #[error(transparent)]
     Undecodable(#[from] Undecodable),
-    /// If the table were skipped, its content would be lost.
+    /// The rows include a table that this build does not know. Skipping it would lose data.
     #[error(
         "the state has rows of table {0}, which this build does not know: upgrade this node to the \
          build that the rest of the cluster runs"
     )]
     UnknownTable(u8),
-    /// Recorded on the disk when the difference was found, so that no restart serves the state.
+    /// This node's state diverged from the majority's at this revision, so it must not be served.
     #[error(
         "at revision {0} this node's state differed from that of most voters, so something on this \
          machine is faulty: remove this node, check the machine, and add a replacement node"
@@ -66,7 +66,7 @@ pub(crate) fn load(
     lineage: Lineage,
 ) -> Result<Loaded, LoadError> {
     let mut loader = StateLoader::default();
-    // The last tables are not part of the state.
+    // Stop at the transparency log and audit log tables, which come last and are not state.
     let is_state = |row: &StoredRow| !matches!(row.table, transparency_log::TABLE | history::TABLE);
     let rows = (rows.without_tally()).take_while(move |row| row.as_ref().map_or(true, is_state));
     read_ahead(

@@ -48,8 +48,8 @@ const BATCH_BYTES: usize = 256 << 10;
 pub(crate) struct StateMachine {
     published: Arc<Published>,
     store: StateStore,
-    /// An entry is applied only once this disk holds it. So a node never serves an older state
-    /// after a restart than before it.
+    /// The index through which the Raft log is synced. Only synced entries are applied, so a node
+    /// never serves an older state after a restart than before it.
     flushed: Option<Arc<FlushedIndex>>,
     lineage: Lineage,
     history: Arc<history::Writer>,

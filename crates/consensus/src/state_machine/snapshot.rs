@@ -28,15 +28,15 @@ pub(crate) enum SnapshotSource {
     Nothing,
 }
 
-/// A state that is ready on the disk, and what was read from it. Only a state that was read can be
-/// installed, so that an inconsistent one is found while the current state is unchanged.
+/// A received snapshot, staged on disk and loaded into memory, but not yet installed. Loading it
+/// first reveals inconsistencies while the current state is still intact.
 pub(crate) struct Received {
     finished: FinishedState,
     loaded: Loaded,
 }
 
 impl Received {
-    /// Reads what was received.
+    /// Loads a received snapshot from disk, and checks it against the announced log position.
     ///
     /// # Errors
     /// It is no state of this cluster, or not the one that was announced.
@@ -58,7 +58,7 @@ impl Received {
     }
 }
 
-/// The record that is written with the rows.
+/// Encodes the last applied position in the form that storage writes with each batch of rows.
 pub(crate) fn applied_of(record: &AppliedRecord) -> Applied {
     Applied {
         index: record.last.map_or(0, |last| last.index),

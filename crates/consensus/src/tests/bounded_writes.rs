@@ -235,7 +235,7 @@ fn longest_id(number: usize) -> SpiffeId {
 }
 
 #[test]
-fn the_removal_of_expired_rows_is_bounded() {
+fn removing_expired_rows_writes_a_bounded_number_of_bytes() {
     let mut world = World::bootstrapped();
     world.expire_the_history();
     world.add_expired_requests(2 * SWEPT_ROWS);
@@ -248,7 +248,7 @@ fn the_removal_of_expired_rows_is_bounded() {
 }
 
 #[test]
-fn the_revocation_of_a_whole_epoch_is_bounded() {
+fn revoking_a_whole_epoch_writes_a_bounded_number_of_bytes() {
     let mut world = World::bootstrapped();
     world.expire_the_history();
     world.add_all_issuers();
@@ -313,7 +313,7 @@ fn the_largest_registration_writes_a_bounded_number_of_bytes() {
         description: "x".repeat(MAX_DESCRIPTION_BYTES).into(),
         ..AgentSpec::new(longest_id(1), owner, root_key())
     };
-    // The row, and the command in the audit log.
+    // The written bytes include both the agent's row and the command's audit log entry.
     let written = world.by_root(Command::RegisterAgent(spec));
     assert!((32 << 10..128 << 10).contains(&written), "{written} bytes");
     // The suspension of everything is one row.
@@ -322,7 +322,7 @@ fn the_largest_registration_writes_a_bounded_number_of_bytes() {
 }
 
 #[test]
-fn the_largest_connection_and_its_budgets_are_bounded() {
+fn the_largest_connection_and_budget_commands_write_a_bounded_number_of_bytes() {
     let mut world = World::bootstrapped();
     world.by_root(Command::RaiseVersion(CLUSTER_VERSION));
     let upstream = |number: usize| Upstream {

@@ -30,7 +30,7 @@ pub(super) const LINEAGE: Lineage = Lineage {
 /// How long any step may take on a machine that is busy with other work.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Slower than the defaults, because a test machine has other work to do, too.
+/// Raft timing for tests. It is slower than the default, to tolerate a busy machine.
 pub(super) const TIMING: Timing = Timing {
     heartbeat_ms: 100,
     election_min_ms: 800,
@@ -74,7 +74,7 @@ impl Clocks for MachineClocks {
     }
 }
 
-/// What belongs to a node and outlives its process.
+/// A test node's data directory, key, address and clocks, which persist across restarts.
 pub(super) struct Machine {
     number: u64,
     pub(super) clocks: Arc<MachineClocks>,
@@ -296,8 +296,8 @@ impl Cluster {
         }
     }
 
-    /// Replaces a stolen key: an admin revokes the node, and readmits its machine with another key.
-    /// The node's process has ended, and the node is not enrolled yet.
+    /// Replaces a node's peer key: revokes the node, stops it, and readmits it with a new key. The
+    /// caller must still enrol and restart it.
     pub(super) async fn replace_key(&mut self, through: u64, number: u64) {
         let node = NodeNumber(number);
         let revoked = self.command(through, Command::RevokeNode(node)).await;

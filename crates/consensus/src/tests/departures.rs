@@ -182,7 +182,7 @@ async fn a_revoked_node_comes_back_with_another_key() {
 /// An admin readmits a node whose key was stolen. From that command on the old key authorizes
 /// nothing, although the membership maps it until the node is enrolled again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_a_replaced_key_is_refused() {
+async fn a_node_that_still_uses_its_old_peer_key_is_refused() {
     let cluster = Cluster::of_three().await;
     let through = cluster.leader_among(3).await;
     must(&cluster, through, Command::RevokeNode(NodeNumber(3))).await;
@@ -279,7 +279,7 @@ async fn a_new_leader_waits_for_leases_granted_before_the_duration_was_lowered()
     cluster.end().await;
 }
 
-/// Only one node leaves at a time. The other waits for it, and for no other node.
+/// Nodes are removed one at a time: the lower node number goes first, and the other follows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_concurrent_removals_both_complete() {
     let mut cluster = Cluster::of_three().await;

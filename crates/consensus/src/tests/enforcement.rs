@@ -271,7 +271,7 @@ async fn reports_sent_with_a_stolen_key_do_not_lock_out_the_rekeyed_node() {
     cluster.end().await;
 }
 
-/// The time that a leader waits for lost nodes begins when it starts to lead.
+/// A new leader starts timing the expiry of earlier leaders' leases as soon as its term begins.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_starts_its_ledger_before_the_first_lease_request() {
     let cluster = Cluster::of_three().await;

@@ -88,7 +88,7 @@ async fn a_leader_that_is_cut_off_is_replaced_and_follows_when_it_is_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_is_elected_again_after_a_transfer_that_nobody_can_complete() {
+async fn the_same_leader_is_reelected_after_a_transfer_to_a_stopped_node() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let (successor, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);

@@ -103,7 +103,7 @@ async fn delayed_responses_do_not_confirm_a_deposed_leader() {
     eventually("another leads", is_led_anew).await;
     cluster.add_owner(one, "meanwhile").await;
     let decided = SystemClocks.boot();
-    // The old leader sends more requests, which are held back.
+    // The old leader cannot renew its read lease, because its requests are held back.
     assert!(
         node.renew_lease_now(Duration::from_millis(150))
             .await

@@ -47,7 +47,7 @@ async fn proposals_that_are_made_at_once_share_their_syncs() {
     cluster.end().await;
 }
 
-/// A leader, and node 2, which forwards in groups.
+/// Starts a two-node cluster in which node 2 forwards commands to the leader in batches.
 async fn forwarding_in_groups() -> Cluster {
     let mut cluster = Cluster::bootstrapped().await;
     let raised = cluster.command(1, Command::RaiseVersion(CLUSTER_VERSION));

@@ -34,7 +34,7 @@ async fn a_cluster_grows_from_one_node_to_three_voters() {
         .await;
     }
 
-    // The same changes have no further effect.
+    // Enrolling and promoting node 2 a second time succeeds as a no-op.
     let leader = cluster.leader().await;
     cluster.nodes[&leader]
         .change_membership(enrol(2), TIMEOUT)

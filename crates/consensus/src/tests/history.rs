@@ -156,7 +156,7 @@ async fn entries_show_the_actor_the_command_and_its_outcome() {
 /// A request that is sent again gets the answer of the first time. It leaves no second entry,
 /// unless the copy was appended before the outcome was known. Such an entry is marked as a copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_retried_request_is_marked_as_a_duplicate() {
+async fn a_retry_adds_no_audit_entry_unless_appended_and_is_then_marked_as_a_duplicate() {
     let cluster = Cluster::bootstrapped().await;
     let proposal = cluster.proposal(owner("alice"));
     let first = cluster.nodes[&1].propose(proposal.clone(), TIMEOUT).await;
@@ -254,7 +254,7 @@ async fn a_flood_through_one_node_evicts_only_that_nodes_entries() {
     assert_eq!(flood[0].command.about(), ["owner:claimed-399"]);
     assert!(flood.iter().all(|entry| entry.verdict.is_ok()));
 
-    // The same holds after a restart, when the amounts are read from the disk.
+    // Node 1's entries also survive a flood after a restart, which reloads the partition sizes.
     cluster.stop(1).await;
     cluster.start(1).await;
     for entry in 400..600 {
@@ -346,7 +346,7 @@ async fn different_audit_log_retention_does_not_change_the_state_digest() {
 
 /// The audit log records a removed node's name and key, since its number means little afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removal_names_the_node_and_its_key() {
+async fn the_audit_entry_of_a_node_removal_has_the_nodes_name_and_key() {
     let mut cluster = Cluster::bootstrapped().await;
     cluster.install_machine(2).await;
     cluster.admit(2).await;

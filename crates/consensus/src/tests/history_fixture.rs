@@ -1,5 +1,4 @@
-//! An audit log on a disk of its own, without a log, for tests. Entries are written by a
-//! [`Writer`], and nothing else is.
+//! A test fixture: an audit log in a temporary directory, written by a [`Writer`] without Raft.
 
 use std::cell::Cell;
 
@@ -90,7 +89,7 @@ impl TestHistory {
         }
     }
 
-    /// The next entry, of an operator.
+    /// Builds the next audit log entry: an operator's command via node `via`, padded by `bytes`.
     pub(crate) fn by_root(&self, via: u64, bytes: usize) -> HistoryEntry {
         let root = Actor::Operator("r".parse().unwrap());
         self.entry(root, via, bytes)

@@ -66,7 +66,7 @@ async fn a_peer_cannot_change_the_membership_without_an_admin_command() {
     assert_eq!(may, Ok(Progress::Possible(NodeNumber(4))));
     cluster.seat(4, Seat::Voter).await;
     assert_eq!(ask(thief, promote).await, Ok(Progress::Done));
-    // The permission ends with a later command.
+    // After an admin requests the node's demotion, the earlier command no longer allows promotion.
     cluster.seat(4, Seat::Learner).await;
     let demote = MembershipChange::Demote(NodeNumber(4));
     assert_eq!(ask(thief, demote).await, Ok(Progress::Done));
@@ -206,7 +206,7 @@ async fn with_two_voters_replacing_a_key_requires_demoting_the_node_first() {
 
     cluster.seat(2, Seat::Learner).await;
     let demote = MembershipChange::Demote(NodeNumber(2));
-    // The second time nothing is left to do.
+    // Enrol twice, to check that repeating the change succeeds.
     for change in [demote, enrol, enrol] {
         eventually("the change is made", async || {
             ask(&cluster.nodes[&1], change).await == Ok(Progress::Done)

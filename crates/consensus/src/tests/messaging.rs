@@ -19,7 +19,7 @@ type Message = pb::FindStatusListRequest;
 /// The `number` of a message that is never answered.
 const HANGS: u32 = 1;
 
-/// Responds with the numbers of both ends, while its node holds a read lease.
+/// A test handler that returns the sender's and receiver's node numbers, if it has a read lease.
 struct Echo;
 
 #[tonic::async_trait]
@@ -71,7 +71,7 @@ async fn a_handler_gets_the_sender_and_its_response_or_error_is_returned() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kind_without_a_handler_is_unimplemented() {
+async fn a_peer_message_without_a_handler_returns_unimplemented() {
     let cluster = two_nodes().await;
     let other_kind = pb::RedeemRequest::default();
     let sent = cluster.nodes[&1].send(NodeNumber(2), other_kind, TIMEOUT);

@@ -161,7 +161,7 @@ struct Script {
     first: First,
     /// The client sends the request again, through another node, before the suspension.
     retried: bool,
-    /// Whether another node takes the lead before the retry, and after the suspension.
+    /// Whether the leader changes between the first attempt and the retry.
     leader_before: bool,
     leader_after: bool,
 }

@@ -66,7 +66,7 @@ pub(super) async fn refusal<M: PeerMessage + Default>(client: &PeerClient, from:
     response.err().expect("the message is refused")
 }
 
-/// Every call that a peer can make, as node `from`.
+/// Calls a range of peer RPCs in the name of node `from`, and returns each one's name and error.
 async fn every_call(client: &mut PeerClient, from: u64) -> Vec<(&'static str, Status)> {
     let vote = pb::VoteRequest {
         from,
@@ -194,7 +194,7 @@ async fn a_peer_with_an_unknown_key_gets_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_claims_another_number_is_refused_at_every_call() {
+async fn peer_rpcs_that_claim_another_nodes_number_are_denied() {
     let mut cluster = Cluster::bootstrapped().await;
     cluster.join(2).await;
     let before = cluster.nodes[&1].state_digest();
@@ -293,7 +293,7 @@ fn elected(node: u64) -> chancery_wire::log::Vote {
     }
 }
 
-/// Every call by which node `from` can claim to lead, with a vote that names `named`.
+/// Makes each RPC in which `from` can claim to lead, with a vote for `named`. Returns the errors.
 async fn every_claim_to_lead(
     client: &mut PeerClient,
     from: u64,
@@ -384,7 +384,7 @@ async fn leadership_claims_from_a_learner_or_in_another_nodes_name_are_refused()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_cannot_be_understood_ends_the_stream() {
+async fn a_malformed_append_ends_the_stream_with_invalid_argument() {
     let mut cluster = Cluster::bootstrapped().await;
     cluster.join(2).await;
     let mut client = connect(&cluster, &cluster.machines[&2].key, 1).await;
@@ -495,7 +495,7 @@ async fn a_removed_peer_is_disconnected() {
     cluster.end().await;
 }
 
-/// A connection from an address of its own; loopback has many.
+/// Connects to `to` from the source address `127.0.0.<host>`.
 async fn connect_from(host: u8, to: &str) -> tokio::net::TcpStream {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, host], 0).into()).unwrap();

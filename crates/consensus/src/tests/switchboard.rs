@@ -211,7 +211,7 @@ struct Link {
     until_cut: Later<'static, ()>,
     board: Switchboard,
     ends: (u64, u64),
-    /// Set while the data in the respective direction is held back.
+    /// Set while incoming data is held back. It resolves when the data is released.
     reading: Option<Later<'static, ()>>,
     writing: Option<Later<'static, ()>>,
     /// A large write was lost, and with it all that follows.

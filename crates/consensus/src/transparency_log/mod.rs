@@ -30,7 +30,7 @@ use crate::history::HistoryEntry;
 /// The table in the state's database. Only the audit log's has a higher number.
 pub(crate) const TABLE: u8 = u8::MAX - 1;
 
-/// The key of a head.
+/// The storage key of the leaf at `index`, which holds an issuance log head.
 fn head_key(index: u64) -> Vec<u8> {
     [&[0], &index.to_be_bytes()[..]].concat()
 }
@@ -71,7 +71,7 @@ impl Writer {
         self.frontier.lock().size().saturating_mul(3)
     }
 
-    /// The rows to write with a batch of entries.
+    /// Adds a leaf for each newly accepted issuance log head, and returns the rows to store.
     pub(crate) fn rows(&self, entries: &[HistoryEntry]) -> Vec<RowWrite> {
         let mut rows = Vec::new();
         let mut put = |key: Vec<u8>, value: Bytes| {

@@ -22,7 +22,7 @@ impl TransparencyLog {
         Self { store }
     }
 
-    /// How many heads there are.
+    /// The number of leaves (issuance log heads) in the transparency log.
     ///
     /// # Errors
     /// A disk I/O error.

@@ -29,7 +29,7 @@ use crate::{
 
 /// The maximum size of a check request. Envoy can be configured to include request bodies.
 const MAX_REQUEST: usize = 4 * 1024 * 1024;
-/// Headers that identify the caller to the service behind Envoy.
+/// The header that tells the service behind Envoy the caller's identity (the `sub` claim).
 const SUBJECT: &str = "x-chancery-subject";
 const SCOPE: &str = "x-chancery-scope";
 

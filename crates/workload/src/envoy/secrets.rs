@@ -27,8 +27,8 @@ const VALIDATOR: &str =
 /// extensions.
 const MAX_REQUEST: usize = 1024 * 1024;
 
-/// The secret names that SPIRE, and therefore Istio's sidecars, use for the certificate and the
-/// roots. The SPIFFE IDs of the agent and its trust domain also work as names.
+/// The SDS secret name of the workload's certificate, as SPIRE and Istio use it. The agent's SPIFFE
+/// ID also works as a name.
 const CERTIFICATE: &str = "default";
 const SCHEME: &str = "spiffe://";
 const ROOT: &str = "ROOTCA";

@@ -58,7 +58,7 @@ struct ProblemBody<'a> {
 }
 
 impl Problem {
-    /// `description` says what happened, and what to do.
+    /// Creates an error response from an OAuth error code and a human-readable `description`.
     pub(super) fn new(
         status: StatusCode,
         error: &'static str,

@@ -109,8 +109,8 @@ fn passed(accepted: &Accepted) -> Response {
     answer
 }
 
-/// Converts an error for nginx, which passes on only 401 and 403. It turns 400 into 500, which
-/// would make a caller's mistake look like the service's.
+/// Builds the error response for nginx, changing a token rejection with status 400 to 401. nginx
+/// passes on only 401 and 403, and would turn 400 into 500.
 fn refused(problem: Problem) -> Response {
     let mut answer = problem.into_response();
     if answer.status() == StatusCode::BAD_REQUEST && answer.headers().contains_key(WWW_AUTHENTICATE)

@@ -51,7 +51,7 @@ enum Outcome {
     Refused,
 }
 
-/// A valid report.
+/// A parsed `/calls` request: the calls that a service handled, by token, and a dropped count.
 pub(super) struct CallReport<'a> {
     tokens: Vec<(Audience, Cow<'a, str>, Vec<v1::CallCount>)>,
     dropped: u64,

@@ -9,7 +9,7 @@ pub(super) struct ClaimsBody<'a> {
     active: bool,
     sub: &'a str,
     client_id: &'a str,
-    /// The agents that act for `sub`, the one that called first.
+    /// The delegation chain of agents that act for `sub`, starting with the immediate caller.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     act: Vec<&'a str>,
     scope: String,

@@ -17,7 +17,7 @@ struct Grant {
     audience: AudiencePattern,
     scopes: Vec<ScopePattern>,
     bearer: bool,
-    /// The grant's validity period, in seconds since the Unix epoch.
+    /// The start of the grant's validity period, in seconds since the Unix epoch.
     from: u64,
     until: u64,
 }
@@ -27,11 +27,12 @@ struct Grant {
 pub(super) enum NotGranted {
     /// No grant covers the audience.
     Audience,
-    /// No grant for the audience includes this scope.
+    /// A grant covers the audience, but lacks this requested scope.
     Scope(Scope),
     /// The request names no scope, and the grant has only wildcard scopes, which the string lists.
     Patterns(String),
-    /// The tokens of the grant have to be bound to a certificate.
+    /// The matching grant allows only certificate-bound tokens, but the workload agent's HTTP API
+    /// serves only bearer tokens.
     Bearer,
 }
 
@@ -56,7 +57,7 @@ impl Grants {
         }
     }
 
-    /// The spelling of a requested URL that the agent has a grant for, if there is one.
+    /// Returns `audience` as one of the agent's grants spells that URL, or else unchanged.
     pub(super) fn as_granted(&self, audience: &Audience) -> Audience {
         audience.spelt_as_in(self.0.iter().map(|grant| &grant.audience))
     }

@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize)]
 struct IdentityBody<'a> {
-    /// The agent's id; `None` until the cluster has responded, or if there is no agent.
+    /// The agent's ID; `None` until the cluster has responded, or without an agent identity.
     agent: Option<&'a str>,
     trust_domain: Option<&'a str>,
     issuer: Option<String>,

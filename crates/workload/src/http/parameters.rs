@@ -36,7 +36,7 @@ impl<'a> Parameters<'a> {
         names.find(|name| !known.contains(name))
     }
 
-    /// An empty parameter counts as absent (RFC 6749 §3.2).
+    /// The first value of a parameter; `None` if it is absent or empty (RFC 6749 §3.2).
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.all(name).next().filter(|value| !value.is_empty())
     }

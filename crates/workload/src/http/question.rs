@@ -48,7 +48,7 @@ enum Require {
 }
 
 impl Body<'_> {
-    /// The request that a transaction token must be for.
+    /// The method, URL and body hash that a transaction token must match, if the hash was sent.
     fn transaction(&self) -> Result<Option<Transaction>, Problem> {
         let Some(digest) = &self.body_sha256 else {
             return Ok(None);

@@ -17,7 +17,7 @@ const TOKEN_REUSE: Duration = Duration::from_secs(10);
 const ERROR_REUSE: Duration = Duration::from_secs(1);
 /// How long a program waits for the cluster if an unexpired token is cached.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// A token's lifetime counts from the start of the second in which it was minted.
+/// A margin on a token's expiry, because its lifetime counts from the start of a whole second.
 const ROUNDING: Duration = Duration::from_secs(1);
 
 /// The cached result of one token request. It is locked during a fetch, so that concurrent requests
@@ -82,7 +82,7 @@ impl Answer {
         }
     }
 
-    /// Whether this is a token that stays valid for `duration`. No token outlives its subject token.
+    /// Whether the cached result is a token that remains valid for at least `duration` from `now`.
     fn is_valid_for(&self, duration: Duration, now: BootTime) -> bool {
         let age = now.since(self.requested).unwrap_or_default();
         matches!(&self.outcome, Ok(minted) if age + duration + ROUNDING < minted.lasts)

@@ -7,7 +7,7 @@ use tonic::Code;
 
 use super::answer::Problem;
 
-/// When a program may retry, if the cluster names no delay.
+/// The `Retry-After` delay that a program gets if the cluster suggests none.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 pub(super) fn problem(error: &Error) -> Problem {

@@ -1,4 +1,4 @@
-//! `/throttle`: counts further calls within a request that `/verify` has admitted.
+//! `/throttle`: counts extra calls in an already verified request against the agent's throttle.
 
 use axum::{
     extract::{Request, State},

@@ -33,13 +33,13 @@ const OTHERS: [&str; 11] = [
     "client_assertion",
     "client_assertion_type",
 ];
-/// Where to get a token that this workload agent does not serve.
+/// The hint in error messages that says where to get tokens that the workload agent cannot serve.
 pub(super) const OTHER_TOKENS_HINT: &str =
     "for key-bound tokens and other options, use a node's /oauth/token or `chancery token`";
 
-/// What a program asks for.
+/// A local program's parsed `/token` request.
 pub(super) struct TokenRequest<'a> {
-    /// `None` only with a subject token that is not a Chancery token.
+    /// The service that the token is for. It can be `None` only when exchanging a foreign token.
     pub(super) audience: Option<Audience>,
     /// The requested scopes; `None` for all literal scopes of the grant.
     pub(super) scopes: Option<Scopes>,
@@ -48,9 +48,9 @@ pub(super) struct TokenRequest<'a> {
     /// The name or SPIFFE ID of the agent that may exchange the token.
     pub(super) may_act: Option<&'a str>,
     tool_calls: Vec<v1::ToolCalls>,
-    /// The only request that the token is for.
+    /// The one HTTP request (method, URL and body hash) that the token is to be bound to, if any.
     pub(super) transaction: Option<v1::Transaction>,
-    /// The token that the service did not accept.
+    /// An earlier token that a service rejected, and that must not be served from the cache again.
     pub(super) refused: Option<&'a str>,
 }
 

@@ -26,7 +26,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(15);
 /// Grants that were read within this time are not read again.
 const GRANTS_TTL: Duration = Duration::from_secs(1);
 
-/// Programs wait for their next token, so the pauses after refusals are short.
+/// When to refresh tokens, and how long to back off after a refusal: briefly, as programs wait.
 const POLICY: TokenPolicy = TokenPolicy {
     refresh_from: 50,
     refresh_to: 80,
@@ -48,11 +48,11 @@ pub(super) struct Tokens {
 
 type CacheKey = [u8; 32];
 
-/// The caches are separate, so that many people's tokens do not evict the agent's own.
+/// An agent's two token caches. They are separate, so that delegated tokens do not evict its own.
 struct Caches {
     /// The agent's own tokens, which are renewed in the background.
     sources: Cache<CacheKey, TokenSource>,
-    /// The tokens of delegation chains.
+    /// Briefly cached results of token exchanges, and of mints with `may_act`.
     recent: Cache<CacheKey, Arc<RecentAnswer>>,
 }
 
@@ -192,7 +192,8 @@ impl AgentTokens {
         Ok((audience, scopes))
     }
 
-    /// Like `granted`, but fetches the current grants first.
+    /// Refreshes the agent's grants, then returns the audience and scopes to request, or an error
+    /// that explains why no grant allows the request.
     async fn granted_now(
         &self,
         requested: &TokenRequest<'_>,

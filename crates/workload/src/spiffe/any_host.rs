@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The HTTP/2 connection preface (RFC 9113 §3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The head of a frame: its length in 3 bytes, its type, its flags, and its stream in 4 (§4.1).
+/// The size of an HTTP/2 frame header in bytes (RFC 9113 §4.1).
 pub(super) const HEAD: usize = 9;
 /// The longest frame that hyper accepts, unless it is told otherwise.
 const MAX_FRAME: usize = 16 * 1024;
@@ -44,7 +44,7 @@ pub(crate) struct AnyHost<S> {
 
 #[derive(Clone, Copy)]
 enum Protocol {
-    /// Too few bytes have arrived to tell.
+    /// Too few bytes have arrived to tell HTTP/1 from HTTP/2.
     Unknown,
     Http1,
     /// HTTP/2, with the number of bytes to pass through before the next frame starts.

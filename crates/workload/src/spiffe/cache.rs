@@ -14,8 +14,8 @@ use crate::identities::Agent;
 
 /// How long a program waits for the first answer of the cluster.
 const FIRST_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest sleep. Certificates also age while the machine is suspended, and the clock of the runtime
-/// stops then.
+/// The longest single sleep before the boot clock is checked again. Tokio's timers stop while the
+/// machine is suspended, but certificates still age.
 const MAX_SLEEP: Duration = Duration::from_secs(10);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The minimum interval between fetches, however many callers request a refresh.
@@ -52,7 +52,7 @@ enum State<T> {
     Refused(Status),
 }
 
-/// Keeps the value of a [`Source`] until its last clone is dropped.
+/// Caches a [`Source`]'s value, and refreshes it in the background until the last clone is dropped.
 pub(crate) struct Cached<S: Source>(Arc<Inner<S>>);
 
 struct Inner<S: Source> {
@@ -90,8 +90,8 @@ impl<S: Source> Cached<S> {
         }))
     }
 
-    /// The current value. The first one is waited for, and if there is none soon, the error says
-    /// why.
+    /// Returns the cached value. If there is none yet, waits up to two seconds for it, and then
+    /// returns an error that says why it is missing.
     pub(crate) async fn get(&self) -> Result<Arc<S>, Status> {
         let mut follower = self.follow();
         let first = tokio::time::timeout(ENVOY_WAIT, follower.next()).await;
@@ -112,7 +112,7 @@ impl<S: Source> Cached<S> {
         self.get().await
     }
 
-    /// The current value, and then each later one.
+    /// Subscribes to the cached value and its updates, starting the first fetch if necessary.
     pub(crate) fn follow(&self) -> Follower<S> {
         if matches!(*self.0.state.borrow(), State::Unasked) {
             self.0.asked.notify_one();
@@ -257,7 +257,8 @@ fn known<T: PartialEq>(state: &mut State<T>, value: T) -> bool {
     !is_same
 }
 
-/// Records a failed fetch. The cached value survives an outage, but not a refusal.
+/// Records a failed fetch, and returns whether the state changed. An unexpired cached value
+/// survives an outage, but not a refusal.
 fn failed<S: Source>(state: &mut State<S>, error: &Error) -> bool {
     *state = match (error, &*state) {
         (Error::Refused(refusal), _) => State::Refused(refusal::status_of_refusal(refusal)),
@@ -374,7 +375,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_missing_agent_is_reported_before_envoy_times_out() {
+    async fn without_an_agent_identity_a_cache_read_fails_before_envoy_times_out() {
         let (_sender, receiver) = watch::channel(None);
         let kept = Cached::<Reading>::of(receiver);
         let got = tokio::time::timeout(Duration::from_secs(3), kept.get()).await;

@@ -21,7 +21,7 @@ pub(crate) struct Certificate {
     pub(crate) chain: Vec<u8>,
     /// The private key, as PKCS #8 DER.
     pub(crate) key: Zeroizing<Vec<u8>>,
-    /// The workload root.
+    /// The workload root CA's certificate, as DER.
     pub(crate) root: Vec<u8>,
     expires_at: SystemTime,
 }
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_has_the_names_that_are_granted_and_no_patterns() {
+    fn only_literal_dns_names_with_a_certificate_grant_are_requested() {
         let grants = [
             grant("dns:b.internal", "certificate"),
             grant("dns:a.internal", "certificate"),

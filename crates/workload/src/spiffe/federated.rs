@@ -26,7 +26,7 @@ pub(crate) struct Federated {
 
 #[derive(PartialEq)]
 pub(crate) struct Bundle {
-    /// The certificates of its CAs, DER.
+    /// The DER certificates of the federated trust domain's CAs.
     x509_authorities: Vec<Vec<u8>>,
     /// A JWKS; empty if there are no keys.
     pub(super) jwt_authorities: String,
@@ -69,7 +69,7 @@ impl Federated {
 }
 
 impl Bundle {
-    /// Its certificates, PEM.
+    /// The bundle's CA certificates, as concatenated PEM.
     pub(crate) fn pem(&self) -> String {
         let certificates = self.x509_authorities.iter();
         certificates

@@ -49,7 +49,7 @@ use token::Tokens;
 /// The maximum request size, which is enough for every valid request.
 const MAX_REQUEST: usize = 64 * 1024;
 
-/// The cached SVIDs and trust bundles, shared by the Workload API and Envoy's SDS.
+/// The cached X.509-SVID and trust bundles, shared by the Workload API and Envoy's APIs.
 #[derive(Clone)]
 pub(crate) struct Credentials {
     pub(crate) certificate: Cached<Certificate>,

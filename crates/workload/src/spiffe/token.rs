@@ -112,7 +112,7 @@ fn checked(minted: &Minted) -> Result<&str, Status> {
     ))
 }
 
-/// The claims of a token whose signature was verified.
+/// Decodes a JWT's claims into a protobuf `Struct`. The caller must have verified the token.
 pub(super) fn claims(svid: &str) -> Struct {
     let payload = svid.split('.').nth(1).unwrap_or_default();
     let payload = BASE64_URL_SAFE_NO_PAD.decode(payload).unwrap_or_default();

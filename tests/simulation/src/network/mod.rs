@@ -23,7 +23,7 @@ use self::{
 };
 pub use self::{stream::Wire, wires::Impairment};
 
-/// A listener of a node.
+/// Which of a node's two listeners a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Port {
     /// For other nodes.

@@ -68,7 +68,7 @@ pub(super) struct Wires {
     pub(super) random: fastrand::Rng,
     pub(super) pipes: BTreeMap<u64, Pipe>,
     pub(super) next_pipe: u64,
-    /// When segments are due, in order, and on which pipe.
+    /// Pending deliveries, earliest first: (due time in microseconds, sequence number, pipe id).
     pub(super) due: BinaryHeap<Reverse<(u64, u64, u64)>>,
     pub(super) sent: u64,
     pub(super) listeners: BTreeMap<(u64, Port), Listener>,
@@ -78,7 +78,7 @@ pub(super) struct Wires {
     pub(super) narrow: BTreeSet<(u64, u64)>,
     pub(super) latency_us: Range<u64>,
     pub(super) unplugged: BTreeSet<u64>,
-    /// Machines whose processes do not read.
+    /// Machines whose process is paused, so that incoming segments are held back.
     pub(super) held: BTreeSet<u64>,
 }
 

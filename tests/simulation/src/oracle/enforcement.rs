@@ -9,7 +9,8 @@ use super::{LATE_US, Oracle};
 use crate::world::OBSERVE_US;
 
 impl Oracle {
-    /// Records the answer of a node about a change.
+    /// Records a node's report on a change's enforcement, and checks any deadline that it
+    /// announces.
     pub fn enforcement_reported(
         &mut self,
         node: u64,

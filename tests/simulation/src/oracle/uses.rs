@@ -13,7 +13,7 @@ const TOKENS: usize = 64;
 
 #[derive(Default)]
 pub struct Uses {
-    /// The process of each node, and when it began.
+    /// For each node, the id of its latest process and that process's start time in microseconds.
     processes: BTreeMap<u64, (u64, u64)>,
     tokens: VecDeque<SingleUseToken>,
 }
@@ -23,9 +23,9 @@ struct SingleUseToken {
     id: TokenId,
     node: u64,
     process: u64,
-    /// The attempt that was accepted.
+    /// The id of the redemption attempt that consumed this token, if any.
     used_by: Option<[u8; 32]>,
-    /// An attempt whose answer may have been lost.
+    /// The id of the latest redemption attempt, which a simulated retry may reuse.
     tried: Option<[u8; 32]>,
 }
 

@@ -8,13 +8,15 @@ use crate::faults::Fault;
 /// How long faults spare the same majority, in runs that spare one.
 const SPARED_US: u64 = 25_000_000;
 
-/// Until when a fault kept each node from running, and each direction of a link from carrying
-/// everything.
+/// When the latest outage of each node, and of each direction of a link, ends. The times are in
+/// microseconds.
 #[derive(Default)]
 pub(super) struct Health {
     nodes: BTreeMap<u64, u64>,
     links: BTreeMap<(u64, u64), u64>,
-    /// The nodes that faults spare, and until when.
+    /// A majority of voters that gets no crashes, pauses, slow disks, or cut or impaired links
+    /// among themselves, and when it is next chosen (microseconds). Clock faults and resets still
+    /// hit it.
     spared: (Vec<u64>, u64),
 }
 
@@ -58,7 +60,7 @@ impl Health {
 }
 
 impl World {
-    /// The nodes that a fault keeps from running.
+    /// The nodes that a fault may crash, drain, pause or give a slow disk.
     fn stopped_by(&self, fault: &Fault) -> Vec<u64> {
         match fault {
             Fault::Crash(node, ..)

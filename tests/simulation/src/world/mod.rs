@@ -33,7 +33,7 @@ use crate::{
     verifier::{self, VERIFIERS},
 };
 
-/// How long creating the cluster may take, and recovering after the faults.
+/// The time limit for creating the cluster, in simulated microseconds.
 const MAKING_US: u64 = 120_000_000;
 const HEALING_US: u64 = 40_000_000 + CLOCKS_BELIEVED_US;
 /// How long it takes until a corrected wall clock is trusted.
@@ -45,7 +45,7 @@ const BELIEVING_US: u64 = 70_000_000;
 const REPLACING_US: u64 = 15_000_000;
 /// How often the oracle is told who leads and which nodes are healthy.
 pub const OBSERVE_US: u64 = 20_000;
-/// The number of the machine for clients.
+/// The machine number of the one simulated machine on which all clients run.
 const CLIENTS: u64 = 0;
 
 /// The messages of panics. Without this list a node's task would end unnoticed.
@@ -55,7 +55,7 @@ fn record_panics() {
     std::panic::set_hook(Box::new(|panic| PANICS.lock().push(panic.to_string())));
 }
 
-/// The result of a seed.
+/// The result of one simulation run.
 pub struct Report {
     pub simulated_us: u64,
     pub counts: Counts,

@@ -42,7 +42,7 @@ pub(super) fn report(start: u64, applied: u64) -> Report {
     }
 }
 
-/// The ledger of a leader that began at `now` among three nodes.
+/// The lease ledger of a leader whose term began at `now`, in a cluster of three nodes.
 pub(super) fn led_since(now: BootTime) -> LeaseLedger {
     let mut ledger = LeaseLedger::default();
     begin(&mut ledger, 1, now);
@@ -352,7 +352,7 @@ fn lease_renewals_of_a_stuck_node_do_not_extend_the_wait() {
         at(110_000),
         VERIFIER_EXPIRY,
     );
-    // The expiry of the first lease, and of what is grouped with it.
+    // The wait ends at most one grouping interval after the first lease expires.
     let until = change.holders.iter().map(|(_, _, until)| *until).max();
     assert!(
         until <= Some(at(10_000).plus(lasts).plus(lasts / GRAINS)),

@@ -13,7 +13,7 @@ use tokio::{sync::mpsc, time::Instant};
 pub(super) struct Holds {
     by_id: HashMap<u64, Hold>,
     on_end: mpsc::UnboundedSender<u64>,
-    /// The ids of the holds that have ended. Unlike a set of futures, it can be drained completely.
+    /// Receives the id of each held token that was revoked or can no longer be checked.
     pub(super) ended: mpsc::UnboundedReceiver<u64>,
     /// When each ended hold is dropped even if the process has not released it, in order.
     deadlines: VecDeque<(Instant, u64)>,
@@ -43,7 +43,7 @@ impl Holds {
         self.by_id.len()
     }
 
-    /// Keeps a hold, unless it has ended already. Returns whether it is kept.
+    /// Tracks a token's hold under `id`, and returns true, unless the token is already invalid.
     pub(super) fn insert(&mut self, id: u64, mut hold: Hold) -> bool {
         let waker = Waker::from(Arc::new(OnEnd(id, self.on_end.clone())));
         let is_active = hold

@@ -85,7 +85,7 @@ impl Endpoint {
     }
 }
 
-/// What curl got.
+/// An HTTP response that curl received: status, headers and body.
 #[derive(Debug)]
 pub struct Answer {
     pub status: u16,

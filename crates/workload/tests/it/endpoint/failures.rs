@@ -117,7 +117,7 @@ fn malformed_requests_get_errors_and_do_not_affect_other_clients() {
 }
 
 #[test]
-fn call_reports_are_refused_until_their_tokens_can_be_verified() {
+fn call_reports_get_503_until_the_verifier_has_reached_a_node() {
     let mut node = Node::start();
     let ledger = node.service("ledger", LEDGER);
     node.stop();

@@ -180,7 +180,7 @@ struct Seen {
     /// Set while the only node is down, so that new tokens cannot be verified.
     is_away: AtomicBool,
     unknown: AtomicU64,
-    /// The suspension was answered as enforced.
+    /// Set once the cluster has confirmed that the agent's suspension is enforced.
     is_suspended: AtomicBool,
     accepted_after: AtomicU64,
     refused_after: AtomicU64,
@@ -219,7 +219,7 @@ async fn call(mesh: Arc<Mesh>, source: TokenSource, seen: Arc<Seen>) {
     }
 }
 
-/// Why the workload agents refuse requests, as they log it.
+/// Captures the debug log of the workload agents and the SDK, to show why requests were refused.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 

@@ -74,7 +74,7 @@ impl Envoy {
         format!("http://127.0.0.1:{}{path}", self.port)
     }
 
-    /// The serial number of its own certificate.
+    /// The serial number of this Envoy's current certificate, from its admin API.
     pub async fn serial(&self) -> Option<String> {
         let certificates = get(&self.admin_url("certs"), &[]).await?;
         let certificates: Value = serde_json::from_str(certificates.body()).ok()?;

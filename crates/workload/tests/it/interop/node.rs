@@ -91,7 +91,7 @@ impl Node {
         self.home.path().join(name)
     }
 
-    /// Its address for clients.
+    /// The `host:port` of the node's client API.
     pub fn api(&self) -> String {
         format!("127.0.0.1:{}", self.ports[0])
     }
@@ -235,7 +235,7 @@ pub async fn until<T, F: Future<Output = Option<T>>>(what: &str, look: impl Fn()
     found.unwrap_or_else(|_| panic!("it took a minute until {what}"))
 }
 
-/// A client that `tools.sh` installed.
+/// The path of a third-party program that `tools.sh` installed. Panics if it is missing.
 pub fn tool(name: &str) -> PathBuf {
     let path = target().join("../interop/workload").join(name);
     let script = "crates/workload/tests/spiffe_and_envoy/tools.sh";

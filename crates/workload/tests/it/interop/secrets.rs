@@ -45,7 +45,7 @@ async fn two_envoys_talk_by_mutual_tls_while_their_certificates_are_replaced() {
     let (began, mut answered) = (SystemClock::boot(), 0);
     let mut replaced = (0, 0);
     let mut last = first.clone();
-    // The first certificates have expired by then.
+    // Send requests until both certificates were renewed three times, so the first ones expire.
     while replaced.0 < 3 || replaced.1 < 3 {
         let answer = get(&client.url("/"), &[]).await.unwrap();
         let waited = SystemClock::boot().since(began).unwrap();

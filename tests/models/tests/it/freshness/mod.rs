@@ -44,7 +44,7 @@ use protocol::{Action, LEASES, Log, Mutant, Protocol, Size, Stage, State, TERMS,
 use stateright::{Checker, HasDiscoveries, Model, Property};
 use std::time::Instant;
 
-/// A founding voter that never restarts.
+/// The smallest search: the observed node is a founding voter that never restarts.
 const FOUNDER: Size = Size {
     terms: 2,
     processes: 1,

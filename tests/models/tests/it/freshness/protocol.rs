@@ -1,6 +1,6 @@
 //! A model of read leases and enforcement. Each safety rule has a mutant that disables it.
 
-/// The two values of the lease duration F, which changes from one to the other, in ticks of the
+/// The longer of the two lease durations (F) between which the setting can change, in ticks of the
 /// slowest clock.
 pub const LONG: u8 = 2;
 pub const SHORT: u8 = 1;
@@ -18,11 +18,11 @@ pub struct Size {
     pub leases: usize,
     /// Whether the observed node joins or leaves.
     pub membership: bool,
-    /// Whether F is lowered or raised once.
+    /// Whether the search includes one change of the lease duration.
     pub settings: bool,
 }
 
-/// A rule that is left out.
+/// A deliberate bug: one safety rule is disabled, and the model checker must find a violation.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub enum Mutant {
     HolderRecordedAfterReadIndex,
@@ -94,8 +94,8 @@ pub struct Leader {
     pub applied: Revision,
     /// The time until the observed node's row in the ledger expires.
     pub row: u8,
-    /// Like `row`, for the copies of the row that were taken when `Revoke` and `Retire` were
-    /// applied.
+    /// The ticks that this leader must still wait for the node's lease before the revocation is
+    /// enforced; `None` if it is not waiting for one.
     pub revoke: Option<u8>,
     pub retire: Option<u8>,
 }
@@ -111,9 +111,9 @@ pub enum Stage {
 #[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lease {
     pub stage: Stage,
-    /// The time since t0, by the node's clock.
+    /// The ticks since the node requested the lease, by the node's clock.
     pub age: u8,
-    /// The last entry that was committed at t0.
+    /// The last entry that was committed when the lease was requested.
     pub committed: Revision,
     /// The lease duration F with which the holder was recorded.
     pub freshness: u8,
@@ -127,7 +127,7 @@ pub struct State {
     /// Whether F changes from short to long, not from long to short.
     pub raised: bool,
     pub log: Log,
-    /// The observed node's process.
+    /// The index of the observed node's current process, which each restart increments.
     pub process: u8,
     /// The last entry that this process has applied.
     pub applied: Revision,
@@ -136,7 +136,7 @@ pub struct State {
     /// How long the process may still serve.
     pub fresh: u8,
     pub leases: [Option<Lease>; LEASES],
-    /// By term. A leader that restarts is removed.
+    /// The leader of each term, indexed by term. A leader that restarts is removed.
     pub leaders: [Option<Leader>; TERMS],
     pub elected: usize,
     pub retired_proposed: bool,
@@ -151,7 +151,8 @@ pub enum Action {
     Tick(u8),
     /// The observed node requests a lease.
     Request,
-    /// The leader of this term records the holder of a lease and takes the read index.
+    /// `(lease slot, term)`: that term's leader records the lease's holder and takes the read
+    /// index.
     Record(usize, usize),
     /// A quorum has answered in the leader's term.
     Confirm(usize),
@@ -328,7 +329,8 @@ impl Protocol {
         Some(())
     }
 
-    /// The leader has applied all that was committed before its election, and its blank entry.
+    /// Starts a new leader's lease ledger, once it has applied all entries from before its
+    /// election.
     pub fn begin(&self, s: &mut State, term: usize) -> Option<()> {
         let leader = s.leaders[term].as_mut().filter(|l| !l.leading)?;
         leader.leading = true;

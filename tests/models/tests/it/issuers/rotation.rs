@@ -25,12 +25,12 @@ pub struct Size {
     pub clock: bool,
 }
 
-/// A rule that is left out.
+/// A deliberate bug: one safety rule is disabled, and the model checker must find a violation.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub enum Mutant {
     /// The number of an expired issuer is assigned again.
     NumberReused,
-    /// The number of the previous issuer is not compared.
+    /// A late `OpenIssuer` is accepted, because the previous issuer that it names is not checked.
     LateOpenAccepted,
     /// The node's newest number is forgotten when that issuer expires.
     FormerForgotten,
@@ -51,7 +51,7 @@ pub enum Mutant {
     NewLeaderDoesNotWait,
     /// A process signs with its issuer as soon as it is opened, before it has applied that itself.
     SignedBeforeApplied,
-    /// `rev ≤ retired_at` is not checked.
+    /// A retired issuer's tokens are accepted even if their revision is after its retirement.
     RetiredWithoutLimit,
 }
 use Mutant::*;
@@ -102,7 +102,7 @@ impl Issuer {
     }
 }
 
-/// Issuers are named by their position in the order in which they were opened.
+/// A replicated command of the model. It identifies an issuer by its index in opening order.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Command {
     OpenIssuer(Proposal),

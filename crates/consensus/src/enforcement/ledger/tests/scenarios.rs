@@ -28,7 +28,7 @@ enum Event {
         late: bool,
     },
     GivesBack(u64),
-    /// The report that a process sent to a previous leader when it ended arrives only now.
+    /// A delayed copy of the report in which this node released its leases reaches the leader.
     EndComesLate(u64),
     Commits,
     /// A new term begins. If `elsewhere`, another node leads it and this ledger gets no updates.
@@ -68,10 +68,11 @@ struct RunningProcess {
     /// When the process requested its current lease, and when that lease expires.
     asked: u64,
     serves_until: u64,
-    /// The revision that each answered verifier knows, and until when the verifier relies on
-    /// that.
+    /// For each answer given to a verifier: the revision in it, and the time in milliseconds until
+    /// which the verifier relies on it.
     verifiers: Vec<(u64, u64)>,
-    /// Like `verifiers`, for gateways only.
+    /// For each answer given to a gateway: the revision in it, and the time in milliseconds until
+    /// which the gateway relies on it.
     gateways: Vec<(u64, u64)>,
     ended: bool,
     /// A report that the network delays.
@@ -254,7 +255,7 @@ proptest! {
             for (copied_in, change) in &changes {
                 let mut progress = ledger.progress(change, at(now));
                 if !elsewhere {
-                    // A repeated question gets the same answer, and waits no longer.
+                    // Querying the same change again in the same term must not extend the wait.
                     let applied = Revision(committed);
                     let again = ledger.outstanding(change.revision, applied, at(now), VERIFIER_EXPIRY);
                     let repeated = ledger.progress(&again, at(now));

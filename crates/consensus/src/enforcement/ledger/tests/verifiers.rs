@@ -41,7 +41,7 @@ fn the_wait_for_verifiers_ends_within_their_max_age_of_the_commit() {
 #[test]
 fn verifiers_of_a_dead_node_expire_one_max_age_after_its_lease() {
     let mut ledger = settled();
-    // Its last lease expired at 12,445.
+    // Node 3's last lease expired at 12,445 ms.
     let change = ledger.outstanding(R, R, at(15_000), VERIFIER_EXPIRY);
     let until = |number: usize| change.verifiers[number].1;
     assert_eq!(until(2), at(12_445).plus(V));
