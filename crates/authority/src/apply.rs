@@ -178,7 +178,7 @@ impl State {
 
 /// The outcome of a command that was not rejected.
 struct Outcome {
-    /// The revision at which it was decided.
+    /// The revision at which the command was executed; for a retry, that of the first attempt.
     revision: Revision,
     answer: Answer,
     events: Vec<Event>,

@@ -3,7 +3,7 @@
 /// The newest cluster version that this build knows (`docs/operations/upgrade.md`). A new kind of
 /// command or row, and another outcome of an old command, needs a new one.
 pub const CLUSTER_VERSION: u32 = 14;
-/// Longest reason of a command, in bytes.
+/// Maximum length in bytes of the reason that a sender gives for a command.
 pub const MAX_REASON_BYTES: usize = 512;
 /// Longest description, in bytes.
 pub const MAX_DESCRIPTION_BYTES: usize = 256;
@@ -48,19 +48,19 @@ pub const MAX_REVOKED_TOKENS: usize = 1 << 22;
 pub const RESERVED_REVOKED_TOKENS: usize = MAX_REVOKED_TOKENS / 8;
 /// The longest time for which an enrolment secret can be used: a week, in milliseconds.
 pub const LONGEST_ENROLMENT_MS: u64 = 7 * 24 * 3_600 * 1_000;
-/// The shortest time that an instance lasts after it was last renewed, in milliseconds.
+/// The minimum instance lifetime, counted from the last renewal: 5 minutes, in milliseconds.
 pub const SHORTEST_INSTANCE_MS: u64 = 5 * 60 * 1_000;
-/// The longest time that an instance lasts after it was last renewed: 90 days, in milliseconds.
+/// The maximum instance lifetime, counted from the last renewal: 90 days, in milliseconds.
 pub const LONGEST_INSTANCE_MS: u64 = 90 * 24 * 3_600 * 1_000;
 /// Maximum number of instances that one command renews.
 pub const MAX_RENEWED_AT_ONCE: usize = 4_096;
-/// Maximum number of audiences that have a record.
+/// Maximum number of audiences with token settings of their own.
 pub const MAX_KNOWN_AUDIENCES: usize = 4_096;
 /// Maximum number of identity providers.
 pub const MAX_PLATFORMS: usize = 64;
 /// Maximum number of rules of an identity provider.
 pub const MAX_PLATFORM_RULES: usize = 64;
-/// Maximum number of agents that may act for the people of a rule.
+/// Maximum number of agents that an identity provider rule can list as acting for its people.
 pub const MAX_RULE_ACTORS: usize = 16;
 /// Maximum number of claims that a rule compares.
 pub const MAX_RULE_CLAIMS: usize = 8;
@@ -124,8 +124,8 @@ pub const RESERVED_REQUESTS: usize = MAX_REQUESTS / 16;
 pub const MAX_EXPIRED_PER_COMMAND: usize = 1_024;
 /// How far a request id may lie behind log time, and how far ahead of it, in milliseconds.
 pub const REQUEST_WINDOW_MS: u64 = 60_000;
-/// How far a client's clock may be behind log time for its request still to count as later than the
-/// latest change, in milliseconds: as much as the clocks of nodes may differ.
+/// How far the request time recorded with a change may be behind log time, in milliseconds. An
+/// earlier time, from a slow client clock, is raised to this bound. Equals the allowed clock skew.
 pub const MAX_CLIENT_CLOCK_LAG_MS: u64 = 2_000;
 /// Maximum number of obsolete rows that one command drops, which bounds its work: old requests,
 /// revoked ids of expired signing keys, and watermarks below the garbage-collection horizon.

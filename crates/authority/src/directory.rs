@@ -43,7 +43,7 @@ pub type Connections = BTreeMap<ConnectionName, Arc<ConnectionRecord>>;
 
 #[derive(Default)]
 struct Tables {
-    /// By each of their keys, so that one lookup finds the caller.
+    /// Principals, indexed by each of their keys, so that one lookup finds the caller.
     principals: HashMap<KeyThumbprint, Principal>,
     instances: HashMap<KeyThumbprint, Arc<PublishedInstance>>,
     /// The agents that have instances. So a change of an agent is published once, however many
@@ -232,8 +232,9 @@ impl Directory {
         self.tables.load().has_gateways.load(Ordering::Acquire)
     }
 
-    /// Whether a service or a gateway may verify tokens and report calls for an audience. Gateways
-    /// serve every `connection:` audience, and only they serve that of a connection.
+    /// Whether a service or a gateway may verify tokens and report calls for an audience. A gateway
+    /// may for any `connection:` audience, and a service for its own audiences that are no
+    /// connection's.
     #[must_use]
     pub fn serves(&self, principal: &Principal, audience: &Audience) -> bool {
         match principal.is_gateway() {
@@ -282,9 +283,9 @@ impl Directory {
         self.tables.load().lineage.load().as_deref().copied()
     }
 
-    /// Rises whenever a caller may have lost its authorization, after the loss can be looked up. A
-    /// stream that reads another number than last time calls [`standing`](Self::standing) again. A
-    /// registration that expires does not change the number.
+    /// A counter that increases after a change that may have deauthorized a caller is published.
+    /// When it changes, streams call [`standing`](Self::standing) again. It does not change at the
+    /// moment when a registration expires.
     #[must_use]
     pub fn authorization_generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)

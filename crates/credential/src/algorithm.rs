@@ -12,7 +12,7 @@ pub enum Algorithm {
     Es256,
 }
 
-/// Neither `EdDSA` nor `ES256`.
+/// The error for an algorithm name other than `EdDSA` or `ES256`.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected `EdDSA` or `ES256`")]
 pub struct AlgorithmError;

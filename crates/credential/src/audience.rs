@@ -16,10 +16,10 @@ pub enum AudienceError {
     /// The text is empty.
     #[error("an audience must not be empty")]
     Empty,
-    /// More than 512 bytes.
+    /// The audience is longer than 512 bytes.
     #[error("an audience must have at most 512 bytes")]
     TooLong,
-    /// A space, a control character, or one outside ASCII.
+    /// The audience contains a space, a control character or a non-ASCII character.
     #[error("an audience must contain only visible ASCII characters, without spaces")]
     Character,
     /// `*` in an audience, or not at a pattern's end after `/` or `:`.
@@ -57,9 +57,9 @@ impl Audience {
         self.as_str().strip_prefix(AUDIENCE_PREFIX)
     }
 
-    /// The spelling of this URL that one of `patterns` matches, or else this one. URL libraries
-    /// lower the case of the scheme and host, drop a default port and add `/` as the path, none of
-    /// which changes the URL (RFC 3986 §6.2.2.1, §6.2.3).
+    /// The audience as `patterns` spell it: unchanged if one matches, or else an equivalent URL
+    /// among them, if any. URL libraries lowercase the scheme and host, drop a default port and add
+    /// `/` as the path, none of which changes the URL (RFC 3986 §6.2.2.1, §6.2.3).
     #[must_use]
     pub fn spelt_as_in<'a>(&self, patterns: impl IntoIterator<Item = &'a AudiencePattern>) -> Self {
         let mut other = None;
@@ -159,7 +159,7 @@ impl AudiencePattern {
             || other_is_prefix && is_under(&one, &other)
     }
 
-    /// The normalized text, and whether the pattern covers what is under it.
+    /// The pattern's normalized text without its wildcard, and whether it is a prefix pattern.
     fn base(&self) -> (String, bool) {
         let (text, is_prefix) = match &self.0 {
             Pattern::Exact(text) => (&**text, false),

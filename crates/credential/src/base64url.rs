@@ -17,9 +17,9 @@ static ENCODER: LazyLock<Simd> = LazyLock::new(|| Simd::url_safe(NO_PAD));
     "expected {bytes} bytes encoded as {encoding}: copy the whole value exactly as it was printed"
 )]
 pub struct EncodingError {
-    /// How the value is written.
+    /// The name of the expected encoding, such as `unpadded base64url`.
     pub encoding: &'static str,
-    /// How many bytes the value has.
+    /// The expected length of the decoded value, in bytes.
     pub bytes: usize,
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn encode_onto(out: &mut Vec<u8>, bytes: &[u8]) {
     }
 }
 
-/// Fills `target`, which is exactly `encoded_len(bytes.len())` long.
+/// Encodes `bytes` into `target`, which must be exactly `encoded_len(bytes.len())` long.
 pub(crate) fn encode_into(bytes: &[u8], target: &mut [u8]) {
     let written = ENCODER.encode_slice(bytes, target);
     debug_assert!(written.is_ok(), "the target is as long as encoded_len says");

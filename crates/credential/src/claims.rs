@@ -79,7 +79,7 @@ impl Claims {
         self.cnf.is_none() && self.restrictions().key.is_none()
     }
 
-    /// Checks everything that the types do not guarantee.
+    /// Validates the issuer, the list lengths, the lifetime, `client_id` and the restrictions.
     pub(crate) fn check(&self) -> Result<(), Malformed> {
         check_issuer(&self.iss)?;
         at_most("own", self.own.len(), MAX_OWNERS)?;

@@ -10,7 +10,7 @@ use crate::status_list::StatusReference;
 use crate::tool_call::{ArgumentValues, ToolCalls};
 use crate::transaction::Transaction;
 
-/// Appends one object. Empty lists are left out.
+/// Appends the claims to `out` as one JSON object, omitting empty lists.
 pub(crate) fn write(claims: &Claims, out: &mut Vec<u8>) {
     out.extend_from_slice(br#"{"iss":"#);
     string(out, &claims.iss);
@@ -149,7 +149,7 @@ fn transaction(out: &mut Vec<u8>, request: &Transaction) {
     out.push(b'}');
 }
 
-/// `"act":{"sub":…,"act":{"sub":…}}` (RFC 8693 §4.1).
+/// Appends the actors as nested claims: `"act":{"sub":…,"act":{"sub":…}}` (RFC 8693 §4.1).
 fn actors(out: &mut Vec<u8>, actors: &[SpiffeId]) {
     for actor in actors {
         out.extend_from_slice(br#","act":{"sub":"#);

@@ -181,7 +181,7 @@ pub(super) fn list<T: FromStr>(
         .collect()
 }
 
-/// A `scope` that is present has at least one scope (RFC 6749 §3.3).
+/// Parses the `scope` claim, which must have at least one scope (RFC 6749 §3.3).
 fn scopes(value: &Value<'_>) -> Result<Scopes, Malformed> {
     let what = "1 to 64 scopes separated by single spaces";
     let scopes: Scopes = read("scope", what, value)?;
@@ -191,8 +191,8 @@ fn scopes(value: &Value<'_>) -> Result<Scopes, Malformed> {
     Ok(scopes)
 }
 
-/// Follows `act` inwards (RFC 8693 §4.1), as deep as the JSON may nest. Another member, such as an
-/// `iss` that would make it another actor, is refused rather than ignored.
+/// Parses nested `act` claims (RFC 8693 §4.1) into a list, outermost actor first. Members other
+/// than `sub` and `act` are refused, because one such as `iss` would change the actor's identity.
 fn actors(value: Value<'_>) -> Result<Vec<SpiffeId>, Malformed> {
     let mut actors = Vec::new();
     let mut next = Some(value);

@@ -24,7 +24,7 @@ const MAX_AGE: u64 = 60;
 /// Why a DPoP proof is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DpopError {
-    /// Not a JWT of this type, or a claim is missing.
+    /// The proof is not a well-formed `dpop+jwt`. The text says what is wrong.
     #[error("the DPoP proof is malformed (RFC 9449): {0}")]
     Malformed(&'static str),
     /// The signature is not that of the key in its header.
@@ -36,7 +36,7 @@ pub enum DpopError {
     /// It was made for another token, or for none.
     #[error("the DPoP proof was created for another token, or without a token hash (`ath`)")]
     OtherToken,
-    /// It is too old, or from the future.
+    /// The proof's `iat` is more than a minute before or after the verifier's time.
     #[error("the DPoP proof's `iat` is more than a minute from the verifier's clock")]
     Time,
     /// The proof was already used.
@@ -50,7 +50,7 @@ pub enum DpopError {
 /// A proof whose signature verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DpopProof {
-    /// The key, as a token's `cnf.jkt` names it.
+    /// The thumbprint of the key that signed the proof, to compare with a token's `cnf.jkt`.
     pub key: KeyId,
     /// The `jti` claim, which the caller chose at random for this proof.
     pub id: String,
@@ -221,7 +221,7 @@ pub struct DpopTarget {
     path: String,
 }
 
-/// Not a URL with scheme and host.
+/// The error for text that is not a valid HTTP or HTTPS URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected a URL: https://host/path")]
 pub struct NoUrl;

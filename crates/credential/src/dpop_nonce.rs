@@ -15,7 +15,7 @@ const BYTES: usize = 76;
 pub struct DpopNonce {
     /// The number of the signing key that signed the nonce.
     pub issuer: IssuerNumber,
-    /// Seconds since the Unix epoch.
+    /// When the nonce was created, in seconds since the Unix epoch.
     pub made_at: u64,
     signature: [u8; 64],
 }

@@ -24,9 +24,9 @@ pub struct Grant {
 /// A grant's validity period, and its limits on delegation and tool calls.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Conditions {
-    /// Seconds since the Unix epoch. Nothing is minted before; 0: no limit.
+    /// When the grant becomes active, in seconds since the Unix epoch; 0: immediately.
     pub from: u64,
-    /// Nothing is minted from then on, and no token lasts longer; 0: no limit.
+    /// When the grant expires, in seconds since the Unix epoch; 0: never. No token outlives it.
     pub until: u64,
     /// The maximum delegation depth of the grant's tokens. 0 forbids token exchange, and `None`
     /// allows as many actors as a token can name.
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn each_scope_and_the_audience_have_to_match() {
+    fn a_grant_permits_a_token_only_if_the_audience_and_every_scope_match() {
         let files = grant("https://files.example/*", "files:* mail.read");
         for (audience, scopes, permitted) in [
             ("https://files.example/v1", "files:read mail.read", true),

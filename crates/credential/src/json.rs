@@ -20,7 +20,7 @@ const MAX_MEMBERS: usize = 64;
 /// A JSON value, as far as claims need it. Every other kind of value is `Other`.
 pub(crate) enum Value<'a> {
     String(Cow<'a, str>),
-    /// Written as an integer; `1.0` and `1e3` are not.
+    /// A non-negative number in integer notation. `1.0` and `1e3` are `Other` instead.
     Integer(u64),
     Bool(bool),
     Array(Vec<Value<'a>>),

@@ -102,7 +102,7 @@ mod tests {
 
     /// RFC 7515 appendix A.3 has the key; the thumbprint is by another implementation of RFC 7638.
     #[test]
-    fn a_p256_key_has_both_coordinates() {
+    fn a_p256_jwk_has_the_expected_coordinates_and_thumbprint() {
         let point = "047fcdce2770f6c45d4183cbee6fdb4b7b580733357be9ef13bacf6e3c7bd15445\
                      c7f144cd1bbd9b7e872cdfedb9eeb9f4b3695d6ea90b24ad8a4623288588e5ad";
         let key = P256PublicKey::parse(&hex::decode(point).unwrap()).unwrap();

@@ -11,7 +11,7 @@ pub trait KeyMemory: Send + Sync {
     /// The key's bytes.
     fn read(&self) -> &KeyBytes;
 
-    /// The same bytes, to be written.
+    /// Mutable access to the key's bytes.
     fn write(&mut self) -> &mut KeyBytes;
 }
 

@@ -23,14 +23,14 @@ impl fmt::Display for Part {
     }
 }
 
-/// What is wrong with one member.
+/// What is wrong with a claim or a header member of a token.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub enum Defect {
     /// It is required and missing.
     Missing,
-    /// It is not of the expected form.
+    /// The value has the wrong form. The text describes the expected one.
     Expected(&'static str),
-    /// It has more elements than it may.
+    /// The list is too long. The number is the maximum length.
     TooMany(usize),
 }
 
@@ -48,13 +48,13 @@ impl fmt::Display for Defect {
 /// Nothing of the text is repeated in the error.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// More than 8192 bytes.
+    /// The token is longer than 8192 bytes.
     #[error("the token has more than 8192 bytes")]
     TooLong,
     /// Not three parts with a dot between each two.
     #[error("the token does not have the form header.payload.signature")]
     Parts,
-    /// Padding, another alphabet, or trailing bits that are not zero.
+    /// This part is not canonical base64url: it has padding, invalid characters or stray bits.
     #[error("the {0} is not canonical base64url")]
     Base64(Part),
     /// The signature has another length than 64 bytes.
@@ -63,10 +63,10 @@ pub enum Malformed {
     /// Not JSON (RFC 8259), or not UTF-8.
     #[error("the {0} is not JSON")]
     Json(Part),
-    /// JSON, but no object.
+    /// This part is valid JSON, but not an object.
     #[error("the {0} is not a JSON object")]
     NotAnObject(Part),
-    /// Something follows the object.
+    /// This part has trailing data after its JSON object.
     #[error("the {0} has trailing data after its JSON object")]
     TrailingData(Part),
     /// One object names one member twice, at any depth (RFC 8725 §2.4, RFC 7493 §2.3).
@@ -100,7 +100,7 @@ pub enum Malformed {
     /// `cnf` binds the token to something other than a certificate or a key, or to both.
     #[error("the claim cnf must have exactly one member, x5t#S256 or jkt")]
     Confirmation,
-    /// The claims that narrow a token exceed their limits.
+    /// The token's restrictions, such as its tool call rules or its request binding, are invalid.
     #[error("the claim authorization_details or request exceeds its size limits")]
     Restrictions,
     /// The header says that the token is for one request, and the claims do not, or the reverse.

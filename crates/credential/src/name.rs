@@ -16,7 +16,7 @@ pub enum NameError {
     /// The text is empty.
     #[error("a name must not be empty")]
     Empty,
-    /// More than 128 bytes.
+    /// The name is longer than 128 bytes.
     #[error("a name must have at most 128 characters")]
     TooLong,
     /// A character that is not allowed in names.
@@ -110,7 +110,7 @@ checked_text! {
 }
 
 impl GrantSetName {
-    /// What the names that stand for an instance begin with.
+    /// The prefix of the pseudo grant set names that identify instances.
     pub(crate) const INSTANCE: &str = "instance@";
     const TEMPLATE: &str = "template@";
     const CONNECTION: &str = "connection@";

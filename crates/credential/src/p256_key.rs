@@ -116,7 +116,7 @@ mod tests {
     use super::*;
     use crate::base64url;
 
-    /// RFC 7515 appendix A.3.
+    /// The x coordinate of the example key in RFC 7515 appendix A.3.
     const X: &str = "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU";
     const Y: &str = "x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0";
 

@@ -179,7 +179,7 @@ impl P256SigningKey {
         format!("{input}.{signature}")
     }
 
-    /// As [`SigningKey::sign`](crate::SigningKey::sign); verify it with [`P256PublicKey::verify`].
+    /// Signs `message` with a prefix that no token has. Verify it with [`P256PublicKey::verify`].
     #[must_use]
     pub fn sign(&self, message: &[u8]) -> [u8; 64] {
         self.sign_bytes(&statement::signed_bytes(message))

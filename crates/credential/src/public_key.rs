@@ -16,7 +16,7 @@ use crate::statement;
 /// Why some bytes are not a public key.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// An Ed25519 key has 32 bytes.
+    /// The input does not have the 32 bytes of an Ed25519 public key.
     #[error("an Ed25519 public key must have 32 bytes")]
     Length,
     /// Not a point, or not its canonical encoding (RFC 8032 §5.1.3).
@@ -203,7 +203,8 @@ mod tests {
 
     use super::*;
 
-    /// A signature with this `R`, which only the holder of the key can make.
+    /// Signs `message` with a fixed test key and the chosen nonce point `r`. Returns the public key
+    /// and the signature.
     fn signed_with(
         r: EdwardsPoint,
         r_scalar: Scalar,

@@ -35,7 +35,7 @@ pub(crate) fn raw_signature(key: &KeyBytes, message: &[u8]) -> [u8; 64] {
     }
 }
 
-/// The same signature, made by `ed25519-dalek`: AWS-LC may fail to allocate memory.
+/// Signs with `ed25519-dalek`, for when AWS-LC fails. Both produce the same signature.
 fn fallback_signature([seed, _]: &KeyBytes, message: &[u8]) -> [u8; 64] {
     let key = ed25519_dalek::SigningKey::from_bytes(seed);
     key.sign(message).to_bytes()

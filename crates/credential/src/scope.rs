@@ -15,16 +15,16 @@ pub enum ScopeError {
     /// The text is empty, has two spaces in a row, or a space at an end.
     #[error("a scope must not be empty; separate scopes by one space")]
     Empty,
-    /// More than 128 bytes.
+    /// A scope is longer than 128 bytes.
     #[error("a scope must have at most 128 bytes")]
     TooLong,
-    /// Outside RFC 6749's scope-token.
+    /// A scope contains a character that RFC 6749 does not allow in a scope-token.
     #[error("a scope must contain only visible ASCII characters other than \" and \\")]
     Character,
     /// `*` in a scope, or not at a pattern's end after `:`, `/` or `.`.
     #[error("* is allowed only in a pattern: alone, or at the end after : / or .")]
     Star,
-    /// More than 64.
+    /// The list has more than 64 distinct scopes.
     #[error("at most 64 scopes are allowed")]
     TooMany,
 }
@@ -143,7 +143,7 @@ impl Scopes {
         self.0.binary_search(scope).is_ok()
     }
 
-    /// Whether `other` has all of them.
+    /// Whether every scope in this set is also in `other`.
     #[must_use]
     pub fn is_subset_of(&self, other: &Self) -> bool {
         self.0.iter().all(|scope| other.contains(scope))
@@ -162,7 +162,7 @@ impl<'a> IntoIterator for &'a Scopes {
 impl FromStr for Scopes {
     type Err = ScopeError;
 
-    /// The empty text is the empty set.
+    /// Parses scopes that are separated by single spaces. Empty text gives the empty set.
     fn from_str(text: &str) -> Result<Self, ScopeError> {
         if text.is_empty() {
             return Ok(Self::default());

@@ -72,7 +72,8 @@ impl SigningKey {
         }
     }
 
-    /// Writes the public key behind the seed, and returns it. Leaves key material on the stack.
+    /// Derives the public key from the seed in `bytes`, stores it there too, and returns it. Leaves
+    /// key material on the stack.
     pub(crate) fn complete_unwiped(bytes: &mut KeyBytes) -> VerifyingKey {
         let [seed, public] = bytes;
         let key = ed25519_dalek::SigningKey::from_bytes(seed).verifying_key();
@@ -330,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn peer_keys_are_wiped_when_dropped() {
+    fn the_p256_private_key_type_of_peer_keys_implements_zeroize_on_drop() {
         fn wiped<T: zeroize::ZeroizeOnDrop>() {}
         wiped::<p256::ecdsa::SigningKey>();
     }

@@ -14,19 +14,19 @@ const MAX_TRUST_DOMAIN_BYTES: usize = 255;
 /// Why a text is not a SPIFFE ID or a trust domain.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpiffeIdError {
-    /// More than 2048 bytes.
+    /// The SPIFFE ID is longer than 2048 bytes.
     #[error("a SPIFFE ID must have at most 2048 bytes")]
     TooLong,
     /// Does not begin with `spiffe://`, in lower case.
     #[error("a SPIFFE ID must begin with spiffe://")]
     Scheme,
-    /// `spiffe:///…`, or an empty name.
+    /// The trust domain is empty, as in `spiffe:///path`.
     #[error("the trust domain is missing")]
     NoTrustDomain,
-    /// More than 255 bytes.
+    /// The trust domain is longer than 255 bytes.
     #[error("a trust domain must have at most 255 bytes")]
     TrustDomainTooLong,
-    /// Upper case, a port, user information, percent-encoding, …
+    /// The trust domain has a character outside `a-z 0-9 . _ -`, such as a capital or a port's `:`.
     #[error("a trust domain must contain only the characters a-z 0-9 . _ -")]
     TrustDomainCharacter,
     /// There is only a trust domain, which does not name an agent.
@@ -41,7 +41,7 @@ pub enum SpiffeIdError {
     /// The path has a `.` or `..` segment.
     #[error("the path has a relative segment")]
     RelativeSegment,
-    /// A query, a fragment, percent-encoding, …
+    /// A path segment has a character outside `A-Z a-z 0-9 . _ -`, such as `?`, `#` or `%`.
     #[error("a path segment must contain only the characters A-Z a-z 0-9 . _ -")]
     PathCharacter,
 }

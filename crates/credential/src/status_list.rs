@@ -7,7 +7,7 @@ use std::str::FromStr;
 use crate::number::IssuerNumber;
 use crate::token_id::TokenId;
 
-/// The name of a status list. Text: both numbers, as in `17-3`.
+/// Identifies a status list by signing key number and list number, written as in `17-3`.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StatusListId {
     /// The minting process's own signing key. The tokens were signed by this key, or by a
@@ -50,7 +50,7 @@ impl FromStr for StatusListId {
 pub struct StatusPosition {
     /// The list.
     pub list: StatusListId,
-    /// From 0, and below [`LIST_LENGTH`](Self::LIST_LENGTH).
+    /// The token's zero-based index in the list, below [`LIST_LENGTH`](Self::LIST_LENGTH).
     pub index: u32,
 }
 

@@ -101,7 +101,7 @@ fn decoded(text: &str, part: Part) -> Result<Vec<u8>, Malformed> {
 }
 
 impl fmt::Debug for UnverifiedToken<'_> {
-    /// A bearer's token is a secret and is not shown; its ids are not secret.
+    /// Prints only the key id and the token id, because the token itself is a secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("UnverifiedToken")
             .field("key_id", &self.key_id)

@@ -76,7 +76,8 @@ pub enum ToolCallRefusal {
 }
 
 impl ToolCalls {
-    /// Whether the lists and texts are within their limits, and in order.
+    /// Whether the rule is within its size limits, and its argument limits are valid and sorted by
+    /// name.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         let names = self.arguments.iter().map(|limit| &limit.name);
@@ -87,7 +88,7 @@ impl ToolCalls {
             && self.arguments.iter().all(ArgumentLimit::is_sound)
     }
 
-    /// How many bytes its texts have.
+    /// The rule's size in bytes for the grant size limit: its strings, plus 16 per numeric range.
     #[must_use]
     pub fn text_bytes(&self) -> usize {
         let actions = self.actions.iter().map(|it| it.as_str().len());

@@ -9,7 +9,7 @@ const MAX_METHOD_BYTES: usize = 64;
 /// Longest target, in bytes.
 const MAX_TARGET_BYTES: usize = 2048;
 
-/// A request: the token allows this one, and no other.
+/// The one request that a transaction token allows: its method, target and body hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
     /// The method: `POST`, or the name of a tool. 1 to 64 visible ASCII characters.

@@ -13,13 +13,13 @@ use chancery_credential::{
 pub enum Change {
     /// A signing key was registered: it may sign, and its tokens verify.
     IssuerOpened {
-        /// Assigned in ascending order, never reused.
+        /// The signing key's number, which is assigned in ascending order and never reused.
         number: IssuerNumber,
         /// The node whose process holds its private key.
         node: NodeNumber,
         /// The key epoch that it belongs to.
         epoch: EpochNumber,
-        /// The lowest `rev` of its tokens.
+        /// The revision that registered the key. Its tokens with a lower `rev` are refused.
         opened_at: Revision,
         /// The public keys, boxed to keep the enum small, since there can be millions of changes.
         keys: Box<IssuerKeys>,
@@ -29,7 +29,7 @@ pub enum Change {
     IssuerRetired {
         /// The signing key's number.
         number: IssuerNumber,
-        /// The highest `rev` of its tokens.
+        /// The revision that retired the key. Its tokens with a higher `rev` are refused.
         retired_at: Revision,
     },
     /// Every token of the signing key has expired; its revoked ids are dropped with it.
@@ -70,14 +70,14 @@ pub struct Delta {
     pub previous: Revision,
     /// The revision that they lead to.
     pub revision: Revision,
-    /// In log order. May be empty: the log moved on, and the view did not change.
+    /// The changes, in log order. Empty if the log advanced without changing the view.
     pub changes: Vec<Change>,
 }
 
 /// A whole view, as the changes that rebuild it from nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    /// The log that the revisions belong to.
+    /// The cluster ID, which identifies the Raft log that the revisions belong to.
     pub lineage: Lineage,
     /// It includes every change up to this revision.
     pub revision: Revision,

@@ -16,13 +16,13 @@ pub struct Facts<'a> {
     pub revision: Revision,
     /// The `sub` claim.
     pub subject: &'a SpiffeId,
-    /// `act`, the outermost first. At most 8.
+    /// The `act` claim: the agents acting for the subject, outermost first. At most 8.
     pub actors: &'a [SpiffeId],
-    /// `own`. 1 to 8: every agent has an owner.
+    /// The `own` claim: the 1 to 8 owners of the subject and the actors.
     pub owners: &'a [OwnerName],
-    /// `set`. At most 8.
+    /// The `set` claim: the grant sets that the token was minted under. At most 8.
     pub grant_sets: &'a [GrantSetName],
-    /// `anc`. At most 8.
+    /// The `anc` claim: the ids of the tokens that this one was exchanged from. At most 8.
     pub ancestors: &'a [TokenId],
     /// `iat`, in seconds since the Unix epoch.
     pub issued_at: u64,

@@ -24,7 +24,7 @@ pub struct Freshness {
 pub struct Stale;
 
 impl Freshness {
-    /// The age at `now`.
+    /// The lease's age at `now`, counted from when it was requested.
     ///
     /// # Errors
     ///

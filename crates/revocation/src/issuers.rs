@@ -30,7 +30,7 @@ pub struct Issuer {
     pub node: NodeNumber,
     /// The key epoch that it belongs to.
     pub epoch: EpochNumber,
-    /// The lowest `rev` of its tokens.
+    /// The revision that registered the key. Its tokens with a lower `rev` are refused.
     pub opened_at: Revision,
     /// The public keys that its tokens are verified with.
     pub keys: IssuerKeys,
@@ -70,9 +70,9 @@ impl AssignedIssuers {
 #[derive(Debug)]
 pub(crate) enum Found<T> {
     Known(T),
-    /// Assigned, and no longer in the view.
+    /// The signing key has expired: its number was assigned, but the key is no longer in the view.
     Expired,
-    /// Not assigned as far as this view knows.
+    /// The number is higher than any signing key number that this view has seen.
     Unknown,
 }
 

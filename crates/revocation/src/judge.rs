@@ -25,11 +25,11 @@ pub struct Limits {
 /// The issuer URL, audience and time limits that a token must match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expectations {
-    /// `iss`, compared octet for octet.
+    /// The issuer URL that the token's `iss` must equal, byte for byte.
     pub issuer: String,
     /// `aud`; `None` accepts every audience, as when a token's revocation is requested.
     pub audience: Option<Audience>,
-    /// Bounds on its times.
+    /// The allowed clock skew and the maximum token lifetime.
     pub limits: Limits,
 }
 
@@ -62,12 +62,13 @@ pub struct Proof {
     pub certificate: Option<CertificateThumbprint>,
 }
 
-/// What the bearer of a token proved, and what it sent the token for.
+/// The context in which a token was presented: the proofs of possession, the request, and the kind
+/// of token that is expected.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Possession<'a> {
     /// The certificate whose key it proved in the TLS handshake (RFC 8705 §3).
     pub certificate: Option<CertificateThumbprint>,
-    /// The key by which it signed a proof for this request and token (RFC 9449).
+    /// The thumbprint of the key that signed the request's proof of possession (RFC 9449).
     pub key: Option<KeyId>,
     /// The request that carried the token, for checking a transaction token. Its `single_use` field
     /// is ignored.
@@ -129,8 +130,8 @@ pub fn judge<'a>(
     judge_text(token, expected, Some(proof.into()), view, clock).into()
 }
 
-/// Validates a token that another party than its bearer asks about: [`judge`] without the proof of
-/// possession. It must never admit a caller.
+/// Validates a token for a third party, as in introspection: [`judge`] without the proof of
+/// possession. Never use it to authenticate the token's bearer.
 pub fn check(
     token: &str,
     expected: &Expectations,

@@ -30,8 +30,8 @@ impl View {
         self.publish_revision(through);
     }
 
-    /// First half of publishing what the log entry `at` changed. Between it and
-    /// [`publish_revision`](Self::publish_revision) a node publishes to its other consumers.
+    /// Applies the changes of log entry `at` to the view, without advancing its revision. A node
+    /// then updates its other consumers, and calls [`publish_revision`](Self::publish_revision).
     pub fn publish_changes(&self, at: Revision, changes: &[Change]) {
         let mut changed_at = self.changed_at.lock();
         self.publish_each(changes);
@@ -88,8 +88,8 @@ impl View {
     ///
     /// # Errors
     ///
-    /// [`InstallError`], and nothing is changed, when it has another cluster ID or older than the
-    /// view.
+    /// [`InstallError`] if the snapshot has another cluster ID or is older than the view. The view
+    /// is then unchanged.
     pub fn publish_snapshot(&self, snapshot: &Snapshot) -> Result<(), InstallError> {
         let (view, snapshot_lineage) = (self.lineage(), snapshot.lineage);
         if view != snapshot_lineage {

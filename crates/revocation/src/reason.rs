@@ -8,7 +8,7 @@ use chancery_credential::{
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Reason {
-    /// Not a token of this kind, or beyond the limits.
+    /// The text is not a well-formed Chancery token, or exceeds a size limit.
     #[error("not a Chancery access token: {0}; send the token exactly as it was minted")]
     Malformed(#[from] Malformed),
     /// `iss` is not the expected one.
@@ -94,7 +94,7 @@ pub enum Reason {
     NotYetValid {
         /// The token's `iat`.
         issued_at: u64,
-        /// How far that is ahead of the time here.
+        /// How many seconds `iat` is ahead of the validator's time.
         seconds: u64,
     },
     /// The token has expired.
@@ -151,7 +151,7 @@ pub enum Reason {
          kind of token that the service expects"
     )]
     OtherKind,
-    /// The token is single-use, and only a node knows whether it was used.
+    /// The token is single-use, but the verifier does not redeem it at a node.
     #[error(
         "the token is single-use, so it cannot be accepted without being redeemed: send it to a \
          service that redeems tokens at a node"
@@ -168,7 +168,8 @@ pub enum Reason {
         /// The view's garbage-collection horizon.
         floor: Revision,
     },
-    /// All tokens of one of its subjects from before a revision are revoked.
+    /// The token was minted before its agent, an actor, an owner, a grant set or the whole cluster
+    /// was suspended or had its tokens revoked.
     #[error(
         "the token was revoked, with all tokens of {} minted before revision {watermark}{}",
         named(subject),
@@ -270,7 +271,7 @@ impl Reason {
     }
 }
 
-/// The end of the message of [`Reason::Watermark`]. An instance that ends loses its tokens too.
+/// The cause and remedy that end a [`Reason::Watermark`] message, by the kind of subject.
 fn cause_and_remedy(subject: &Subject) -> &'static str {
     match subject {
         Subject::GrantSet(name) if InstanceNumber::from_set_name(name).is_some() => {

@@ -20,7 +20,7 @@ use crate::memory::{Hashing, Published};
 
 /// Each resize adds this many slots, plus a sixteenth of the current number.
 const GROWTH: usize = if cfg!(loom) { 2 } else { 64 };
-/// Slots that share a word of the filter: at most 7 ids on average, of 3 bits each.
+/// The number of slots per Bloom filter word. A word then has up to 7 ids on average, 3 bits each.
 const SLOTS_PER_WORD: usize = 8;
 
 /// An insert-only hash set of revoked token ids, with concurrent readers. Only the view's single

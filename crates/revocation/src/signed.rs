@@ -152,7 +152,7 @@ impl<'v> CheckedToken<'v> {
         })
     }
 
-    /// Whether the token is valid.
+    /// Completes the validation by checking revocations, the token's times and the read lease.
     pub(crate) fn conclude(&self, limits: Limits, clock: &impl Clock) -> Result<Standing, Denial> {
         let facts = Facts::of(self.signed.key_id, &self.signed.claims);
         self.validation

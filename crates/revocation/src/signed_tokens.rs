@@ -154,8 +154,8 @@ impl SignedTokens {
         SignatureHash(self.hashing.hash_one(signature))
     }
 
-    /// [`judge`](crate::judge()), which checks a signature only when the token comes for the first time;
-    /// without a proof, [`check`](crate::check()).
+    /// Validates a token like [`judge`](crate::judge()), or like [`check`](crate::check()) if
+    /// `proof` is `None`. Skips the signature check for a cached token.
     pub fn judge(
         &self,
         token: &str,

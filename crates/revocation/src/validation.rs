@@ -117,8 +117,8 @@ impl<'v> Validation<'v> {
         Ok(found.and_then(|(signer, key)| Some((signer, key?))))
     }
 
-    /// The signing key that a certificate's id names, if it belongs to `node`; `None` if the view
-    /// does not know it.
+    /// Looks up the signing key that a certificate's id names; `None` if the view does not know it.
+    /// Fails if the key is revoked or expired, or if `node` is given and does not own it.
     pub(crate) fn find_certifier(
         &self,
         id: &TokenId,
@@ -176,9 +176,9 @@ impl<'v> Validation<'v> {
         self.decide(facts, signer.is_some(), limits, clock.now())
     }
 
-    /// Checks every reason for refusal that does not change with time. Watermarks come before the
-    /// garbage-collection horizon: a watermark that is dropped in between is at or below the
-    /// garbage-collection horizon, which then refuses the token.
+    /// Checks the rules that need no clock: revocations, claim limits and the signing key's
+    /// revision range. Watermarks are read before the garbage-collection horizon, so that the
+    /// horizon refuses any token whose watermark is dropped in between.
     pub(crate) fn rule_out(
         &self,
         facts: &Facts<'_>,

@@ -19,7 +19,7 @@ pub enum Verdict<T> {
     Refused(Reason),
     /// The token may be valid, but is newer than this view.
     Behind(Behind),
-    /// The view cannot prove that it is fresh.
+    /// The view has no valid read lease, so it may be missing revocations.
     Stale,
 }
 

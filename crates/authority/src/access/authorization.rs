@@ -227,8 +227,8 @@ impl State {
         }
     }
 
-    /// An agent proves one of its own keys, the key of one of its instances, or, to enrol an
-    /// instance and for nothing else, an enrolment secret.
+    /// Checks how an agent authenticated: with one of its own keys, with the key of one of its
+    /// instances, or with an enrolment secret, which is valid only for enrolling an instance.
     fn check_evidence_of_agent(
         &self,
         stamped: &Stamped,

@@ -46,20 +46,20 @@ pub struct Effect {
 pub enum Grantee {
     /// An agent.
     Agent {
-        /// Its id.
+        /// The agent's SPIFFE ID.
         id: SpiffeId,
-        /// Its terms before the command; `None` for a new registration.
+        /// The agent's owners, grants and limits before the command; `None` for a new agent.
         before: Option<Arc<AgentTerms>>,
-        /// Its terms after the command.
+        /// The agent's owners, grants and limits after the command.
         after: Arc<AgentTerms>,
     },
     /// A grant set, and through it every agent and person that has the set.
     GrantSet(GrantSetName),
     /// A service.
     Service {
-        /// Its name.
+        /// The service's name.
         name: PrincipalName,
-        /// Its audiences after the command.
+        /// The service's audiences after the command.
         audiences: Vec<Audience>,
     },
     /// An operator.
@@ -110,7 +110,7 @@ pub enum Gain {
     AllOwners,
     /// An audience whose tokens a service may verify and redeem.
     Audience(Audience),
-    /// A provider rule that is new, or that may match tokens which an earlier rule took.
+    /// An identity provider rule that is new or changed, or that may now match other tokens.
     Rule(PlatformRule),
     /// A new value of a setting, or of something that the cluster trusts: an issuer, keys, a root.
     Setting {

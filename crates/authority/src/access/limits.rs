@@ -132,7 +132,7 @@ impl State {
         registered.chain(linked).chain([Subject::Agent(id.clone())])
     }
 
-    /// Describes the agent's throttle if new owners would let the actor lift it.
+    /// Describes the agent's throttle if the owners in `spec` would newly let the actor lift it.
     fn unlocked_throttle(&self, actor: &Actor, spec: &AgentSpec, now_ms: u64) -> Option<String> {
         let responder = self
             .operator_of(actor)
@@ -147,8 +147,9 @@ impl State {
         unlocks.then(|| "its throttle".to_owned())
     }
 
-    /// An agent's rate and expiry also limit the access that another registrar gave it. A team may
-    /// relax them only if it could have given all of that access itself.
+    /// Rejects a team's change that raises an agent's rate or extends its expiry, if the agent has
+    /// access that the team could not grant: direct grants, or a grant set not shared with its
+    /// owners.
     fn check_unshared_access(&self, spec: &AgentSpec) -> Result<(), Rejection> {
         let terms = &spec.terms;
         if terms.grants.is_empty()

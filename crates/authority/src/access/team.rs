@@ -28,9 +28,9 @@ struct Team<'a> {
 }
 
 impl State {
-    /// The only owners whose agents an operator manages in a role; empty: all. For an operator who
-    /// signed in, each role is limited as the matching rules with that role say, from cluster
-    /// version 12 on.
+    /// The owners whose agents the operator may manage in `role`; empty means all owners. From
+    /// cluster version 12 on, an SSO operator gets the owners of the matching identity provider
+    /// rules that grant this role.
     #[must_use]
     pub fn owner_limit(&self, operator: &OperatorRecord, role: Role) -> Vec<OwnerName> {
         match self.version() >= EFFECTS_SINCE {
@@ -75,7 +75,8 @@ impl State {
             .is_some_and(|set| set.shared_with.iter().any(|owner| owners.contains(owner)))
     }
 
-    /// Checks that an operator has a role for the operation whose limit allows the command.
+    /// Checks an operator's command against its owner limits. One role that permits both the
+    /// operation and the affected owners is enough. Other actors always pass.
     pub(crate) fn check_team(
         &self,
         actor: &Actor,
@@ -229,7 +230,7 @@ impl Team<'_> {
         }
     }
 
-    /// A team may limit its own agents and owners, but may not relax a limit.
+    /// Checks that a budget is for one of the team's agents or owners, and is not being raised.
     fn check_budget(&self, key: &BudgetKey, limit: u64) -> Result<(), Rejection> {
         match &key.subject {
             BudgetSubject::Agent(id) => self.check_has_all_owners(id)?,

@@ -11,7 +11,7 @@ pub struct Who(u16);
 impl Who {
     /// Every caller, also one without a certificate or with a key that is not registered.
     pub const ANYONE: Self = Self(1);
-    /// Agents, for themselves and their own tokens.
+    /// Agents, acting on their own behalf.
     pub const AGENT: Self = Self(1 << 1);
     /// Services.
     pub const SERVICE: Self = Self(1 << 2);
@@ -23,7 +23,7 @@ impl Who {
     pub const ADMIN: Self = Self(1 << 5);
     /// Operators with the role auditor.
     pub const AUDITOR: Self = Self(1 << 6);
-    /// Nodes, each for itself.
+    /// Nodes, acting on their own behalf.
     pub const NODE: Self = Self(1 << 7);
     /// The node that leads.
     pub const LEADER: Self = Self(1 << 8);
@@ -35,7 +35,7 @@ impl Who {
         .or(Self::RESPONDER)
         .or(Self::ADMIN)
         .or(Self::AUDITOR);
-    /// Every caller whose key is registered.
+    /// Every registered operator, agent and service.
     pub const PRINCIPAL: Self = Self::OPERATOR.or(Self::AGENT).or(Self::SERVICE);
 
     /// The empty set.

@@ -117,7 +117,7 @@ impl AgentSpec {
         Arc::make_mut(&mut self.terms)
     }
 
-    /// The same registration with sorted lists, as records have them.
+    /// A copy of the registration with its keys, owners and grant sets sorted and deduplicated.
     pub(crate) fn in_order(&self) -> Self {
         let Self {
             id,
@@ -272,8 +272,9 @@ impl AgentRecord {
         agents.map(Subject::Agent).chain(owners).chain(sets)
     }
 
-    /// Whether the agent is what a rule with this template would register. Agents that were created
-    /// before cluster version 12 are recognized by this.
+    /// Whether the agent looks as if it was created from `template`: it has equal terms and no
+    /// keys. Needed for agents created before cluster version 12, which do not record their
+    /// template.
     pub(crate) fn is_copy_of(&self, template: &Self) -> bool {
         self.id != template.id && self.keys.is_empty() && self.terms == template.terms
     }
@@ -404,7 +405,7 @@ fn all_in<T: Ord>(former: &[T], next: &[T]) -> bool {
     former.iter().all(|item| next.binary_search(item).is_ok())
 }
 
-/// Orders 0, which stands for no limit, after every limit.
+/// A sort key for limits: maps 0 (unlimited) to `u64::MAX`, and leaves other values unchanged.
 pub(crate) const fn unlimited_last(limit: u64) -> u64 {
     match limit {
         0 => u64::MAX,

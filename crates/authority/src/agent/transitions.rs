@@ -173,9 +173,9 @@ impl Transition<'_> {
         }
     }
 
-    /// The rule of cluster versions 2 to 11, which `bypass` replaces: suspends an agent that loses a
-    /// suspended owner, unless a responder makes the change. Returns whether it did; the agent's
-    /// tokens have to be revoked then.
+    /// Suspends an agent that leaves a suspended owner, unless a responder makes the change.
+    /// Applies only in cluster versions 2 to 11; later versions use `bypass`. Returns `true` if it
+    /// suspended the agent, whose tokens the caller must then revoke.
     fn inherit_suspension(&mut self, agent: &AgentRecord, owners: &[OwnerName]) -> bool {
         let by_responder = match self.actor {
             Actor::Operator(name) => (self.state.operator(name))

@@ -35,7 +35,8 @@ pub const MAX_PENDING: usize = 64;
 /// Once this many changes are pending, team-limited operators cannot add more, so that they cannot
 /// crowd out other operators.
 pub const MAX_TEAM_PENDING: usize = 48;
-/// Removals of other operators that each admin can have pending even when the queue is full.
+/// How many removals or restrictions of other operators an admin can queue even if the queue is
+/// full.
 pub const RESERVED_REMOVALS: usize = 8;
 /// Maximum size in bytes of a pending command's description, so that an approver can read it.
 pub const MAX_PENDING_BYTES: usize = 65_536;
@@ -61,7 +62,7 @@ pub struct PendingRecord {
 }
 
 impl PendingRecord {
-    /// Whether it has waited too long to be approved.
+    /// Whether the pending change has expired, which happens a week after it was sent.
     #[must_use]
     pub const fn has_ended(&self, now_ms: u64) -> bool {
         now_ms.saturating_sub(self.asked_ms) >= PENDING_MS
@@ -169,7 +170,8 @@ impl State {
         }
     }
 
-    /// The command that `stamped` approves, as its sender sent it. Both operators have to be allowed to send it.
+    /// Validates the approval `stamped`, and returns pending command `number` with its original
+    /// sender. The sender and the approver must be different people, both authorized to send it.
     pub(crate) fn approved(
         &self,
         at: Revision,
@@ -232,8 +234,8 @@ impl State {
         self.check_limits(actor, &pending.command, now_ms)
     }
 
-    /// Rejects a command that declines, overtakes or takes a key from a pending change which its
-    /// sender may not decline. From cluster version 14 on.
+    /// Rejects a command that declines or supersedes a pending change, or registers a key that the
+    /// change adds, unless `actor` may decline that change. From cluster version 14 on.
     pub(crate) fn check_pending_kept(
         &self,
         actor: &Actor,
@@ -279,7 +281,7 @@ impl State {
         Ok(())
     }
 
-    /// How many changes may be pending when this actor adds one.
+    /// The size limit of the approval queue for this actor, which is lower for a team's registrar.
     pub(crate) fn pending_capacity(&self, actor: &Actor) -> usize {
         let is_admin =
             (self.operator_of(actor)).is_some_and(|operator| operator.roles.contains(Role::Admin));

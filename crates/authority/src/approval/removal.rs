@@ -17,7 +17,7 @@ use crate::principal::operator::{OperatorChange, OperatorRecord};
 use crate::state::State;
 
 impl State {
-    /// The operators, other than the actor, whom a command removes, signs out or narrows.
+    /// The operators, other than the actor, whom a command removes, signs out or restricts.
     pub(crate) fn targets(&self, actor: &Actor, command: &Command) -> Vec<&Arc<OperatorRecord>> {
         let signed_out = |platform: &PrincipalName, rules| self.signed_out_by(platform, rules);
         let mut targets = match command {
@@ -34,12 +34,13 @@ impl State {
         targets
     }
 
-    /// Whether a command takes something away from another operator.
+    /// Whether a command removes, signs out or restricts an operator other than the actor.
     pub(crate) fn is_removal(&self, actor: &Actor, command: &Command) -> bool {
         !self.targets(actor, command).is_empty()
     }
 
-    /// [`check_no_obstruction`](Self::check_no_obstruction) for a command that needs no approval.
+    /// Rejects a command that needs no approval if it obstructs its sender's pending removal, or
+    /// declines a removal that the sender could not approve. From cluster version 12 on.
     pub(crate) fn check_unobstructive(&self, stamped: &Stamped) -> Result<(), Rejection> {
         let (actor, command) = (&stamped.meta.actor, &stamped.command);
         if self.version() < EFFECTS_SINCE {
@@ -58,8 +59,8 @@ impl State {
         self.check_no_obstruction(&[actor], command)
     }
 
-    /// Rejects a command that declines or overtakes the pending removal of one of `operators`: its
-    /// sender and its approver.
+    /// Rejects a command that would cancel or block a pending change which removes or restricts one
+    /// of `operators`. These are the command's approver, if any, and its sender.
     pub(crate) fn check_no_obstruction(
         &self,
         operators: &[&Actor],

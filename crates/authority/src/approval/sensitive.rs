@@ -110,9 +110,9 @@ impl<'a> Sensitivity<'a> {
         }
     }
 
-    /// The rule of cluster versions 10 and 11, which nodes must apply until the version is raised.
-    /// It has fewer kinds of gain, ignores a grant that the agent already has through another
-    /// grant set, and compares audiences exactly.
+    /// Whether a gain is sensitive under the rule of cluster versions 10 and 11. That rule
+    /// considers fewer kinds of gain, ignores a grant that the agent already has through another
+    /// grant set, and requires one audience pattern to cover the other.
     fn was_sensitive(&self, grantee: &Grantee, gain: &Gain) -> bool {
         let had = match (grantee, gain) {
             (Grantee::Agent { before, .. }, Gain::Grant(_) | Gain::GrantSet(_)) => {

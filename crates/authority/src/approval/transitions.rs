@@ -51,8 +51,8 @@ impl Transition<'_> {
         Ok(Answer::Pending(self.revision))
     }
 
-    /// Whether a command is a removal that may wait although the queue is full, so that its target
-    /// cannot crowd it out.
+    /// Whether a command may be queued even if the approval queue is full. Each sender has a few
+    /// such slots for removing or restricting other operators, who could otherwise fill the queue.
     fn has_reserved_slot(&self, stamped: &Stamped) -> bool {
         let actor = &stamped.meta.actor;
         let own = self.state.all_pending().filter(|pending| {

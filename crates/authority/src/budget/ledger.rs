@@ -10,9 +10,9 @@ use super::BudgetPeriod;
 pub const MAX_SLICES: usize = 256;
 /// After this long without a report, all of a slice is shown as spent.
 const STALE_MS: u64 = 60_000;
-/// How long after its last report a finished slice is kept, to recognize repeated reports.
+/// How long a fully spent slice is kept after its last report, to recognize repeated reports.
 const FINISHED_KEPT_MS: u64 = 2 * 60_000;
-/// How long after its last report any slice is kept.
+/// How long a slice that is not fully spent is kept after its last report.
 const KEPT_MS: u64 = 10 * 60_000;
 
 /// A budget's limit, and how much of it is spent or leased in one period.
@@ -25,22 +25,22 @@ pub struct BudgetLedger {
     /// When the period of `settled` and `slices` ends. It decreases only after a clock that was more
     /// than a period ahead has been corrected.
     pub resets_ms: u64,
-    /// The charges of the slices that no longer exist.
+    /// The total charged in this period for slices that have been removed from the ledger.
     pub settled: u64,
-    /// At most [`MAX_SLICES`], in the order in which they started.
+    /// The slices leased to gateways, oldest first. At most [`MAX_SLICES`].
     pub slices: Vec<Slice>,
 }
 
 /// The part of a budget that one gateway process has leased.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slice {
-    /// Chosen at random by the gateway.
+    /// The slice's id, chosen at random by the gateway.
     pub id: u64,
     /// The sequence number of the last applied report.
     pub sequence: u64,
     /// How much the gateway may spend in total.
     pub size: u64,
-    /// What it has reported as spent. Model tokens can exceed `size`.
+    /// The total that the gateway has reported as spent. For model tokens it can exceed `size`.
     pub spent: u64,
     /// When the last report was applied.
     pub updated_ms: u64,
@@ -56,9 +56,9 @@ pub struct SliceReport {
     /// The report's sequence number, from 1. The report is ignored unless this exceeds that of the
     /// slice's last applied report.
     pub sequence: u64,
-    /// What has been spent.
+    /// The total spent from the slice since it started.
     pub spent: u64,
-    /// The size that the gateway wants. A size below the current one returns the difference.
+    /// The slice size that the gateway requests. A smaller size gives the rest back to the budget.
     pub wanted: u64,
     /// The smallest size that lets a waiting call proceed, or 0.
     pub needed: u64,
@@ -82,7 +82,7 @@ pub struct BudgetUsage {
 /// The state of a slice, as its gateway is told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SliceLease {
-    /// `None` if the slice does not exist.
+    /// The total that the gateway may spend from the slice; `None` if the slice does not exist.
     pub size: Option<u64>,
     /// The sequence number of the last report applied to the slice, or 0.
     pub sequence: u64,
@@ -214,8 +214,8 @@ impl BudgetLedger {
         self.settle(|_| true);
     }
 
-    /// Beyond what its calls need now, a slice takes only a share of the remainder, however often its
-    /// gateway asks. Other gateways then get some too, and a crash loses little.
+    /// The new size of a slice whose gateway asks for more: what its calls need now, plus at most a
+    /// share of the remaining budget. Other gateways then get some too, and a crash loses little.
     fn grown_size(&self, slice: &Slice, report: &SliceReport, gateways: usize) -> u64 {
         let others = || self.slices.iter().filter(|it| it.id != slice.id);
         let charges = others().map(Slice::charge).chain([self.settled]);

@@ -47,9 +47,9 @@ pub struct BudgetKey {
 /// Whose calls a budget counts. The subject need not be registered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BudgetSubject {
-    /// Every token that names the agent.
+    /// The budget counts calls made with any token that names this agent.
     Agent(SpiffeId),
-    /// Every token that names the owner.
+    /// The budget counts calls made with any token that names this owner.
     Owner(OwnerName),
 }
 
@@ -70,7 +70,7 @@ pub struct BudgetRecord {
     /// The budget's connection, subject, unit and period. Unique among budgets. The connection
     /// exists.
     pub key: BudgetKey,
-    /// When the limit was last requested, as log time. Earlier requests do not change it.
+    /// When the current limit was requested, as log time. Older requests to change it are rejected.
     pub asked_ms: u64,
     /// Whether the finding at 80 % was raised in the ledger's period.
     pub warned: bool,

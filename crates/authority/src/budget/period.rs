@@ -28,8 +28,8 @@ impl BudgetPeriod {
     }
 }
 
-/// Days count from the Unix epoch. As in Howard Hinnant's `civil_from_days`, an era has 400 years,
-/// and years begin in March, so that a leap day is the last day of its year.
+/// The first day of the month after `day`, both in days since the Unix epoch. As in Howard
+/// Hinnant's `civil_from_days`, an era has 400 years, and years begin in March.
 const fn first_of_next_month(day: u64) -> u64 {
     const fn days_before(year: u64) -> u64 {
         365 * year + year / 4 - year / 100 + year / 400

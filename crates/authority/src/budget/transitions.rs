@@ -16,9 +16,9 @@ use crate::finding::{FindingRecord, MAX_FINDING_BYTES};
 use crate::state::row::{Row, RowKey};
 use crate::transition::{Transition, refuse};
 
-/// The size of the rows that one command's reports rewrite. Further reports are skipped as if they
-/// were lost, which the gateway sees by their sequence numbers. All 4,096 fit unless their budgets
-/// have more than eight slices or very long subjects.
+/// Maximum total size of the budget rows that one lease command rewrites. Further reports are
+/// skipped as if lost, which the gateway detects by their sequence numbers. All 4,096 reports fit
+/// unless their budgets have more than eight slices or very long subjects.
 const MAX_LEASED_BYTES: usize = 3 << 20;
 
 impl Transition<'_> {
@@ -172,7 +172,7 @@ fn stored_bytes(record: &BudgetRecord) -> usize {
     160 + subject.len() + 56 * record.ledger.slices.len()
 }
 
-/// The sentence of a finding. It names the first budgets, and counts the others.
+/// The text of a finding about budgets that are 80 % spent: their count, and as many as fit.
 fn describe(budgets: &[Arc<BudgetRecord>], with_subjects: bool, now_ms: u64) -> String {
     let mut text = match budgets.len() {
         1 => "reached 80 % of a budget".to_owned(),

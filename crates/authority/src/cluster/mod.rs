@@ -19,8 +19,8 @@ pub struct MetaRecord {
     pub next_issuer: u32,
     /// The next node's number. Greater than every number assigned.
     pub next_node: u64,
-    /// Tokens with an earlier `rev` are refused. Only rises; never after
-    /// `view_revision`, so that a token minted now is above it.
+    /// The garbage-collection horizon: tokens with an earlier `rev` are refused. It only rises, and
+    /// never exceeds `view_revision`, so new tokens are accepted.
     pub floor: Revision,
     /// The last revision that changed the revocation view, other than its time. Never after the
     /// applied revision.
@@ -56,7 +56,7 @@ pub struct CalendarRecord {
 pub struct PreviousClockOffset {
     /// Log time minus the cluster wall clock, in milliseconds.
     pub ahead_ms: i64,
-    /// The log time at which it ended, in milliseconds.
+    /// The log time at which this offset was replaced, in milliseconds.
     pub until_ms: u64,
 }
 
@@ -65,7 +65,7 @@ pub struct PreviousClockOffset {
 pub struct ClockRecord {
     /// The last entry applied.
     pub applied: Revision,
-    /// The greatest stamp so far, in milliseconds since the Unix epoch.
+    /// Log time: the latest leader timestamp applied, in milliseconds since the Unix epoch.
     pub log_time_ms: u64,
     /// The wall clock time that consumers were last sent, in seconds since the Unix epoch.
     pub announced_time_s: u64,

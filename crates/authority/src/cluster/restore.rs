@@ -152,8 +152,8 @@ impl State {
         })
     }
 
-    /// Until the operator who restored the cluster has resumed it, others may take access away, but
-    /// may not resume or grant anything, or change that operator.
+    /// While a restored cluster awaits resumption, rejects other operators' commands that resume
+    /// anything, grant access, or remove or restrict the operator who restored it.
     pub(crate) fn check_restorer(&self, actor: &Actor, command: &Command) -> Result<(), Rejection> {
         if self.tables.links.is_empty() || !matches!(actor, Actor::Operator(_)) {
             return Ok(());

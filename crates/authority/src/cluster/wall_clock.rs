@@ -58,7 +58,8 @@ fn ahead(log_ms: u64, calendar_ms: u64) -> i64 {
 }
 
 impl CalendarRecord {
-    /// The first record: at log time `log_ms` most clocks say `calendar_ms`.
+    /// The initial clock offset record, given that most clocks show `calendar_ms` at log time
+    /// `log_ms`.
     pub(crate) fn beginning(log_ms: u64, calendar_ms: u64) -> Self {
         // Until now log time was the cluster wall clock.
         let former = PreviousClockOffset {
@@ -132,7 +133,7 @@ impl CalendarRecord {
         former.fold(ahead_ms.min(self.ahead_ms), i64::min)
     }
 
-    /// Every offset that a request may have been recorded with.
+    /// The current and previous wall clock offsets, under which requests may have been recorded.
     pub(crate) fn offsets(&self) -> impl Iterator<Item = i64> {
         let former = self.former.iter().map(|former| former.ahead_ms);
         std::iter::once(self.ahead_ms).chain(former)

@@ -12,7 +12,7 @@ use crate::command::details::Details;
 use crate::node::issuance_log_head::RecordsHead;
 
 impl Command {
-    /// Every [`name`](Self::name).
+    /// The audit log names of all commands, as [`name`](Self::name) returns them.
     pub const NAMES: [&str; 70] = [
         "SIGN_IN",
         "SIGN_OUT",

@@ -28,8 +28,8 @@ impl Details {
         let _ = write!(self.text, "{space}{name}={value}");
     }
 
-    /// A user's text, in quotes if it could be mistaken for the separators around it. The result has
-    /// to become part of a field.
+    /// Returns user text, quoted and escaped if it could be mistaken for a separator. The added
+    /// bytes are counted in `quoting`, so the caller must write the result into a field.
     pub(crate) fn word(&mut self, text: impl fmt::Display) -> String {
         let text = text.to_string();
         if text

@@ -23,7 +23,7 @@ pub enum Event {
     OwnerChanged(OwnerName),
     /// A grant set was created, changed, removed, suspended or resumed.
     GrantSetChanged(GrantSetName),
-    /// The record of an audience was put or removed.
+    /// An audience's token settings were set or removed.
     AudienceChanged(Audience),
     /// An operator was added, changed or removed.
     OperatorChanged(PrincipalName),
@@ -35,7 +35,7 @@ pub enum Event {
     KeyChanged(KeyThumbprint),
     /// A node was admitted, quarantined, retired, readmitted or removed.
     NodeChanged(NodeNumber),
-    /// A finding was raised or closed, or an agent throttled.
+    /// A finding was raised, updated or closed, or a throttle was applied or lifted.
     FindingsChanged,
     /// The settings changed.
     SettingsChanged,
@@ -46,7 +46,7 @@ pub enum Event {
         /// Whether the new keys sign immediately, without waiting for verifiers to learn them.
         emergency: bool,
     },
-    /// Minting is refused everywhere, or allowed again.
+    /// All minting in the cluster was suspended (`true`) or resumed (`false`).
     EverythingSuspended(bool),
     /// The cluster wall clock went back: consumers have to discard the time that they were sent.
     TimeWentBack,
@@ -55,7 +55,7 @@ pub enum Event {
     /// The command revoked tokens only because it took grants away. A gateway's open stream may
     /// continue if the remaining grants allow it.
     OnlyGrantsNarrowed,
-    /// The answer to the requester. Always there, always last.
+    /// The answer to the requester. It is the last event of every accepted command.
     Answer {
         /// The revision of the change; for a retry, that of the first attempt.
         revision: Revision,
@@ -79,7 +79,7 @@ pub enum Answer {
     Epoch(EpochNumber),
     /// The signing keys revoked or retired.
     Issuers(Vec<IssuerNumber>),
-    /// For an update: whether tokens were revoked.
+    /// Whether updating an agent or a grant set revoked its existing tokens.
     TokensRevoked(bool),
     /// For a resumption, and for the revocation of a subject's tokens: whether the subject can mint
     /// again at once. It cannot while something that covers it is suspended. Its previous tokens
@@ -96,7 +96,7 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// Why the command was not carried out, although it was accepted: it awaits approval.
+    /// For a command that awaits approval, the rejection that reports this; otherwise `None`.
     #[must_use]
     pub fn pending(&self) -> Option<Rejection> {
         match self {

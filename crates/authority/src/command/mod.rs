@@ -102,7 +102,7 @@ pub enum Command {
     PutGrantSet {
         /// The name that agents refer to.
         name: GrantSetName,
-        /// All of its grants.
+        /// The complete new list of the set's grants.
         grants: Vec<Grant>,
         /// Do not revoke the tokens minted under the set although something is taken away.
         keep_tokens: bool,
@@ -205,7 +205,7 @@ pub enum Command {
     Enrol {
         /// The instance's key.
         key: KeyThumbprint,
-        /// Where it runs. At most 256 bytes.
+        /// A description of where the instance runs. At most 256 bytes.
         description: ArcStr,
     },
     /// Extends the expiry of up to 4096 instances that have called a node.
@@ -221,14 +221,14 @@ pub enum Command {
         former: u64,
         /// The number of this run, chosen at random by the process.
         number: u64,
-        /// Where the program called from.
+        /// The IP address from which the process called.
         from: IpAddr,
         /// The hash of a secret that comes with each call of this run, if nobody else may use the key.
         /// From cluster version 5 on.
         exclusive: Option<SecretHash>,
     },
-    /// Drops instances, enrolment secrets and identity providers' tokens that have expired, a
-    /// bounded number at a time. The answer is how many.
+    /// Drops a bounded number of expired instances, enrolment secrets, identity provider tokens and
+    /// links. The answer is the number dropped.
     ExpireInstances,
 
     /// Sets the signature algorithm and status list option for an audience's future tokens.
@@ -281,7 +281,7 @@ pub enum Command {
     RaiseFinding(FindingSpec),
     /// Closes a finding that an operator has reviewed.
     CloseFinding {
-        /// The finding.
+        /// The number of the finding to close.
         number: Revision,
         /// Whether it was a false alarm. If so, the same finding is suppressed for a week.
         safe: bool,
@@ -294,12 +294,12 @@ pub enum Command {
         slow: Slowing,
     },
 
-    /// Carries out a command that awaits approval, as its sender sent it.
+    /// Approves the pending command with this number, and executes it as its original sender.
     Approve(Revision),
     /// Drops a command that awaits approval.
     Decline(Revision),
-    /// Registers a person who showed an ID token of the actor, which is an identity provider, as an
-    /// operator for some hours.
+    /// Signs a person in through SSO, registering them as an operator for up to 12 hours. The actor
+    /// is the identity provider that issued the person's ID token.
     SignIn(SignIn),
     /// Ends the actor's own sign-in.
     SignOut,
@@ -510,7 +510,7 @@ pub struct Bootstrap {
 pub struct OpenIssuer {
     /// The node that the signing key is for.
     pub node: NodeNumber,
-    /// The newest epoch.
+    /// The epoch to register the key in, which must be the current one.
     pub epoch: EpochNumber,
     /// A random number that identifies the node's process, chosen at startup. Signing keys of the
     /// node's other processes are retired, unless they are persistent.
@@ -522,7 +522,7 @@ pub struct OpenIssuer {
     /// The signature of the node's peer key over
     /// [`open_issuer_message`](crate::open_issuer_message), ECDSA P-256 with SHA-256, ASN.1 DER.
     pub peer_signature: Vec<u8>,
-    /// The signature of each of `keys` over the same message, 64 bytes each.
+    /// Each new key's 64-byte signature over `open_issuer_message`, in the order of `keys`.
     pub key_signatures: Vec<Vec<u8>>,
     /// The new public key for ES256. From cluster version 4 on.
     pub p256: Option<ProvedP256Key>,

@@ -79,13 +79,13 @@ impl fmt::Display for Rejection {
 pub enum Kind {
     /// Something that the command refers to does not exist.
     NotFound,
-    /// It exists already, or its name or key is in use.
+    /// What the command would create already exists, or its name or key is in use.
     AlreadyExists,
     /// The actor is not allowed to do this.
     PermissionDenied,
     /// Not possible in the current state: another command has to come first.
     FailedPrecondition,
-    /// Invalid whatever the state.
+    /// The command's arguments are invalid, regardless of the state.
     InvalidArgument,
     /// A limit of the cluster is reached; a later attempt may succeed.
     ResourceExhausted,
@@ -126,7 +126,7 @@ macro_rules! reasons {
                 match self { $(Self::$name => $remedy,)* }
             }
 
-            /// Reads [`code`](Self::code).
+            /// The reason with this [`code`](Self::code), or `None` if the code is unknown.
             #[must_use]
             pub fn from_code(code: &str) -> Option<Self> {
                 match code { $($code => Some(Self::$name),)* _ => None }

@@ -46,9 +46,9 @@ pub enum Actor {
     Operator(PrincipalName),
     /// A service. Only a gateway may send a command, to lease budgets.
     Service(PrincipalName),
-    /// An agent, for its own tokens.
+    /// An agent, which may revoke its own tokens and manage its own instances.
     Agent(SpiffeId),
-    /// A node, for its own signing keys; the leader also for maintenance.
+    /// A node, which manages its own keys and, as the leader, sends maintenance commands.
     Node(NodeNumber),
     /// `chancery init`, which creates the cluster when there are no principals yet.
     Bootstrap,

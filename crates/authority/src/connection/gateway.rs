@@ -21,7 +21,7 @@ pub const MAX_GATEWAY_ADDRESSES: usize = 8;
 pub struct GatewaySpec {
     /// The gateway's name, which no service may have.
     pub name: PrincipalName,
-    /// 1 to 8, none of them registered for another principal or node.
+    /// The gateway's 1 to 8 keys. No other principal or node may have them.
     pub keys: Vec<KeyThumbprint>,
     /// Where agents reach it: 1 to 8, each `host:port`.
     pub addresses: Vec<String>,
@@ -66,7 +66,7 @@ impl ServiceRecord {
 }
 
 impl State {
-    /// A gateway.
+    /// The gateway with this name, if one is registered.
     #[must_use]
     pub fn gateway(&self, name: &PrincipalName) -> Option<&Arc<ServiceRecord>> {
         self.tables

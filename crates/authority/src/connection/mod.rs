@@ -57,16 +57,16 @@ pub struct ConnectionSpec {
 pub struct Provider {
     /// The kind of provider: 1 to 32 lower-case letters, digits and hyphens. It cannot be changed.
     pub kind: String,
-    /// At most 16, in order of their names, which differ. None is secret.
+    /// The provider's non-secret settings, sorted by their unique names. At most 16.
     pub settings: Vec<ProviderSetting>,
 }
 
 /// A setting of a provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProviderSetting {
-    /// 1 to 32 lower-case letters, digits and hyphens.
+    /// The setting's name: 1 to 32 lower-case letters, digits and hyphens.
     pub name: String,
-    /// 1 to 1,024 printable ASCII characters.
+    /// The setting's value: 1 to 1,024 printable ASCII characters.
     pub value: String,
 }
 
@@ -102,14 +102,14 @@ pub enum UpstreamCredential {
 pub struct SealedSecret {
     /// The id of the sealing key: 16 hex digits.
     pub key_id: String,
-    /// At most 16 KiB. Empty in the audit log.
+    /// The encrypted secret, at most 16 KiB. Empty in the audit log.
     pub ciphertext: Arc<[u8]>,
 }
 
 /// An outside API with its sealed secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Connection {
-    /// The API.
+    /// The outside API's name, upstream servers and other non-secret settings.
     pub spec: ConnectionSpec,
     /// Its secret. Only a connection with a provider may have none.
     pub secret: Option<SealedSecret>,

@@ -183,7 +183,7 @@ impl Transition<'_> {
         self.emit(Event::ConnectionsChanged);
     }
 
-    /// Rejects a command for services that names a gateway.
+    /// Rejects `name` if it belongs to a gateway, which service commands must not change.
     pub(crate) fn check_not_gateway(&self, name: &PrincipalName) -> Result<(), Rejection> {
         match self.state.gateway(name) {
             Some(_) => refuse(Reason::ServiceIsGateway, name),

@@ -21,7 +21,7 @@ pub const FINDINGS_SINCE: u32 = 9;
 pub const IDLE_SUSPENSIONS_SINCE: u32 = 10;
 /// Maximum number of stored findings. The oldest are evicted, closed ones first.
 pub const MAX_FINDINGS: usize = 1_024;
-/// Longest sentence of a finding, in bytes.
+/// Maximum length of a finding's description, in bytes.
 pub const MAX_FINDING_BYTES: usize = 1_024;
 /// Maximum number of agents that are throttled automatically per hour. More may be a false alarm,
 /// so they are left to an operator.
@@ -74,7 +74,7 @@ pub struct FindingSpec {
 pub struct Slowing {
     /// Maximum tokens per five minutes on each node.
     pub tokens: u64,
-    /// For how long, in milliseconds.
+    /// The throttle's duration, in milliseconds.
     pub lasts_ms: u64,
 }
 
@@ -102,7 +102,7 @@ pub struct FindingRecord {
     pub slowed_by_nodes_ms: Option<u64>,
     /// When it was closed.
     pub closed: Option<ClosedFinding>,
-    /// When the agent was suspended for it.
+    /// When this finding caused the agent to be suspended as idle, if it did.
     pub held_ms: Option<u64>,
 }
 
@@ -111,14 +111,15 @@ pub struct FindingRecord {
 pub struct Slowed {
     /// Maximum tokens per five minutes on each node.
     pub tokens: u64,
-    /// Until when, by the cluster wall clock, in milliseconds since the Unix epoch.
+    /// When the throttle ends, by the cluster wall clock, in milliseconds since the Unix epoch.
     pub until_ms: u64,
 }
 
 /// How a finding was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClosedFinding {
-    /// When, by the cluster wall clock, in milliseconds since the Unix epoch.
+    /// When the finding was closed, by the cluster wall clock, in milliseconds since the Unix
+    /// epoch.
     pub at_ms: u64,
     /// Whether the finding was closed as a false alarm.
     pub safe: bool,
@@ -272,7 +273,8 @@ impl State {
         over
     }
 
-    /// The latest finding that `spec` would only repeat. `now_ms` is the cluster's wall clock.
+    /// The number of the existing finding that makes `spec` a duplicate, if any, at wall clock
+    /// `now_ms`.
     #[must_use]
     pub fn duplicate_of(&self, spec: &FindingSpec, now_ms: u64) -> Option<Revision> {
         let mut same = self.findings().rev().filter(|known| known.is_of(spec));

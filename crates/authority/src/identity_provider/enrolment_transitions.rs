@@ -258,7 +258,8 @@ impl Transition<'_> {
         Ok(Some(spec))
     }
 
-    /// Keeps the token that enrolled this instance, which is gone, from enrolling another one.
+    /// Blocks the identity provider token that enrolled a now removed instance from enrolling
+    /// again.
     pub(crate) fn block_provider_token_of_removed(&mut self, number: InstanceNumber) {
         let mut tokens = self.state.tables.platform_tokens.values();
         let used = tokens.find(|used| used.instance == number);
@@ -271,7 +272,7 @@ impl Transition<'_> {
         }
     }
 
-    /// Keeps the token of an instance from enrolling another one.
+    /// Blocks the identity provider token that enrolled `instance` from enrolling again.
     pub(crate) fn block_provider_token(&mut self, instance: &InstanceRecord) {
         let token = instance.platform_token.as_ref();
         let used = token.and_then(|token| self.state.platform_token(token));

@@ -83,33 +83,33 @@ pub struct PlatformRecord {
     pub asked_ms: u64,
 }
 
-/// An identity provider's token that enrolled an instance.
+/// The record of an identity provider token that was used to enrol an instance or to sign in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlatformTokenRecord {
-    /// The primary key.
+    /// The hash of the token's signed part, which is the primary key.
     pub token: SecretHash,
     /// The last instance that it enrolled.
     pub instance: InstanceNumber,
     /// The log time at which the token has certainly expired, in milliseconds.
     pub ends_ms: u64,
-    /// Whether the token is blocked from enrolling again, because another caller removed its
-    /// instance.
+    /// Whether the token may not be used again: its instance was removed by an operator or while
+    /// suspended, or the token was used for an SSO sign-in.
     pub barred: bool,
 }
 
 /// An enrolment by an identity provider's token. The token's hash is the evidence of the actor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlatformEnrolment {
-    /// The [`changed_at`](PlatformRecord::changed_at) of the record by which the token was checked.
+    /// The provider's [`changed_at`](PlatformRecord::changed_at) when the node validated the token.
     pub platform_changed_at: Revision,
     /// The claims of the token that the identity provider's rules or [`State::further_claims`]
     /// name, as far as it has them, in order of their names.
     pub claims: Vec<PlatformClaim>,
-    /// After how long the token has certainly expired, in milliseconds: at most a week.
+    /// An upper bound on the token's remaining lifetime, in milliseconds. At most a week.
     pub valid_ms: u64,
     /// The instance's key, which the caller proved.
     pub key: chancery_credential::KeyThumbprint,
-    /// Where it runs. At most 256 bytes.
+    /// A description of where the instance runs. At most 256 bytes.
     pub description: arcstr::ArcStr,
 }
 
@@ -139,15 +139,15 @@ impl PlatformSpec {
         rules.find(|(rule, _)| rule.mismatch(claims).is_none())
     }
 
-    /// The pod or job that a token with these claims belongs to.
+    /// A hash that identifies the pod or CI job named in these claims, if they name one.
     pub(crate) fn workload_of(&self, claims: &[PlatformClaim]) -> Option<SecretHash> {
         let claim = |name: &&str| claims.iter().find(|claim| claim.name == *name);
         let claim = WORKLOAD_CLAIMS.iter().find_map(claim)?;
         Some(SecretHash::of_secret(&format!("{} {claim}", self.issuer)))
     }
 
-    /// Whether every token that matched a rule of `before` has the same name, template and grant set
-    /// under these rules.
+    /// Whether this configuration keeps the issuer of `before` and only appends rules, so that
+    /// tokens which matched before keep their name, template and grant set.
     pub(crate) fn extends(&self, before: &Self) -> bool {
         let set = |rule: &PlatformRule| rule.people.as_ref().map(|it| it.grant_set.clone());
         let is_same = |(new, old): (&PlatformRule, &PlatformRule)| {

@@ -15,7 +15,7 @@ pub struct PlatformClaim {
     /// The name of the claim, or a JSON pointer (RFC 6901) to a value inside one:
     /// `repository_id`, `/kubernetes.io/namespace`.
     pub name: String,
-    /// The value; a number or a truth value as JSON writes it.
+    /// The claim's value as text. Numbers and booleans use their JSON spelling.
     pub value: String,
 }
 
@@ -23,8 +23,8 @@ pub struct PlatformClaim {
 /// operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlatformRule {
-    /// 1 to 8 claims that a token has to have, each with exactly this value, or none for people. In
-    /// order of their names.
+    /// The claims that a token must have with exactly these values, sorted by name. There are 1 to
+    /// 8, except that a rule for people may have none.
     pub claims: Vec<PlatformClaim>,
     /// The SPIFFE ID of the agent. `{name}` stands for the value of that claim.
     pub agent: String,
@@ -58,7 +58,7 @@ enum Part<'a> {
     Claim(&'a str),
 }
 
-/// The parts of a text with `{name}` in it; `None` if a brace has no counterpart.
+/// Splits a pattern into literal text and `{name}` placeholders; `None` if it is malformed.
 fn parts(text: &str) -> Option<Vec<Part<'_>>> {
     let mut parts = Vec::new();
     let mut rest = text;
@@ -86,7 +86,8 @@ impl PlatformRule {
         compared.chain(in_agent)
     }
 
-    /// The first claim that keeps a token from matching the rule.
+    /// The first required claim that is missing from `claims` or differs; `None` if the rule
+    /// matches.
     #[must_use]
     pub fn mismatch(&self, claims: &[PlatformClaim]) -> Option<&PlatformClaim> {
         let differs = |claim: &&PlatformClaim| !claims.contains(claim);
@@ -127,7 +128,7 @@ impl PlatformRule {
         })
     }
 
-    /// The text of [`agent`](Self::agent) with a value for each claim.
+    /// The [`agent`](Self::agent) pattern with each `{name}` replaced by `value_of(name)`.
     pub(crate) fn filled(
         &self,
         value_of: impl Fn(&str) -> Result<String, Rejection>,
@@ -224,7 +225,7 @@ impl PlatformRule {
         are_for_people && are_alike(&self.shape(), &other.shape(), overlap)
     }
 
-    /// The agent's id with `{}` for each claim, whose name may have a slash.
+    /// The id pattern with each `{name}` replaced by `{}`, since claim names may contain slashes.
     fn shape(&self) -> String {
         let parts = parts(&self.agent).unwrap_or_default().into_iter();
         parts
@@ -280,7 +281,7 @@ fn fits(named: &str, expected: &str) -> bool {
     claim.is_some_and(|claim| !claim.is_empty())
 }
 
-/// At most 64 characters, escaped.
+/// Truncates `text` to 64 characters and escapes them, for an error message.
 fn shortened(text: &str) -> String {
     text.chars()
         .take(64)

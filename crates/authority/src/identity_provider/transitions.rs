@@ -73,8 +73,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Revokes the tokens for people whose names may change, since suspending a person's next name
-    /// would miss them. Those tokens are found by their rule's grant set.
+    /// If a provider change may rename people, revokes all tokens of the affected rules' grant
+    /// sets. Suspending a person's new name would miss the tokens that carry the old one.
     fn revoke_renamed_people(&mut self, before: &PlatformSpec, next: Option<&PlatformSpec>) {
         fn of_people(spec: &PlatformSpec) -> Vec<(&[PlatformClaim], &str)> {
             let rules = spec.rules.iter().filter(|rule| rule.people.is_some());

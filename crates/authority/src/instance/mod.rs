@@ -39,7 +39,7 @@ pub struct InstanceRecord {
     pub lifetime_ms: u64,
     /// The log time at which it expires unless it is renewed, in milliseconds.
     pub ends_ms: u64,
-    /// The identity provider's token by which it enrolled, if it was one.
+    /// The hash of the identity provider token that enrolled the instance, if one did.
     pub platform_token: Option<Box<SecretHash>>,
     /// A hash that identifies its pod or job, if that token names one. From cluster version 12 on.
     pub workload: Option<Box<SecretHash>>,
@@ -52,9 +52,9 @@ pub struct InstanceRecord {
 /// so two runs with the same predecessor reveal a copied key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// Chosen at random by the process.
+    /// The run's id, chosen at random by the process.
     pub number: u64,
-    /// Where it called from.
+    /// The IP address from which the process started the run.
     pub from: IpAddr,
     /// When the run was requested, in milliseconds since the Unix epoch. It keeps a delayed earlier
     /// request from being mistaken for a copy of the key.
@@ -124,7 +124,7 @@ impl InstanceRecord {
 /// An enrolment secret that was not used yet. Whoever has it can enrol one instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnrolmentRecord {
-    /// The primary key.
+    /// The hash of the enrolment secret, which is the primary key.
     pub secret: SecretHash,
     /// The agent that an instance can enrol for.
     pub agent: SpiffeId,
@@ -133,7 +133,7 @@ pub struct EnrolmentRecord {
     pub made_at: Revision,
     /// The log time at which it expires, in milliseconds.
     pub ends_ms: u64,
-    /// The instance's [`lifetime_ms`](InstanceRecord::lifetime_ms).
+    /// The [`lifetime_ms`](InstanceRecord::lifetime_ms) of the instance that the secret will enrol.
     pub lifetime_ms: u64,
 }
 
@@ -165,12 +165,12 @@ impl EnrolmentRecord {
     }
 }
 
-/// An enrolment secret to make.
+/// A request to create an enrolment secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnrolmentSpec {
     /// The hash of the secret, which the requester generates. Only the hash is stored.
     pub secret: SecretHash,
-    /// A registered agent.
+    /// The registered agent that the secret enrols an instance of.
     pub agent: SpiffeId,
     /// How long the secret can be used, in milliseconds: at most a week.
     pub valid_ms: u64,
@@ -215,7 +215,7 @@ impl State {
         (agent.registered_at.0 <= number.0).then_some(instance)
     }
 
-    /// Whether there are instances or enrolment secrets that have expired and can be dropped.
+    /// Whether any expired instance, enrolment secret, provider token or link can be dropped.
     #[must_use]
     pub fn has_expired_instances(&self) -> bool {
         let mut ended = self.tables.ended_by_log_time(self.log_time_ms());
@@ -257,7 +257,8 @@ impl State {
             .then_some(agent)
     }
 
-    /// Whether enrolment is blocked because the agent or the whole cluster is suspended.
+    /// Whether enrolment is blocked by a suspension of the agent, an owner, a template or
+    /// everything.
     #[must_use]
     pub fn is_enrolment_suspended(&self, agent: &SpiffeId) -> bool {
         self.is_agent_suspended(agent) || self.is_suspended(&Subject::Everything)

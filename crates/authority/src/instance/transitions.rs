@@ -156,8 +156,9 @@ impl Transition<'_> {
         self.emit(Event::AuthorizationLost);
     }
 
-    /// Drops expired instances and enrolment secrets, earliest first. It sets no watermark: an
-    /// instance that was silent for so long has exited, and its last tokens expire within minutes.
+    /// Drops a batch of expired instances, enrolment secrets, provider tokens and links, earliest
+    /// first. Revokes no tokens: an expired instance has exited, and its last tokens expire within
+    /// minutes.
     pub(crate) fn expire_instances(&mut self) -> Answer {
         let ended = self.state.tables.ended_by_log_time(self.now.log_ms);
         let ended: Vec<RowKey> = ended.take(MAX_EXPIRED_PER_COMMAND).cloned().collect();
@@ -193,7 +194,8 @@ impl Transition<'_> {
         }
     }
 
-    /// Drops an instance if it belongs to a previous registration, so that its key is free.
+    /// Drops the instance that `holder` names, to free its key. The caller has found it to be
+    /// stale.
     pub(crate) fn drop_stale_instance(&mut self, holder: &Holder) {
         if let Holder::Instance(number) = holder
             && let Some(instance) = self.state.instance(*number).cloned()

@@ -19,7 +19,7 @@ pub struct NodeSpec {
     pub api_address: String,
     /// `host:port` where its peers reach it. At most 256 bytes.
     pub peer_address: String,
-    /// The key that it proves to its peers. No other node or principal has it.
+    /// The key with which the node authenticates to its peers. No other node or principal has it.
     pub peer_key: PeerPublicKey,
     /// A check-only node: it checks tokens and never mints, so it registers no signing key.
     pub check_only: bool,
@@ -30,7 +30,7 @@ pub struct NodeSpec {
 pub struct NodeRecord {
     /// The sequential id. Below the next number to assign.
     pub number: NodeNumber,
-    /// What it was admitted with; its key changes when it is readmitted.
+    /// The node's name, addresses and peer key. The key changes when the node is readmitted.
     pub spec: NodeSpec,
     /// Whether the node is quarantined: its signing keys are revoked, and it cannot register new
     /// ones.

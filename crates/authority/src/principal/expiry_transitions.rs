@@ -31,8 +31,8 @@ impl Transition<'_> {
         Answer::Expired(count)
     }
 
-    /// Whether a template may register an agent again after it has expired. It may not if that would
-    /// undo what an operator decided about the agent.
+    /// Whether a template may register the agent again after it expires: only if the agent was
+    /// created from a template and never updated, so that no operator's change is undone.
     fn is_renewable(&self, agent: &AgentRecord) -> bool {
         let templates = self.state.templates_for(&agent.id);
         let mut templates = templates.filter_map(|id| self.state.agent(id));

@@ -94,7 +94,7 @@ pub enum Principal {
 }
 
 impl Principal {
-    /// The actor of its commands.
+    /// The `Actor` that identifies this principal as the sender of a command.
     #[must_use]
     pub fn actor(&self) -> Actor {
         match self {
@@ -196,7 +196,7 @@ impl AccessDenial {
         }
     }
 
-    /// What to do about it.
+    /// Advice for the denied caller on how to get access.
     #[must_use]
     pub const fn remedy(&self) -> &'static str {
         match self {

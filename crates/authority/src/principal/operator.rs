@@ -24,7 +24,7 @@ pub struct OperatorSpec {
     pub name: PrincipalName,
     /// The operator's roles, at least one.
     pub roles: Roles,
-    /// 1 to 8, none of them registered for another principal or node.
+    /// The operator's 1 to 8 keys. No other principal or node may have them.
     pub keys: Vec<KeyThumbprint>,
     /// When the registration expires, in seconds since the Unix epoch; 0: never.
     pub expires_at: u64,
@@ -51,7 +51,7 @@ pub struct OperatorChange {
 /// A registered operator. At least one of them is an admin with no expiry date.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperatorRecord {
-    /// Its keys are sorted and without duplicates.
+    /// The operator's registration, with its keys sorted and deduplicated.
     pub spec: OperatorSpec,
     /// The revision that created the record. Never after the applied revision.
     pub added_at: Revision,
@@ -176,7 +176,7 @@ impl OperatorRecord {
     }
 }
 
-/// Checks that an operator has a role.
+/// Checks that an operator has at least one role, and that its owner limit is valid for its roles.
 pub(crate) fn check_roles(spec: &OperatorSpec) -> Result<(), Rejection> {
     if spec.roles.is_empty() {
         return Err(Rejection::new(Reason::RolesEmpty, &spec.name));

@@ -7,7 +7,7 @@ use chancery_credential::{Grant, GrantSetName, OwnerName, Revision};
 pub struct OwnerRecord {
     /// The primary key.
     pub name: OwnerName,
-    /// At most 256 bytes.
+    /// A human-readable description of the owner, at most 256 bytes.
     pub description: Box<str>,
     /// The revision that created the record. Never after the applied revision.
     pub added_at: Revision,

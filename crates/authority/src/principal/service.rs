@@ -20,7 +20,7 @@ pub struct ServiceSpec {
     pub name: PrincipalName,
     /// The audiences whose tokens it may verify and check; 1 to 64.
     pub audiences: Vec<Audience>,
-    /// 1 to 8, none of them registered for another principal or node.
+    /// The service's 1 to 8 keys. No other principal or node may have them.
     pub keys: Vec<KeyThumbprint>,
 }
 
@@ -38,7 +38,7 @@ pub struct ServiceChange {
 /// A registered service or gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceRecord {
-    /// Its audiences and keys are sorted and without duplicates.
+    /// The service's registration, with its audiences and keys sorted and deduplicated.
     pub spec: ServiceSpec,
     /// The revision that created the record. Never after the applied revision.
     pub added_at: Revision,

@@ -18,8 +18,8 @@ use crate::state::State;
 /// A position in the ordered list of changes that build a view.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ViewCursor {
-    /// After this signing key. Number 0: before the first signing key, after the changes that occur
-    /// once.
+    /// After this signing key's changes. Number 0 means before the first signing key, but after the
+    /// initial changes, such as the time and the garbage-collection horizon.
     Issuer(IssuerNumber),
     /// After all signing keys and this subject's watermark.
     Watermark(Subject),
@@ -134,8 +134,8 @@ impl State {
     }
 }
 
-/// The changes that describe a signing key: two if it is retired or revoked. A reader that resumes
-/// after the first gets it again.
+/// The view changes for a signing key, each with its cursor: the registration, then any retirement
+/// or revocation. A reader that resumes between the two gets the registration again.
 fn changes_of(issuer: &IssuerRecord) -> impl Iterator<Item = (ViewCursor, Change)> + use<> {
     let number = issuer.number;
     let opened = Change::IssuerOpened {

@@ -15,7 +15,7 @@ const MAX_DURATION_MS: u64 = 366 * 24 * 3_600 * 1_000;
 /// The result of checking one constraint on the cluster settings, with the calculation as text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Inequality {
-    /// The setting to change.
+    /// The name of the setting that the constraint applies to.
     pub setting: &'static str,
     /// The setting's value, the bound, and how the bound is computed.
     pub arithmetic: String,
@@ -29,7 +29,7 @@ impl fmt::Display for Inequality {
     }
 }
 
-/// Collects the rules.
+/// Collects the results of checking the constraints on the settings.
 #[derive(Default)]
 struct Rules(Vec<Inequality>);
 
@@ -220,7 +220,8 @@ impl Settings {
     }
 }
 
-/// Explains why a duration is longer than its setting.
+/// If `counts`, a message suffix saying that previous, longer settings still apply; otherwise
+/// empty.
 const fn previous_settings_note(counts: bool) -> &'static str {
     if counts {
         " (the previous, longer settings still apply for a while: set this later)"

@@ -182,7 +182,8 @@ number_settings!(define);
 /// They are replicated, so that a later leader waits for them too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FormerSpans {
-    /// The last change that shortened one of them; 0: none did, or all have run out.
+    /// The revision of the last change that shortened a duration; 0 if no previous duration
+    /// applies.
     pub since: Revision,
     /// The previous value of [`Settings::freshness_ms`].
     pub freshness_ms: u64,
@@ -223,7 +224,7 @@ impl fmt::Display for WhenBehind {
     }
 }
 
-/// Neither `refuse` nor `drop`.
+/// The error for text that is neither `refuse` nor `drop`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected `refuse` or `drop`")]
 pub struct ParseWhenBehindError;
@@ -277,8 +278,8 @@ impl Settings {
         };
     }
 
-    /// Whether any duration is shorter than in `before`. That restarts the wait for the previous
-    /// durations to elapse.
+    /// Whether the read lease, the largest verifier max age or the JWKS max-age is shorter than in
+    /// `before`. That restarts the wait for the previous durations to elapse.
     pub(crate) fn shortens(&self, before: &Self) -> bool {
         self.freshness_ms < before.freshness_ms
             || self.v_max_ms < before.v_max_ms

@@ -43,9 +43,11 @@ pub struct IssuerRecord {
 pub enum SigningKeyStatus {
     /// The key is active and signs tokens.
     Open,
-    /// Its tokens with a `rev` up to this revision are valid. Not before `opened_at`.
+    /// The key was retired at this revision. Its tokens with a `rev` up to that revision stay
+    /// valid.
     Retired(Revision),
-    /// None of its tokens is valid since this revision. Not before `opened_at`.
+    /// The key was revoked at this revision, which invalidated all its tokens, whatever their
+    /// `rev`.
     Revoked(Revision),
 }
 
@@ -56,7 +58,7 @@ pub struct EpochRecord {
     pub number: EpochNumber,
     /// The revision that started the epoch. Never after the applied revision.
     pub opened_at: Revision,
-    /// Log time at that revision, in milliseconds. Never after log time.
+    /// The log time at which the epoch started, in milliseconds. Never after the current log time.
     pub opened_at_ms: u64,
     /// Whether nodes use this epoch's keys immediately, without waiting for verifiers to learn
     /// them.

@@ -49,12 +49,13 @@ pub struct Operators {
 pub struct SignIn {
     /// The operator's name, as the identity provider's rules make it from the claims.
     pub name: PrincipalName,
-    /// The [`changed_at`](crate::PlatformRecord::changed_at) of the record by which the token was checked.
+    /// The provider's [`changed_at`](crate::PlatformRecord::changed_at) when the token was
+    /// validated.
     pub platform_changed_at: Revision,
-    /// As in [`PlatformEnrolment`](crate::PlatformEnrolment). A claim with several values is there several
-    /// times.
+    /// The ID token's relevant claims, sorted by name. A claim with several values has one entry
+    /// for each value.
     pub claims: Vec<PlatformClaim>,
-    /// After how long the token has certainly expired, in milliseconds: at most a week.
+    /// An upper bound on the ID token's remaining lifetime, in milliseconds. At most a week.
     pub valid_ms: u64,
     /// The person's new key, which the caller proved.
     pub key: KeyThumbprint,
@@ -76,7 +77,7 @@ pub struct SignedIn {
 pub struct SignInTerms {
     /// The operator's name.
     pub name: PrincipalName,
-    /// The roles of all rules.
+    /// The union of the roles that the matching rules give.
     pub roles: Roles,
     /// The owners of all rules; empty: no limit. From cluster version 12 on each role has its own limit
     /// ([`State::owner_limit`]).

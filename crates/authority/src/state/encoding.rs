@@ -350,8 +350,8 @@ impl Canonical {
         }
     }
 
-    /// A rejection is encoded by its code alone: the offending value follows from the command, and
-    /// the text may differ between versions.
+    /// Encodes a recorded request and its outcome. A rejection is encoded by its code alone,
+    /// because its text may differ between versions.
     fn request(&mut self, key: &RequestKey, record: &RequestRecord) {
         self.u64(key.id.time_ms);
         self.fixed(&key.id.random);

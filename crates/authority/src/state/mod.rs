@@ -165,7 +165,7 @@ impl State {
         self.tables.meta.map_or(Revision(0), |meta| meta.floor)
     }
 
-    /// The greatest stamp so far, in milliseconds since the Unix epoch.
+    /// Log time: the latest leader timestamp applied, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn log_time_ms(&self) -> u64 {
         self.clock().log_time_ms
@@ -253,8 +253,8 @@ impl State {
             && (self.agent(id)).is_some_and(|agent| agent.terms.owners.iter().any(suspended))
     }
 
-    /// Whether a registration has expired and another one may take its name or its keys. Never in
-    /// version 1, where it has to be dropped first.
+    /// Whether `holder` is an expired registration or a stale instance whose name or keys may be
+    /// reused. Always `false` in cluster version 1, and for an agent with a suspended owner.
     pub(crate) fn is_replaceable(&self, holder: &Holder, now_ms: u64) -> bool {
         let expires_at = match holder {
             Holder::Agent(id) => self.agent(id).map(|agent| agent.expires_at),
@@ -433,7 +433,7 @@ impl State {
         self.tables.nodes.get(&number)
     }
 
-    /// Every node, in order.
+    /// Every node on record, including removed ones, in order of their numbers.
     pub fn nodes(&self) -> impl DoubleEndedIterator<Item = &Arc<NodeRecord>> {
         self.tables.nodes.values()
     }

@@ -75,9 +75,9 @@ pub enum Table {
     Enrolment = 19,
     /// Audiences that do not have the defaults, from cluster version 4 on.
     Audience = 20,
-    /// Identity providers whose tokens enrol instances, from cluster version 4 on.
+    /// Identity providers for workloads, people and operators, from cluster version 4 on.
     Platform = 21,
-    /// Identity providers' tokens that enrolled an instance, from cluster version 4 on.
+    /// Identity provider tokens that were used to enrol or sign in, from cluster version 4 on.
     PlatformToken = 22,
     /// The CAs of the nodes that certify workloads, from cluster version 4 on.
     IssuingCa = 23,

@@ -68,7 +68,7 @@ pub(crate) struct Tables {
     pub(crate) trust_domains: BTreeMap<TrustDomain, Arc<TrustDomainRecord>>,
     pub(crate) findings: BTreeMap<Revision, Arc<FindingRecord>>,
     pub(crate) pending: BTreeMap<Revision, Arc<PendingRecord>>,
-    /// With the log time at which each expires; 0: never.
+    /// All links, each with its expiry as log time in milliseconds; 0: never.
     pub(crate) links: BTreeMap<Link, u64>,
     pub(crate) former_platforms: BTreeMap<Revision, Arc<PlatformRecord>>,
     pub(crate) connections: BTreeMap<ConnectionName, Arc<ConnectionRecord>>,
@@ -613,8 +613,8 @@ impl Tables {
         }
     }
 
-    /// Changes the sum of a table. Not that of the clock, which changes several times with every
-    /// entry: [`sums`](Self::sums) computes it when it is needed.
+    /// Applies `change` to a table's hash. Skips the clock table, which changes several times with
+    /// every entry: [`sums`](Self::sums) hashes it on demand.
     fn sum(&mut self, table: Table, change: impl FnOnce(&mut RowSetHash)) {
         if table == Table::Clock {
             return;

@@ -23,7 +23,8 @@ use crate::state::State;
 use crate::state::key_holders::Holder;
 use crate::suspension::link::Linked;
 
-/// A grant, and the grant set through which an agent has it.
+/// A grant set's name and a grant that an agent has through it. The name is `None` for a direct
+/// grant.
 type HeldGrant<'a> = (Option<&'a GrantSetName>, &'a Grant);
 
 /// A suspension bypass: a command would give an agent, or one of its keys, access that a suspension
@@ -75,7 +76,7 @@ impl State {
         all
     }
 
-    /// The suspensions that come with a new agent's id, or with a new key.
+    /// The suspensions that an agent inherits from a newly registered id or a newly added key.
     fn inherited(
         &self,
         actor: &Actor,

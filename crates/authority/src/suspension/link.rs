@@ -13,9 +13,9 @@ use crate::state::validate::{Broken, ensure};
 /// A link from a subject to something that belonged to it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Link {
-    /// The subject.
+    /// The subject, usually a suspended one, that the link starts from.
     pub subject: Subject,
-    /// What belonged to it.
+    /// The agent, key or other target that stays associated with the subject.
     pub to: Linked,
 }
 

@@ -51,7 +51,7 @@ impl Transition<'_> {
         }
     }
 
-    /// Forgets that keys were removed, because an agent gets them.
+    /// Deletes the `RemovedKey` links of keys that are being registered to an agent again.
     pub(crate) fn forget_removed_keys(&mut self, keys: &[KeyThumbprint]) {
         for key in keys {
             if let Some(agent) = self.state.removed_key_of(key).cloned() {
@@ -104,7 +104,7 @@ impl Transition<'_> {
         true
     }
 
-    /// Revokes the tokens that agents kept when they came under the subject.
+    /// Revokes all tokens of the agents that joined `subject` and kept tokens which do not name it.
     pub(crate) fn revoke_kept_tokens(&mut self, subject: &Subject) {
         let kept = self.state.links_from(subject).filter_map(|to| match to {
             Linked::Tokens(agent) => Some(agent.clone()),

@@ -23,7 +23,8 @@ pub struct SuspensionRecord {
     /// Requests to resume the subject that were made before this time do not lift the suspension,
     /// in milliseconds since the Unix epoch. Set by the last suspension.
     pub asked_ms: u64,
-    /// The latest request of each of the last 8 senders, the oldest first. From cluster version 12 on.
+    /// Who suspended the subject and why: the last 8 senders, oldest first. From cluster version 12
+    /// on.
     pub by: Vec<SuspendedBy>,
 }
 

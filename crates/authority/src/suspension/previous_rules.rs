@@ -26,9 +26,9 @@ impl State {
         names.map(str::to_owned).collect()
     }
 
-    /// Whether no agent may act for a person at an audience: the person is suspended, under this
-    /// name or a previous one, or `platform` was changed since it checked the token with these
-    /// claims.
+    /// Whether no agent may act for a person at an audience: a suspension covers the person's
+    /// current or previous name, an agent has that name, or the provider `platform` was changed or
+    /// removed after the person's token was validated.
     #[must_use]
     pub fn is_person_blocked(
         &self,

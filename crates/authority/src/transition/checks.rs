@@ -157,7 +157,7 @@ pub(crate) fn check_address(address: &str) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// At most 64 characters, escaped, of a text whose length is not limited.
+/// Truncates `text` to 64 characters and escapes them, for an error message.
 fn shortened(text: &str) -> String {
     text.chars()
         .take(64)

@@ -105,7 +105,7 @@ pub struct RefreshFailure {
     pub node: NodeNumber,
     /// Since when no attempt has succeeded, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// Human-readable, at most 512 bytes.
+    /// The error message of the last failed fetch, at most 512 bytes.
     pub why: String,
 }
 
@@ -114,7 +114,7 @@ pub struct RefreshFailure {
 pub struct BundleRenewal {
     /// Whose bundle it is.
     pub trust_domain: TrustDomain,
-    /// The [`changed_at`](TrustDomainRecord::changed_at) of the record by which it was fetched.
+    /// The trust domain's [`changed_at`](TrustDomainRecord::changed_at) when the fetch began.
     pub changed_at: Revision,
     /// The bundle, or why there is none.
     pub outcome: Result<TrustBundle, String>,
@@ -298,7 +298,7 @@ impl TrustDomainRecord {
 }
 
 impl State {
-    /// Another trust domain.
+    /// The federated trust domain with this name, if there is one.
     #[must_use]
     pub fn trust_domain(&self, name: &TrustDomain) -> Option<&Arc<TrustDomainRecord>> {
         self.tables.trust_domains.get(name)

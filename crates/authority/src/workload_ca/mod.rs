@@ -20,9 +20,9 @@ pub const CERTIFICATES_SINCE: u32 = 4;
 /// The issuing CA of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IssuingCaRecord {
-    /// The primary key. In the table of nodes, removed ones included.
+    /// The CA's node, which is the primary key. The node is on record, but may have been removed.
     pub node: NodeNumber,
-    /// Its key, which the node made itself.
+    /// The CA's public key. The node generated the key pair.
     pub key: PeerPublicKey,
     /// Its certificate, DER; empty until an admin had it certified.
     pub certificate: Box<[u8]>,
@@ -56,7 +56,7 @@ pub struct WorkloadCertification {
     pub root: Box<[u8]>,
     /// Its revocation list, DER.
     pub crl: Box<[u8]>,
-    /// A certificate for each issuing CA that it certifies now.
+    /// The certificates that the root has just signed for the nodes' issuing CAs.
     pub certificates: Vec<IssuingCaCertificate>,
 }
 

@@ -49,7 +49,7 @@ fn waits(world: &mut World, actor: &str, command: Command) -> Revision {
     }
 }
 
-/// Two admins remove the third.
+/// Removes the admin anna: root requests the removal, and ben approves it.
 fn remove_anna(world: &mut World) {
     let remove = Command::RemoveOperator(principal("anna"));
     let number = waits(world, "root", remove);
@@ -97,7 +97,7 @@ fn adding_an_operator_needs_a_second_admins_approval() {
 }
 
 #[test]
-fn a_pending_change_is_void_once_declined_expired_or_its_sender_is_removed() {
+fn a_change_cannot_be_approved_once_declined_or_expired_or_its_sender_is_removed() {
     let mut world = world();
     let number = waits(&mut world, "anna", add_eve());
     world.must("ben", Command::Decline(number));
@@ -124,7 +124,7 @@ fn a_pending_change_is_void_once_declined_expired_or_its_sender_is_removed() {
 }
 
 #[test]
-fn reducing_access_needs_no_approval_and_two_admins_must_remain() {
+fn restricting_a_non_admin_needs_no_approval_and_two_admins_must_remain() {
     let mut world = world();
     let change = |roles: &[Role], added: Vec<_>| {
         Command::UpdateOperator(OperatorChange {
@@ -219,7 +219,7 @@ fn new_grants_and_keys_for_a_sensitive_audience_need_approval() {
     assert!(world.state.agent(&agent_id("all")).is_none());
 }
 
-/// A node is trusted to report who called it, and joining needs no signature from the root key.
+/// A node is trusted to report who called it, so adding one must itself need approval.
 #[test]
 fn an_admin_cannot_forge_an_approval_by_adding_a_rogue_node() {
     let mut world = world();
@@ -279,7 +279,7 @@ fn a_stale_pending_agent_update_does_not_restore_a_stolen_key() {
     spec.terms_mut().grants = [grant("payments/eu:send")].into();
     let old = waits(&mut world, "rita", update(spec));
     world.pass_ms(24 * 3_600_000);
-    // Its key was stolen.
+    // Replace the agent's key, as if it had been stolen.
     let mut replaced = agent_spec("p");
     replaced.keys = [key("new")].into();
     world.must("rita", update(replaced));
@@ -411,7 +411,7 @@ fn renewing_an_expired_agent_that_has_sensitive_access_needs_approval() {
 }
 
 #[test]
-fn an_approver_sees_an_identity_providers_template_and_trusted_keys() {
+fn a_pending_identity_provider_change_shows_the_approver_its_rules_template() {
     let mut world = world();
     let mut pays = agent_spec("pays");
     pays.terms_mut().grants = [grant("payments/eu:send")].into();

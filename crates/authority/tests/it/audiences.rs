@@ -24,7 +24,7 @@ fn form(world: &World) -> Option<TokenForm> {
 }
 
 #[test]
-fn an_audience_uses_the_default_algorithm_until_configured() {
+fn a_registrar_can_set_and_remove_an_audiences_signature_algorithm() {
     let mut world = World::with_owners_and_set();
     assert_eq!(world.refused("rita", es256()), Reason::VersionTooLow);
     world.must("root", Command::RaiseVersion(ALGORITHMS_SINCE));
@@ -93,7 +93,7 @@ fn raising_the_version_to_support_es256_rotates_signing_keys() {
 }
 
 #[test]
-fn registering_a_signing_key_needs_proof_of_both_private_keys() {
+fn registering_a_p256_signing_key_needs_its_own_and_the_peer_keys_signature() {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(ALGORITHMS_SINCE));
     let peer: PeerSigningKey = peer_key(1);

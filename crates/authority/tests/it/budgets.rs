@@ -14,7 +14,8 @@ use crate::support::{
     gateway, operator_spec, owner, service_spec,
 };
 
-/// Gateway g, connections pay and chat, agent a of alice, and a budget of 100 for a at pay.
+/// A cluster with gateway `g`, connections `pay` and `chat`, and alice's agent `a`, which has a
+/// budget of 100 calls a day at `pay`.
 fn world() -> World {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(GATEWAYS_SINCE));
@@ -78,7 +79,7 @@ fn only_a_gateway_may_lease_and_a_lease_writes_only_the_budget_row() {
 }
 
 #[test]
-fn what_is_spent_survives_a_new_limit_a_new_registration_and_a_restore() {
+fn budget_usage_survives_a_limit_change_re_registering_the_agent_and_a_restore() {
     let mut world = world();
     spend(&mut world, &["a"], 5);
     world.must("rita", put("a", "pay", 50));
@@ -214,7 +215,7 @@ fn relaxing_a_budget_at_a_sensitive_connection_needs_approval() {
 }
 
 #[test]
-fn a_finding_is_raised_once_a_period_at_80_percent() {
+fn spending_80_percent_of_a_budget_raises_one_finding_per_period() {
     let mut world = world();
     for (spent, findings) in [(79, 0), (80, 1), (90, 1)] {
         spend(&mut world, &["a"], spent);

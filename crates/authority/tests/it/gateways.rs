@@ -142,7 +142,7 @@ fn a_connection_with_an_invalid_field_is_rejected_and_the_error_names_the_field(
 }
 
 #[test]
-fn a_connection_is_replaced_only_at_its_revision_and_keeps_its_tokens() {
+fn replacing_a_connection_needs_its_current_revision_and_keeps_its_tokens_valid() {
     let mut world = world();
     let stale = put(connection("github"), Some(Revision(1)));
     assert_eq!(

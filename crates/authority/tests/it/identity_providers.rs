@@ -157,7 +157,7 @@ fn a_template_registers_an_agent_for_each_value_of_a_claim() {
 }
 
 #[test]
-fn a_provider_token_cannot_manage_unrelated_agents_or_enrol_with_a_taken_key() {
+fn a_provider_token_cannot_manage_unrelated_agents_or_enrol_with_a_key_in_use() {
     let mut trusting = ProviderFixture::new();
     for command in [
         Command::Suspend(agent("b")),

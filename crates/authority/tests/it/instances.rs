@@ -33,7 +33,8 @@ impl Fleet {
         self.world.add_secret("a", secret);
     }
 
-    /// Enrols an instance of `a` whose key has this name.
+    /// Tries to enrol an instance of agent `a` with the enrolment secret `secret` and the key
+    /// `name`.
     fn try_enrol(&mut self, secret: &str, name: &str) -> Result<Vec<Event>, Rejection> {
         let command = Command::Enrol {
             key: key(name),

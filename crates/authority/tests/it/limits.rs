@@ -1,5 +1,5 @@
-//! What cluster version 14 refuses and remembers. Each example also runs at version 13, whose outcomes
-//! must stay those of the released build.
+//! Tests of the budget, throttle, approval and suspension bypasses that cluster version 14 closes.
+//! Each also runs at version 13, whose outcomes must stay those of the released build.
 
 use chancery_authority::{
     AgentSpec, Command, FindingRecord, LIMITS_SINCE, LONGEST_STREAM_MS, MAX_FINDINGS,
@@ -76,7 +76,7 @@ fn newly_refused(world: &mut World, sender: &str, command: Command, reason: Reas
     assert_eq!(refused, is_new(world).then_some(reason));
 }
 
-/// Lets `a` expire.
+/// Gives agent `a` a 10-second expiry, advances the clock past it, and drops the registration.
 fn expire(world: &mut World) {
     let expires_at = world.now_ms / 1_000 + 10;
     world.must(
@@ -131,7 +131,7 @@ fn a_team_cannot_move_an_agent_out_of_an_owners_budget() {
 }
 
 #[test]
-fn registering_an_id_of_a_limited_template_needs_permission_to_lift_the_limit() {
+fn taking_an_id_from_a_budgeted_or_throttled_template_needs_the_right_to_lift_that() {
     let register = |name| Command::RegisterAgent(of(name, "alice"));
     for mut world in worlds() {
         world.must("tess", register("repo-1"));

@@ -219,7 +219,7 @@ fn seat(node: u64, seat: Seat) -> Command {
     }
 }
 
-/// Readmits a node with the peer key of this number.
+/// A command that readmits `node` with the test peer key numbered `key`.
 fn readmit(node: u64, key: u64) -> Command {
     Command::ReadmitNode {
         node: NodeNumber(node),

@@ -104,7 +104,7 @@ fn grants_that_exceed_the_size_limits_are_rejected() {
         refused_agent(|spec| spec.terms_mut().grants = [crowded].into()),
         Reason::ScopesCount
     );
-    // 16 KiB together, and then a byte more.
+    // Grants that total exactly 16 KiB are accepted, and one more byte is rejected.
     let large = |last: usize| {
         let mut scopes = vec!["s".repeat(128).parse().unwrap(); 63];
         scopes.push("s".repeat(last).parse().unwrap());
@@ -295,7 +295,7 @@ fn adding_an_owner_with_a_duplicate_name_or_overlong_description_is_rejected() {
 }
 
 #[test]
-fn a_cluster_is_created_once_and_has_an_admin() {
+fn bootstrap_succeeds_only_once_and_needs_valid_settings_and_a_permanent_admin() {
     let refused = |change: &dyn Fn(&mut chancery_authority::Bootstrap)| {
         let mut bootstrap = crate::support::bootstrap();
         change(&mut bootstrap);
@@ -367,7 +367,7 @@ fn bootstrap_discards_durations_from_previous_settings() {
 }
 
 #[test]
-fn authorization_is_lost_when_a_registration_expires() {
+fn dropping_an_expired_operator_emits_an_authorization_lost_event() {
     let mut world = World::bootstrapped();
     let mut visitor = operator_spec("visitor", &[Role::Auditor]);
     visitor.expires_at = crate::support::START_MS / 1_000 + 60;

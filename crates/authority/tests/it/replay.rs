@@ -153,7 +153,7 @@ fn snapshot_and_tail_equal_the_full_log_for_every_table() {
 }
 
 #[test]
-fn blank_entries_move_the_revision_only() {
+fn a_log_entry_without_a_command_only_advances_the_revision() {
     let mut world = world_with_all_tables();
     let before = world.state.registry_digest();
     let whole = world.state.digest();

@@ -53,7 +53,8 @@ fn a_retry_of_a_rejected_request_gets_the_same_rejection() {
     assert!(world.state.agent(&agent_id("a")).is_some());
 }
 
-/// A command whose request took this long to arrive.
+/// A stamped command from the actor `name`, with its request time set `ms` milliseconds in the
+/// past.
 fn delayed(world: &mut World, name: &str, command: Command, ms: u64) -> Stamped {
     let mut stamped = request(world, name, command);
     stamped.meta.request.time_ms -= ms;
@@ -194,7 +195,7 @@ fn log_time_is_the_highest_leader_timestamp_so_far() {
 }
 
 #[test]
-fn entries_are_applied_once_and_in_order() {
+fn applying_an_entry_at_an_already_applied_revision_changes_nothing() {
     let mut world = World::bootstrapped();
     let stamped = request(&mut world, "root", Command::AdmitNode(node_spec(2)));
     let before = world.state.clone();

@@ -14,7 +14,7 @@ const NEXT: Lineage = Lineage {
     random: 9,
 };
 
-/// A two-node cluster with a suspended agent, and rows of every kind that a restore discards.
+/// A two-node cluster with the agent `billing` and the suspended agent `rogue`.
 fn world() -> World {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(CLUSTER_VERSION));

@@ -7,7 +7,8 @@ use chancery_credential::{
     EpochNumber, IssuerNumber, NodeNumber, Subject, TokenId, UnverifiedToken,
 };
 
-/// Agents a (of alice, set base), b (of bob, no set), c (of alice and bob, base).
+/// A cluster with one token for each of three agents: `a` (owner alice, grant set `base`), `b`
+/// (owner bob, no grant set) and `c` (both owners, `base`).
 struct Fixture {
     world: World,
     issuer: IssuerNumber,
@@ -60,7 +61,7 @@ impl Fixture {
 }
 
 #[test]
-fn all_tokens_are_valid_at_first() {
+fn the_fixtures_tokens_are_valid_and_its_agents_can_mint_before_any_revocation() {
     let fixture = Fixture::new();
     assert_eq!(fixture.judged(), ["VALID"; 3]);
     assert_eq!(fixture.minting(), ["VALID"; 3]);
@@ -208,7 +209,7 @@ fn removing_and_registering_again_does_not_undo_a_suspension() {
 }
 
 #[test]
-fn resume_says_whether_something_else_is_still_suspended() {
+fn resume_reports_whether_another_suspension_still_blocks_the_subject_from_minting() {
     let mut fixture = Fixture::new();
     for subject in [
         agent("a"),
@@ -426,7 +427,7 @@ fn cluster_version_1_rejects_suspending_resuming_or_revoking_an_unknown_subject(
 }
 
 #[test]
-fn a_grant_set_without_agents_can_be_removed_with_its_tokens() {
+fn removing_a_grant_set_requires_that_no_agent_has_it_and_revokes_its_tokens() {
     let mut fixture = Fixture::new();
     let remove = || Command::RemoveGrantSet(set("base"));
     assert_eq!(
@@ -467,7 +468,7 @@ fn a_grant_set_without_agents_can_be_removed_with_its_tokens() {
 }
 
 #[test]
-fn a_rejection_names_the_unknown_subject() {
+fn the_rejection_for_suspending_an_unknown_subject_includes_its_name() {
     let mut world = World::with_owners_and_set();
     for (subject, name) in [
         (agent("ghost"), "/ghost"),

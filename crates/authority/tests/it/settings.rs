@@ -4,7 +4,8 @@ use crate::support::{World, settings};
 use chancery_authority::{Command, FormerSpans, Reason, Settings, SettingsChange, WhenBehind};
 use proptest::prelude::*;
 
-/// The settings that a change breaks, and the arithmetic of the first.
+/// Applies `change` to the default settings. Returns the names of the settings that then violate a
+/// constraint, and the first violation's message.
 fn broken(change: impl FnOnce(&mut Settings)) -> (Vec<&'static str>, String) {
     let mut settings = settings();
     change(&mut settings);
@@ -159,7 +160,7 @@ fn spans(freshness_ms: u64, v_max_ms: u64, jwks_max_age_s: u64) -> Command {
 /// A read lease, a subscription or a cached JWKS may still use the previous settings, and the next
 /// leader has to know that too.
 #[test]
-fn a_shortened_duration_keeps_its_previous_value_until_that_has_elapsed() {
+fn derived_waits_use_a_shortened_settings_old_value_until_the_leader_drops_it() {
     let mut world = World::bootstrapped();
     world.must("root", spans(3_000, 9_000, 600));
     let long = world.state.settings().unwrap().clone();
@@ -227,7 +228,7 @@ fn epochs_cannot_be_shortened_before_cached_jwks_expire() {
     world.must("root", change());
 }
 
-/// Each operator changes one setting, and keeps the other's change.
+/// Two commands each change one setting, and both changes remain.
 #[test]
 fn changes_to_different_settings_do_not_undo_each_other() {
     let mut world = World::bootstrapped();

@@ -151,7 +151,7 @@ fn check_only_retiring_and_quarantined_nodes_cannot_register_a_signing_key() {
 }
 
 #[test]
-fn a_key_registration_signed_before_the_node_was_revoked_is_rejected() {
+fn a_key_registration_signed_with_a_readmitted_nodes_old_peer_key_is_rejected() {
     let mut world = World::bootstrapped();
     world.open_issuer(1, 100);
     // A thief had the node sign this request, and sends it later.

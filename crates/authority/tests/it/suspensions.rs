@@ -14,7 +14,7 @@ use crate::support::{
 
 const JOB: [(&str, &str); 2] = [("owner_id", "7"), ("repository_id", "1")];
 
-/// The agents `a` and `template`, a provider, and Anna, who has all roles.
+/// A cluster with the agents `a` and `template`, an identity provider, and Anna, who has all roles.
 fn world(version: u32) -> World {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(version));
@@ -328,7 +328,7 @@ fn an_instance_key_stays_suspended_after_being_reused_by_a_service() {
 }
 
 #[test]
-fn a_change_that_was_pending_in_a_backup_has_to_be_sent_again() {
+fn a_change_that_was_pending_before_a_restore_cannot_be_approved_after_it() {
     let mut world = with_approval();
     world.must(
         "ben",

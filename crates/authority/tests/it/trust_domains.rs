@@ -61,7 +61,7 @@ fn the_last_fetched_bundle_is_kept_until_replaced() {
     world.must("node:1", renewal(OTHER, put_at, Ok(bundle(2))));
     assert_eq!(record(&world).bundle(), Some(&bundle(2)));
 
-    // Changing the URL keeps the fetched bundle, but an admin-supplied bundle replaces it.
+    // An update without a bundle keeps the fetched one, but an admin-supplied bundle replaces it.
     put(&mut world, trust_domain(OTHER));
     assert_eq!(record(&world).bundle(), Some(&bundle(2)));
     put(&mut world, by_spiffe(Some(bundle(3))));

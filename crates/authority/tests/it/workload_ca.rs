@@ -53,7 +53,7 @@ fn an_issuing_ca_certificate_must_match_the_nodes_current_key() {
 }
 
 #[test]
-fn certificates_of_a_replaced_ca_key_are_revoked() {
+fn replacing_an_issuing_ca_key_lists_its_certificate_serials_for_revocation() {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     world.must("node:1", offer(50));

@@ -12,7 +12,8 @@ const OTHER_ROWS: usize = 8;
 /// Signing keys that one command may change: there are never more than this.
 const MOST_ISSUERS: usize = MAX_NODES * MAX_NODE_ISSUERS;
 
-/// How many signing keys were changed, how many other rows, and how many were dropped.
+/// Takes the changed rows, and counts them as (signing keys written, other rows written, rows
+/// deleted).
 fn changed(state: &mut State) -> (usize, usize, usize) {
     let changed = state.take_changed_rows();
     let rows: Vec<Row> = changed.iter().filter_map(|key| state.row(key)).collect();

@@ -112,7 +112,7 @@ prop_compose! {
     }
 }
 
-/// JSON, half of it with members that the strict reader checks.
+/// Generates arbitrary JSON text, in which about half of the member names are token claim names.
 fn json() -> impl Strategy<Value = String> {
     let leaf = prop_oneof![
         Just("null".to_owned()),
@@ -200,7 +200,7 @@ proptest! {
     }
 
     #[test]
-    fn a_changed_bit_is_refused(claims in claims(), at in any::<prop::sample::Index>()) {
+    fn a_token_with_one_flipped_bit_fails_parsing_or_verification(claims in claims(), at in any::<prop::sample::Index>()) {
         let key = SigningKey::from_seed(&[7; 32]);
         let mut bytes = key.token(&claims).unwrap().into_bytes();
         let at = at.index(bytes.len() * 8);

@@ -120,7 +120,7 @@ fn the_status_claim_is_written_to_a_token_and_ignored_by_the_parser() {
 }
 
 #[test]
-fn strings_are_escaped() {
+fn special_characters_in_iss_and_aud_are_json_escaped_and_round_trip() {
     let claims = Claims {
         iss: r#"https://ca/"},"aud":"x\"#.to_owned(),
         aud: r#"a"\/<>&'{}[]"#.parse().unwrap(),
@@ -206,7 +206,7 @@ fn a_statement_signature_is_not_valid_for_a_token() {
 }
 
 #[test]
-fn other_spellings_of_the_header_are_read() {
+fn the_parser_accepts_equivalent_spellings_and_member_orders_of_the_header() {
     for (from, to) in [
         ("at+jwt", "AT+JWT"),
         ("at+jwt", "application/at+jwt"),

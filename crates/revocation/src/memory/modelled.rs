@@ -55,7 +55,8 @@ const SLOTS: usize = 4;
 /// locked map would order all accesses, and hide ordering bugs.
 pub(crate) struct Table<K, V> {
     current: [AtomicUsize; SLOTS],
-    /// Not modelled: no other thread runs while it is locked.
+    /// Each key with every value that it has had. Loom does not model this mutex, because no other
+    /// thread runs while it is locked.
     entries: std::sync::Mutex<Vec<(K, Vec<V>)>>,
 }
 
@@ -79,7 +80,7 @@ impl<K: Eq + Clone, V: Clone> Table<K, V> {
         Some((index, self.current.get(index)?))
     }
 
-    /// Version 0 is absence; version n is the n-th value that was put.
+    /// The `version`th value written to the entry at `index`. Version 0 means absent.
     fn version(&self, index: usize, version: usize) -> Option<V> {
         let entries = self.entries();
         let (_, values) = entries.get(index)?;
@@ -143,7 +144,7 @@ impl<K: Eq + Clone, V: Clone> Table<K, V> {
     }
 }
 
-/// Several reads of a [`Table`].
+/// A handle for making several reads of a [`Table`].
 pub(crate) struct Reader<'t, K, V>(&'t Table<K, V>);
 
 impl<K: Eq + Clone, V: Clone> Reader<'_, K, V> {

@@ -68,7 +68,7 @@ impl<K: Hash + Eq, V> Table<K, V> {
     }
 }
 
-/// Several reads of a [`Table`], on one thread.
+/// A handle that pins a [`Table`] for several reads on one thread.
 pub(crate) struct Reader<'t, K, V>(papaya::HashMapRef<'t, K, V, Hashing, papaya::LocalGuard<'t>>);
 
 impl<K: Hash + Eq, V> Reader<'_, K, V> {

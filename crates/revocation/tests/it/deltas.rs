@@ -35,7 +35,7 @@ fn a_delta_that_comes_twice_changes_nothing() {
 }
 
 #[test]
-fn a_revision_never_goes_back() {
+fn publishing_an_older_revision_does_not_lower_the_views_revision() {
     let view = view();
     view.publish_revision(Revision(7));
     assert_eq!(view.revision(), Revision(20));
@@ -66,7 +66,7 @@ fn the_view_revision_is_the_last_that_changed_the_view() {
 }
 
 #[test]
-fn a_mint_sees_a_new_view_revision_only_once_the_revision_is_published() {
+fn a_change_raises_the_rev_for_new_tokens_only_after_publish_revision() {
     let view = view();
     view.publish_changes(Revision(23), &[watermark("owner:alice", 23)]);
     assert_eq!(view.begin().view_revision(), Revision(20));

@@ -46,8 +46,8 @@ pub enum Evidence {
     /// A TLS handshake proved the private key with this thumbprint, which is registered for the
     /// actor.
     RegisteredKey(KeyThumbprint),
-    /// The caller knows the enrolment secret with this hash. Proves an agent once, and only to
-    /// enrol an instance of it.
+    /// The caller knows the enrolment secret with this hash. The secret is single-use, and
+    /// authenticates as an agent only to enrol an instance of it.
     EnrolmentSecret(SecretHash),
     /// The caller presented a token of a trusted identity provider. The hash covers the token's
     /// signed part. Used to enrol an instance, to sign in, or to suspend one of the provider's

@@ -25,7 +25,7 @@ fn report(slice: u64, sequence: u64, spent: u64, wanted: u64) -> SliceReport {
 }
 
 #[test]
-fn a_slice_grows_by_a_share_unless_a_call_needs_more_and_the_budget_has_it() {
+fn a_slice_is_capped_at_a_fair_share_unless_a_call_needs_more_that_is_available() {
     let mut ledger = ledger(600);
     let mut size = |sequence, wanted, needed| {
         let report = SliceReport {
@@ -71,7 +71,7 @@ fn a_new_period_resets_usage_and_is_kept_if_the_clock_steps_back() {
 }
 
 #[test]
-fn a_corrected_clock_shortens_the_period_and_keeps_its_charges() {
+fn correcting_a_clock_that_was_far_ahead_resets_the_period_end_and_keeps_charges() {
     let mut ledger = ledger(100);
     ledger.report(&report(1, 1, 10, 30), 1, 30 * DAY_MS);
     ledger.report(&report(1, 2, 10, 30), 1, 0);
@@ -83,7 +83,7 @@ fn a_corrected_clock_shortens_the_period_and_keeps_its_charges() {
 }
 
 #[test]
-fn exceeding_the_slice_limit_settles_a_finished_slice_first() {
+fn a_ledger_with_too_many_slices_evicts_a_fully_spent_one_first() {
     let mut ledger = ledger(1 << 20);
     for slice in 0..=MAX_SLICES as u64 {
         ledger.report(&report(slice, 1, u64::from(slice == 9), 1), 1, slice);

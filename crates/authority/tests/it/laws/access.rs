@@ -57,11 +57,11 @@ pub enum Holder {
     Person,
 }
 
-/// A way in which a holder can act.
+/// One way for a key, workload, person or agent id to get tokens, with the grants that apply.
 #[derive(Clone, Debug)]
 pub struct Path {
     pub holder: Holder,
-    /// The agent or the person.
+    /// The SPIFFE ID of the agent or person that the holder acts as.
     pub name: SpiffeId,
     pub agent: Option<Arc<AgentRecord>>,
     pub instance: Option<InstanceNumber>,

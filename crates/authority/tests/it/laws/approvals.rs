@@ -145,7 +145,8 @@ fn sensitive_access(cluster: &Cluster) -> BTreeSet<String> {
     access
 }
 
-/// The state in which a pending change is approved, if it can be.
+/// A copy of the cluster, without suspensions, after executing the pending change; `None` if it
+/// fails.
 fn approved(cluster: &Cluster, pending: &PendingRecord) -> Option<Cluster> {
     let (actor, evidence) = (pending.meta.actor.clone(), pending.meta.evidence);
     let mut request = Request::of(actor, evidence, pending.command.clone());

@@ -60,9 +60,9 @@ impl fmt::Display for Request {
 }
 
 impl Cluster {
-    /// Besides the operators of [`World`]: the admins anna, ben and eve, who have all roles, the
-    /// registrar ron, and tina, who is a registrar and a responder for the owner alice. Tess is a
-    /// registrar for alice and bob.
+    /// Creates a two-node cluster with the initial registry and extra operators. Anna, ben and eve
+    /// have all roles, and ron is a registrar. Tina is a registrar and responder for the owner
+    /// alice, and tess a registrar for alice and bob.
     pub fn new(version: u32, two_person_approval: bool) -> Self {
         let mut world = World::with_owners_and_set();
         world.must("root", Command::RaiseVersion(version));

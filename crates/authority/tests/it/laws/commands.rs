@@ -35,7 +35,7 @@ const RESPONDERS: [&str; 5] = ["rob", "rob", "tina", "anna", "sso3"];
 const OPERATORS: [&str; 12] = [
     "root", "anna", "ben", "eve", "rita", "ron", "rob", "ada", "tina", "sso1", "sso2", "sso3",
 ];
-/// The names under which people sign in, and their accounts: the first two are one person.
+/// Pairs of an SSO operator name and its account id (`sub`). The first two share an account.
 pub const ACCOUNTS: [(&str, &str); 3] = [("sso1", "1"), ("sso2", "1"), ("sso3", "2")];
 /// The groups at the identity provider, each with its roles and owners.
 pub const GROUPS: [(&str, &[Role], &[&str]); 4] = [
@@ -235,7 +235,7 @@ impl<'a> Generator<'a> {
         Self { random, cluster }
     }
 
-    /// SplitMix64.
+    /// A pseudo-random number below `bound`, from the `SplitMix64` generator.
     fn below(&mut self, bound: usize) -> usize {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.random ^ self.random >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -263,7 +263,7 @@ impl<'a> Generator<'a> {
         list
     }
 
-    /// A request of one of the usual senders, or now and then of any operator.
+    /// A step that sends `command` from one of the `usual` operators or, one time in ten, from any.
     fn by(&mut self, usual: &[&str], command: Command) -> Step {
         let senders = if self.one_in(10) { &OPERATORS } else { usual };
         let mut request = Request::by(self.pick(senders), command);
@@ -387,7 +387,7 @@ impl<'a> Generator<'a> {
         self.pick(&[0, 0, now_s + 60, now_s + 3_600])
     }
 
-    /// A new registration, or one that differs from that of `like` in one field.
+    /// A random registration for `name`. If agent `like` exists, copies it except for one field.
     fn agent(&mut self, name: &str, like: &str) -> AgentSpec {
         let like = self.cluster.state.agent(&agent_id(like));
         let changed = self.pick(&[
@@ -665,7 +665,7 @@ impl<'a> Generator<'a> {
         Some(self.by(&["anna", "ben", "eve", "eve", "ron", "sso2"], command))
     }
 
-    /// Eve fills the queue, and Anna asks for her removal.
+    /// Steps in which Eve fills the approval queue, and Anna then requests Eve's removal.
     fn flood(&mut self) -> Vec<Step> {
         let change = |seconds| {
             Command::SetSettings(SettingsChange {

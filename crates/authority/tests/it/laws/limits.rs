@@ -1,5 +1,5 @@
-//! Law L7: a team cannot free an agent from a budget or a throttle, or cancel a pending change
-//! outside its authority.
+//! Law L7: a team's registrar cannot free an agent from a budget or a throttle. Nor can it cancel
+//! another operator's pending change that it could not send itself, except by removing the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,8 @@ use super::{
 
 type Coverage = BTreeMap<SpiffeId, BTreeSet<Subject>>;
 
-/// The limited subjects that covered each name before teams' latest changes to agents.
+/// For each agent id, the subjects whose budget or throttle covered it before the latest
+/// consecutive commands from team registrars.
 #[derive(Clone, Default)]
 pub struct Limits(Coverage);
 
@@ -34,7 +35,8 @@ pub fn limited(cluster: &Cluster) -> BTreeSet<Subject> {
         .collect()
 }
 
-/// The subjects of each agent that exists, or that a workload would get.
+/// Maps each existing agent, and each that a workload's enrolment would create, to the subjects
+/// that cover it: itself, its templates, its owners and its grant sets.
 fn coverage(cluster: &Cluster) -> Coverage {
     let mut all = Coverage::new();
     for agent in paths(&cluster.only_suspended(None))
@@ -109,7 +111,8 @@ impl Limits {
     }
 }
 
-/// A team cancels somebody else's change only if it could send that change, or by removing its agent.
+/// Checks that a team's registrar cancelled another operator's pending change only if it could have
+/// sent that change itself. `RemoveAgent` commands are exempt.
 pub fn check_pending(before: &Cluster, request: &Request, after: &Cluster) -> Verdict {
     if !is_team(before, &request.actor) || matches!(request.command, Command::RemoveAgent(_)) {
         return Ok(());

@@ -73,7 +73,8 @@ fn run(
     Ok(())
 }
 
-/// Returns the names of the commands that were carried out.
+/// Checks the laws on `histories` random command sequences, and panics on a violation. Returns the
+/// names of the commands that were accepted.
 fn explore(start: &Cluster, histories: u32, draw: Draw) -> BTreeSet<&'static str> {
     let longer = std::env::var("CHANCERY_HISTORIES").map(|it| it.parse().unwrap());
     let rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);

@@ -174,7 +174,8 @@ impl Model {
         limits.iter().any(|it| it.is_empty() || is_within(it))
     }
 
-    /// L1: only somebody who may resume a subject ends its suspension, and the audit log says so.
+    /// Updates the model's suspensions for a command, and checks law L1: only an operator who may
+    /// resume a subject can end or bypass its suspension.
     fn follow_suspensions(
         &mut self,
         before: &Cluster,

@@ -19,7 +19,7 @@ pub struct Narrator {
 }
 
 impl Narrator {
-    /// Bootstrapped, with the four operators.
+    /// A narrator for a new cluster with the operators root, rita, rob and ada.
     pub fn new() -> Self {
         let mut narrator = Self {
             world: World::bootstrapped(),

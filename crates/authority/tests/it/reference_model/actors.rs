@@ -6,7 +6,7 @@ use chancery_credential::NodeNumber;
 use super::model::{ReferenceModel, Refusals};
 
 impl ReferenceModel {
-    /// Why requests through this node are rejected, if they are.
+    /// Why the node that received the request (`meta.via`) may not forward it, or `None` if it may.
     pub fn via_rejection(&self, meta: &Meta) -> Option<Reason> {
         if matches!(meta.actor, Actor::Node(_)) {
             return None;

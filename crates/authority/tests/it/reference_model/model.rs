@@ -68,7 +68,7 @@ pub struct ReferenceModel {
     pub agents: BTreeMap<SpiffeId, AgentSpec>,
     pub owners: BTreeSet<OwnerName>,
     pub sets: BTreeMap<GrantSetName, Vec<Grant>>,
-    /// Requests made before these times do not change the operator, service or set.
+    /// For each operator, the time in milliseconds before which requests to change it are outdated.
     pub operators_asked: BTreeMap<PrincipalName, u64>,
     pub services_asked: BTreeMap<PrincipalName, u64>,
     pub sets_asked: BTreeMap<GrantSetName, u64>,
@@ -78,7 +78,8 @@ pub struct ReferenceModel {
     pub issuers: Vec<Issuer>,
     pub epoch: u64,
     pub epoch_opened_ms: u64,
-    /// Requests made before these times do not lift the suspension.
+    /// The suspended subjects, each with the time in milliseconds before which a resume is
+    /// outdated.
     pub suspended: BTreeMap<Subject, u64>,
     pub revocations: Vec<Revocation>,
     pub floor: u64,

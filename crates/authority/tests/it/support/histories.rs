@@ -26,9 +26,9 @@ pub struct Step {
     pub pause_ms: u64,
     /// How long the request took to arrive.
     pub delay_ms: u64,
-    /// The sender; `None` for one that may send the command.
+    /// The sender's name; `None` selects a default sender that is authorized for the command.
     pub by: Option<&'static str>,
-    /// The node that the request goes through; `None` for one that is not quarantined.
+    /// The node that receives the request; `None` selects one that is not quarantined.
     pub via: Option<u64>,
     pub action: Action,
 }

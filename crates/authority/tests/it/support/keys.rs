@@ -19,7 +19,7 @@ pub fn later_peer_key(number: u64, times: u64) -> PeerSigningKey {
     peer_key(number + 100 * times)
 }
 
-/// A node's first peer key: its number is the scalar.
+/// A deterministic peer key for node `number`. Its private scalar is `number + 1`.
 pub fn peer_key(number: u64) -> PeerSigningKey {
     // PrivateKeyInfo (RFC 5958) of a P-256 key around an ECPrivateKey (RFC 5915)
     // that has only the scalar.

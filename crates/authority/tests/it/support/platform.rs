@@ -29,8 +29,8 @@ fn rule(compared: &[(&str, &str)], agent: &str, like: Option<&str>) -> PlatformR
     }
 }
 
-/// Agent `a` runs as pods of the namespace `prod`; each repository of owner 7 gets an agent like
-/// `template`.
+/// The identity provider `ci`. Its rules map pods in the namespace `prod` to agent `a`, and each
+/// repository of owner 7 to its own agent, created from `template`.
 pub fn platform() -> PlatformSpec {
     PlatformSpec {
         name: principal("ci"),

@@ -12,7 +12,7 @@ use super::{
     principal,
 };
 
-/// Whoever has this group gets these roles, for agents of these owners.
+/// An SSO rule that gives the members of `group` these roles, limited to `owners` if there are any.
 pub fn rule(group: &str, roles: &[Role], owners: &[&str]) -> PlatformRule {
     PlatformRule {
         claims: claims(&[("groups", group)]),

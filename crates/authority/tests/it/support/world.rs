@@ -26,7 +26,7 @@ pub struct World {
     pub state: State,
     pub log: Vec<(Revision, Stamped)>,
     pub now_ms: u64,
-    /// What a node publishes to.
+    /// The revocation view and the directory, which receive the events of each applied command.
     pub consumers: Consumers,
     requests: u64,
 }

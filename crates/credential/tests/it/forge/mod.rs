@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use chancery_credential::{Malformed, UnverifiedToken};
 
-/// The key of RFC 8037 appendix A.
+/// The key id (JWK thumbprint) of the example key in RFC 8037 appendix A.
 pub const KID: &str = "kPrK_qmxVWaYVA9wwBF6Iuo3vVzz7TxHCTwXBygrS4k";
 
 /// A valid header.
@@ -25,7 +25,7 @@ pub fn encode(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// `header.payload.zeros`.
+/// Builds a compact token from a raw header and payload, with an all-zero signature.
 pub fn compact(header: &[u8], payload: &[u8]) -> String {
     format!(
         "{}.{}.{}",

@@ -20,7 +20,7 @@ pub const LIMITS: Limits = Limits {
     leeway: 2,
     ttl_cap: 900,
 };
-/// Now, by the wall clock.
+/// The fixture's current wall clock time, in seconds since the Unix epoch.
 pub const WALL: u64 = 1_000_000;
 /// The duration of the fixture's read lease, which starts 100 s after boot.
 pub const BOUND: Duration = Duration::from_secs(2);
@@ -116,7 +116,7 @@ pub struct Case {
     pub claims: Claims,
     pub signed_by: u32,
     pub text: fn(String) -> String,
-    /// Published at revision 21.
+    /// Extra changes that are applied to the fixture's view, at revision 21, before validation.
     pub changes: Vec<Change>,
     pub expected: Expectations,
     pub proof: Possession<'static>,

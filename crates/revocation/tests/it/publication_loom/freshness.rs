@@ -16,7 +16,7 @@ enum Proving {
 
 #[derive(Copy, Clone)]
 enum Reading {
-    /// The revision and age that an answer states.
+    /// The reader builds a response with `begin` and `finish`, and checks the revision in it.
     Answer,
     Judgement,
     FreshnessLast,

@@ -66,7 +66,7 @@ fn watermark(revision: u64) -> Change {
     }
 }
 
-/// A token of the agent under a signing key, with a `rev`.
+/// The facts of a token for the test agent, signed by key `issuer`, with `revision` as its `rev`.
 fn facts(issuer: u32, revision: u64) -> Facts<'static> {
     let names = names();
     Facts {

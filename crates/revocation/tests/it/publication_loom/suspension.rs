@@ -12,9 +12,9 @@ use super::{R, clock, facts, judged, opening, view, watermark};
 
 #[derive(Copy, Clone)]
 enum Publication {
-    /// As nodes publish entries.
+    /// The production order for log entries: the view's changes, the registry, then the revision.
     AsWritten,
-    /// As nodes install a snapshot.
+    /// The suspension arrives in a snapshot, which is installed as on a node.
     Snapshot,
     /// As a verifier applies a delta, with the view as the only consumer.
     Delta,
@@ -68,7 +68,7 @@ fn suspend(view: &View, registry: &AtomicBool, publication: Publication) {
     }
 }
 
-/// The `rev` of the token, if the agent was not seen suspended.
+/// Simulates a mint. Returns the token's `rev`, or `None` if the mint saw the agent as suspended.
 fn mint(view: &View, registry: &AtomicBool, mint: Mint) -> Option<Revision> {
     let status = || registry.load(Ordering::Acquire);
     let (suspended, rev, seen) = match mint {

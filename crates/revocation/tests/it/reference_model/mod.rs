@@ -201,7 +201,7 @@ fn coalesced(deltas: &[Delta]) -> Delta {
     }
 }
 
-/// Fisher and Yates, with a linear congruential generator.
+/// Shuffles `changes` deterministically from `seed`, with the Fisher-Yates algorithm.
 fn shuffle(changes: &mut [Change], mut seed: u64) {
     for last in (1..changes.len()).rev() {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

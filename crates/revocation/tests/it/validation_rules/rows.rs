@@ -399,7 +399,7 @@ pub fn stall(case: &mut Case) {
     case.now.boot = PROVED.plus(Duration::from_secs(2));
 }
 
-/// The token with another header: `KID` is signing key 1's.
+/// Replaces the token's header without re-signing. `KID` in `header` becomes signing key 1's id.
 fn with_header(token: &str, header: &str) -> String {
     let kid: KeyId = key(1).public().key_id();
     let header = header.replace("KID", &kid.to_string());
@@ -407,7 +407,7 @@ fn with_header(token: &str, header: &str) -> String {
     format!("{}.{rest}", base64url(header.as_bytes()))
 }
 
-/// RFC 4648 §5, without padding.
+/// Encodes `bytes` as unpadded base64url (RFC 4648 §5).
 fn base64url(bytes: &[u8]) -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let bits: Vec<u8> = bytes
