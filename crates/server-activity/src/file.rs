@@ -70,10 +70,10 @@ fn write(
     out.flush()
 }
 
-/// Reads the file; nothing if there is none.
+/// Reads the saved activity table. A missing file yields an empty table.
 ///
 /// # Errors
-/// The system's error, or that the file ends within a message.
+/// An I/O error, or the file is truncated or corrupt.
 pub(crate) fn load(directory: &Path) -> io::Result<Saved> {
     let bytes = match fs::read(directory.join(FILE)) {
         Ok(bytes) => bytes,

@@ -14,16 +14,16 @@ use tracing::warn;
 
 use crate::AgentsActivity;
 
-/// How long unreported anomalies are kept, so that a new leader can raise them.
+/// How long a follower keeps detected anomalies, in seconds, to raise them if it becomes leader.
 const KEEP_S: u64 = 60;
 /// The window, in seconds, in which different agents' anomalies of one kind are counted together.
 const TOGETHER_S: u64 = 600;
-/// Anomalies of this many agents, or of 1% of all agents, are combined into one finding.
+/// Anomalies of one kind become a single finding once they affect this many agents, or 1% of all
+/// agents if that is more.
 const MANY: usize = 20;
-/// The maximum number of findings that are raised at a time.
+/// The maximum number of findings raised per round, not counting those based on call reports.
 const AT_ONCE: usize = 50;
-/// The quota of findings that rest on services' reports: how many are raised at a time, and how
-/// many may be open.
+/// The maximum number of findings based on services' call reports that are raised per round.
 const REPORTED_AT_ONCE: usize = 5;
 const MAX_OPEN_REPORTED: usize = 128;
 const SLOWED_FOR: Duration = Duration::from_secs(3_600);
@@ -33,7 +33,7 @@ const DAY_S: u64 = 86_400;
 /// Anomalies that have not been raised yet, with their detection times.
 type Waiting = Vec<(u64, AgentAnomaly)>;
 
-/// Decides what becomes a finding.
+/// Turns detected anomalies into findings, and combines those that many agents share.
 #[derive(Default)]
 pub(crate) struct Detector {
     waiting: Waiting,
@@ -42,7 +42,8 @@ pub(crate) struct Detector {
 }
 
 impl Detector {
-    /// Raises findings for the pending anomalies. `now` is in seconds since the Unix epoch.
+    /// Queues the `noticed` anomalies and, on the leader, raises findings for all queued ones.
+    /// `now` is in Unix seconds.
     pub(crate) async fn raise(
         &mut self,
         consensus: &Consensus,

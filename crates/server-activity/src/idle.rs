@@ -12,7 +12,7 @@ use crate::{AgentsActivity, findings::propose};
 
 const POLL_INTERVAL_S: u64 = 3_600;
 const DAY_S: u64 = 86_400;
-/// The agents that are read from the state at a time.
+/// The number of agents that are read each time the replicated state is locked.
 const PAGE: usize = 1_000;
 /// Warnings about this many idle agents are combined into one finding.
 const MANY: usize = 20;

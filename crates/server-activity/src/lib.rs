@@ -57,14 +57,14 @@ const LOCK_LIMIT: Duration = Duration::from_millis(20);
 /// The minimum interval between fetches of a peer's whole table.
 const ASK_EVERY: Duration = Duration::from_secs(300);
 const SAVE_EVERY: Duration = Duration::from_secs(3_600);
-/// Agents that did nothing for this long are forgotten.
+/// An agent is dropped from the activity table after this many seconds without activity.
 const KEEP_S: u64 = 400 * 86_400;
-/// The agents on a page of the table.
+/// The number of agents per page when the activity table is sent to a peer or saved.
 const PAGE: usize = 500;
 /// The maximum number of queued reports. If a node's report is dropped, its whole table is fetched.
 const MAX_WAITING: usize = 256;
 
-/// The last report of another node.
+/// Identifies the last activity report received from a peer, and when it arrived.
 #[derive(Debug, Clone, Copy)]
 struct LastReport {
     process: u64,
@@ -100,7 +100,7 @@ impl AgentsActivity {
         read(&self.table.read())
     }
 
-    /// Records a call with an unregistered key.
+    /// Queues an unregistered key that a caller used, to check whether an agent once had it.
     pub fn note_unknown(&self, key: KeyThumbprint, address: IpAddr) {
         self.strangers.lock().add(key, address);
     }

@@ -10,7 +10,7 @@ use chancery_wire::peer as pb;
 
 use crate::calls::CallReport;
 
-/// How the `refusal` of a row of calls encodes its kind.
+/// The value of a row's `refusal` field that encodes each kind of call.
 const CALL_KINDS: [(CallKind, Option<&str>); 4] = [
     (CallKind::Accepted, None),
     (CallKind::Delegated, Some("DELEGATED")),
@@ -37,7 +37,7 @@ pub(crate) fn uses(uses: &Uses) -> pb::Uses {
     }
 }
 
-/// `None` if the agent's id or the address is invalid.
+/// Decodes a row of activity; `None` if its agent ID or instance address is invalid.
 pub(crate) fn read_uses(message: &pb::Uses) -> Option<Uses> {
     let name = |text: &Option<String>| text.as_deref().map(Into::into);
     let instance = match message.instance {
@@ -78,7 +78,7 @@ pub(crate) fn calls(report: &CallReport) -> Vec<pb::Uses> {
     calls.chain(lost).collect()
 }
 
-/// Skips rows that this release does not understand.
+/// Decodes rows of call counts, skipping those that this release does not understand.
 pub(crate) fn read_calls(rows: &[pb::Uses]) -> CallReport {
     let calls = rows.iter().filter_map(|row| {
         let refusal = row.refusal.as_deref();
@@ -145,7 +145,7 @@ fn figures(agent: &AgentActivity) -> pb::AgentActivity {
     }
 }
 
-/// `None` if the agent's id is invalid.
+/// Decodes an agent's ID and activity; `None` if the ID is invalid.
 pub(crate) fn read_agent(message: &pb::AgentActivity) -> Option<(SpiffeId, AgentActivity)> {
     let mut agent = read_figures(message);
     if let Some(calls) = message.calls.as_deref() {

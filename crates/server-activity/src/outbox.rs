@@ -13,15 +13,15 @@ use crate::{calls::CallReport, messages};
 
 /// The maximum number of rows of one report.
 pub(crate) const ROWS: usize = 4_000;
-/// The maximum numbers of reports and rows that are queued for one node. A node that misses reports
-/// fetches the whole table.
+/// The maximum number of reports queued for one peer. Older ones are dropped, and the peer then
+/// fetches the whole activity table.
 const KEPT: usize = 100;
 const KEPT_ROWS: usize = 50_000;
 const KEPT_CALL_ROWS: usize = 200_000;
 
 type Queue = VecDeque<Arc<pb::ShareActivityRequest>>;
 
-/// A queue for each other node.
+/// The activity reports that are not yet delivered, in one queue per peer.
 pub(crate) struct Outbox {
     process: u64,
     number: u64,

@@ -24,7 +24,7 @@ fn minted(known: &AgentsActivity, agent: usize) -> u64 {
     known.read(|table| table.agent(&id).map_or(0, |agent| agent.minted))
 }
 
-/// Reports as another node sends them.
+/// Builds `count` consecutive activity reports from a peer, each with ten mints of one agent.
 fn reports(count: usize) -> Vec<pb::ShareActivityRequest> {
     let mut outbox = Outbox::new(7);
     for _ in 0..count {
@@ -69,7 +69,7 @@ fn reports_included_in_a_fetched_table_are_not_counted_again() {
 }
 
 #[test]
-fn a_table_is_read_page_by_page_and_from_the_disk() {
+fn the_activity_table_is_saved_reloaded_and_served_in_pages() {
     let known = Arc::new(AgentsActivity::default());
     let all: Vec<Uses> = (0..1_200).map(|agent| uses(agent, 3)).collect();
     known.add(&all);

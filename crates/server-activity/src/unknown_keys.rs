@@ -11,7 +11,7 @@ use crate::AgentsActivity;
 
 /// The maximum number of keys queued for lookup. A dropped key is queued again on its next call.
 const MAX_WAITING: usize = 256;
-/// The maximum number of keys that are remembered.
+/// The number of looked-up keys above which the record of past lookups is cleared.
 const MAX_LOOKED_UP: usize = 10_000;
 /// A key is looked up again after this long.
 const AGAIN_S: u64 = 600;
@@ -21,7 +21,7 @@ const PAGE: usize = 1_000;
 #[derive(Default)]
 pub(crate) struct UnknownKeys {
     waiting: BTreeMap<KeyThumbprint, IpAddr>,
-    /// When each was looked up last, in seconds since the Unix epoch.
+    /// When each unregistered key was last looked up in the activity table, in Unix seconds.
     looked_up: BTreeMap<KeyThumbprint, u64>,
 }
 
@@ -32,7 +32,8 @@ impl UnknownKeys {
         }
     }
 
-    /// The keys to look up. `now`: seconds since the Unix epoch.
+    /// Empties the queue, and returns the keys that were not looked up recently, each with its
+    /// caller's address. `now` is in Unix seconds.
     fn take(&mut self, now: u64) -> BTreeMap<UsedResource, IpAddr> {
         if self.looked_up.len() > MAX_LOOKED_UP {
             self.looked_up.clear();

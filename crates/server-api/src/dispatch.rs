@@ -32,7 +32,7 @@ impl<S> GrpcServer for S where
 {
 }
 
-/// gRPC services by their path, and single methods by theirs.
+/// Request handlers, keyed by the path of a gRPC service or of a single method.
 #[derive(Default)]
 pub(crate) struct GrpcServices(HashMap<String, Handler>);
 
@@ -62,7 +62,7 @@ impl GrpcServices {
     }
 }
 
-/// Everything that the public listener answers. Cheap to clone.
+/// Routes each request of the public listener to its gRPC or HTTP handler. Cheap to clone.
 #[derive(Clone)]
 pub struct Dispatcher(Arc<Targets>);
 

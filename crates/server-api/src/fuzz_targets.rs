@@ -19,7 +19,7 @@ use crate::{
     revocation::facts::StatedFacts,
 };
 
-/// The form of a request to an OAuth endpoint.
+/// Fuzzes the parser of OAuth form bodies, and checks that it keeps every non-empty parameter.
 pub fn oauth_form(input: &[u8]) -> bool {
     let Some(mut form) = crate::oauth::form_of(input) else {
         return false;
@@ -42,7 +42,7 @@ pub fn authorization_details(input: &[u8]) -> bool {
     true
 }
 
-/// A client's assertion, whose signature is not checked here.
+/// Fuzzes the parser of OAuth client assertions. Signatures are not verified.
 pub fn client_assertion(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -76,7 +76,7 @@ fn read<M: Message + Default, T>(
     }
 }
 
-/// A registration, converted to a message and back.
+/// Fuzzes the parser of `AgentSpec` messages, and checks that accepted ones round-trip.
 pub fn agent_spec(input: &[u8]) -> bool {
     let Some(spec) = read(input, |message| {
         agent_messages::spec("agent", Some(message))
@@ -166,7 +166,7 @@ pub fn roles(input: &[u8]) -> bool {
     true
 }
 
-/// A polling cursor. It round-trips exactly once hex case and leading zeros are normalized.
+/// Fuzzes the parser of revocation polling cursors, and checks that accepted ones round-trip.
 pub fn poll_place(input: &[u8]) -> bool {
     let text = std::str::from_utf8(input);
     let Ok(Ok(since)) = text.map(str::parse::<Since>) else {
@@ -177,7 +177,7 @@ pub fn poll_place(input: &[u8]) -> bool {
     true
 }
 
-/// The query of a poll over HTTP.
+/// Fuzzes the parser of the query string of `GET /v1/revocations`.
 pub fn polling_query(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -189,7 +189,7 @@ pub fn polling_query(input: &[u8]) -> bool {
     true
 }
 
-/// A public key of any algorithm, DER.
+/// Fuzzes the parser of DER-encoded public keys (`SubjectPublicKeyInfo`).
 pub fn spki(input: &[u8]) -> bool {
     let Ok(thumbprint) = parse::public_key(input) else {
         return false;

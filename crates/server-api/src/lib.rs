@@ -64,7 +64,7 @@ pub use handover::{Handover, HandoverRequests, LogStore};
 pub use revocation::check_metrics::{IN_FORCE, REFUSED};
 pub use router::{ReflectionError, router};
 
-/// The caller that the caller layer identified, and the message.
+/// Splits a request into its authenticated caller and its message.
 fn split<T>(mut request: Request<T>) -> Result<(Caller, T), Status> {
     let caller = Caller::take(&mut request)?;
     Ok((caller, request.into_inner()))

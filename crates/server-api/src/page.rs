@@ -19,7 +19,8 @@ pub(crate) struct Found<R> {
     next: String,
 }
 
-/// The first records that match, at most `size`.
+/// Collects up to `size` matching records and the next page's cursor, examining at most
+/// `MAX_EXAMINED` records.
 pub(crate) fn find<R>(
     records: impl Iterator<Item = R>,
     size: usize,
@@ -51,7 +52,7 @@ pub(crate) fn find<R>(
 }
 
 impl<R> Found<R> {
-    /// Adds to each record what else the response needs, while the state is still locked.
+    /// Maps each record of the page with `more`, keeping the next page's cursor.
     pub(crate) fn map<S>(self, more: impl Fn(R) -> S) -> Found<S> {
         Found {
             records: self.records.into_iter().map(more).collect(),

@@ -58,7 +58,7 @@ pub struct ReflectionError(String);
 
 const MESSAGE_BYTES: usize = Limits::MESSAGE_BYTES;
 
-/// The methods that read more than [`MESSAGE_BYTES`].
+/// The path of `CheckStream`, whose requests may be larger than [`MESSAGE_BYTES`].
 const CHECK_STREAM: &str = "/chancery.v1.RevocationService/CheckStream";
 const LEASE_BUDGETS: &str = "/chancery.v1.BudgetService/LeaseBudgets";
 

@@ -1,5 +1,5 @@
-//! The HTTPS client for everything that Chancery fetches or posts: the keys and tokens of identity
-//! providers, the bundles of other trust domains, and webhooks.
+//! The HTTPS client for requests to identity providers, other trust domains, federated clusters and
+//! webhooks.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 /// The largest response that is read, in bytes.
 const MAX_ANSWER: usize = 256 * 1024;
 const JSON: &str = "application/json";
-/// A Kubernetes API server sends its JWKS only as the second type.
+/// The `Accept` header. Kubernetes serves its JWKS only as `application/jwk-set+json`.
 const ACCEPT: &str = "application/json, application/jwk-set+json";
 const FORM: &str = "application/x-www-form-urlencoded";
 /// How long one request may take.
@@ -70,7 +70,7 @@ impl Fetcher {
         client.build().map(Self).map_err(|error| causes(&error))
     }
 
-    /// The body of a GET. `bearer` is sent as authorization.
+    /// Sends a GET, with `bearer` as its bearer token. Returns the body of a 2xx response.
     pub async fn get(&self, url: &str, bearer: Option<&str>) -> Result<String, String> {
         let request = request(Method::GET, url, bearer, (JSON, Bytes::new()))?;
         self.send(url, request).await

@@ -50,7 +50,7 @@ struct KeyState<C: Clock + Clone> {
     rate: NonZeroU32,
     bucket: Bucket<C>,
     last: BootTime,
-    /// When the debt for events beyond the bucket ends.
+    /// When the key's penalty for exceeding its rate ends.
     debt_until: BootTime,
 }
 

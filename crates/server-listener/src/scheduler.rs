@@ -33,7 +33,7 @@ struct Queues {
     free: usize,
     /// Free permits given since we last yielded to other tasks.
     at_once: u32,
-    /// Every principal that has a queue, once; the next first.
+    /// The principals with waiting requests, in the round-robin order in which they are served.
     rotation: VecDeque<QuotaKey>,
     /// The queues, none of which is empty.
     waiting: HashMap<QuotaKey, VecDeque<Waiter>>,
@@ -41,7 +41,7 @@ struct Queues {
     /// after all newly arrived requests have been read, so releasing one at a time would leave
     /// little time for signing.
     together: usize,
-    /// The number of waiters in all queues, and how many of them are unary requests.
+    /// The total number of waiting requests in all queues.
     waiters: u32,
     singles: u32,
 }
@@ -77,7 +77,7 @@ pub struct PermitBudget {
     scheduler: FairScheduler,
     holder: QuotaKey,
     permit: Option<Permit>,
-    /// The number of pieces that its permit still covers.
+    /// The number of work units that the current permit still covers.
     left: usize,
 }
 
@@ -316,7 +316,7 @@ impl Queues {
             .is_some_and(|waiter| waiter.work != Work::Other)
     }
 
-    /// The first request of the next queue, which goes to the end of the rotation.
+    /// Removes the next principal's oldest waiter, and moves that principal to the rotation's end.
     fn pop(&mut self) -> Option<Waiter> {
         loop {
             let holder = self.rotation.pop_front()?;

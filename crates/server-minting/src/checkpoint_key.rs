@@ -26,7 +26,7 @@ pub enum CheckpointKeyError {
     /// The file cannot be read or written.
     #[error(transparent)]
     File(#[from] AdmissionError),
-    /// The file at this path holds something else.
+    /// The file at this path is not a valid Ed25519 checkpoint key.
     #[error(
         "`{0}` is not the Ed25519 checkpoint key that this node created: restore the file, or \
          remove it so that the node creates a new key, which auditors must then add to their \

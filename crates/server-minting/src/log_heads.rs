@@ -20,7 +20,7 @@ use tokio::{
 use tracing::warn;
 
 const EVERY: Duration = Duration::from_secs(60);
-/// When the first head is committed, after the start.
+/// The delay after startup before the first head of the issuance log is committed.
 const FIRST: Duration = Duration::from_secs(5);
 /// The timeout for committing one head to the Raft log.
 const WAIT: Duration = Duration::from_secs(2);
@@ -126,7 +126,7 @@ impl LogHeads {
         read.await
     }
 
-    /// Reads the records of the next head, on a thread of its own.
+    /// Computes the next head of the issuance log after `last`, on a separate thread.
     async fn next(
         &self,
         last: Option<(u64, u64)>,

@@ -124,7 +124,7 @@ impl Replica {
         })
     }
 
-    /// The part that every answer to a command has.
+    /// Builds the `Committed` message of a response: consistency token and enforcement state.
     pub fn committed(&self, done: &CommittedCommand) -> v1::Committed {
         v1::Committed {
             consistency_token: self.token_for(done.revision),

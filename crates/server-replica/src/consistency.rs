@@ -43,7 +43,7 @@ impl Replica {
         min_revision.is_empty() || min_revision.parse().is_ok_and(is_applied)
     }
 
-    /// Like [`Self::wait_for_min_revision`], for a field called `name`.
+    /// Like [`Self::wait_for_min_revision`], but errors name the request field `name`.
     pub async fn wait_for_token(&self, name: &str, min_revision: &str) -> Result<(), Status> {
         if min_revision.is_empty() {
             return Ok(());

@@ -59,7 +59,7 @@ impl Replica {
     }
 }
 
-/// How far a command waits to be enforced.
+/// The enforcement stage that a command waits for: the requested one, or the command's default.
 pub(crate) fn wait_of(wire: i32, command: &Command) -> Result<Wait, Status> {
     Ok(match read_wait(wire)? {
         Some(wait) => wait,
@@ -68,7 +68,7 @@ pub(crate) fn wait_of(wire: i32, command: &Command) -> Result<Wait, Status> {
     })
 }
 
-/// What the caller requested; `None` when it leaves the choice to the cluster.
+/// Parses the enforcement stage that a caller asks to wait for; `None` if it is unspecified.
 pub fn read_wait(wire: i32) -> Result<Option<Wait>, Status> {
     match v1::Wait::try_from(wire) {
         Ok(v1::Wait::Unspecified) => Ok(None),

@@ -62,7 +62,7 @@ where
     list(name, texts)
 }
 
-/// A field that has to be there.
+/// Unwraps a required request field, or fails with `INVALID_FIELD`.
 pub fn required<T>(name: &str, value: Option<T>) -> Result<T, Status> {
     value.ok_or_else(|| invalid(name, "the field is required"))
 }
@@ -94,7 +94,7 @@ pub fn public_key(der: &[u8]) -> Result<KeyThumbprint, String> {
     }
 }
 
-/// The subject of a command.
+/// Parses the target of a suspension or revocation: an agent, owner, grant set or everything.
 pub fn subject(message: Option<v1::Subject>) -> Result<Subject, Status> {
     use v1::subject::Subject as Wire;
     match required("subject", message.and_then(|subject| subject.subject))? {

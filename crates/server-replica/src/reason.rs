@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_reason_of_another_command_is_refused() {
+    fn an_overlong_reason_for_a_key_rotation_is_refused() {
         let rotate = Command::OpenEpoch { emergency: false };
         let refused = recorded("ü".repeat(300), &rotate).unwrap_err();
         assert!(refused.message().contains("600 bytes"), "{refused}");

@@ -32,7 +32,7 @@ pub struct StateFixture {
     pub view: Arc<View>,
     peer: PeerSigningKey,
     requests: u64,
-    /// Milliseconds since the Unix epoch.
+    /// The timestamp of the next commands, in milliseconds since the Unix epoch.
     now_ms: u64,
 }
 

@@ -2,7 +2,7 @@
 
 use crate::Config;
 
-/// A node's configuration, TOML.
+/// Fuzzes the parsing and validation of a node's TOML configuration.
 pub fn configuration(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;

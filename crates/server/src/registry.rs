@@ -18,7 +18,7 @@ use tracing::warn;
 /// How long an unknown caller waits for this node to prove that it has caught up: several
 /// ticks.
 const PROOF_WAIT: Duration = Duration::from_millis(1500);
-/// How long a command may take that nobody waits for.
+/// The timeout for the background command that suspends an instance whose key was copied.
 const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
 
 /// Looks callers up in the published directory.

@@ -1,4 +1,4 @@
-//! Sums the calls that services report to this node, until they are added to the table.
+//! Counts the calls that services report to this node, until they go into the activity table.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -10,9 +10,9 @@ use foldhash::{HashMap, HashSet};
 /// The memory limit for callers' call counts. Delegators' counts have a separate limit of the same
 /// size, because most delegators can be people, who are filtered out later.
 const MAX_BYTES: usize = 16 << 20;
-/// The approximate size of a sum without its names.
+/// The approximate size of one call counter in bytes, without its agent ID and audience.
 const SUM_BYTES: usize = 128;
-/// The maximum number of sums of one agent.
+/// The maximum number of call counters of one agent: one per audience and kind of call.
 const MAX_SUMS_OF_AGENT: usize = 128;
 const MAX_INCOMPLETE_AUDIENCES: usize = 10_000;
 /// Refusals that are caused by the cluster or the enforcement point, and not by the agent.
@@ -25,11 +25,11 @@ const OUTAGES: [&str; 6] = [
     "OWNER_UNREACHABLE",
 ];
 
-/// The calls that one node received in a few seconds.
+/// The call counts that services reported to one node during one reporting interval.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct CallReport {
     pub calls: Vec<Calls>,
-    /// The audiences for which calls were lost.
+    /// The audiences whose counts are incomplete, because some calls were not recorded.
     pub incomplete: BTreeSet<String>,
 }
 

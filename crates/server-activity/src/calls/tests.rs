@@ -84,7 +84,7 @@ fn a_replicated_call_batch_updates_the_last_call_time_but_not_the_count() {
 }
 
 #[test]
-fn memory_is_bounded_and_a_loss_is_reported() {
+fn call_counts_over_the_memory_limit_are_dropped_and_their_audience_is_flagged() {
     let mut sums = CallSums::default();
     let padding = "x".repeat(2_000);
     for number in 0..10_000 {

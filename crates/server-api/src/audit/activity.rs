@@ -242,7 +242,7 @@ fn uses(
     uses.into_values().chain(periods).collect()
 }
 
-/// The audiences that an audience or a grant stands for.
+/// Parses the audience pattern in the name of a used audience or grant; `None` for other kinds.
 fn audiences_of(thing: &UsedResource) -> Option<AudiencePattern> {
     match thing.kind {
         // The name may begin with that of a grant set, and a pattern contains no space.

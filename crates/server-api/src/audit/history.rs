@@ -19,8 +19,8 @@ use tonic::{Code, Request, Response, Status};
 use super::history_filter;
 use crate::split;
 
-/// The maximum number of pages that are read, or wait to be read, for one principal at a time: no
-/// principal alone keeps the others waiting.
+/// The maximum number of concurrent audit log reads per principal, so that one principal cannot
+/// keep the others waiting.
 const PER_PRINCIPAL: u32 = 2;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 

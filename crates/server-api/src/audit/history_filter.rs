@@ -11,7 +11,7 @@ use tonic::Status;
 
 const ACTORS: &str = "operator:NAME, agent:SPIFFE-ID, service:NAME, node:NUMBER, birth";
 
-/// Checks that an entry can match each filter.
+/// Rejects an audit log query with a malformed filter or a time range that ends before it begins.
 ///
 /// # Errors
 /// `INVALID_FIELD`, with the values that are allowed.

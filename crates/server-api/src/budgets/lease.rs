@@ -13,7 +13,7 @@ use tonic::Status;
 use super::Budgets;
 use crate::gateways::gateway_key;
 
-/// The longest request. A report takes at most 70 bytes.
+/// The maximum size of a `LeaseBudgets` request in bytes. Each slice report takes at most 70.
 pub(crate) const LEASE_REQUEST_BYTES: usize = MAX_SLICE_REPORTS * 72;
 
 impl Budgets {
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_request_is_accepted_and_no_larger_one_or_duplicate() {
+    fn a_full_lease_request_fits_and_excess_or_duplicate_reports_are_rejected() {
         let report = |number| v1::SliceReport {
             budget: u64::MAX - number,
             slice: u64::MAX,

@@ -34,7 +34,7 @@ impl Cause {
 
 /// Counts of lost calls (gaps) that are not yet stored in any node's call log.
 pub(super) struct PendingGaps {
-    /// This node's process. With `sequence`, it identifies a gap as it does a report.
+    /// This process's random ID. Together with `sequence`, it gives each gap a unique batch ID.
     process: u64,
     sequence: u64,
     growing: BTreeMap<(String, Cause), Batch>,

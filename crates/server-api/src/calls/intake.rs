@@ -4,20 +4,20 @@ use std::collections::HashMap;
 
 use chancery_revocation::BootTime;
 
-/// At least this many of the latest reports are remembered. A search removes the duplicates that an
-/// older retry leaves.
+/// The minimum number of recent report IDs that are remembered to recognize retries. A retry of an
+/// older report is stored again, and searches filter out the duplicate.
 const REMEMBERED: usize = 50_000;
 const BURST_SECONDS: u64 = 10;
-/// What a report costs in addition to its bytes: its frame, its index entries and its RPCs.
+/// The fixed overhead, in bytes, that each report is charged against its reporter's quota.
 const REPORT_BYTES: u64 = 512;
 const SECOND: u64 = 1_000_000_000;
 
 /// What to do with a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// Store it. This node has not seen it before.
+    /// This node has not seen the report before: store it.
     New,
-    /// Store it again: an earlier attempt, here or at a peer, may not have finished.
+    /// The report was seen here or at a peer, but may not be fully stored: store it again.
     Retry,
     /// The report was already handled: acknowledge it again with this number of stored copies.
     Done(u32),
@@ -30,10 +30,10 @@ pub(super) enum Admission {
 
 #[derive(Default)]
 pub(super) struct Intake {
-    /// By batch id: the number of copies, once the report is acknowledged.
+    /// Recently seen reports by batch ID, with their number of copies; `None` until acknowledged.
     recent: HashMap<u128, Option<u32>>,
     older: HashMap<u128, Option<u32>>,
-    /// By reporter: when its quota is full again (the generic cell rate algorithm).
+    /// For each reporter, the boot time in nanoseconds at which its byte allowance has refilled.
     full_at: HashMap<String, u64>,
 }
 
@@ -71,14 +71,14 @@ impl Intake {
         }
     }
 
-    /// Notes a report that a peer has accepted.
+    /// Remembers the ID of a report that a peer replicated here, so that a retry is recognized.
     pub(super) fn note_copy(&mut self, id: u128) {
         if self.seen(id).is_none() {
             self.remember(id, None);
         }
     }
 
-    /// Notes an acknowledgement. Returns whether it is the report's first.
+    /// Marks a report as acknowledged with `copies` copies. Returns false if it already was.
     pub(super) fn finish(&mut self, id: u128, copies: u32) -> bool {
         let is_first = self.seen(id).flatten().is_none();
         self.remember(id, Some(copies));
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded() {
+    fn the_number_of_remembered_report_ids_is_bounded() {
         let mut intake = Intake::default();
         (0..3 * REMEMBERED as u128).for_each(|id| intake.note_copy(id));
         assert_eq!(intake.recent.len() + intake.older.len(), 2 * REMEMBERED);

@@ -14,7 +14,7 @@ use tracing::warn;
 
 use super::{Calls, peers::Member};
 
-/// The longest time that a member has for its page.
+/// The timeout for one member's search of its call log.
 const FIND_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Calls {

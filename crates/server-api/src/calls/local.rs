@@ -117,7 +117,7 @@ impl LocalCalls {
         check()
     }
 
-    /// Decodes a peer's batch for the activity table, away from Raft's threads.
+    /// Records in the background which audiences were used in a batch that a peer replicated.
     fn note_use(&self, batch: Batch) {
         let (Some(opened), activity) = (self.opened.get(), self.activity.clone()) else {
             return;

@@ -29,7 +29,8 @@ const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
 pub struct Calls {
     replica: Replica,
     scheduler: FairScheduler,
-    /// Separate from `scheduler`, so that no mint waits for a thread with a lower priority.
+    /// The scheduler for call reports. It is separate so that no mint waits for a permit held by a
+    /// low-priority thread.
     report_turns: FairScheduler,
     local: Arc<LocalCalls>,
     peers: Peers,
@@ -56,7 +57,8 @@ impl Calls {
         }
     }
 
-    /// Does the service's background work. Never returns.
+    /// Publishes the call policy, maintains the call log, stores gaps and probes failing peers.
+    /// Never returns.
     pub async fn run(self: Arc<Self>) {
         let maintain_log = || {
             // One node's wrong clock must not make its calls expire.

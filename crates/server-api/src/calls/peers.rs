@@ -18,9 +18,9 @@ const SLOW_FAILURE: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Failure {
-    /// The peer is asked only when the others are not enough.
+    /// The peer failed fast, or failed a search. It is the last choice for storing a batch.
     Quick,
-    /// The peer is not asked until it answers a probe.
+    /// The peer was slow to fail at storing a batch. It is skipped until it answers a probe.
     Slow,
 }
 
@@ -73,7 +73,7 @@ impl Peers {
         self.failing.lock().get(&peer) == Some(&Failure::Slow)
     }
 
-    /// Asks a peer for its page, unless the peer has been timing out.
+    /// Searches a peer's call log. `None` if that fails, or if the peer is skipped as slow.
     pub(super) async fn find(
         &self,
         peer: NodeNumber,
@@ -110,7 +110,7 @@ impl Peers {
         false
     }
 
-    /// Finds out which of the failing peers are back.
+    /// Probes each failing peer with an empty batch, and clears the failure of those that respond.
     pub(super) async fn probe(&self) {
         let mut failing: Vec<_> = self.failing.lock().keys().copied().collect();
         if failing.is_empty() {
@@ -152,7 +152,8 @@ impl Peers {
         (at_peers as u32 + u32::from(is_here), at_voters >= majority)
     }
 
-    /// Copies `batch` to `wanted` of the candidates. Each that fails is replaced by the next.
+    /// Copies `batch` to `wanted` candidates, replacing each that fails with the next. Returns the
+    /// number of copies made.
     async fn copy(
         &self,
         batch: &Bytes,

@@ -21,14 +21,14 @@ type Throttles = BTreeMap<SpiffeId, Vec<Slowed>>;
 struct Published {
     throttles: Arc<Throttles>,
     settings: Arc<Settings>,
-    /// When its first throttle ends.
+    /// When the earliest of the policy's throttles expires, in Unix milliseconds.
     until_ms: u64,
     message: v1::WatchCallPolicyResponse,
 }
 
 pub(super) struct Policy {
     replica: Replica,
-    /// `None` while this node's state may be stale, which sends the watchers to another node.
+    /// The current call policy; `None` without a read lease, which ends the watchers' streams.
     published: watch::Sender<Option<Arc<Published>>>,
 }
 

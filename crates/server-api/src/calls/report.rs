@@ -163,8 +163,8 @@ impl Calls {
         Ok(copies)
     }
 
-    /// Runs once for a report that this node accepts from its reporter: not for a peer's copy, and
-    /// not for a retry that this node has seen. `report` has only the entries that are recorded.
+    /// Adds a new report's calls to the activity counts and metrics. Do not call it for a peer's
+    /// copy or a known retry. `report` must hold only the entries that are stored.
     fn count_first_acceptance(&self, report: &v1::ReportCallsRequest, calls: u64) {
         self.local.activity.add_calls(report);
         counter!("chancery_calls_reported_total").increment(calls);

@@ -15,7 +15,7 @@ use tonic::{Code, Request, Response, Status};
 
 /// The version of the backup format.
 const FORMAT: u32 = 1;
-/// Parts that wait to be sent, of a mebibyte each.
+/// The maximum number of backup parts, of about 1 MiB each, that are buffered for sending.
 const PARTS_AHEAD: usize = 4;
 /// The timeout for confirming that this node has every acknowledged change.
 const PROOF_LIMIT: Duration = Duration::from_secs(10);

@@ -141,7 +141,7 @@ struct OtherMembers {
 }
 
 impl OtherMembers {
-    /// `None` if there are no other members.
+    /// Collects the members that can take over from node `own`; `None` if there are none.
     fn of(state: &State, own: NodeNumber) -> Option<Self> {
         let can_take_over =
             |it: &NodeRecord| it.number != own && takes_clients(it) && !it.check_only;

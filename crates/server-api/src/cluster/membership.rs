@@ -17,7 +17,7 @@ use crate::handover::{self, Handover};
 /// How long to wait for a membership change.
 const MEMBERSHIP_WAIT: Duration = Duration::from_secs(10);
 
-/// The parts that every request for a membership change has.
+/// The caller, command metadata and error prefix of a request to change the membership.
 pub(super) struct MembershipRequest<'a> {
     pub caller: &'a Caller,
     pub(crate) meta: Option<v1::CommandMeta>,
@@ -109,7 +109,8 @@ impl Membership {
         (self.replica.consensus).read_state(|state| state.node(node).is_some_and(votes))
     }
 
-    /// Takes the removal of a node as far as is possible now.
+    /// Performs the steps of a node's removal that are possible now. Returns whether the removal is
+    /// done or must be requested again later.
     pub(super) async fn remove(
         &self,
         request: MembershipRequest<'_>,
@@ -187,7 +188,7 @@ impl Membership {
         }
     }
 
-    /// Makes an admitted node a learner, or adopts the new record of a member.
+    /// Adds an admitted node to Raft as a learner, or updates Raft's record of an existing member.
     pub(super) async fn enrol(
         &self,
         node: NodeNumber,
@@ -249,7 +250,7 @@ impl Membership {
         })
     }
 
-    /// Whether a member may come back with another key.
+    /// Checks that the Raft membership could accept a node's readmission, without changing it.
     pub(super) async fn may_enrol(
         &self,
         node: NodeNumber,

@@ -92,9 +92,8 @@ impl ClusterService for Clusters {
             .map(Response::new)
     }
 
-    /// Takes two steps: a command assigns the number, then the node joins the membership as a
-    /// learner. A retry for the same node with the same key finds the first step done, and takes
-    /// the second.
+    /// Adds a node in two steps: a command assigns its number, then it joins Raft as a learner. A
+    /// retry with the same name and key skips the first step.
     async fn add_node(
         &self,
         request: Request<v1::AddNodeRequest>,
@@ -296,8 +295,8 @@ impl Clusters {
         }
     }
 
-    /// The number of this node if it was admitted before and is still a member: the client may have
-    /// missed the response.
+    /// The number of the node in `spec`, if an earlier attempt already added it. Fails if a node of
+    /// that name has other settings, is revoked or is being removed.
     fn admitted_before(&self, spec: &NodeSpec) -> Result<Option<NodeNumber>, Status> {
         self.replica.consensus.read_state(|state| {
             let named =
@@ -354,7 +353,7 @@ impl Clusters {
         }
     }
 
-    /// The response for a node that joins: all that it has to know.
+    /// Builds the response for a joining node: its number, peers, cluster ID and trust domain.
     fn admitted(&self, number: NodeNumber, committed: v1::Committed) -> v1::AddNodeResponse {
         let lineage = self.replica.consensus.view().lineage();
         let settings = self.replica.consensus.directory().settings();

@@ -25,7 +25,7 @@ use crate::{federation::identity_providers::Platforms, health::NodeStatus};
 /// The size limit for a node's metrics, well above their real size.
 const METRICS_BYTES: usize = 1 << 20;
 
-/// The node that this process runs.
+/// The local node's components for reporting its status and renewing its server certificate.
 pub(crate) struct ThisNode {
     pub(crate) replica: Replica,
     pub(crate) status: NodeStatus,
@@ -145,7 +145,8 @@ impl ThisNode {
     }
 }
 
-/// Installs a certificate for the node in `directory`, unless `chain` is empty.
+/// Installs `chain` as the node's server certificate, unless it is empty. Returns the node's
+/// resulting join bundle.
 fn renew(directory: &Path, chain: String) -> Result<Admission, AdmissionError> {
     let present = Admission::load(directory)?;
     if chain.is_empty() {

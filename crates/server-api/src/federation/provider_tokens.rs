@@ -1,5 +1,5 @@
-//! Enrolment with an identity provider's token. An invalid token is refused before anything is
-//! proposed, so that an unauthenticated caller cannot fill the Raft log.
+//! Validates identity providers' tokens, and enrols instances with them. An invalid token is
+//! refused before anything is proposed, so that an unauthenticated caller cannot fill the Raft log.
 
 use std::sync::Arc;
 
@@ -238,7 +238,7 @@ impl ProviderTokens {
         })
     }
 
-    /// Why the log would reject the enrolment now.
+    /// The rejection that the enrolment command would get in the current state, if one is evident.
     fn predicted_rejection(
         &self,
         platform: &PlatformRecord,

@@ -35,7 +35,7 @@ impl ProviderTokens {
         Ok(v1::ListSignInsResponse { places })
     }
 
-    /// Makes the caller's key that of the operator whom the ID token names.
+    /// Signs an operator in: validates the ID token, and registers the caller's key for them.
     pub(crate) async fn sign_in(
         &self,
         caller: &Caller,

@@ -19,7 +19,7 @@ use crate::budgets::budget_message;
 
 /// How often the read lease is checked while the state does not change.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// Changes that follow a snapshot within this time share the next one.
+/// The minimum interval between snapshots for open streams, so that rapid changes share one.
 const COALESCE: Duration = Duration::from_millis(250);
 
 /// The newest snapshot that any stream of this node has taken. Streams share it, because the state is

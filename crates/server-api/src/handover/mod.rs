@@ -52,14 +52,14 @@ pub struct Handover {
     store: Arc<LogStore>,
     /// Runs the work that blocks on the disk.
     runtime: Handle,
-    /// Set when this node is being removed, and its logs are finished.
+    /// This node's handover receipt, set once it is being removed and has finished its logs.
     own_receipt: Mutex<Option<Receipt>>,
     /// Since when, and why, this node cannot copy the logs of a node that is being removed.
     failure: Mutex<Option<(Instant, io::Error)>>,
 }
 
 impl Handover {
-    /// Files are read and written on the blocking threads of `runtime`.
+    /// Creates the handover state. Its file I/O runs on the blocking threads of `runtime`.
     #[must_use]
     pub fn new(replica: Replica, store: Arc<LogStore>, runtime: Handle) -> Self {
         Self {
@@ -71,7 +71,8 @@ impl Handover {
         }
     }
 
-    /// Does the background work. Never returns.
+    /// Finishes this node's logs if it is being removed, and copies those of other removed nodes.
+    /// Never returns.
     pub async fn run(
         self: Arc<Self>,
         recorder: Arc<Recorder>,

@@ -20,10 +20,10 @@ use super::{Handover, POLL, key_of};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
-/// The pause after a pass that has finished, and after one that has failed.
+/// The pause between successful rounds of copying the logs of removed nodes.
 const PASS_EVERY: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// A download is synced in steps, so that no sync of the Raft log waits for a whole segment.
+/// A download is synced each time this many bytes arrive, so that it never stalls the Raft log.
 const SYNC_BYTES: u64 = 16 << 20;
 
 /// The cluster's current and removed nodes, as seen by one round of log copying.
@@ -31,7 +31,7 @@ const SYNC_BYTES: u64 = 16 << 20;
 pub(super) struct Nodes {
     /// The members that are not revoked.
     pub members: Vec<Arc<NodeRecord>>,
-    /// The voters that stay.
+    /// The voters that are neither revoked nor being removed.
     pub voters: Vec<NodeNumber>,
     removed: Vec<Arc<NodeRecord>>,
 }
@@ -147,7 +147,8 @@ impl Handover {
         is_done
     }
 
-    /// Copies the logs that `source` has receipts for. Returns `false` for an older release.
+    /// Copies the missing logs for which `source` has handover receipts. Returns `false` if
+    /// `source` runs a release without handover.
     async fn copy_from(&self, source: NodeNumber) -> io::Result<bool> {
         let Some(mut status) = self.status_of(source).await? else {
             return Ok(false);

@@ -5,7 +5,7 @@ use futures::future::join_all;
 
 use super::{Handover, key_of};
 
-/// How far a voter is with its copy.
+/// A voter's progress in copying the logs of a node that is being removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Voter {
     Done,
@@ -16,7 +16,8 @@ pub(super) enum Voter {
 }
 
 impl Handover {
-    /// Whether the node's logs have been copied, or the releases involved cannot copy them.
+    /// Whether a departing node may leave: enough voters have copied its logs, or they cannot be
+    /// copied because it is revoked, is no longer a member, or runs an older release.
     ///
     /// # Errors
     /// Why too few voters can store a copy.

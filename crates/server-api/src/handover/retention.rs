@@ -1,4 +1,5 @@
-//! Deletes copies by age. They may exceed a log's size limit, but only while the disk has space.
+//! Deletes copies of other nodes' logs when they are too old, or when they exceed the log's size
+//! limit and the disk is nearly full.
 
 use std::{collections::BTreeSet, fs, io, path::Path};
 
@@ -32,7 +33,8 @@ impl LogStore {
         now_ms.saturating_sub(file.modified_ms) > keep_ms
     }
 
-    /// Deletes the copies that are too old, and frees space before the node's own logs lack it.
+    /// Deletes expired copies of other nodes' logs. If the disk is nearly full, also deletes the
+    /// oldest copies beyond each log's size limit.
     pub(super) fn apply_retention(&self, now_ms: u64, disk: Disk) -> io::Result<()> {
         let mut nodes = BTreeSet::from_iter(self.receipts().into_keys());
         nodes.extend(self.call_logs().into_keys());

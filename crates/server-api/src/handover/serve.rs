@@ -17,7 +17,7 @@ use super::{FAILURE_TIMEOUT, Handover};
 pub struct HandoverRequests(OnceLock<Weak<Handover>>);
 
 impl HandoverRequests {
-    /// Starts to answer.
+    /// Connects the peer handlers to `handover`. Until then they refuse requests as unavailable.
     pub fn serve(&self, handover: &Arc<Handover>) {
         self.0.get_or_init(|| Arc::downgrade(handover));
     }

@@ -21,10 +21,10 @@ use chancery_records::{
 use chancery_wire::peer::{self, log_file::Kind};
 use parking_lot::Mutex;
 
-/// Small enough not to delay the other messages on a peer connection.
+/// The maximum bytes of a log file per message: few enough not to delay other peer messages.
 const CHUNK_BYTES: u64 = 256 << 10;
 
-/// The logs in a node's directory.
+/// This node's issuance log and call log files, and its copies of other nodes' logs.
 pub struct LogStore {
     pub(super) own: NodeNumber,
     pub(super) records: PathBuf,
@@ -174,7 +174,7 @@ impl LogStore {
         Ok(chunk)
     }
 
-    /// Those of `offered` that this node needs. Files only grow, so their sizes are compared.
+    /// The `offered` files that are absent or shorter here, except expired or superseded ones.
     pub(super) fn missing(
         &self,
         node: NodeNumber,

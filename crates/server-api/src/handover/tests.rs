@@ -77,7 +77,7 @@ fn a_copy_resumes_with_the_files_that_are_new_longer_or_compressed() {
 }
 
 #[test]
-fn a_gap_replaces_a_complete_receipt_only_after_a_readmission() {
+fn an_incomplete_receipt_replaces_a_complete_one_only_for_a_new_peer_key() {
     let directory = tempfile::tempdir().unwrap();
     for (complete, key, expected) in [
         (false, "a", false),

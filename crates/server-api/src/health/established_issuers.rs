@@ -29,12 +29,13 @@ struct Seen {
     /// The log times at which the other nodes' issuers were opened, in milliseconds, from the audit
     /// log.
     opened: BTreeMap<IssuerNumber, u64>,
-    /// Since when this node leads.
+    /// When this node became the leader; `None` while it is not the leader.
     leads_since: Option<BootTime>,
 }
 
 impl Seen {
-    /// Whether a node of which this leader has not heard may still answer.
+    /// False once this node has led for `FIRST_RESPONSE_TIMEOUT`. Until then, peers that have not
+    /// responded yet count as available.
     fn awaits_first_response(&self) -> bool {
         self.leads_since
             .and_then(|since| SystemClock::boot().since(since))
@@ -57,7 +58,7 @@ impl EstablishedIssuers {
         })
     }
 
-    /// Looks up when each issuer was opened.
+    /// Periodically caches the registration times of other nodes' signing keys. Never returns.
     pub async fn run(self, consensus: Consensus) {
         let mut interval = tokio::time::interval(POLL_INTERVAL);
         loop {

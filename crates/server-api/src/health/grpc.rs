@@ -18,14 +18,14 @@ use crate::health::{Health, NodeStatus};
 
 /// The longest request, in bytes: it only holds the name of a service.
 const HEALTH_BYTES: usize = 1024;
-/// How often the health is reported.
+/// How often the node's health is polled to update the gRPC health statuses.
 const HEALTH_EVERY: Duration = Duration::from_millis(250);
 
 /// The `grpc.health.v1` service name that mirrors `/readyz`. Load balancers use it to prefer nodes
 /// whose signing keys verifiers already know.
 const SETTLED: &str = "chancery.settled";
-/// The names that all have the same status: the node's, which is empty, and those of its
-/// services.
+/// The health check names that share the node's serving status. The empty name means the whole
+/// node.
 const SERVICES: [&str; 12] = [
     "",
     "chancery.v1.AgentService",

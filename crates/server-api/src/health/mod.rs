@@ -53,7 +53,7 @@ pub struct NodeStatus {
 pub struct Health {
     /// The node holds a read lease.
     pub fresh: bool,
-    /// The issuer that signs.
+    /// The node's active signing key, if it has one.
     pub issuer: Option<IssuerNumber>,
     /// The issuer is younger than the rotation lead: verifiers that know keys only from a
     /// cached JWKS may not know it yet.
@@ -71,7 +71,8 @@ pub struct Health {
 }
 
 impl Health {
-    /// Whether it serves requests.
+    /// Whether the node can serve: it has a read lease and any signing key that it needs, and is
+    /// neither shutting down nor being removed.
     pub(crate) const fn serving(self) -> bool {
         self.fresh && !self.lacks_issuer() && !self.draining && !self.leaving
     }
@@ -81,9 +82,8 @@ impl Health {
         self.issuer.is_none() && !self.check_only
     }
 
-    /// Whether new callers should prefer other nodes, whose issuers have been known for longer.
-    /// That is not so when all nodes are settling: a load balancer must not take away the last
-    /// node.
+    /// Whether load balancers should avoid this node because verifiers may not know its new signing
+    /// key. False if all nodes have new keys, so that some node stays available.
     pub const fn is_avoidable(self) -> bool {
         self.settling && !self.all_settle
     }
@@ -150,7 +150,7 @@ impl NodeStatus {
         age.is_none_or(|age| age.as_millis() < u128::from(self.lead_ms()))
     }
 
-    /// The rotation lead, in milliseconds.
+    /// How long a new signing key is published before it signs in a rotation, in milliseconds.
     fn lead_ms(&self) -> u64 {
         let settings = self.consensus.directory().settings();
         settings.map_or(0, |settings| settings.rotation_lead_ms())

@@ -276,7 +276,7 @@ fn is_signed(jwt: &str, algorithm: Algorithm, spki: &[u8]) -> bool {
         && verify(signature, signed.as_bytes(), &key, algorithm).unwrap_or(false)
 }
 
-/// Why a key can sign no assertion, if that is so.
+/// Why a public key is unsuitable for client assertions; `None` if no problem is found.
 pub(crate) fn unfit(spki: &[u8]) -> Option<&'static str> {
     let (_, info) = SubjectPublicKeyInfo::from_der(spki).ok()?;
     match info.parsed() {

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn every_limit_is_read() {
+    fn a_tool_calls_actions_locations_and_argument_limits_are_parsed() {
         let json = with(
             r#","actions":["send"],"locations":["https://pay.example"],"arguments":
                {"c":{"one_of":["EUR"]},"b":{"minimum":2},"a":{"maximum":5}}"#,
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_a_token_cannot_carry_is_refused() {
+    fn malformed_or_unsupported_authorization_details_are_refused() {
         assert!(parse(&with("")).is_ok());
         for json in [
             "[]".to_owned(),

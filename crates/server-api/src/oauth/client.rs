@@ -9,13 +9,14 @@ use tonic::{Code, Status};
 use super::request::OauthRequest;
 
 impl OauthRequest {
-    /// The client, authorized for a method of the API.
+    /// Authenticates the OAuth client, and authorizes it for the gRPC method `method`.
     pub(super) async fn client(&mut self, method: &'static str) -> Result<Caller, Status> {
         let id = self.authenticate().await?;
         self.authorize(method, id).await
     }
 
-    /// Checks that the client proves a key. Returns the client ID that it sent.
+    /// Requires a valid client assertion or a client certificate, and refuses client secrets.
+    /// Returns the client ID, if one was sent.
     pub(super) async fn authenticate(&mut self) -> Result<Option<String>, Status> {
         let basic = self.basic()?;
         let (basic_id, password) = basic.unzip();

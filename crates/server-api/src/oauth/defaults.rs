@@ -33,7 +33,8 @@ pub(super) fn as_granted(
     audience.spelt_as_in(grants.iter().map(|grant| &grant.audience))
 }
 
-/// The only service that an agent may call, if its grants name one.
+/// The default audience: the single exact audience of all the agent's usable grants, ignoring
+/// `dns:` grants. `None` if there is no such audience.
 pub(super) fn only_audience(
     agent: &AgentEntry,
     directory: &Directory,

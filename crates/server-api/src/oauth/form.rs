@@ -9,10 +9,10 @@ use tonic::{Code, Status};
 /// Parameters that are refused without a value. Taken as missing, they would yield a wider token.
 const NEVER_EMPTY: [&str; 2] = ["authorization_details", "subject_token"];
 
-/// The parameters that were not taken yet.
+/// The parsed parameters of an OAuth form. Handlers remove each one as they consume it.
 pub(crate) struct Form(BTreeMap<String, String>);
 
-/// Names only: the values are tokens and assertions.
+/// Prints only the parameter names, because the values include tokens and assertions.
 impl fmt::Debug for Form {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.0.keys()).finish()
@@ -80,7 +80,7 @@ impl Form {
     }
 }
 
-/// A request that the client has to correct.
+/// Builds the `INVALID_REQUEST` error for a malformed OAuth request.
 pub(super) fn invalid(message: impl Into<String>, remedy: &str) -> Status {
     refuse(Code::InvalidArgument, "INVALID_REQUEST", message, remedy)
 }

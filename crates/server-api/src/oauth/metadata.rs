@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 
 use super::{OauthContext, authorization_details::TOOL_CALL, token::GRANT_TYPES};
 
-/// The algorithms of a client's signatures.
+/// The signature algorithms that are accepted for client assertions.
 pub(super) const CLIENT_ALGORITHMS: [&str; 10] = [
     "ES256", "ES384", "EdDSA", "Ed25519", "RS256", "RS384", "RS512", "PS256", "PS384", "PS512",
 ];

@@ -67,7 +67,7 @@ pub(crate) struct OauthContext {
     pub federated_clusters: Arc<FederatedClusters>,
 }
 
-/// The endpoints.
+/// Builds the router for all OAuth endpoints.
 pub(crate) fn routes(context: Arc<OauthContext>) -> Router {
     Router::new()
         .route(METADATA_PATH, get(metadata::serve))

@@ -22,7 +22,7 @@ use super::{
 
 /// How long a form may take to arrive.
 const BODY_WITHIN: Duration = Duration::from_secs(5);
-/// How much of an oversized body is discarded before the refusal is sent, and for how long.
+/// The maximum bytes of an oversized body that are read and discarded before it is refused.
 const DISCARD_BYTES: usize = 4 << 20;
 const DISCARD_WITHIN: Duration = Duration::from_secs(1);
 
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_oversized_form_is_read_to_its_end_within_a_limit() {
+    async fn an_oversized_form_is_refused_after_a_bounded_amount_is_discarded() {
         assert_eq!(send(64).await, (Some(MAX_FORM_BYTES), 64));
         assert_eq!(send(500).await, (None, 500));
         let (accepted, read) = send(usize::MAX).await;

@@ -22,7 +22,7 @@ const TTL_S: u64 = 30;
 /// The list's validity in seconds, for a verifier that cannot refresh it. It covers a node restart.
 const LIFETIME_S: u64 = 120;
 
-/// How long the node that minted the tokens may take.
+/// The timeout for getting a status list from the node that minted its tokens.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before asking the minting node again, if its state was behind this node's.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -113,7 +113,7 @@ impl OauthContext {
     }
 }
 
-/// An error, so that a verifier keeps the list that it has, until that expires.
+/// Builds the retryable `STATUS_LIST_UNAVAILABLE` error, on which verifiers keep their cached list.
 fn unavailable(why: String) -> Status {
     let remedy = "try again in a moment";
     Refusal::new(Code::Unavailable, "STATUS_LIST_UNAVAILABLE", why, remedy)

@@ -23,7 +23,7 @@ pub(super) const ACCESS_TOKEN: &str = "urn:ietf:params:oauth:token-type:access_t
 pub(super) struct TokenParameters {
     audience: Option<Audience>,
     scopes: Option<Scopes>,
-    /// Empty: the request sets no limits of its own.
+    /// The tool calls to restrict the token to; empty if the request adds no such restriction.
     tool_calls: Vec<ToolCalls>,
     /// The agent that may exchange the token.
     may_act: Option<SpiffeId>,

@@ -63,7 +63,7 @@ pub(crate) fn document(url: &str) -> Value {
     })
 }
 
-/// What a route does.
+/// The summary, parameters and response type of an HTTP route, for the OpenAPI document.
 struct RouteDescription {
     summary: &'static str,
     /// The request's parameters, and whether each is required.
@@ -246,7 +246,7 @@ const TOKEN_FIELDS: Fields = &[
     ),
 ];
 
-/// How a client without a certificate authenticates.
+/// The form parameters with which an OAuth client names itself or sends a client assertion.
 const CLIENT_FIELDS: Fields = &[
     (
         "client_id",
@@ -343,7 +343,7 @@ fn parameters(path: &str, fields: Fields) -> Value {
     parameters.collect()
 }
 
-/// `/oauth/token` is `oauth_token`.
+/// Derives an OpenAPI operation ID from a path: `/oauth/token` becomes `oauth_token`.
 fn operation_id(path: &str) -> String {
     let words = path.split(|letter: char| !letter.is_ascii_alphanumeric());
     let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();

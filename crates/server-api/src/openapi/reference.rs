@@ -7,7 +7,7 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// The members of an object, by name.
+/// The members of a JSON object, sorted by name.
 fn members(value: &Value) -> Vec<(&String, &Value)> {
     let mut members: Vec<_> = value.as_object().into_iter().flatten().collect();
     members.sort_by_key(|(name, _)| *name);

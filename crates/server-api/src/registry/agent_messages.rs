@@ -74,7 +74,7 @@ fn terms(name: &str, message: &v1::AgentSpec) -> Result<Arc<AgentTerms>, Status>
     }))
 }
 
-/// The grants of the field `name`.
+/// Parses grant messages. `name` is the request field to name in errors.
 pub(crate) fn grants(name: &str, messages: &[v1::Grant]) -> Result<Vec<Grant>, Status> {
     let parse = |(position, message)| grant(&format!("{name}[{position}]"), message);
     messages.iter().enumerate().map(parse).collect()

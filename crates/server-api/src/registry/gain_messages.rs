@@ -13,7 +13,8 @@ use crate::federation::identity_providers::rule_message;
 /// one response.
 const MAX_BYTES: usize = 32 * 1024;
 
-/// The gains, sensitive ones first, and how many are left out.
+/// Converts the access that a pending change adds into messages, sensitive ones first. Also returns
+/// how many were omitted to limit the size.
 pub(super) fn gain_messages(
     state: &State,
     sensitivity: &Sensitivity<'_>,

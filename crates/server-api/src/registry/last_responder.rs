@@ -7,11 +7,11 @@ use chancery_server_listener::caller::refuse;
 use chancery_server_replica::Replica;
 use tonic::{Code, Status};
 
-/// Which operators can suspend everything, from the worst case to the best.
+/// Whether any operator can suspend everything, and for how long. Ordered from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Responders {
     Missing,
-    /// Only operators whose registration expires.
+    /// Every operator who can suspend everything has an expiry date.
     Expiring,
     Permanent,
 }

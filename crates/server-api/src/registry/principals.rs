@@ -301,7 +301,7 @@ impl Principals {
         newest.map_or(0, |revision| revision.0)
     }
 
-    /// The number of the last run of an instance; 0 if there is none, and for others.
+    /// The number of the calling instance's latest run; 0 without a run or for other callers.
     fn last_run(&self, caller: &Caller) -> u64 {
         let Some(number) = caller.identity.instance() else {
             return 0;

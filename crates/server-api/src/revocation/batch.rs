@@ -28,7 +28,8 @@ const TOKEN_PIECES: usize = PermitBudget::PIECES / 8;
 /// Checks a batch, taking as many scheduler permits as it needs.
 ///
 /// # Errors
-/// When no credential of the batch could be validated.
+/// The whole batch is refused: its size or `min_revision` is invalid, the caller has too many
+/// rejections, or this node's state is stale.
 pub(super) async fn check_batch(
     checker: &Checker,
     caller: &Caller,
@@ -179,7 +180,7 @@ fn judge<'a>(
         .collect()
 }
 
-/// A credential that can be validated.
+/// A parsed entry of a batch: a whole token, or unsigned facts about one.
 enum ParsedCredential {
     Token(String),
     Facts(Box<StatedFacts>),
@@ -272,7 +273,7 @@ fn batch_message(checker: &Checker, verdicts: Vec<Judged<'_>>) -> v1::CheckedBat
     }
 }
 
-/// The earlier revision and the greater age.
+/// Combines the freshness of two checks into the worse case: lower revision and greater age.
 fn weaker(one: Option<Standing>, other: Standing) -> Standing {
     one.map_or(other, |one| Standing {
         revision: one.revision.min(other.revision),

@@ -9,7 +9,7 @@ pub const IN_FORCE: &str = "in_force";
 /// The label `result` of `chancery_checks_total` for a refused credential.
 pub const REFUSED: &str = "refused";
 
-/// The counters are looked up once: each lookup takes a lock that all threads share.
+/// The counters of valid and of refused checks, cached because each lookup takes a global lock.
 static COUNTERS: LazyLock<[Counter; 2]> = LazyLock::new(|| {
     [IN_FORCE, REFUSED].map(|result| counter!("chancery_checks_total", "result" => result))
 });

@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 use super::check_metrics::count_checks;
 use crate::tokens::restrictions::{tool_calls_message, transaction_message};
 
-/// The outcome for a verifier.
+/// The result of checking a credential: valid, or refused with a reason.
 pub(crate) enum CheckOutcome<T> {
     /// Valid, according to a state with this revision and age.
     Valid(T, Standing),
@@ -154,7 +154,7 @@ impl Checker {
         })
     }
 
-    /// Reads a token that is to be checked.
+    /// Parses a token, or finds it in the cache of verified tokens. Fails if it is malformed.
     pub(super) fn read_token<'t>(&self, token: &'t str) -> Result<Presented<'t>, Status> {
         let presented = self.signed_tokens.read(token);
         presented.map_err(|error| parse::invalid("credential.token", error))

@@ -39,7 +39,7 @@ async fn serve(State(shared): State<Arc<Certificates>>) -> Response {
     response
 }
 
-/// An error, so that a verifier keeps its old list.
+/// The 503 response when no CRL can be served. Verifiers then keep their previous list.
 fn unavailable(why: &CrlError) -> Response {
     debug!(%why, "could not serve the certificate revocation list");
     (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response()

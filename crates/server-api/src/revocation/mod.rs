@@ -233,7 +233,7 @@ impl Revocations {
         Ok(claims)
     }
 
-    /// The issuer of the tokens whose ids begin with this number; `None` once it has expired.
+    /// Describes the signing key `number` for a revocation response; `None` if unknown or expired.
     fn issuer(&self, number: IssuerNumber) -> Option<v1::TokenIssuer> {
         let now = SystemClock.now().wall;
         self.replica.consensus.read_state(|state| {

@@ -105,12 +105,12 @@ pub(super) enum ChangeJson<'a> {
         epoch: u64,
         opened_at: u64,
         key_id: String,
-        /// Hex of the 32 bytes (RFC 8032).
+        /// The Ed25519 public key: 32 bytes in hex (RFC 8032).
         ed25519: String,
-        /// The key for ES256, if the issuer has one.
+        /// The key ID of the issuer's ES256 key, if it has one.
         #[serde(skip_serializing_if = "Option::is_none")]
         p256_key_id: Option<String>,
-        /// Hex of the uncompressed point (SEC 1 §2.3.3).
+        /// The ES256 public key, if any: the uncompressed P-256 point in hex (SEC 1 §2.3.3).
         #[serde(skip_serializing_if = "Option::is_none")]
         p256: Option<String>,
     },
@@ -209,7 +209,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_query_has_one_parameter() {
+    fn a_polling_query_must_be_empty_or_start_with_since() {
         assert_eq!(since("").unwrap(), "");
         assert_eq!(since("since=").unwrap(), "");
         assert_eq!(since("since=abc~i1").unwrap(), "abc~i1");

@@ -78,7 +78,7 @@ fn common_changes() -> Vec<Change> {
     ]
 }
 
-/// A valid token of issuer 1, until one of the methods changes something.
+/// One test vector: a token's header and claims, and the state and time at which it is validated.
 #[derive(Clone)]
 struct Case {
     header: Value,

@@ -79,7 +79,7 @@ pub(crate) fn verify_for_cluster(
     Ok(proof.key)
 }
 
-/// Whether a node made this nonce a short time ago.
+/// Whether `nonce` is an unexpired DPoP nonce signed with one of this cluster's signing keys.
 fn is_nonce(replica: &Replica, nonce: Option<&str>) -> bool {
     let Some(nonce) = nonce.and_then(DpopNonce::read) else {
         return false;

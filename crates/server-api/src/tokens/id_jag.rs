@@ -24,7 +24,8 @@ pub(super) struct IdJag {
 }
 
 impl IdJag {
-    /// Reads a token whose signature was checked. `None` if it is of another kind.
+    /// Parses the limits of an already verified token; `None` if its `typ` is not that of an
+    /// ID-JAG.
     ///
     /// # Errors
     /// A limit that cannot be read: without it the token would allow more.

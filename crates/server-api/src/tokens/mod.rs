@@ -56,7 +56,7 @@ const REQUESTS_PER_PERMIT: usize = 16;
 /// Request batches of one stream that are read ahead of their responses.
 const READ_AHEAD: usize = 2;
 
-/// The counter is looked up once: each lookup takes a lock that all threads share.
+/// The `chancery_mints_total` counter, cached because each lookup takes a global lock.
 static MINTS: LazyLock<Counter> = LazyLock::new(|| counter!("chancery_mints_total"));
 
 /// The `TokenService` of a node.

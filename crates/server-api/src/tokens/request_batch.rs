@@ -5,7 +5,7 @@ use tonic::Status;
 
 /// Consecutive requests of a stream.
 pub(super) struct RequestBatch<T> {
-    /// A request that could not be read ends the stream when its turn comes.
+    /// The requests in order. An `Err` is an unreadable message, which ends the stream.
     pub requests: Vec<Result<T, Status>>,
     /// Whether these requests must wait for a `min_revision` that this node had not applied when
     /// they arrived.

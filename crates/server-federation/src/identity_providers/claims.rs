@@ -13,7 +13,7 @@ use super::{
     token::{Purpose, TokenError, shortened},
 };
 
-/// Who may act for the person whose token it is (RFC 8693 §4.4).
+/// The JSON pointer to the claim that names who may act for the token's subject (RFC 8693 §4.4).
 pub const MAY_ACT: &str = "/may_act/sub";
 
 /// The claims that the rules name, in order of their names.
@@ -143,7 +143,7 @@ pub(super) fn is_email_unverified(claims: &Value) -> bool {
     (claims.get("email_verified")).is_some_and(|it| *it == false || it == "false")
 }
 
-/// A claim that has a single value.
+/// Reads a string, number or boolean claim as text; `None` if it is missing or of another type.
 fn claim(claims: &Value, name: &str) -> Option<PlatformClaim> {
     Some(PlatformClaim {
         name: name.to_owned(),

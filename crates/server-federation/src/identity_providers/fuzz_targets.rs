@@ -8,7 +8,7 @@ use super::{
     token::{Purpose, check_claims, issuer_of},
 };
 
-/// The JWKS of an identity provider, JSON.
+/// Fuzzes the parser of an identity provider's JWKS.
 pub fn platform_key_set(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -20,7 +20,7 @@ pub fn platform_key_set(input: &[u8]) -> bool {
     true
 }
 
-/// The claims of an identity provider's token, JSON, whose signature was right.
+/// Fuzzes the validation of a provider token's JSON claims. Returns whether they match a rule.
 pub fn platform_claims(input: &[u8]) -> bool {
     let Ok(claims) = serde_json::from_slice::<Value>(input) else {
         return false;
@@ -53,7 +53,7 @@ pub fn platform_claims(input: &[u8]) -> bool {
     platform.rule_for(&named).is_some()
 }
 
-/// A whole token, of which only the issuer is read before its identity provider is known.
+/// Fuzzes the extraction of the `iss` claim from an unverified token.
 pub fn platform_issuer(input: &[u8]) -> bool {
     std::str::from_utf8(input).is_ok_and(|text| issuer_of(text).is_ok())
 }

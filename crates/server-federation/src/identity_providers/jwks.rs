@@ -7,14 +7,14 @@ use jsonwebtoken::{
 use serde::Deserialize;
 use serde_json::Value;
 
-/// How many keys of a set are read.
+/// The maximum number of keys read from a JWKS. Further keys are ignored.
 const MAX_JWKS_KEYS: usize = 100;
 
 /// A key that can verify tokens.
 pub struct Key {
     id: Option<String>,
     pub key: DecodingKey,
-    /// The algorithms of this kind of key, or the one that the set names.
+    /// The algorithms accepted with this key: its `alg` if it has one, else all for its key type.
     pub algorithms: Vec<Algorithm>,
 }
 

@@ -22,10 +22,10 @@ use crate::fetch::Fetcher;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How old the keys may become before they are fetched again.
 const FETCH_EVERY: Duration = Duration::from_secs(600);
-/// How soon they are fetched again after a failure, or for a token of an unknown key.
+/// The minimum delay before keys are fetched again after a failure or an unknown key ID.
 const FETCH_AGAIN: Duration = Duration::from_secs(10);
-/// How long keys are used that cannot be fetched any more: an identity provider may have revoked
-/// them.
+/// How long after their last successful fetch cached keys stay usable. The identity provider may
+/// have revoked them since.
 const KEEP: Duration = Duration::from_secs(24 * 3_600);
 /// How long a request waits for the keys of a newly added identity provider.
 const WAIT: Duration = Duration::from_secs(3);
@@ -34,11 +34,11 @@ const WAIT: Duration = Duration::from_secs(3);
 struct CachedJwks {
     platform: Arc<PlatformRecord>,
     keys: Option<Arc<ProviderJwks>>,
-    /// When the keys came.
+    /// When the keys were last fetched successfully.
     fetched: BootTime,
     /// When this node last tried to fetch the keys.
     asked: BootTime,
-    /// Why they could not be fetched last time.
+    /// The error of the last fetch; empty if it succeeded.
     problem: String,
 }
 
@@ -79,7 +79,8 @@ impl ProviderKeys {
         self.of(platform)
     }
 
-    /// The keys of an identity provider as it is now; `None` until they were fetched.
+    /// An identity provider's cached keys; `None` if they are missing, too old, or were fetched for
+    /// another configuration of the provider.
     pub fn of(&self, platform: &PlatformRecord) -> Option<Arc<ProviderJwks>> {
         let table = self.table.borrow();
         let known = table.get(&platform.spec.name)?;

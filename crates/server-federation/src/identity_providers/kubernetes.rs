@@ -16,7 +16,7 @@ const MAX_ROOTS: usize = 1024 * 1024;
 /// their own server.
 pub struct KubernetesAccess {
     pub server: String,
-    /// Kubernetes replaces the file from time to time.
+    /// The file with this node's service account token, which Kubernetes rotates.
     pub token_file: PathBuf,
 }
 

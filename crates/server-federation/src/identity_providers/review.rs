@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{kubernetes::KubernetesAccess, stored_jwks::roots_of};
 
-/// Asks the API server, as this node.
+/// Sends `TokenReview` requests to the Kubernetes API server, with this node's credentials.
 #[derive(Clone)]
 pub struct TokenReviewer(pub Arc<KubernetesAccess>);
 

@@ -45,7 +45,7 @@ impl Purpose {
         })
     }
 
-    /// The first of these rules that the claims match.
+    /// The provider's first rule for this purpose that the claims match.
     #[must_use]
     pub fn rule_for<'a>(
         self,
@@ -60,10 +60,10 @@ impl Purpose {
 /// Why an identity provider's token is rejected.
 #[derive(Debug, PartialEq, Eq, Error)]
 pub enum TokenError {
-    /// It is no JWT, or a claim that is always needed is missing.
+    /// The token is too long, is not a well-formed JWT, or has no `iss` claim.
     #[error("the token is malformed: {0}")]
     Malformed(String),
-    /// The identity provider's set has no such key, or not yet.
+    /// The token's key ID is not in this node's copy of the identity provider's JWKS.
     #[error("the token's key `{0}` is not in the identity provider's JWKS")]
     UnknownKey(String),
     /// The signature does not verify.
@@ -80,7 +80,7 @@ pub enum TokenError {
         /// A description of the value that the claim must have.
         expected: String,
     },
-    /// A list claim changes the name that the token gets.
+    /// The token matches two rules that give different names, one through a list-valued claim.
     #[error(
         "the token matches two rules, the rule for `{0}` through a list-valued claim and the rule \
          for `{1}` through single-valued claims: an admin must change the rules so that they do \
@@ -313,7 +313,7 @@ fn check_times(claims: &Value, now_s: u64) -> Result<u64, TokenError> {
     Ok(valid_ms.max(whole_ms.min(LONGEST_ENROLMENT_MS)))
 }
 
-/// A value for a message: escaped, and not longer than a line.
+/// Formats a claim's value for an error message: quoted, escaped and truncated, or "missing".
 fn shown(value: Option<&Value>) -> String {
     value.map_or_else(
         || "missing".to_owned(),

@@ -31,7 +31,7 @@ use crate::{
 
 /// How often the list of identity providers is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How often another cluster is asked, and how soon again after a failure.
+/// The interval between polls of a federated cluster for its suspended agents.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 const AFTER_FAILURE: Duration = Duration::from_secs(3);
 /// How often to recheck an issuer that is not a Chancery cluster, or whose release does not
@@ -81,7 +81,7 @@ pub async fn propagate_suspensions(
 }
 
 impl Node {
-    /// The identity providers that may be clusters, while this node leads.
+    /// The identity providers that may be federated clusters; empty unless this node is the leader.
     fn platforms(&self) -> Vec<Arc<PlatformRecord>> {
         let status = self.consensus.status();
         if status.leader != Some(status.node) {

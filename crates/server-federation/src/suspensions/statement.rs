@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_is_valid_only_for_its_audience_and_for_a_minute() {
+    fn a_statement_is_rejected_for_a_wrong_audience_time_or_signing_key() {
         let signer = key(7);
         let keys = key_set(&signer);
         let text = signer.stops(

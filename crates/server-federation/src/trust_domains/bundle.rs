@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_of_another_trust_domain_is_refused_by_name() {
+    fn a_ca_certificate_for_the_wrong_trust_domain_is_refused_and_the_error_names_it() {
         let why = parse(json!([{ "use": "x509-svid", "x5c": [ca("spiffe://third.example")] }]));
         let why = why.unwrap_err();
         assert!(why.contains("`spiffe://third.example`"), "{why}");

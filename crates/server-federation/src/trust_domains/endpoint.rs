@@ -90,7 +90,8 @@ fn endpoint_id(state: &State) -> String {
     format!("spiffe://{domain}{BUNDLE_ENDPOINT}")
 }
 
-/// A new key with its certificate, and when that expires.
+/// Generates a TLS key and certificate chain for the endpoint. Also returns the expiry in Unix
+/// seconds.
 fn certify(
     id: &str,
     ca: &CertifiedCa,

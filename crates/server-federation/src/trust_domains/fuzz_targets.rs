@@ -2,7 +2,7 @@
 
 use super::PublishedBundle;
 
-/// The bundle of another trust domain, JSON.
+/// Fuzzes the parser of SPIFFE bundles, and checks that accepted certificates and keys are usable.
 pub fn trust_bundle(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;

@@ -23,7 +23,7 @@ use crate::fetch::Fetcher;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The refresh interval of a bundle without a refresh hint (SPIFFE Federation §4.1).
 const EVERY: Duration = Duration::from_secs(300);
-/// The bounds on a publisher's refresh hint.
+/// The minimum refresh interval of a bundle, whatever its refresh hint says.
 const SOONEST: Duration = Duration::from_secs(10);
 const LATEST: Duration = Duration::from_secs(3_600);
 /// How soon a bundle is asked for again that could not be fetched, unless it is due earlier.
@@ -37,7 +37,7 @@ struct Schedule {
     /// The revision of the trust domain's record at the last fetch.
     record: Revision,
     asked: BootTime,
-    /// `None` while an attempt is under way.
+    /// The delay from the start of the last fetch to the next; `None` while a fetch is running.
     again_after: Option<Duration>,
     /// The publisher's refresh interval.
     every: Duration,

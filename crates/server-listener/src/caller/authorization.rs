@@ -40,11 +40,11 @@ pub(super) struct Authorization {
     /// The hash of the run secret that the request carried, which identifies the calling process.
     run: Option<SecretHash>,
     identity: Identity,
-    /// The key that its rejections are counted by.
+    /// The quota key against which this caller's rejected requests are counted.
     quota_key: QuotaKey,
     /// The generation of the registry at the last check.
     generation: AtomicU64,
-    /// Seconds since the Unix epoch, or [`NEVER`].
+    /// When the caller's registration or certificate expires, in Unix seconds, or [`NEVER`].
     expires_at: AtomicU64,
 }
 

@@ -20,11 +20,11 @@ use super::identity::Identity;
 /// key, or an unregistered key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quotas {
-    /// Connections.
+    /// The quota of open connections.
     pub connections: Quota,
     /// Unary requests in progress.
     pub requests: Quota,
-    /// Streams.
+    /// The quota of open gRPC streams.
     pub streams: Quota,
     /// Streams of large messages, each of which can buffer a message that has not arrived
     /// completely.
@@ -40,7 +40,7 @@ pub struct Quotas {
 /// The quota of one resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quota {
-    /// For one principal.
+    /// The limit for one authenticated principal.
     pub principal: u32,
     /// For all unauthenticated callers at one address together (of IPv6, in one /64).
     pub address: u32,
@@ -153,7 +153,7 @@ pub struct QuotaCounter {
     shards: Box<[Mutex<HashMap<QuotaKey, u32, RandomState>>]>,
     /// Seeded differently from the tables, or the keys of one shard would collide in its table.
     sharding: RandomState,
-    /// The total number of slots in use, and the number of callers that hold them.
+    /// The total number of slots in use by all callers.
     held: AtomicU32,
     holders: AtomicU32,
 }
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv6_network_is_one_address() {
+    fn addresses_in_one_ipv6_64_bit_prefix_share_a_quota() {
         let at = |text: &str| QuotaKey::at(text.parse().unwrap());
         assert_eq!(at("2001:db8::1"), at("2001:db8::ffff:1"));
         assert_ne!(at("2001:db8::1"), at("2001:db8:0:1::1"));

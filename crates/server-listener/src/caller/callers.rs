@@ -27,9 +27,8 @@ use super::{
     shedding::Shedding,
 };
 
-/// The extra connections for urgent requests of operators that are over their connection quota: per
-/// operator, and in total. At the limit the oldest is closed, so that an operator can always
-/// connect.
+/// The maximum number of extra, urgent-only connections of one operator who is over its connection
+/// quota. At the limit the oldest is closed, so that the operator can always connect.
 const URGENT_ONLY_OF_ONE: usize = 8;
 const URGENT_ONLY: usize = 256;
 
@@ -64,7 +63,7 @@ pub(super) struct Shared {
 #[derive(Debug)]
 #[must_use]
 pub struct Admitted {
-    /// Whether it proved no key, or a key that was not registered then.
+    /// Whether the client had no registered key when the connection was admitted.
     pub unauthenticated: bool,
     slots: ConnectionSlots,
 }
@@ -226,7 +225,7 @@ impl Shared {
         principal.unwrap_or_else(|| QuotaKey::at(connection.remote.ip()))
     }
 
-    /// The principal that a key belongs to.
+    /// The quota key of the principal or instance that owns `key`; `None` if it is not registered.
     fn principal(&self, key: Option<KeyThumbprint>) -> Option<QuotaKey> {
         let evidence = Evidence::RegisteredKey(key?);
         let known = self.registry.look_up(&evidence)?;

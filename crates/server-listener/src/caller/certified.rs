@@ -30,8 +30,8 @@ pub struct CertifiedCaller {
 }
 
 impl CertifiedCaller {
-    /// Whether it is a certificate of this agent and instance. Its key may belong to another by
-    /// now.
+    /// Whether the certificate was issued to this agent and instance. The key that obtained it may
+    /// have been reassigned since.
     #[must_use]
     pub fn names(&self, identity: &Identity) -> bool {
         let Identity::Agent { id, instance } = identity else {

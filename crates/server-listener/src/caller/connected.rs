@@ -71,7 +71,8 @@ fn key_of(connection: &Connection) -> Option<ClientKey> {
 }
 
 impl Callers {
-    /// Lists the client of a new connection, unless it presented no key.
+    /// Adds a new connection's client to the connected clients until the returned guard is dropped.
+    /// `None` if it presented no key.
     pub(crate) fn list(&self, connection: &Connection) -> Option<Listed> {
         let key = key_of(connection)?;
         let mut clients = self.0.connected.lock();

@@ -20,8 +20,7 @@ pub(super) fn time_limit(headers: &HeaderMap) -> Duration {
         .map_or(LONGEST_UNARY, |requested| requested.min(LONGEST_UNARY))
 }
 
-/// `TimeoutValue TimeoutUnit` of the gRPC HTTP/2 protocol: at most 8 digits and
-/// one of `H M S m u n`.
+/// Parses a `grpc-timeout` value: at most 8 digits, followed by one of the units `H M S m u n`.
 pub(super) fn parse(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {

@@ -10,7 +10,7 @@ use super::{
     trace,
 };
 
-/// `grpc-timeout`: whatever the header says, the time limit is no longer than the node allows.
+/// Fuzzes the `grpc-timeout` header, and checks that the timeout never exceeds 60 seconds.
 pub fn request_deadline(input: &[u8]) -> bool {
     let Ok(value) = HeaderValue::from_bytes(input) else {
         return false;
@@ -26,7 +26,7 @@ pub fn request_deadline(input: &[u8]) -> bool {
     understood
 }
 
-/// `x-request-id`: only plain characters are logged, whatever the client sent.
+/// Fuzzes the `x-request-id` header, and checks that the resulting ID is safe to log.
 pub fn request_id(input: &[u8]) -> bool {
     let Ok(value) = HeaderValue::from_bytes(input) else {
         return false;
@@ -42,7 +42,7 @@ pub fn request_id(input: &[u8]) -> bool {
     id.as_bytes() == input
 }
 
-/// `traceparent`: what is logged is a trace id, and the one in the header.
+/// Fuzzes the `traceparent` header, and checks that an extracted trace ID is valid and unchanged.
 pub fn traceparent(input: &[u8]) -> bool {
     let Ok(value) = HeaderValue::from_bytes(input) else {
         return false;

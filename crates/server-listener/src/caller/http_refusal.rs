@@ -45,7 +45,7 @@ pub fn http_refusal(status: &Status) -> Response<Body> {
     response
 }
 
-/// The status that `google.rpc.Code` names for each code.
+/// Maps a gRPC status code to an HTTP status, following `google.rpc.Code`.
 pub(crate) const fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,

@@ -372,8 +372,8 @@ where
     Ok((response, Some(revalidator)))
 }
 
-/// The code by which a response is counted. A response of gRPC has it in its headers when there is
-/// no message; with messages it counts as `Ok`.
+/// The gRPC code of a response, for counting rejections: its `grpc-status` header, or else a code
+/// derived from an HTTP 4xx status. Anything else is `Ok`.
 pub fn code_of(response: &Response<Body>) -> Code {
     match response.headers().get(Status::GRPC_STATUS) {
         Some(code) => Code::from_bytes(code.as_bytes()),

@@ -7,7 +7,7 @@ use tonic_types::StatusExt;
 
 use crate::caller::{http_status, reason_of};
 
-/// The pause before another try when the refusal names none, in seconds.
+/// The default `Retry-After` of a temporary OAuth error, in seconds.
 const PAUSE_S: u64 = 1;
 
 #[derive(Serialize)]
@@ -16,7 +16,7 @@ struct ErrorBody<'a> {
     error_description: String,
 }
 
-/// The response that carries a refusal of the API.
+/// Converts a gRPC error status into an OAuth error response.
 pub fn refusal(status: &Status) -> Response<Body> {
     let details = status.get_error_details();
     let (code, error) = error_of(status.code(), &reason_of(status));

@@ -14,7 +14,7 @@ use super::identity::Identity;
 pub struct Registration {
     /// The principal. Never [`Identity::Anyone`].
     pub identity: Identity,
-    /// Why it may not call, other than because its registration has expired.
+    /// Why the principal is denied access, such as a suspension. Expiry is checked separately.
     pub barred: Option<AccessDenial>,
     /// When the registration expires, in seconds since the Unix epoch; `None`: never.
     pub expires_at: Option<u64>,

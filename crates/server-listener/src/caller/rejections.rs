@@ -18,7 +18,7 @@ use crate::rate_limit::Rates;
 
 /// The longest delay of a response.
 const LONGEST_DELAY: Duration = Duration::from_millis(500);
-/// The responses that can be delayed at a time, at about 4 KiB each; one more is sent at once.
+/// The quota of refusals being delayed at once (about 4 KiB each). Further ones are not delayed.
 const DELAYED: Quota = Quota {
     principal: 2048,
     address: 512,
@@ -178,7 +178,7 @@ mod tests {
         QuotaKey::Agent(format!("spiffe://example.org/{name}").parse().unwrap())
     }
 
-    /// How many of ten wrong requests are answered.
+    /// Sends ten invalid requests, and returns how many get through before the caller is blocked.
     fn answered(rejections: &Rejections, caller: &QuotaKey) -> usize {
         let send = |_: &usize| {
             let answered = rejections.check(caller).is_ok();

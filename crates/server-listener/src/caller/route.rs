@@ -138,7 +138,7 @@ pub const REVOCATION_LIST_PATH: &str = "/v1/crl.pem";
 /// The path of the SPIFFE bundle, with which other trust domains verify this cluster's certificates
 /// and JWT-SVIDs.
 pub const BUNDLE_PATH: &str = "/v1/bundle.json";
-/// The description of the HTTP surface.
+/// The path of the OpenAPI document.
 pub const OPENAPI_PATH: &str = "/v1/openapi.json";
 /// The path of the list of revocations and other changes, as JSON.
 pub const REVOCATIONS_PATH: &str = "/v1/revocations";
@@ -561,7 +561,7 @@ pub const ROUTES: &[Route] = &[
     route(REVOCATIONS_PATH, &[CheckTokens], HttpPages),
 ];
 
-/// The route of a path; `None` when nobody may call it.
+/// The route with exactly this path; `None` if the table has none.
 #[must_use]
 pub fn route_of(path: &str) -> Option<&'static Route> {
     position_of(path).and_then(|at| ROUTES.get(at))

@@ -19,7 +19,7 @@ pub(super) struct AuthorizedCaller {
     pub identity: Identity,
     /// When its registration expires, in seconds since the Unix epoch.
     pub expires_at: Option<u64>,
-    /// See [`Registration::exclusive`].
+    /// The hash of the run secret that requests must carry; see [`Registration::exclusive`].
     exclusive: Option<SecretHash>,
 }
 

@@ -23,11 +23,11 @@ use super::{refusal::Refusal, route::Route};
 /// A minimum wait above this indicates a standing queue, not a burst.
 const TOLERATED_US: u64 = 50_000;
 const INTERVAL_US: u64 = 100_000;
-/// A wait that shows that there is no queue.
+/// A minimum wait below this many microseconds means no queue, so the admitted share doubles.
 const NONE_US: u64 = TOLERATED_US / 10;
 /// After this much idle time, shedding is reset.
 const FORGOTTEN_US: u64 = 1_000_000;
-/// The admission share that means 100%, and the minimum share.
+/// The value of the admitted share at which all requests are admitted.
 const ALL: u32 = 1_024;
 const LEAST: u32 = 16;
 const SHORTEST_PAUSE_MS: u32 = 250;

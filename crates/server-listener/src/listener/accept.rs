@@ -38,7 +38,7 @@ pub struct Listener {
 /// How a listener ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Drained {
-    /// Connections that were closed with unfinished requests, because the time was up.
+    /// The number of connections that were closed by force when the drain timeout expired.
     pub cut: usize,
 }
 

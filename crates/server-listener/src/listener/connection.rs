@@ -155,7 +155,7 @@ enum HandshakeError {
 }
 
 impl HandshakeError {
-    /// The label of its counter.
+    /// The `reason` label of this failure in `chancery_handshakes_failed_total`.
     fn reason(&self) -> &'static str {
         match self {
             Self::TooSlow => "time",

@@ -19,8 +19,7 @@ pub(super) struct Activity {
     ended: AtomicU64,
     /// The number of the interval in which [`stalled`](Self::stalled) waits now.
     interval: AtomicU64,
-    /// Frames that wait, by whether they were handed to the connection in an even or an odd
-    /// interval.
+    /// The numbers of unsent response frames that were queued in even and in odd intervals.
     waiting: [AtomicU64; 2],
 }
 
@@ -30,7 +29,7 @@ impl Activity {
         InFlight(self.clone())
     }
 
-    /// Returns when the connection had no request from one check to the next, `every` later.
+    /// Resolves once the connection has had no request in progress for a whole interval `every`.
     pub(super) async fn idle(&self, every: Duration) {
         let mut last = None;
         loop {

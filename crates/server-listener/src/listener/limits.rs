@@ -32,7 +32,7 @@ pub struct Limits {
     pub streams: u32,
     /// All headers of a request together, in bytes, each counted with 32 more (RFC 9113 §6.5.2).
     pub header_bytes: u32,
-    /// Payload of an HTTP/2 frame, in bytes.
+    /// The maximum payload of an HTTP/2 frame, in bytes.
     pub frame_bytes: u32,
     /// What a client may send on a stream before it is read, in bytes.
     pub stream_window: u32,
@@ -40,11 +40,11 @@ pub struct Limits {
     pub connection_window: u32,
     /// What is buffered for a client that does not read, in bytes per stream.
     pub send_buffer: usize,
-    /// Streams that a client opened and reset before the node served them (CVE-2023-44487); one
-    /// more ends the connection.
+    /// The limit on streams that a client resets before the node accepts them (CVE-2023-44487).
+    /// Exceeding it closes the connection.
     pub pending_accept_resets: usize,
-    /// Streams that the client made this side reset (CVE-2025-8671); one more
-    /// ends the connection.
+    /// The limit on streams that the node resets because of a client's errors (CVE-2025-8671).
+    /// Exceeding it closes the connection.
     pub local_error_resets: usize,
     /// How often a connection is checked with a ping.
     pub ping_every: Duration,

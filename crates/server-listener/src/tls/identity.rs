@@ -15,9 +15,9 @@ use super::pem_files::{IdentityError, load};
 /// included (RFC 5280 §4.1.2.5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Validity {
-    /// Not before.
+    /// The first second in which the certificate is valid, in Unix seconds.
     pub not_before: i64,
-    /// Not after.
+    /// The last second in which the certificate is valid, in Unix seconds.
     pub not_after: i64,
 }
 

@@ -40,7 +40,7 @@ struct FileWatcher<C> {
     /// The versions of the files that the pair in use was read from; `None` until it was read
     /// here.
     loaded: Option<(FileVersion, FileVersion)>,
-    /// Why the present files are not in use.
+    /// Why the last reload of the certificate and key failed; `None` if it succeeded.
     refused: Option<String>,
     warned_at: i64,
 }
@@ -77,7 +77,7 @@ impl<C: Clock> FileWatcher<C> {
         self.warned_at = warn_of_expiry(&self.identity, now, self.warned_at);
     }
 
-    /// Logs each reason once, however often it recurs.
+    /// Warns that a new certificate was rejected, unless the error is the same as the last one.
     fn refuse(&mut self, error: String) {
         if self.refused.as_ref() != Some(&error) {
             warn!(%error, "the new server certificate was rejected; the previous certificate stays in use");

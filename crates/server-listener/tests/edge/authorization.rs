@@ -153,7 +153,7 @@ async fn a_stream_ends_when_its_callers_registration_expires() {
 }
 
 #[tokio::test]
-async fn a_request_that_was_begun_before_the_suspension_is_not_read_after_it() {
+async fn a_request_is_refused_if_its_agent_is_suspended_before_its_body_arrives() {
     let mut node = Node::start().await;
     let agent = node.registry.register_agent("one");
     let mut request = node.connect(&agent).await.begin(MINT);

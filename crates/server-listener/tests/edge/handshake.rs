@@ -271,7 +271,7 @@ async fn a_stalled_handshake_ends_when_its_time_is_up() {
     assert_eq!(soon("the end", silent.read(&mut [0; 1])).await.unwrap(), 0);
 }
 
-/// Handshakes never time out in these tests: something else has to make room for others.
+/// A handshake timeout too long to expire in a test, so that only eviction frees a slot.
 const NEVER: Duration = Duration::from_secs(3600);
 
 #[tokio::test]

@@ -2,12 +2,12 @@
 
 use super::{signing_request::SigningRequest, svid::DnsName};
 
-/// A certificate signing request, DER.
+/// Fuzzes the parser of DER-encoded certificate signing requests.
 pub fn signing_request(input: &[u8]) -> bool {
     SigningRequest::parse(input).is_ok()
 }
 
-/// A DNS name for a certificate.
+/// Fuzzes the parser of DNS names, and checks that accepted names round-trip and have no wildcard.
 pub fn dns_name(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;

@@ -34,7 +34,7 @@ const MONTH_S: u64 = 30 * DAY_S;
 /// The issuing CA with its current certificate.
 pub struct CertifiedCa {
     issuer: Issuer<'static, CertificateKey>,
-    /// Seconds since the Unix epoch.
+    /// When the CA's certificate expires, in seconds since the Unix epoch.
     expires_at: u64,
     record: Arc<IssuingCaRecord>,
     /// The root that certified it.
@@ -161,7 +161,7 @@ impl IssuingCa {
         }
     }
 
-    /// Warns once a day in the last month of the certificate.
+    /// Updates the CA certificate's expiry gauge, and warns daily from 30 days before it expires.
     fn warn_of_expiry(&self, warned_at: &mut u64) {
         let now_s = SystemClock::wall_ms() / 1_000;
         let Some(ca) = self.certified.load_full() else {

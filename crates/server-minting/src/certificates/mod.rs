@@ -66,9 +66,9 @@ impl Certificates {
         self.ca.certified()
     }
 
-    /// Watches for the issuing CA's certificate. Never returns. `records` is the directory of the
-    /// issuance log. No revocation list is served until that log has been read, which takes a
-    /// while.
+    /// Loads earlier certificates from the issuance log in `records`, registers the issuing CA's
+    /// key, and watches for its certificate. Never returns. No revocation list is served until the
+    /// log has been read.
     pub async fn run(self: Arc<Self>, records: PathBuf, consensus: Consensus) {
         let issued = self.issued.clone();
         // After a restart the local clock may be ahead, which would hide unexpired certificates.

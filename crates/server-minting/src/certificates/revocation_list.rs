@@ -56,7 +56,7 @@ struct CachedCrl {
     der: Arc<[u8]>,
 }
 
-/// The newest revocation list.
+/// Builds and caches the certificate revocation list of this node's issuing CA.
 pub struct RevocationList {
     consensus: Consensus,
     ca: Arc<IssuingCa>,

@@ -15,7 +15,7 @@ pub enum RequestError {
     /// It is no PKCS #10 request.
     #[error("not a DER-encoded certificate signing request: {0}")]
     Malformed(String),
-    /// The sender does not have the private key.
+    /// The request's signature does not verify with the public key that it contains.
     #[error("the certificate signing request is not signed with the key that it contains")]
     Unproved,
     /// The key is of a kind that cannot be certified.

@@ -19,7 +19,7 @@ use super::{
     protocol::{EscrowRequest, EscrowResponse, SealingKey},
 };
 
-/// A node has two persistent signing keys at most, and one more while it replaces them.
+/// The maximum number of sealing keys held per peer: two in use, and one more during rotation.
 pub(super) const MAX_KEYS: usize = 3;
 /// How long the depositing process must be silent before another process can retrieve its keys.
 const SILENCE: Duration = DEPOSIT_INTERVAL.saturating_mul(4);
@@ -42,7 +42,7 @@ struct Peer {
     /// When the peer last proved that it holds its signing keys; `None` after it announced its
     /// shutdown.
     heard: Option<BootTime>,
-    /// When it last asked for keys that it lacks.
+    /// When the peer last asked to get its sealing keys back.
     wanted: Option<BootTime>,
 }
 
@@ -69,8 +69,9 @@ impl<C: Clock> Escrow<C> {
         self.signs.store(signs, Ordering::Release);
     }
 
-    /// Stores the sealing keys that a peer deposits, and returns those that it requests unless
-    /// their depositor may still be running. The request's signatures must already be verified.
+    /// Stores the sealing keys that node `from` deposits, and returns those of its own deposits
+    /// that it asks for. Returns none within `SILENCE` of its last deposit, unless that deposit
+    /// announced a shutdown. The request's signatures must already be verified.
     pub(super) fn exchange(&self, from: NodeNumber, request: &EscrowRequest) -> EscrowResponse {
         let now = self.clock.now().boot;
         let mut peers = self.peers.lock();

@@ -2,7 +2,7 @@
 
 use super::sealed::{parse, to_pem};
 
-/// The file of a sealed key.
+/// Fuzzes the parser of encrypted key files, and checks that parsed keys round-trip.
 pub fn sealed_key(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;

@@ -60,7 +60,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// a new persistent key.
 const JUST_STARTED: Duration = Duration::from_secs(10 * 60);
 
-/// The location of a node's encrypted signing keys, and the key that encrypts them.
+/// The directory for a node's encrypted signing keys, and an optional external key for them.
 pub struct Sealing {
     pub data_dir: PathBuf,
     /// An external secret, not on the node's disk, that can also decrypt the keys.
@@ -101,7 +101,7 @@ struct EscrowOutcome {
     lost: Vec<IssuerNumber>,
 }
 
-/// The data that accompanies a persistent private key.
+/// A persistent key's sealing key, encrypted copies, and delay between publication and use.
 struct KeyMetadata {
     /// The key-encryption key, which is deposited with peers.
     sealing_key: [u8; 32],
@@ -356,7 +356,8 @@ impl PersistentIssuers {
         }
     }
 
-    /// Signs with the newest signing key that verifiers know, and retires those before it.
+    /// Activates the newest persistent key whose publication delay has passed, and retires older
+    /// ones.
     async fn choose(&mut self, facts: &Facts) {
         let signing = plan::signing(&facts.known(&self.held));
         let issuer = signing.and_then(|known| {
@@ -387,7 +388,7 @@ impl PersistentIssuers {
         }
     }
 
-    /// Registers the next persistent signing key if it is due.
+    /// Registers the next persistent signing key if it is due. Returns how long to sleep.
     async fn replace(&mut self, facts: &Facts) -> Duration {
         // Without peers or an external key, the signing key could not survive a restart.
         let lasts = !facts.peers.is_empty() || self.outside_key.is_some();

@@ -19,7 +19,7 @@ const FIRST_LEAD: Duration = Duration::from_secs(30 * 60);
 /// The key age at which its successor is registered.
 const NEXT_AFTER: Duration = Duration::from_secs(21 * 3_600);
 
-/// A persistent signing key that this process has loaded.
+/// The facts about a loaded persistent key that decide when it signs and when it is replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct KeyTiming {
     pub number: IssuerNumber,

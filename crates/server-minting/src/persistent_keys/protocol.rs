@@ -79,7 +79,7 @@ pub(super) struct EscrowRequest {
     pub(super) kept: Vec<(SealingKey, Vec<u8>)>,
     /// Whether the sender is shutting down.
     pub(super) leaving: bool,
-    /// The issuers of its node whose sealing keys it lacks.
+    /// The sender's own persistent signing keys whose sealing keys it asks to get back.
     pub(super) wanted: Vec<IssuerNumber>,
     /// The signature over `wanted`.
     pub(super) proof: Vec<u8>,
@@ -209,7 +209,7 @@ fn read(key: &pb::SealingKey) -> Option<SealingKey> {
     })
 }
 
-/// Exchanges sealing keys with a peer; `None` if it does not answer, or not yet.
+/// Sends an escrow request to a peer; `None` if the peer refuses it or does not respond in time.
 pub(super) async fn exchange_keys(
     consensus: &Consensus,
     peer: NodeNumber,

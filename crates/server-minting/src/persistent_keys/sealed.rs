@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_in_the_corpus() {
+    fn the_fuzz_corpus_has_a_valid_and_a_corrupt_key_file() {
         let whole = to_pem(&[sealed(), sealed()]);
         let cut = to_pem(&[sealed()]).replacen('A', "", 4);
         for (name, text) in [("ok-whole", &whole), ("bad-cut", &cut)] {

@@ -13,7 +13,7 @@ pub(crate) struct LockedPage(MmapMut);
 /// A protection that the system did not give a page.
 #[derive(Debug)]
 pub(crate) struct MissingProtection {
-    /// What can happen to the key because of that.
+    /// The risk to the key without this protection, such as being written to swap.
     pub how: &'static str,
     /// An I/O error.
     pub source: io::Error,

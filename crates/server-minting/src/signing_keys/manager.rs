@@ -241,7 +241,8 @@ impl IssuerManager {
         Ok(())
     }
 
-    /// Whether this process has run for long enough to register another signing key.
+    /// Fails if the node has many unexpired signing keys, as in a crash loop, and this process has
+    /// not yet run long enough to register another.
     fn check_uptime(&self) -> Result<(), OpenError> {
         let node = self.commands.consensus.node();
         let issuers = self

@@ -143,7 +143,7 @@ impl Signer {
         self.awaits_persistent.store(awaits, Ordering::Release);
     }
 
-    /// Stops signing, and returns the key that was active.
+    /// Drops the active in-memory signing key, and returns its number. A persistent key stays.
     pub fn clear(&self) -> Option<IssuerNumber> {
         self.active.swap(None).map(|former| former.number)
     }

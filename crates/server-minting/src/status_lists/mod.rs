@@ -95,7 +95,7 @@ impl StatusLists {
         held.filter(|held| held.revision >= revoked_at)
     }
 
-    /// Keeps a list until something is revoked.
+    /// Caches a status list, unless the cached version is at least as new or the cache is full.
     pub fn hold(&self, id: StatusListId, list: StatusList) {
         let revoked_at = self.recent.revoked_at();
         let mut held = self.held.lock();

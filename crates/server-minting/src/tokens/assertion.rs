@@ -48,7 +48,7 @@ pub enum AssertionError {
          is older than the connection"
     )]
     NotForConnection,
-    /// The node's own fault.
+    /// The node could not sign or record the assertion, for example because it has no read lease.
     #[error(transparent)]
     Mint(#[from] MintError),
 }

@@ -29,7 +29,7 @@ const TRANSACTION_DEFAULT_S: u64 = 10;
 pub struct TokenRequest {
     pub audience: Audience,
     pub scopes: Scopes,
-    /// Seconds; 0 means the cluster's default.
+    /// The requested lifetime in seconds; 0 for the default.
     pub ttl_seconds: u32,
     /// When the token has expired at the latest, in seconds since the Unix epoch; 0: no limit of
     /// its own.
@@ -157,7 +157,7 @@ pub struct Allowed {
     pub bearer: bool,
     /// The grant set whose grant it is minted under, if it is not an inline one.
     pub set: Option<GrantSetName>,
-    /// The audience of that grant.
+    /// The audience pattern of the grant that allows the token.
     pub grant: AudiencePattern,
     pub narrowed: Restrictions,
     /// The connection that the token is for.
@@ -244,7 +244,7 @@ pub(super) struct Granted {
     max_ttl_seconds: u32,
     pub bearer: bool,
     limited: Option<Box<Conditions>>,
-    /// The set that has it, if it is not an inline one.
+    /// The grant set that contains the grant; `None` for one of the agent's own grants.
     pub set: Option<GrantSetName>,
 }
 

@@ -18,7 +18,7 @@ use crate::{
     issued::IssuedCredentials,
 };
 
-/// What a certificate is allowed to have.
+/// The lifetime of an authorized certificate, and the grant sets that it depends on.
 pub(super) struct AllowedCertificate {
     ttl_seconds: u64,
     /// The grant sets whose grants allow its names.
@@ -67,7 +67,7 @@ pub(super) fn authorise_certificate(
 
 /// A certificate, with the claims that it has.
 pub struct IssuedSvid {
-    /// DER.
+    /// The DER-encoded certificate.
     pub certificate: Vec<u8>,
     pub claims: Claims,
 }

@@ -206,7 +206,7 @@ pub(crate) fn restrict(
     Ok(())
 }
 
-/// Adds what is not there yet.
+/// Appends the entries of `more` that `names` does not contain yet.
 pub(crate) fn add_missing<T: Clone + PartialEq>(names: &mut Vec<T>, more: &[T]) {
     for name in more {
         if !names.contains(name) {

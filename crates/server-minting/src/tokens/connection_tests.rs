@@ -41,7 +41,8 @@ fn near_misses() -> Vec<Grant> {
     wildcards.into_iter().chain([plain(AUDIENCE)]).collect()
 }
 
-/// `wild` has only the near misses, and `triage` also has a grant for the connection.
+/// A minter with two agents, each with a grant set of the same name. The grants of `wild` match the
+/// connection's audience without allowing access. `triage` also has one that allows it.
 fn node() -> MinterFixture {
     let mut node = MinterFixture::default();
     let both = [near_misses(), vec![with_rule(AUDIENCE)]].concat();
@@ -142,7 +143,7 @@ fn exchange(node: &MinterFixture, name: &str, token: &str) -> Result<String, &'s
 }
 
 #[test]
-fn only_an_exact_grant_with_a_rule_opens_a_connection() {
+fn minting_for_a_connection_needs_a_grant_with_its_exact_audience_and_a_rule() {
     let mut node = node();
     let before = claims(&mint(&node, "wild", None).unwrap());
     assert!(before.set.is_empty(), "an ordinary audience so far");

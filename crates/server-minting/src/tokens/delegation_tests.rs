@@ -29,7 +29,7 @@ use super::{
 const AGENTS: usize = 4;
 const AUDIENCES: [&str; 2] = ["https://ledger.example/v1", "https://ledger.example/v2"];
 const SCOPES: [&str; 3] = ["a", "b", "c"];
-/// Below the recorder's capacity, because nothing drains the records in this test.
+/// The bound on steps per test case: below the recorder's capacity, because nothing drains it.
 const STEPS: usize = 14;
 
 #[derive(Clone, Debug)]
@@ -115,7 +115,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 struct Held {
     key_id: KeyId,
     claims: Claims,
-    /// Who is in the chain.
+    /// The indexes of the agents and the person in the token's delegation chain.
     chain: BTreeSet<usize>,
     is_ended: bool,
 }

@@ -70,7 +70,7 @@ pub enum MintError {
     /// This node has no read lease.
     #[error("this node has no read lease, so its state may be out of date")]
     Stale,
-    /// This node has no issuer in its view yet.
+    /// This node has no usable signing key, or is waiting for its persistent key.
     #[error("this node has no active signing key")]
     NoIssuer,
     /// The current signing key predates the cluster version that added the algorithm.
@@ -99,13 +99,14 @@ pub enum MintError {
         "this node has reached its limit of single-use tokens that are minted but not yet redeemed"
     )]
     TooManyUnused,
-    /// The token would exceed its bounds.
+    /// The token or certificate could not be encoded, for example because it is too large.
     #[error("the token cannot be encoded: {0}")]
     Encoding(String),
 }
 
 impl MintError {
-    /// The code of a refusal that is not the node's fault. Records count these.
+    /// The reason code under which this refusal is recorded as agent activity. `None` unless the
+    /// mint was denied by authorization, delegation rules, a rate limit or a throttle.
     const fn refusal(&self) -> Option<&'static str> {
         match self {
             Self::Refused(refusal) => Some(refusal.code()),
@@ -136,7 +137,7 @@ pub struct MintedToken {
     pub is_listed: bool,
 }
 
-/// A signed token that may not be returned yet.
+/// A signed token that must still be recorded before it is returned to the caller.
 struct Signed {
     token: String,
     claims: Claims,
@@ -172,7 +173,7 @@ pub struct Requester<'a> {
     pub certificate: Option<CertificateThumbprint>,
     /// The X.509-SVID that authenticated the agent instead of `key`.
     pub certified: Option<&'a CertifiedCaller>,
-    /// Where it calls from.
+    /// The requester's IP address.
     pub address: Option<IpAddr>,
 }
 
@@ -481,8 +482,8 @@ impl<C: Clock + Clone> Minter<C> {
         }
     }
 
-    /// The persistent signing key, for verifiers that use only a rarely fetched JWKS. `None` if no
-    /// node has one that such verifiers know.
+    /// This node's active persistent signing key. Without one, returns `None` if the in-memory key
+    /// may sign instead, and otherwise fails with `NoIssuer`.
     pub(super) fn lasting(
         &self,
         rev: Revision,

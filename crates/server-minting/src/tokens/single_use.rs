@@ -25,7 +25,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub enum Redeemed {
     /// This attempt redeemed the token.
     Accepted,
-    /// It was used before.
+    /// A different attempt has already redeemed the token.
     Used,
     /// The token has expired, or another process minted it. A restart invalidates single-use
     /// tokens.
@@ -38,7 +38,7 @@ pub struct SingleUse<C> {
     shards: Box<[Mutex<Shard>]>,
     /// The number of tracked tokens that are not redeemed yet.
     open: AtomicUsize,
-    /// Wakes [`settled`](Self::settled) when there is none left.
+    /// Wakes [`settled`](Self::settled) when no unredeemed token remains.
     used_up: Notify,
     clock: C,
 }

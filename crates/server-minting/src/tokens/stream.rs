@@ -144,7 +144,8 @@ impl<'a> GrantSearch<'a> {
         self.now_ms.saturating_add(end_ms(seconds))
     }
 
-    /// The end and the set of the grant that allows the stream for longest. An inline grant wins a tie.
+    /// Finds the grant that allows the stream for longest, preferring inline grants in a tie.
+    /// Returns the end in Unix milliseconds, and the grant's set if it has one.
     fn longest(
         &self,
         inline: &'a [Grant],

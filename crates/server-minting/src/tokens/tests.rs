@@ -140,7 +140,7 @@ fn a_suspended_agent_cannot_mint_until_resumed() {
 
 /// The key still belonged to the agent when the request arrived.
 #[test]
-fn a_key_that_was_taken_away_mints_nothing() {
+fn an_agent_cannot_mint_with_a_key_removed_from_its_registration() {
     let mut node = MinterFixture::default();
     let mut spec = agent("billing", Vec::new());
     let read = grant("https://ledger.example/*", &["ledger:read"], 0, false);

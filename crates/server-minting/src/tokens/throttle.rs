@@ -14,7 +14,7 @@ const WINDOW_S: u64 = 300;
 pub struct Throttles(Mutex<BTreeMap<SpiffeId, (u64, u64)>>);
 
 impl Throttles {
-    /// Counts a token of an agent. `now`: seconds since the Unix epoch.
+    /// Counts a mint against an agent's throttle, or fails at its limit. `now` is in Unix seconds.
     ///
     /// # Errors
     /// The time until the next one is allowed.

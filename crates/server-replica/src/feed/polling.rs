@@ -36,7 +36,7 @@ pub enum Since {
 #[error("expected the `next` value of an earlier response, a consistency token, or an empty value")]
 pub struct InvalidSince;
 
-/// The content of one answer.
+/// One page of revocation changes for a poller, with the cursor for its next request.
 #[derive(Debug)]
 pub struct Page {
     /// The poller has to discard what it knew before.

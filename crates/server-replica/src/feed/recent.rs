@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 
 /// The most changes that are kept.
 const MAX_CHANGES: usize = 64 * 1024;
-/// The most bytes that they take: ids of agents can be long.
+/// The maximum total size of the buffered changes, in bytes. Agent IDs can be long.
 const MAX_BYTES: usize = 16 * 1024 * 1024;
 
 /// The changes of the last revisions. Consensus adds them before it publishes their revision, so a
@@ -24,7 +24,7 @@ pub struct Recent {
 
 #[derive(Default)]
 struct Ring {
-    /// Nothing after this revision is missing.
+    /// The buffer holds every change after this revision.
     since: Revision,
     /// Nothing was revoked after this revision.
     revoked_at: Revision,
@@ -37,7 +37,7 @@ struct RevisionChanges {
     revision: Revision,
     changes: Arc<[Change]>,
     weight: usize,
-    /// See [`Event::OnlyGrantsNarrowed`].
+    /// Whether this revision only narrowed grants; see [`Event::OnlyGrantsNarrowed`].
     only_grants: bool,
 }
 

@@ -61,7 +61,7 @@ pub(super) trait Source {
 pub(super) enum Wake {
     /// There may be changes to send.
     Changes,
-    /// This event is sent, which is not a change.
+    /// Send this event, such as a pong or new terms, to the watcher.
     Event(Event),
 }
 
@@ -78,7 +78,7 @@ pub(super) enum Update {
         revision: Revision,
         changes: Arc<[Change]>,
     },
-    /// An event that is not a change.
+    /// A message other than a revocation change: a pong or new terms.
     Event(Event),
 }
 
@@ -101,7 +101,7 @@ pub(super) struct Feed<S> {
 }
 
 enum Stage {
-    /// The view of the watcher is wrong, and no changes can correct it.
+    /// The watcher's view predates a reset of log time, so it must be told to resynchronize.
     Invalid {
         at: Revision,
     },
@@ -112,7 +112,7 @@ enum Stage {
         /// The changes up to here were sent, or are in every part.
         at: Revision,
     },
-    /// All parts were sent, the last from the state of `through`.
+    /// All snapshot parts were sent. The changes after `at` up to `through` remain to be sent.
     SnapshotChanges {
         at: Revision,
         through: Revision,

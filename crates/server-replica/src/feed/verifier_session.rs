@@ -58,8 +58,8 @@ struct PendingPing {
     answer: Option<AnswerSource>,
 }
 
-/// What a ping is answered from. The row of its verifier exists by then, and the answer is sent
-/// after every change up to this state.
+/// The state revision and max age on which a pong is based. The pong is sent after every change up
+/// to that revision.
 struct AnswerSource {
     from: Serving,
     /// The verifier max age (V) that the row was made with, milliseconds.

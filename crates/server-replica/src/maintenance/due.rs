@@ -10,7 +10,7 @@ use chancery_revocation::BootTime;
 
 use super::seen::{StepTimes, expiry};
 
-/// Log time is moved on when it is this far behind.
+/// A `Tick` is proposed when log time lags the wall clock by this many milliseconds.
 const TICK_AFTER_MS: u64 = 1_000;
 
 /// The commands that are due, in the order in which they are sent. `wall_ms` is the time that a

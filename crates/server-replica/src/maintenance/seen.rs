@@ -20,13 +20,13 @@ const MAX_SAMPLES: usize = 256;
 /// The times at which this process applied steps, by its monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct StepTimes {
-    /// Signing keys that were retired or revoked.
+    /// When this process saw each signing key retired or revoked.
     closed: BTreeMap<IssuerNumber, BootTime>,
-    /// The newest epoch, which supersedes all others.
+    /// The newest epoch, and when this process first saw it.
     epoch: Option<(EpochNumber, BootTime)>,
-    /// The last change of the settings that shortened a duration.
+    /// The revision of the last settings change that shortened a duration, and when it was seen.
     former: Option<(Revision, BootTime)>,
-    /// Samples of the last revision that had changed the view.
+    /// Samples of the revocation state's latest revision, each with the time it was taken.
     views: VecDeque<(Revision, BootTime)>,
     leaps: LogTimeLeaps,
 }
@@ -42,7 +42,7 @@ const LEAP_MS: u64 = 30_000;
 struct LogTimeLeaps {
     /// The last sample of log time, milliseconds.
     last_ms: Option<u64>,
-    /// Since when log time has not leapt.
+    /// The boot time of the last forward jump of log time, or of the first sample.
     even_since: Option<BootTime>,
 }
 
@@ -136,7 +136,8 @@ impl StepTimes {
         newest.is_some_and(|(_, opened)| passed(opened, span, now))
     }
 
-    /// Whether the settings were last shortened by this change, at least `span` ago.
+    /// Whether the last settings change that shortened a duration is at revision `since`, and was
+    /// seen at least `span` ago.
     pub(super) fn has_outlived_former(
         &self,
         since: Revision,
@@ -153,7 +154,7 @@ impl StepTimes {
         newer.is_some_and(|(_, opened)| passed(opened, span, now))
     }
 
-    /// Whether a signing key was closed at least `span` ago.
+    /// Whether a signing key was retired or revoked at least `span` ago.
     pub(super) fn was_closed(&self, issuer: IssuerNumber, span: Duration, now: BootTime) -> bool {
         let closed = self.closed.get(&issuer);
         closed.is_some_and(|closed| passed(*closed, span, now))

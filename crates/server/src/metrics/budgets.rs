@@ -12,7 +12,7 @@ use super::float;
 const MAX_SHOWN: usize = 1_000;
 
 pub(super) const LABELS: &str = "connection,subject,unit,period";
-/// The name and the help of each gauge.
+/// The name and help text of the gauge of budget limits.
 pub(super) const LIMIT: (&str, &str) = (
     "chancery_budget_limit",
     "The limit of a budget, in calls or model tokens per period. Only the 1,000 budgets that are \
@@ -24,7 +24,7 @@ pub(super) const SPENT: (&str, &str) = (
      `chancery_budget_limit`.",
 );
 
-/// Both gauges in Prometheus's text format; empty without budgets.
+/// Renders the budgets' limit and spent gauges for Prometheus; empty without budgets.
 pub(crate) fn render(consensus: &Consensus) -> String {
     let (budgets, now_ms) = consensus.read_state(|state| {
         let budgets: Vec<_> = state.budgets_after(None).cloned().collect();

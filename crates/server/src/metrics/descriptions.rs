@@ -17,7 +17,7 @@ enum Kind {
 struct Metric {
     kind: Kind,
     name: &'static str,
-    /// Its label, with those values that are known before they occur.
+    /// The metric's label name, and the label values for which a counter is initialized to 0.
     label: Option<(&'static str, &'static [&'static str])>,
     help: &'static str,
 }
@@ -451,7 +451,7 @@ const TRACES: &[Metric] = &[
     ),
 ];
 
-/// Describes every metric to the recorder of this process, and begins the counters.
+/// Registers every metric's description with the recorder, and initializes counters to 0.
 pub(super) fn describe() {
     for metric in METRICS.iter().flat_map(|(_, metrics)| *metrics) {
         let Metric { name, help, .. } = *metric;

@@ -56,7 +56,7 @@ use crate::{
     traces,
 };
 
-/// How long the last records may take to be written. The writer gives up earlier.
+/// The timeout for each shutdown step that flushes the issuance log, its head or the call log.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long the signing key manager may take to stop after the listener has drained, and the other
 /// tasks after that.

@@ -28,7 +28,7 @@ pub enum ServeError {
     /// TLS cannot be set up.
     #[error("TLS cannot be set up: {0}")]
     Tls(#[from] tls::ConfigError),
-    /// The replicated state cannot be reached or read.
+    /// The consensus layer failed to start, for example because of corrupt storage or a wrong key.
     #[error(transparent)]
     Start(#[from] StartError),
     /// The creation of the cluster was not committed.
@@ -44,7 +44,7 @@ pub enum ServeError {
         /// An I/O error.
         source: io::Error,
     },
-    /// The system gave no threads or no entropy.
+    /// The operating system could not provide threads, memory, entropy or access to a directory.
     #[error("the operating system could not provide {what}: {source}")]
     System {
         /// What the node needs.
@@ -52,10 +52,10 @@ pub enum ServeError {
         /// An I/O error.
         source: io::Error,
     },
-    /// The file of the checkpoint key holds something else.
+    /// The checkpoint key file does not contain a valid key.
     #[error(transparent)]
     CheckpointKey(CheckpointKeyError),
-    /// Mints cannot be recorded.
+    /// The issuance log could not be started.
     #[error(transparent)]
     Records(#[from] RecordsError),
     /// Metrics cannot be recorded.
@@ -67,7 +67,7 @@ pub enum ServeError {
     /// The cluster removed this node for good.
     #[error(transparent)]
     Removed(chancery_consensus::Removed),
-    /// Raft or its storage failed: the state of this node can no longer be trusted.
+    /// Raft, its storage or an essential background task failed, so the process must exit.
     #[error("the node had to stop: {0}")]
     Fatal(String),
 }

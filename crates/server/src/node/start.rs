@@ -75,8 +75,7 @@ pub(crate) struct Followers {
     pub(crate) handover_requests: Arc<HandoverRequests>,
 }
 
-/// Opens the node's databases and takes part in the cluster, on Raft's own
-/// runtime.
+/// Starts consensus on Raft's runtime. On the first node's first start, also creates the cluster.
 pub(crate) async fn consensus(
     config: &Config,
     installed: &InstalledNode,

@@ -16,13 +16,13 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum HardeningError {
-    /// `RLIMIT_CORE` is not 0.
+    /// Setting `RLIMIT_CORE` to 0 failed.
     #[error(
         "core dumps cannot be turned off (setrlimit RLIMIT_CORE: {0}), and a core dump would \
          contain the signing key"
     )]
     CoreDumps(io::Error),
-    /// The process is dumpable.
+    /// Making the process undumpable with `prctl` failed.
     #[error(
         "the process cannot be made undumpable (prctl PR_SET_DUMPABLE: {0}): every process of the same user could read the signing key"
     )]

@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::percent_decode_str;
 
-/// The first of these that is not empty applies.
+/// The environment variables with the collector's headers. The first non-empty one is used.
 const VARIABLES: [&str; 2] = [
     "OTEL_EXPORTER_OTLP_TRACES_HEADERS",
     "OTEL_EXPORTER_OTLP_HEADERS",

@@ -14,7 +14,7 @@ use tonic::{
 pub(super) struct Transport(Client);
 
 impl Transport {
-    /// `headers` are sent with every call.
+    /// Creates the HTTP/2 client for `collector`, which sends `headers` with every call.
     pub(super) fn new(collector: &Uri, headers: HeaderMap) -> Result<Self, String> {
         let has_tls = collector.scheme() == Some(&Scheme::HTTPS);
         let roots = chancery_outbound::system_roots();

@@ -109,7 +109,7 @@ impl Client {
         Ok(Self { requests })
     }
 
-    /// A gRPC call whose request is sent at once and is empty.
+    /// Sends a gRPC request with an empty body, and waits for the response headers.
     pub async fn call(&self, path: &str) -> Answer {
         self.begin(path).half_close().await
     }
@@ -132,7 +132,7 @@ impl Client {
         }
     }
 
-    /// Any request, without a body.
+    /// Sends an HTTP request without a body, and waits for the response headers.
     pub async fn send(&self, request: http::request::Builder) -> Result<Answer, hyper::Error> {
         let (send, sent) = StreamedBody::new();
         drop(send);
@@ -245,7 +245,7 @@ impl Answer {
         }
     }
 
-    /// The reason of the refusal, which has to come next.
+    /// Expects the stream to end with its next frame, and returns the status's reason code.
     pub async fn refusal(&mut self) -> String {
         reason(&self.next().await.expect_err("it goes on"))
     }

@@ -131,7 +131,7 @@ impl Credentials {
         &self.certificate
     }
 
-    /// For rustls, without a check that key and certificate belong together.
+    /// The key and certificate in rustls's form, without a check that they match.
     pub fn certified_key(&self) -> Arc<CertifiedKey> {
         let key = PrivateKeyDer::try_from(self.key.serialize_der()).unwrap();
         let key = rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).unwrap();

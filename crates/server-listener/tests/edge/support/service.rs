@@ -18,7 +18,7 @@ use tonic::body::Body;
 pub enum ServiceEvent {
     /// A request reached the service, from this caller and for this path.
     Reached(String, String),
-    /// The service read this much of a request, and then its end or a refusal.
+    /// The service read these frames of a request. Holds the error code if reading then failed.
     Read(Vec<Bytes>, Option<tonic::Code>),
     /// The body of its response was dropped before it had ended.
     Dropped,

@@ -31,7 +31,8 @@ impl Gateways {
         self.registered.contains(gateway)
     }
 
-    /// Replaces the registered gateways. The former ones were still registered at `before`.
+    /// Replaces the set of registered gateways, and remembers when the leases of removed ones end.
+    /// `before` is a revision at which those were still registered.
     pub(super) fn register(&mut self, registered: HashSet<QuotaKey>, before: Revision) {
         let removed = self.registered.difference(&registered);
         let ends = removed.filter_map(|gateway| self.list.last_lease_of(gateway));
@@ -39,7 +40,7 @@ impl Gateways {
         self.registered = registered;
     }
 
-    /// The last revision that does not have to wait for a removed gateway; `None` if none has to.
+    /// The revision before the earliest removal of a gateway whose lease has not expired, if any.
     pub(super) fn before_removal(&mut self, now: BootTime) -> Option<Revision> {
         self.removed.retain(|(_, until)| *until > now);
         self.removed.iter().map(|(before, _)| *before).min()

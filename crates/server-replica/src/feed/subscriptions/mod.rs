@@ -37,7 +37,7 @@ use tokio::sync::watch;
 pub(crate) use table::RowId;
 pub use table::VerifierLimitReached;
 
-/// The most rows that are kept. Each takes some hundred bytes.
+/// The maximum number of verifiers in one table. Each takes a few hundred bytes.
 const MAX_ROWS: usize = 64 * 1024;
 /// The most rows of one principal, so that no principal keeps the others out.
 const MAX_PER_PRINCIPAL: usize = MAX_ROWS / 4;
@@ -47,7 +47,7 @@ pub struct Subscriptions {
     /// How long after startup verifiers may still hold leases from this node's previous process, in
     /// milliseconds. 0 until the settings are known.
     horizon_ms: AtomicU64,
-    /// Like `horizon_ms`, for gateways.
+    /// How long after startup gateways may hold leases from the previous process, in milliseconds.
     gateway_horizon_ms: AtomicU64,
     /// No throttle has changed after this revision.
     throttles_at: AtomicU64,
@@ -57,7 +57,7 @@ pub struct Subscriptions {
     lists: Mutex<Lists>,
     /// Notified when the settings change, after the directory has been updated.
     settings: watch::Sender<()>,
-    /// Changes when [`Lists::least`] does.
+    /// Notified when the lowest revision applied by verifiers or by gateways changes.
     least: watch::Sender<()>,
 }
 
@@ -163,7 +163,7 @@ impl Subscriptions {
         Some(limits.flatten().fold(published, Revision::min))
     }
 
-    /// When the policies last changed. It covers every revision that was published before the call.
+    /// The revisions at which throttles and connections (with budgets) last changed.
     pub(crate) fn policy_revisions(&self) -> v1::PolicyRevisions {
         v1::PolicyRevisions {
             throttles: self.throttles_at.load(Ordering::Acquire),

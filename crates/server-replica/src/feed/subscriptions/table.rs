@@ -28,7 +28,7 @@ pub enum VerifierLimitReached {
     Principal(usize),
 }
 
-/// One verifier.
+/// One verifier's principal, applied revision and lease expiry.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub holder: QuotaKey,
@@ -100,8 +100,8 @@ impl VerifierList {
         }
     }
 
-    /// Keeps a row at least as long as the entry says, or makes a new one if it has expired or
-    /// never existed.
+    /// Extends a verifier's lease and updates its applied revision, or inserts a new row if it has
+    /// no unexpired one. Returns the row's ID.
     pub(super) fn insert_or_extend(
         &mut self,
         id: Option<RowId>,

@@ -18,7 +18,7 @@ fn ms(milliseconds: u64) -> BootTime {
     BootTime(milliseconds * 1_000_000)
 }
 
-/// A time at which the process is old enough to know all verifiers.
+/// The time `milliseconds` after all verifier leases from the previous process have expired.
 fn later(milliseconds: u64) -> BootTime {
     ms(BEGAN + HORIZON + milliseconds)
 }

@@ -16,9 +16,9 @@ use crate::{
     test_support::{NOW_MS, StateFixture},
 };
 
-/// Revoked ids of each of the four signing keys.
+/// The number of revoked token IDs per signing key in the large test state.
 const IDS: u64 = 50_000;
-/// Subjects with a watermark, each at a revision of its own from here on.
+/// The number of subjects with a watermark in the large test state.
 const MARKS: u64 = 3_000;
 const FIRST_MARK: u64 = 2_000;
 
@@ -56,7 +56,7 @@ impl Source for &Fake {
 }
 
 impl Fake {
-    /// Signing keys 1 to 4, all open.
+    /// Creates a fake node with four active signing keys and two agents.
     fn new(recent: Recent) -> Self {
         let mut fixture = StateFixture::bootstrapped();
         for issuer in 0..4 {

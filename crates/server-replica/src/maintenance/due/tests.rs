@@ -19,7 +19,7 @@ fn spans(fixture: &StateFixture) -> (Duration, Duration) {
     )
 }
 
-/// What is due, log time being that of the wall clock.
+/// The maintenance commands that are due at boot time `now`, with the wall clock at `NOW_MS`.
 fn due_at(fixture: &StateFixture, times: &StepTimes, now: BootTime) -> Vec<Command> {
     due(&fixture.state, times, NOW_MS, now)
 }
