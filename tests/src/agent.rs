@@ -9,7 +9,7 @@ pub const AUDIENCE: &str = "https://ledger.example/v1";
 /// The owner of the tests' agents.
 pub const OWNER: &str = "payments";
 
-/// A registered agent.
+/// A test agent's id, owner, key and certificate. It may or may not be registered.
 pub struct Agent {
     /// `spiffe://test.example/<path>`.
     pub id: String,

@@ -21,7 +21,7 @@ pub struct BucketServer {
 }
 
 impl BucketServer {
-    /// Starts it on loopback, with an empty bucket.
+    /// Starts the S3 server on loopback, with an empty bucket.
     ///
     /// # Panics
     /// When it cannot be started.

@@ -16,7 +16,7 @@ pub fn now_ms() -> u64 {
     now.as_millis().try_into().unwrap()
 }
 
-/// One accepted call of `tool` by `agent` at [`AUDIENCE`], just now.
+/// Builds a call log entry for one accepted call of `tool` by `agent` at [`AUDIENCE`], dated now.
 #[must_use]
 pub fn entry(agent: &str, token_id: &str, tool: &str) -> v1::TokenCalls {
     v1::TokenCalls {
@@ -49,7 +49,7 @@ pub fn batch(sequence: u64, tokens: Vec<v1::TokenCalls>) -> v1::ReportCallsReque
     }
 }
 
-/// Sends a batch.
+/// Sends a batch of call log entries with `ReportCalls`.
 ///
 /// # Errors
 /// Returns the SDK's error if the call fails.
@@ -64,7 +64,7 @@ pub async fn report(
     client.call(Idempotence::Repeatable, send).await
 }
 
-/// All pages of a search, as one response.
+/// Fetches all pages of a call log query, and merges them into one response.
 ///
 /// # Panics
 /// When a page fails.

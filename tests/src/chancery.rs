@@ -28,7 +28,7 @@ impl Build {
         Self::at(binary())
     }
 
-    /// The build in this file.
+    /// Uses the `chancery` binary at `path`.
     #[must_use]
     pub const fn at(path: PathBuf) -> Self {
         Self {

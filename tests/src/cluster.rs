@@ -24,7 +24,7 @@ const KEEP: &str = "CHANCERY_KEEP_TEST_CLUSTERS";
 pub struct Cluster {
     /// The nodes in the order of their numbers, from 1.
     pub nodes: Vec<Node>,
-    /// The build of the operator's commands and of the nodes that are still to be created.
+    /// The `chancery` binary that runs the operator's commands and any nodes created from now on.
     pub build: Build,
     home: TempDir,
     network: Network,
@@ -161,7 +161,7 @@ impl Cluster {
         &self.network
     }
 
-    /// Admits another node as a learner. Returns its position.
+    /// Admits another node as a learner, without starting it. Returns its index in `nodes`.
     pub fn admit(&mut self) -> usize {
         self.admit_as(&[])
     }
@@ -287,7 +287,7 @@ impl Cluster {
         Ok(upgraded.version)
     }
 
-    /// A client of the first operator, over all nodes.
+    /// A client with the first operator's identity, which fails over between all nodes.
     #[must_use]
     pub fn operator(&self) -> Client {
         let all: Vec<usize> = (0..self.nodes.len()).collect();

@@ -31,9 +31,9 @@ pub struct Collector {
 /// A span, with the name of the node that sent it.
 #[derive(Debug, Clone)]
 pub struct Sent {
-    /// The node.
+    /// The name of the node that exported the span.
     pub node: String,
-    /// Its span.
+    /// The exported span.
     pub span: Span,
 }
 
@@ -49,12 +49,12 @@ impl TraceService for Received {
 }
 
 impl Collector {
-    /// Starts it on a free port of the loopback interface.
+    /// Starts the collector on a free loopback port.
     pub async fn start() -> Self {
         Self::start_at(([127, 0, 0, 1], 0).into()).await
     }
 
-    /// Starts it at an address.
+    /// Starts the collector at `address`.
     pub async fn start_at(address: SocketAddr) -> Self {
         let listener = TcpListener::bind(address).await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -24,7 +24,7 @@ pub async fn secret(cluster: &Cluster, agent: &str) -> Enrolment {
         .unwrap()
 }
 
-/// Like [`secret`], as another caller than the operator.
+/// Requests an enrolment secret for `agent` as `caller`, who may be refused.
 ///
 /// # Errors
 /// Returns the SDK's error if the call fails.

@@ -28,7 +28,7 @@ impl Flood {
                             Agent::unregistered(&path, OWNER).spec()
                         })
                         .collect();
-                    // Some are refused, since there are too many.
+                    // Ignore errors: the overloaded cluster refuses some batches.
                     let _ = register_fleet(&operator, agents).await;
                 }
             })

@@ -189,7 +189,7 @@ impl KeepAlive {
     }
 }
 
-/// Like [`post`], from another address of this machine.
+/// Like [`post`], with `from` as the connection's source address.
 pub async fn post_from(
     from: IpAddr,
     api: &str,

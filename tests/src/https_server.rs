@@ -19,7 +19,7 @@ use crate::tls::{HTTP1, HTTP2, server_config};
 pub struct HttpsServer {
     /// `https://127.0.0.1:port`.
     pub url: String,
-    /// The certificate that the server is trusted by, in PEM.
+    /// The server's self-signed certificate, which clients must trust, in PEM.
     pub root: String,
     tcp: TcpListener,
     acceptor: TlsAcceptor,

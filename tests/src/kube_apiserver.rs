@@ -22,7 +22,7 @@ pub struct KubeApiServer {
     pub url: String,
     /// The `iss` of its tokens. As in a real cluster, it is another name of the same server.
     pub issuer: String,
-    /// The certificate that the server is trusted by, in PEM.
+    /// The API server's self-signed certificate, which clients must trust, in PEM.
     pub root: String,
     port: u16,
     etcd_url: String,

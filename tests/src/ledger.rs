@@ -1,4 +1,4 @@
-//! A log of many runs, with one line for each round. Repeating a round replaces its line.
+//! A JSON Lines file of per-round test results. If a round is repeated, its last line counts.
 
 use std::{
     collections::BTreeMap,
@@ -24,7 +24,7 @@ pub struct Ledger<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> Ledger<T> {
-    /// Continues a log. A run that begins with round 0 starts a new one.
+    /// Loads the results at `path`. If the first round to run, `from`, is 0, deletes them instead.
     ///
     /// # Panics
     /// When it cannot be read.

@@ -44,13 +44,13 @@ pub struct Tally {
     pub minted: AtomicUsize,
     /// First attempts without a response, after which the SDK tried again.
     pub failed_first_tries: AtomicU64,
-    /// Tokens that a node accepted when it was asked to verify them.
+    /// Successful verifications. A token counts once for each node that verified it.
     pub verified: AtomicUsize,
-    /// Requests that the SDK gave up or that were refused.
+    /// An error message for each request that was refused, or that failed after all retries.
     pub failed: Mutex<Vec<String>>,
     /// Registrations whose outcome is unknown.
     pub unanswered: AtomicUsize,
-    /// The acknowledged registrations, and the last consistency token.
+    /// The ids of the agents whose registration was acknowledged, and the last consistency token.
     pub written: Mutex<(Vec<String>, String)>,
 }
 
@@ -62,7 +62,7 @@ impl Tally {
 
 /// A running load generator that mints, verifies and registers at the serving nodes.
 pub struct Load {
-    /// The responses so far.
+    /// The counts of the load's requests and outcomes so far.
     pub tally: Arc<Tally>,
     rate: u32,
     serving: watch::Sender<Vec<usize>>,
@@ -80,7 +80,7 @@ impl Load {
         Self::begin_at(cluster, rate()).await
     }
 
-    /// Like [`Self::begin`], with `rate` mints per second offered to each serving node.
+    /// Starts the load at `rate` mints per second, against the first node only.
     pub async fn begin_at(cluster: &Cluster, rate: u32) -> Self {
         let mut load = Self {
             tally: Arc::default(),
@@ -96,8 +96,8 @@ impl Load {
         load
     }
 
-    /// Sets the nodes that serve. Each gets its own stream of mints, from a client that prefers it
-    /// and also knows the others.
+    /// Directs the load at the nodes in `serving`. Each gets its own stream of mints, from a client
+    /// that prefers it and fails over to the others.
     pub fn serve(&mut self, cluster: &Cluster, serving: &[usize]) {
         self.serving.send_replace(serving.to_vec());
         for first in serving {
@@ -211,7 +211,7 @@ async fn mint_on(
         .fetch_add(offered.skipped, Ordering::Relaxed);
 }
 
-/// Has the newest tokens verified at every serving node.
+/// Periodically verifies a sample of new tokens at every serving node that is not leaving.
 async fn verify_on(
     verifiers: Vec<(usize, Client)>,
     certificate: Vec<u8>,

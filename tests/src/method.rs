@@ -19,7 +19,7 @@ pub struct Method {
 }
 
 impl Method {
-    /// Whether callers without a key get a response.
+    /// Whether the method may be called without a client certificate.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.path == "/chancery.v1.PrincipalService/ListSignIns"

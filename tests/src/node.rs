@@ -12,7 +12,7 @@ use chancery_testing::Process;
 
 use crate::chancery::Build;
 
-/// Every node of every test has an address of its own, so that fixed ports never collide.
+/// The client API port of every test node. Each node has its own IP address, so none collide.
 const API_PORT: u16 = 7411;
 pub(crate) const PEER_PORT: u16 = 7412;
 const ADMIN_PORT: u16 = 7413;
@@ -112,7 +112,7 @@ impl Node {
         format!("{}:{API_PORT}", self.address)
     }
 
-    /// The address for peers.
+    /// The address that peers dial to reach this node, which may be a proxy or a DNS name.
     #[must_use]
     pub fn peer(&self) -> String {
         let port = if self.place.behind_proxy {

@@ -13,14 +13,14 @@ use serde_json::{Value, json};
 
 use crate::https_server::HttpsServer;
 
-/// The id of its key.
+/// The `kid` of the mock identity provider's signing key.
 pub const KEY_ID: &str = "platform-key-1";
 
 /// The identity provider. Its server runs until it is dropped.
 pub struct IdentityProvider {
     /// `https://127.0.0.1:port`.
     pub url: String,
-    /// The certificate that the server is trusted by, in PEM.
+    /// The server's self-signed certificate, which clients must trust, in PEM.
     pub root: String,
     key: EncodingKey,
     jwks: String,

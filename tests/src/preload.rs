@@ -50,7 +50,7 @@ impl WallClock {
         Self(nanoseconds_in(file))
     }
 
-    /// Sets how far the clock is off.
+    /// Offsets the node's wall clock from real time by `off`: forwards if `ahead`, else backwards.
     pub fn set(&self, off: Duration, ahead: bool) {
         let nanoseconds = i64::try_from(off.as_nanos()).unwrap();
         let nanoseconds = if ahead { nanoseconds } else { -nanoseconds };

@@ -13,7 +13,7 @@ use crate::chancery::Build;
 /// A directory that has `<commit>/chancery` for each [`Release`].
 const BINARIES: &str = "CHANCERY_RELEASED";
 
-/// A released commit whose binary runs beside this build.
+/// An earlier release whose binary is run in compatibility tests.
 #[derive(Debug, Clone, Copy)]
 pub struct Release {
     /// Its abbreviated hash.
@@ -39,7 +39,7 @@ impl Release {
         cluster_version: 13,
     };
 
-    /// Its binary. Without one, reports that the test is skipped.
+    /// The release's binary. If it is missing, reports a skipped test and returns `None`.
     #[must_use]
     pub fn build(self) -> Option<Build> {
         let directory = std::env::var_os(BINARIES).filter(|path| !path.is_empty());
@@ -55,7 +55,7 @@ impl Release {
     }
 }
 
-/// A file of a released commit.
+/// The path of the fixture file `tests/released/<commit>/<name>`.
 #[must_use]
 pub fn file(commit: &str, name: &str) -> PathBuf {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");

@@ -1,4 +1,4 @@
-//! Durations that are short in tests and long in production.
+//! Cluster settings that shorten token lifetimes and cache ages for tests.
 
 /// Options of `chancery settings set`: the shortest durations that are allowed with epochs of ten
 /// seconds.

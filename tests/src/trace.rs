@@ -37,9 +37,9 @@ impl fmt::Debug for Secret {
 /// A secret that was found where it must not be.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Trace {
-    /// Which secret.
+    /// The name of the leaked secret.
     pub secret: String,
-    /// The form in which it was written.
+    /// The encoding in which the secret was found, such as `hex` or `base64`.
     pub form: &'static str,
     /// The place where it was found.
     pub place: String,
@@ -89,7 +89,7 @@ impl Search {
         }
     }
 
-    /// The traces in some bytes, searched both as they are and without white space.
+    /// Finds leaked secrets in `bytes`, searched both as they are and with white space removed.
     #[must_use]
     pub fn in_bytes(&self, place: &str, bytes: &[u8]) -> BTreeSet<Trace> {
         self.at(place, None, bytes)

@@ -34,7 +34,7 @@ pub async fn token_for(client: &Client, transaction: Transaction) -> String {
         .token
 }
 
-/// What [`token_for`] requests.
+/// A mint request for a token that is bound to `transaction` and valid for 30 seconds.
 #[must_use]
 pub fn mint_request_for(transaction: Transaction) -> v1::MintRequest {
     v1::MintRequest {

@@ -1,5 +1,4 @@
-//! Runs the `chancery` binary as an operator does. The commands that the demo prints can be typed
-//! again.
+//! Runs the `chancery` binary as an operator does, and prints its commands in shell syntax.
 
 use std::{
     path::{Path, PathBuf},
@@ -24,14 +23,14 @@ pub struct Chancery {
 /// The outcome of a command.
 #[derive(Debug)]
 pub enum Answer {
-    /// It succeeded and printed this JSON.
+    /// The command succeeded and printed this JSON.
     Done(Value),
-    /// It was refused, for a machine-readable reason and with a message.
+    /// The command was refused, with a machine-readable reason and a message.
     Refused { reason: String, message: String },
 }
 
 impl Chancery {
-    /// The binary in the directory of this program, which was built with it.
+    /// Finds `chancery` next to the demo's executable. Its commands will run in `directory`.
     pub fn beside_this(directory: &Path) -> Outcome<Self> {
         let this = std::env::current_exe()?;
         let binary = this.with_file_name("chancery");

@@ -17,7 +17,7 @@ use crate::{
 };
 
 pub const TRUST_DOMAIN: &str = "demo.internal";
-/// How long a node may take to become ready or to get its vote.
+/// How long a node may take to become ready or to be promoted to voter.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
@@ -274,7 +274,7 @@ fn serve(binary: &Path, directory: &Path) -> Outcome<Process> {
     Ok(Process::start_logged(&mut command, &directory.join("log"))?)
 }
 
-/// Makes a learner a voter, which is refused until the learner has caught up.
+/// Promotes a learner to voter, retrying refusals while the learner catches up.
 async fn promote(chancery: &Chancery, node: &Node) -> Outcome<()> {
     let number = node.number.to_string();
     let words = ["node", "promote", &number];
@@ -309,7 +309,8 @@ pub fn client(chancery: &Chancery, endpoints: &[String], profile: &str) -> Outco
     .with_fixed_endpoints())
 }
 
-/// Free loopback ports. Each stays occupied until all are found, so that none is returned twice.
+/// Finds three free loopback ports per node. All stay bound during the search, so they are
+/// distinct.
 fn free_addresses(nodes: usize) -> Outcome<Vec<Addresses>> {
     let mut listeners = Vec::new();
     let mut free = || -> Outcome<SocketAddr> {

@@ -18,13 +18,13 @@ use crate::{
     say,
 };
 
-/// How long the load runs before the kill, and after the first write.
+/// How long the load runs before the leader is killed, and again after writes have resumed.
 const MARGIN: Duration = Duration::from_secs(2);
 const POLL_EVERY: Duration = Duration::from_millis(10);
 /// The lowest rate of mints that the load has to reach at each node, per second.
 const PROMISED_RATE: f64 = 500.0;
 
-/// Kills the leader under load, and checks the consequences.
+/// Kills the leader under load, and checks that a new one is elected and that no mint fails.
 pub async fn run(chancery: &Chancery, cluster: &mut Cluster) -> Outcome<()> {
     let before = cluster.status_of(1).await?;
     let (leader, term) = (before.leader, before.term);
@@ -71,7 +71,7 @@ pub async fn run(chancery: &Chancery, cluster: &mut Cluster) -> Outcome<()> {
     verify_last_of_killed(chancery, cluster, &report, &issuers, leader, killed).await
 }
 
-/// Sends a write, which needs a leader, under one request id until it is answered.
+/// Adds an owner, which needs a leader. The SDK retries with one request id until its deadline.
 async fn write(operator: &Client) -> Outcome<()> {
     let request = v1::AddOwnerRequest {
         meta: meta("the first write after the kill")?,
@@ -82,7 +82,7 @@ async fn write(operator: &Client) -> Outcome<()> {
     Ok(())
 }
 
-/// The status of a surviving node once it knows the new leader.
+/// Polls a surviving node until it knows the new leader or `MARGIN` passes. Returns its status.
 async fn status_after_election(cluster: &Cluster, killed: u64) -> Outcome<v1::StatusResponse> {
     let survivor = cluster.running().next().ok_or("no node survived")?.number;
     let deadline = Instant::now() + MARGIN;
@@ -162,7 +162,7 @@ fn print(report: &Report, issuers: &BTreeMap<u32, u64>, killed_node: u64, killed
     ));
 }
 
-/// The results of the callers of one node.
+/// Mint counts and latencies of the clients that prefer one node.
 struct NodeResults {
     attempts: usize,
     rate: f64,

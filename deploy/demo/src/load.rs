@@ -26,13 +26,13 @@ use crate::{
 const RATE_PER_NODE: u32 = 525;
 const CALLERS_PER_NODE: usize = 7;
 
-/// One mint.
+/// The timing and outcome of one mint request.
 pub struct Sample {
-    /// The node that its caller tries first.
+    /// The number of the node at which the mint was tried first.
     pub offered_to: u64,
-    /// When it was to be sent.
+    /// When the mint request was scheduled to be sent.
     pub due: Instant,
-    /// The time since `due`, so that a late start counts as latency.
+    /// The time from the scheduled send to the outcome, so that a late start counts as latency.
     pub took: Duration,
     /// The token, or the error after all retries.
     pub outcome: Result<Minted, String>,

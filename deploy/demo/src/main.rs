@@ -44,7 +44,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs all steps until a signal arrives. The nodes are stopped when their handles are dropped.
+/// Runs the demo once in a temporary directory, which is kept on failure. A signal aborts it.
 async fn demo() -> Outcome<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

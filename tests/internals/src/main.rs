@@ -55,7 +55,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Reads each seed without a buffer, like entropy from the system.
+/// Reads each signing key's seed from standard input, unbuffered so that no copy is left behind.
 fn seeds_from_stdin() -> SeedSource {
     Box::new(|seed| {
         let mut filled = 0;

@@ -45,7 +45,7 @@ async fn issue(
         .await
 }
 
-/// Sends certificate requests that must be refused.
+/// Sends malicious certificate requests, which must be refused or gain nothing.
 async fn requests(scene: &Fixture, report: &mut Report, mallory: &Client) {
     let key = KeyPair::generate().unwrap();
     let request = |params: CertificateParams, key: &KeyPair| {

@@ -52,7 +52,7 @@ async fn exchange_for(
     client.exchange(token, request).await
 }
 
-/// An agent tries to exchange a token that was delegated to another agent.
+/// Tries unauthorized token exchanges, such as of a token that was delegated to another agent.
 async fn stolen(
     scene: &Fixture,
     report: &mut Report,
@@ -217,7 +217,7 @@ async fn more_than_lent(scene: &Fixture, report: &mut Report, (searcher, lent): 
     );
 }
 
-/// Tries to exceed the maximum delegation depth.
+/// Tries to exceed the limits on delegation depth, and to delegate in a cycle.
 async fn too_far(scene: &Fixture, report: &mut Report, planner: &Agent) {
     let cluster = &scene.cluster;
     let mut chain = Vec::new();

@@ -68,7 +68,7 @@ pub(super) async fn run(scene: &Fixture, report: &mut Report) {
     ] {
         report.refused(what, reason, &exchange(&client, &token).await);
     }
-    // `may_act` of one agent does not help another.
+    // A `may_act` claim that names one agent does not let another agent exchange the token.
     let named = changed(&company, &|claims| {
         claims["may_act"] = json!({ "sub": scene.mallory.id })
     });

@@ -161,7 +161,7 @@ async fn replayed(scene: &Fixture, report: &mut Report, token: &str, proof: &str
     );
 }
 
-/// Sends invalid DPoP proofs with mint requests.
+/// Sends mint requests with invalid DPoP proofs, and exchanges a bound token as a stranger.
 async fn to_the_cluster(
     scene: &Fixture,
     report: &mut Report,

@@ -73,7 +73,7 @@ impl Answer {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// Asserts that the response is the upstream's, with status 200.
+    /// Asserts that the status is 200 and that there is no `chancery-reason` header.
     #[track_caller]
     pub fn assert_ok(&self) -> &Self {
         let outcome = (self.status.as_u16(), self.reason());
@@ -174,7 +174,7 @@ impl Caller {
         Self::new(self.sender.clone(), &self.host, token, &self.prefix)
     }
 
-    /// The same connection with another prefix.
+    /// A caller on the same connection that puts another path prefix before its request targets.
     #[must_use]
     pub fn with_prefix(&self, prefix: &str) -> Self {
         Self::new(self.sender.clone(), &self.host, &self.token, prefix)
@@ -186,7 +186,7 @@ impl Caller {
         Self::new(self.sender.clone(), host, &self.token, &self.prefix)
     }
 
-    /// A request with the token and the prefix.
+    /// Builds a request for `target` under this caller's path prefix, with its bearer token if any.
     pub fn request(&self, method: &str, target: &str) -> request::Builder {
         let (host, target) = (&self.host, format!("{}{target}", self.prefix));
         let request = Request::builder().method(method);
@@ -200,7 +200,7 @@ impl Caller {
         }
     }
 
-    /// Sends a request, and returns the head of its response.
+    /// Sends a request, and returns the response with its body still unread.
     ///
     /// # Errors
     /// The connection or the stream has failed.

@@ -87,7 +87,7 @@ impl Deployment {
         self.flags.clone()
     }
 
-    /// A command of the first operator. Of the test's environment it inherits only `PATH`.
+    /// Builds a `chancery` command that runs as the first operator, and inherits only `PATH`.
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {
         let home = self.cluster.path();
@@ -150,7 +150,7 @@ impl Deployment {
         self.connections_delivered().await;
     }
 
-    /// Waits until every running gateway has the latest change of a connection.
+    /// Waits until every running gateway is ready and has the latest version of all connections.
     pub async fn connections_delivered(&self) {
         let operator = self.cluster.operator();
         let listed = operator.list_connections(v1::ListConnectionsRequest::default());

@@ -168,7 +168,7 @@ impl Gateway {
         response.await.unwrap().unwrap().1
     }
 
-    /// Its registration, as the cluster lists it.
+    /// Builds the gateway's registration message: its name, key thumbprint and address.
     #[must_use]
     pub fn registration(&self) -> v1::Gateway {
         v1::Gateway {

@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{Caller, Deployment};
 
-/// A running program.
+/// A process that has reported its proxy environment, so that a test can send requests with it.
 pub struct Program {
     /// Its environment.
     pub environment: BTreeMap<String, String>,

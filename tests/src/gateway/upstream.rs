@@ -77,7 +77,7 @@ pub struct Received {
     pub target: String,
     /// The headers.
     pub headers: HeaderMap,
-    /// The body, if it was echoed.
+    /// The request body. It is recorded only by the echo handler, and empty otherwise.
     pub body: Bytes,
 }
 
@@ -217,7 +217,7 @@ impl Upstream {
         seen
     }
 
-    /// Waits until every socket of a label is closed, and returns its final counts.
+    /// Waits until all sockets that carried requests with `label` are closed. Returns the counts.
     pub async fn settled(&self, label: &str) -> Seen {
         let what = format!("the upstream sockets of `{label}` were closed");
         until(&what, || async {
@@ -226,7 +226,7 @@ impl Upstream {
         .await
     }
 
-    /// The TCP bytes that have arrived on the sockets of a label, whether or not they were read.
+    /// All TCP bytes received on sockets that carried `label`: both those read and those queued.
     #[must_use]
     pub fn unread_bytes(&self, label: &str) -> u64 {
         let mut bytes = 0;

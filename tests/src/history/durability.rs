@@ -1,4 +1,4 @@
-//! Checks that everything acknowledged is still there.
+//! Checks that reads reflect acknowledged registry changes, and that no revision is assigned twice.
 
 use std::collections::BTreeMap;
 
@@ -32,9 +32,9 @@ fn revisions(history: &History, verdict: &mut Verdict) {
 #[derive(Default)]
 struct Changes {
     registered: Option<u64>,
-    /// Suspensions (`true`) and resumptions with a known revision, and when they began.
+    /// Acknowledged suspensions and resumptions, as `(revision, is_suspension, start time)`.
     known: Vec<(u64, bool, Moment)>,
-    /// When the first command began whose outcome is unknown, or that removes the agent.
+    /// The earliest start of a removal, or of a suspension or resumption with an unknown outcome.
     unclear_from: Option<Moment>,
 }
 

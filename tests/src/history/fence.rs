@@ -55,8 +55,8 @@ pub(super) fn judge(history: &History, guarantees: &Guarantees, verdict: &mut Ve
     }
 }
 
-/// The latest possible time at which a revision was committed: when a later revision was
-/// acknowledged. Or, for [`Self::of_those`], at which it was enforced.
+/// Pairs of a revision and the earliest time at which it or a higher one was acknowledged. With
+/// [`Self::of_those`], only responses that report enforcement count.
 struct Commits(Vec<(u64, Moment)>);
 
 impl Commits {
@@ -68,7 +68,7 @@ impl Commits {
         Self::earliest(acknowledged.collect())
     }
 
-    /// The latest possible time at which a revision was enforced, as `is_enforced` decides.
+    /// Builds the index from only those commands whose outcome satisfies `is_enforced`.
     fn of_those(history: &History, is_enforced: fn(Outcome) -> bool) -> Self {
         let enforced = history.operations.iter().filter(|operation| {
             let outcome = operation.deed.outcome();

@@ -8,7 +8,7 @@ use super::{
     horizon::Horizon,
 };
 
-/// Ages are reported in whole milliseconds.
+/// The tolerance for reported ages, which are rounded to whole milliseconds.
 const ROUNDED: Duration = Duration::from_millis(1);
 
 pub(super) fn judge(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {

@@ -85,7 +85,7 @@ pub enum Subject {
     Agent(String),
     /// An owner.
     Owner(String),
-    /// All credentials.
+    /// Every token in the cluster.
     Everything,
 }
 
@@ -149,23 +149,23 @@ impl Outcome {
 /// What an operation did.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OperationKind {
-    /// An agent was registered.
+    /// A command to register an agent was sent.
     Registered {
         /// The agent's id.
         agent: String,
         /// The outcome.
         outcome: Outcome,
     },
-    /// Tokens were revoked.
+    /// A command to revoke tokens, suspend a subject or remove an agent was sent.
     Ended {
         /// The subject whose tokens were revoked.
         subject: Subject,
-        /// The command.
+        /// The kind of command: revocation, suspension or removal.
         verb: Verb,
         /// The outcome.
         outcome: Outcome,
     },
-    /// A subject may mint again.
+    /// A command to resume a suspended subject was sent.
     Resumed {
         /// The subject.
         subject: Subject,
@@ -227,11 +227,11 @@ pub struct Registration {
 pub struct Seen {
     /// The revision.
     pub revision: u64,
-    /// The greatest possible age of the state that the response reported.
+    /// The upper bound on the age of the responder's state, if the response reported one.
     pub age: Option<Duration>,
 }
 
-/// One operation.
+/// One recorded client operation, with its timing and result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
     /// The session. The operations of one session follow one another, and each sends the newest
@@ -297,7 +297,8 @@ pub struct Guarantees {
     pub v: Duration,
     /// κ: the greatest ratio between the rates of two clocks.
     pub kappa: f64,
-    /// The longest time that a suspension takes, from its request or from the last disturbance.
+    /// The time limit for enforcing a suspension, from its request or the last start or end of a
+    /// fault.
     pub stop: Duration,
     /// The allowance for measurement error, from harness delays and the interval at which it polls
     /// for the leader.
@@ -337,7 +338,7 @@ pub enum ViolationKind {
     MintedBeyondF,
     /// A response was based on a state older than it said.
     OlderThanSaid,
-    /// A response was based on a state that it said was older than `F`.
+    /// A response reported a state older than allowed: `F` for a node, `V` for a verifier.
     ServedStale,
     /// A response to a session was based on an earlier state than one that the session had seen.
     SessionWentBack,
@@ -349,7 +350,7 @@ pub enum ViolationKind {
     FenceLate,
     /// A suspension was refused.
     StopRefused,
-    /// A token was issued although its suspension should have been enforced long before.
+    /// A token was minted for a subject whose suspension had missed its enforcement deadline.
     IssuedBeforeLateStop,
     /// A node returned to an earlier leader of the same term.
     LeaderWentBack,

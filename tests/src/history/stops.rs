@@ -1,4 +1,4 @@
-//! Checks that a suspension is enforced in time, or that nothing is issued for its subject.
+//! Checks that no suspension is refused, and that no token is minted while one is overdue.
 
 use std::collections::BTreeMap;
 

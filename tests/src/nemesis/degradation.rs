@@ -41,7 +41,7 @@ impl Rig {
         "all".to_owned()
     }
 
-    /// Fills all disks at once. Suspensions and revocations must still work, and no node may exit.
+    /// Nearly fills all nodes' disks for `hold`, frees them, and asserts that no node has exited.
     pub(super) async fn disks_fill_together(&mut self, hold: Duration) -> String {
         let disks: Vec<&SmallDisk> = self.disks.iter().flatten().collect();
         if disks.is_empty() {

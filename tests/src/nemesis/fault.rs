@@ -1,4 +1,4 @@
-//! The faults of a cluster and their times, which follow from the seed alone.
+//! The kinds of fault to inject, and a schedule of them that depends only on the round's seed.
 
 use std::{fmt, time::Duration};
 
@@ -11,9 +11,9 @@ pub enum Fault {
     LeaderCutOff,
     /// A node is cut off from all other nodes.
     NodeCutOff,
-    /// A node receives nothing, but can send.
+    /// A node receives nothing from its peers, but can send to them.
     NodeDeaf,
-    /// A node cannot send, but receives.
+    /// A node cannot send to its peers, but receives from them.
     NodeMute,
     /// Two nodes are cut off from each other, while a third reaches both.
     LinkCut,
@@ -23,9 +23,9 @@ pub enum Fault {
     LeaderKilled,
     /// SIGKILL of all nodes.
     AllKilled,
-    /// SIGSTOP of a node for longer than `F`.
+    /// A node is paused with SIGSTOP for longer than its read lease.
     NodePaused,
-    /// SIGSTOP of the leader for longer than `F`.
+    /// The leader is paused with SIGSTOP for longer than its read lease.
     LeaderPaused,
     /// SIGTERM and a restart of each node in turn.
     RollingRestart,
@@ -41,15 +41,15 @@ pub enum Fault {
     LeaderKilledInSnapshotInstall,
     /// Large packets from the leader to its peers are lost.
     LeaderLosesLargePackets,
-    /// The leader's syncs hang.
+    /// The leader's disk syncs hang.
     LeaderDiskHangs,
-    /// Every node's syncs are slow.
+    /// Every node's disk syncs are slow.
     DisksSlow,
     /// Every node's disk is full, except for the space reserved for suspensions and revocations.
     DisksFillTogether,
     /// More registrations than the cluster can take.
     Flood,
-    /// The wall clocks of most voters are stepped.
+    /// The wall clocks of the first two nodes are stepped by an hour.
     ClocksStepped,
 }
 
@@ -79,7 +79,7 @@ pub const FAULTS: [Fault; 22] = [
     Fault::DisksSlow,
 ];
 
-/// The faults that last only for their planned duration.
+/// The quick faults, from which all but one of a round's steps are chosen at random.
 const SHORT: [Fault; 10] = [
     Fault::LeaderCutOff,
     Fault::NodeCutOff,
@@ -147,9 +147,9 @@ const LONG: Duration = Duration::from_secs(10);
 pub struct Step {
     /// The fault.
     pub fault: Fault,
-    /// Its duration.
+    /// How long the fault lasts.
     pub hold: Duration,
-    /// The pause after it.
+    /// The pause between the end of this fault and the next step.
     pub rest: Duration,
 }
 

@@ -32,7 +32,7 @@ const MISSED: usize = 900;
 const LANES: usize = 16;
 /// The bandwidth to a node that receives a snapshot, in kbit/s: low, to prolong the transfer.
 const THROTTLED_KILOBITS: u32 = 600;
-/// How long to wait for a snapshot.
+/// How long to wait for the leader to start sending a snapshot.
 const UNTIL_SENT: Duration = Duration::from_secs(25);
 
 /// The cluster and the means to make it fail.
@@ -50,7 +50,7 @@ pub struct Rig {
 }
 
 impl Rig {
-    /// Creates a cluster on `network` that is ready for the faults of `steps`.
+    /// Creates `voters` voters and one learner on `network`, prepared for the faults in `steps`.
     pub async fn set_up(
         voters: usize,
         network: Network,
@@ -95,7 +95,7 @@ impl Rig {
         }
     }
 
-    /// Makes something fail for `hold`. Returns a description.
+    /// Injects `fault`, usually for the duration `hold`, and then lifts it. Returns a description.
     pub async fn inflict(&mut self, fault: Fault, hold: Duration, seed: u64) -> String {
         let mut rng = Rng::with_seed(seed ^ ((fault as u64) << 32));
         let all: Vec<usize> = (0..self.cluster.nodes.len()).collect();

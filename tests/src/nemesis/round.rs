@@ -52,7 +52,7 @@ pub struct Setup {
 /// The result of a round.
 #[derive(Debug)]
 pub struct Outcomes {
-    /// The counts.
+    /// The round's counts of operations, faults and violations.
     pub tally: Tally,
     /// The broken rules.
     pub violations: Vec<Violation>,
@@ -139,8 +139,8 @@ pub async fn converge(cluster: &Cluster) {
     .await;
 }
 
-/// Reports the nodes that do not say, after everything is healed, that the newest change is
-/// enforced.
+/// Returns a violation for each node that does not report the latest registration as enforced. Call
+/// this after all faults are healed.
 async fn never_enforced(cluster: &Cluster, load: &Load) -> Vec<Violation> {
     let asking = (0..cluster.nodes.len()).map(|position| load.newest_is_enforced(position));
     let results = join_all(asking).await.into_iter();

@@ -36,7 +36,7 @@ pub struct Tally {
     pub unknown: u64,
     /// Broken rules.
     pub violations: u64,
-    /// The duration.
+    /// The total duration of the rounds, in seconds.
     pub seconds: f64,
 }
 

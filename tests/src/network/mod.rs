@@ -21,7 +21,7 @@ pub enum Network {
     Names(Subnet),
     /// The loopback, with a proxy in front of each node.
     Proxies(Subnet, Proxies),
-    /// A network of namespaces.
+    /// A Linux network namespace for each node, with links that can be cut.
     Namespaces(Namespaces),
 }
 
@@ -51,7 +51,7 @@ impl Network {
         }
     }
 
-    /// A network of proxies.
+    /// A loopback network in which peers connect through proxies that can cut links.
     #[must_use]
     pub fn of_proxies() -> Self {
         Self::Proxies(Subnet::lease(), Proxies::default())

@@ -13,9 +13,9 @@ use std::{collections::BTreeSet, net::Ipv4Addr, path::Path, process::Command, sy
 
 use chancery_testing::Lease;
 
-/// The harness's number on the network; the nodes count from 1.
+/// The last byte of the test process's IP address. Nodes use their numbers, from 1.
 pub const HARNESS: u8 = 200;
-/// The switch's number, which is its address on every link.
+/// The last byte of the switch's IP address, which is the same on every link.
 const SWITCH: u8 = 254;
 
 /// The MTU of a link that drops large packets, in bytes.
@@ -36,7 +36,7 @@ pub struct Namespaces {
     cuts: Mutex<BTreeSet<(u8, u8)>>,
     /// The nodes whose large packets are lost.
     narrow: Mutex<BTreeSet<u8>>,
-    /// Reserves the subnet, and with it the names.
+    /// Keeps other tests from using this subnet, and the namespace names derived from it.
     _lease: Lease,
 }
 

@@ -134,7 +134,7 @@ impl Links {
 }
 
 /// The inode of the socket that is connected from `local` to `remote` (proc(5), `/proc/net/tcp`).
-/// Connections to other addresses can have the same local one, those that ended a minute ago too.
+/// Both must match, because other sockets, even closed ones, can have the same local address.
 fn inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
     let addresses = format!(" {} {} ", in_table(local)?, in_table(remote)?);
     let table = fs::read_to_string("/proc/net/tcp").ok()?;

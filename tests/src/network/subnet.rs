@@ -13,7 +13,7 @@ pub struct Subnet {
 }
 
 impl Subnet {
-    /// Reserves one from 127.2.0.0 to 127.254.255.0. Clients connect from 127.0 and 127.1.
+    /// Reserves a /24 between 127.2.0.0 and 127.254.255.0. Clients connect from 127.0 and 127.1.
     #[must_use]
     pub fn lease() -> Self {
         let (number, lease) = Lease::any("loopback subnet", 0x0200..0xff00, |_| true);

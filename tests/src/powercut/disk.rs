@@ -20,7 +20,7 @@ use super::journal::Call;
 const SECTOR: usize = 512;
 const PAGE: usize = 4096;
 
-/// A file or a directory. Inode numbers cannot identify them, since they are reused.
+/// The index of a simulated file or directory. Unlike an inode number, it is never reused.
 type Id = usize;
 
 /// A change of a file.
@@ -132,7 +132,7 @@ pub struct Lost {
     pub names: usize,
     /// Files that lost a write.
     pub files: usize,
-    /// Writes, including those that were lost in part.
+    /// The number of writes that were lost, wholly or in part.
     pub writes: usize,
     /// Unsynced pages that were replaced by zeros.
     pub holes: usize,
@@ -149,7 +149,7 @@ impl Lost {
 }
 
 impl Disk {
-    /// Everything below `path`, as if it had just been synced.
+    /// Loads the files below `path` into a simulated disk, treating all of them as durable.
     #[must_use]
     pub fn synced(path: &Path) -> Self {
         let mut disk = Self {
@@ -367,7 +367,7 @@ fn cut_file(file: &WriteBack<Vec<u8>, Change>, rng: &mut Rng, lost: &mut Lost) -
     content
 }
 
-/// Applies the first sectors of a write.
+/// Simulates a torn write by applying a random prefix of it that ends at a sector boundary.
 fn tear(change: &Change, content: &mut Vec<u8>, rng: &mut Rng) {
     let Change::Write { offset, bytes } = change else {
         return;

@@ -34,14 +34,14 @@ pub enum Call {
     Syncing {
         /// The inode of the file or directory.
         ino: u64,
-        /// The number of the sync.
+        /// The sync's sequence number, which pairs its start with its completion.
         number: u64,
     },
     /// A sync returned.
     Synced {
         /// The inode of the file or directory.
         ino: u64,
-        /// The number of the sync.
+        /// The sync's sequence number, which pairs its completion with its start.
         number: u64,
     },
     /// A file or directory was renamed.

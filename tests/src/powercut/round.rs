@@ -72,7 +72,7 @@ pub struct Counts {
     pub in_gaps: u64,
     /// Broken rules.
     pub violations: u64,
-    /// The duration.
+    /// The total duration of the rounds, in seconds.
     pub seconds: f64,
 }
 

@@ -37,7 +37,7 @@ pub fn assert_generated_section(name: &str, text: &str) {
     assert_generated_file(name, &format!("{before}{BEGIN}\n{text}\n{after}"));
 }
 
-/// Text as Markdown on one line. Outside code spans, its punctuation stays text.
+/// Collapses text to one line of Markdown, and escapes `<` and `*` outside code spans.
 pub fn markdown_line(text: &str) -> String {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let parts = text.split('`').enumerate().map(|(at, part)| match at % 2 {

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-/// Below the ports that Linux gives to outgoing connections and to listeners on port 0.
+/// The ports that tests may reserve, which are below Linux's ephemeral port range.
 const PORTS: Range<u16> = 20_000..32_000;
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 

@@ -2,7 +2,7 @@
 
 use std::{env, process::Command};
 
-/// Set in the process that runs one test for its parent.
+/// The environment variable that marks a child process started to run a single test.
 const CHILD: &str = "CHANCERY_TEST_IN_OWN_PROCESS";
 
 /// Whether the running test has its process to itself. If not, this runs the test again in a new

@@ -83,7 +83,7 @@ async fn every_node_reports_an_agents_cluster_wide_activity() {
     .await;
 }
 
-/// Asks a node for a token, from an address of this machine. Returns the status.
+/// Requests an OAuth token from the source IP address `from`. Returns the HTTP status.
 async fn token_from(cluster: &Cluster, from: &str, position: usize, key: &Identity) -> u16 {
     let (from, api) = (
         from.parse::<IpAddr>().unwrap(),

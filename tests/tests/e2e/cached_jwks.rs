@@ -36,7 +36,7 @@ impl CachedJwks {
         Self(serde_json::from_str(&body).unwrap())
     }
 
-    /// Why the token is refused.
+    /// Verifies a token against the cached JWKS. Returns the error, or `None` if it is valid.
     fn refuses(&self, token: &str) -> Option<String> {
         let kid = jsonwebtoken::decode_header(token).unwrap().kid.unwrap();
         let Some(key) = self.0.find(&kid) else {

@@ -245,7 +245,7 @@ async fn mints_pending_when_an_agents_key_is_removed_yield_no_valid_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_expires_with_its_agents_registration() {
+async fn a_tokens_lifetime_is_capped_at_its_agents_registration_expiry() {
     let cluster = Cluster::of(1).await;
     add_owner(&cluster.operator(), OWNER).await;
     let agent = Agent::unregistered("brief", OWNER);

@@ -211,7 +211,7 @@ async fn a_draining_leader_transfers_leadership_and_delays_no_enforcement() {
 
 /// An empty list of pending nodes would wrongly suggest that the change is already enforced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn while_no_leader_answers_enforcement_waits_for_every_node() {
+async fn without_a_leader_the_enforcement_status_lists_every_node_as_pending() {
     let cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "stranded").await;
     let leader = cluster.leader(&[0, 1, 2]).await;

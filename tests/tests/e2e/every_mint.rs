@@ -130,8 +130,8 @@ fn print_rate(what: &str, count: usize, began: Instant) -> Instant {
     Instant::now()
 }
 
-/// Mints three quarters of `mints` before an orderly stop, and the rest before a `kill -9` under
-/// load.
+/// Checks the issuance log against `mints` received tokens: exactly after a clean stop, and up to
+/// the reported gap after `kill -9`. Then checks that a flipped bit is detected.
 async fn compare_records(mints: usize) {
     let mut cluster = Cluster::of(1).await;
     let mut agents = Vec::new();
@@ -214,7 +214,7 @@ async fn compare_records(mints: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_of_some_thousand_mints_has_a_record() {
+async fn each_of_4000_mints_is_in_the_issuance_log_or_in_a_reported_gap() {
     compare_records(4_000).await;
 }
 

@@ -1,4 +1,4 @@
-//! Two federated clusters share an agent. Suspending it in either cluster suspends it in both.
+//! Suspending an agent in its own cluster also suspends it in a federated cluster.
 
 use chancery_tests::{chancery::json, cluster::Cluster, until::until};
 use serde_json::Value;
@@ -10,7 +10,7 @@ fn operate(cluster: &Cluster, arguments: &[&str]) -> Value {
     json(&cluster.path(), &arguments)
 }
 
-/// A cluster that others reach by its issuer URL.
+/// Creates a one-node cluster whose issuer URL is the node's real API address.
 async fn found(trust_domain: &str) -> Cluster {
     let settings = ["--trust-domain", trust_domain, "--jwks-max-age", "1s"];
     let cluster = Cluster::create(&settings).await;

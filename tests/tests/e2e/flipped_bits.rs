@@ -122,7 +122,7 @@ impl Rig {
         kinds
     }
 
-    /// Flips a bit of a file and starts the node.
+    /// Restores the node's files, flips one bit, starts the node, and returns how it reacted.
     async fn flip(&mut self, below: &Path, bit: usize) -> Reaction {
         let directory = self.cluster.nodes[0].directory();
         fs::remove_dir_all(&directory).unwrap();

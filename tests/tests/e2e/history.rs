@@ -8,7 +8,7 @@ use chancery_tests::{
 };
 use serde_json::Value;
 
-/// Adds the operator's profile.
+/// Appends the operator's `--profile` option to the arguments.
 fn as_root<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     [arguments, &["--profile", "profile"]].concat()
 }

@@ -25,7 +25,7 @@ async fn secrets(cluster: &Cluster, agent: &str, count: usize) -> Vec<Enrolment>
     join_all((0..count).map(|_| secret(cluster, agent))).await
 }
 
-/// A process with a new key, which calls the node at `position` first.
+/// A client with a new, unregistered key, which prefers the node at `position` modulo 3.
 fn process(cluster: &Cluster, position: usize) -> Client {
     let nodes = [position % 3, (position + 1) % 3, (position + 2) % 3];
     cluster.client(&nodes, Some(Identity::generate().unwrap()), long_retries())
@@ -54,7 +54,7 @@ async fn is_valid(cluster: &Cluster, position: usize, token: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_suspension_stops_all_instances_during_a_mass_enrolment() {
+async fn suspending_an_agent_revokes_its_instances_tokens_and_blocks_further_enrolments() {
     let cluster = Cluster::of(3).await;
     let agent = keyless_agent(&cluster, "deployment").await;
     let neighbour = Agent::register(&cluster, "neighbour").await;

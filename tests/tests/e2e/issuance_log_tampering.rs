@@ -10,7 +10,7 @@ use chancery_tests::{
 };
 use serde_json::{Value, json as object};
 
-/// What `records verify --log` says of a node's files, and why it fails.
+/// Runs `records verify --log` on a node's files. Returns the JSON report and stderr.
 fn verify_against_log(cluster: &Cluster, node: &Node) -> (Value, String) {
     let directory = node.directory();
     let directory = directory.to_str().unwrap();
@@ -27,7 +27,7 @@ fn is_intact(directory: &Path) -> bool {
     json(directory, &["records", "verify", "records"])["intact"] == true
 }
 
-/// Three nodes mint, and one of them stops. Somebody who has its disk then rewrites its records.
+/// An attacker with a stopped node's disk first truncates its issuance log, and then replaces it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rewritten_issuance_log_is_detected_against_the_replicated_log() {
     let mut cluster = Cluster::of(3).await;
@@ -72,7 +72,7 @@ async fn a_rewritten_issuance_log_is_detected_against_the_replicated_log() {
     assert!(what.contains("the cluster"), "{report}");
 }
 
-/// An auditor sees scopes, grants and refusals, and can download the records.
+/// An archived issuance log shows each mint's scope and grant, and the counts of refusals.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_auditor_can_read_granted_and_refused_mint_requests() {
     let cluster = Cluster::of(1).await;

@@ -78,7 +78,7 @@ fn issuer(token_id: &str) -> u32 {
     token_id.parse::<TokenId>().unwrap().issuer().0
 }
 
-/// Whether a gap names the signing key.
+/// Whether an issuance log gap lists `issuer` among its affected signing keys.
 fn names(gap: &Value, issuer: u32) -> bool {
     let issuers = gap["issuers"].as_array().unwrap();
     issuers.iter().any(|named| *named == issuer)

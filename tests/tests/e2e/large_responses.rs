@@ -13,8 +13,8 @@ use prost::Message;
 use tonic::{Code, Status, Streaming};
 use v1::{view_change::Change, watch_response::Event};
 
-/// The number of registrations. Each has about 16 KiB, so together they are five times too large
-/// for one message.
+/// The number of agents, and of services, to register. At about 16 KiB each, neither list fits in
+/// one message.
 const MANY: usize = 300;
 /// The number of concurrent requests.
 const AT_ONCE: usize = 32;

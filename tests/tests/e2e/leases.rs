@@ -1,4 +1,4 @@
-//! Tests that run at the same time never get the same address.
+//! Checks the test harness's locks, which keep concurrent tests from sharing an address.
 
 use std::collections::BTreeSet;
 

@@ -48,7 +48,7 @@ const GRANT_TYPES: &[Issuing] = &[
 ];
 const SOCKET: &[Issuing] = &[SocketForm, SocketQuery, SocketQueryOfPost, SocketFormOfGet];
 
-/// One node, at which everybody may have `ledger:read` and `ledger:write`.
+/// One node and a workload agent, with callers that are granted `ledger:read` and `ledger:write`.
 struct Fixture {
     workload: WorkloadAgent,
     cluster: Cluster,

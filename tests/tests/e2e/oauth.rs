@@ -56,7 +56,7 @@ async fn a_client_assertion_is_single_use_and_valid_only_for_this_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_id_jag_limits_the_token_under_both_grant_types() {
+async fn an_id_jags_client_and_resource_are_enforced_in_jwt_bearer_and_token_exchange() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "assistant").await;
     let company = IdentityProvider::start().await;

@@ -15,7 +15,7 @@ use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde_json::json as object;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_from_one_node_is_active_at_all_until_its_agent_is_stopped() {
+async fn every_node_introspects_a_token_as_active_until_its_agent_is_suspended() {
     let cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "billing").await;
     let service = Service::register(&cluster, "ledger").await;
@@ -107,7 +107,7 @@ async fn revocation_accepts_a_token_with_copy_and_paste_artifacts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partitioned_node_fails_introspection_instead_of_reporting_inactive() {
+async fn a_node_without_a_quorum_fails_introspection_instead_of_reporting_inactive() {
     let mut cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "billing").await;
     let service = Service::register(&cluster, "ledger").await;

@@ -70,7 +70,7 @@ impl Known {
         }
     }
 
-    /// Whether it knows that the token is revoked.
+    /// Whether the poller has received a revocation of this token's id.
     fn knows(&self, token: &chancery_client::Minted) -> bool {
         let token = UnverifiedToken::parse(&token.token).unwrap();
         self.revoked
@@ -298,8 +298,8 @@ async fn watch(client: &Client, since: &str) -> Streaming<v1::WatchResponse> {
     feed
 }
 
-/// Reads to the first delta that revokes a token. Every delta has to continue the one before.
-/// Returns the position after it.
+/// Reads up to the first delta that revokes a token, asserting that there is no gap. Returns that
+/// delta's consistency token and revision.
 async fn until_revoked(feed: &mut Streaming<v1::WatchResponse>, mut at: u64) -> (String, u64) {
     loop {
         let Some(Event::Delta(delta)) = feed.message().await.unwrap().unwrap().event else {

@@ -1,4 +1,4 @@
-//! The private keys of roots and nodes with a passphrase, and in a PKCS #11 token.
+//! Protecting private keys: root keys with a passphrase, and root and node keys in an HSM.
 
 use std::{fs, path::Path, process::Command};
 
@@ -15,7 +15,7 @@ fn read(file: impl AsRef<Path>) -> String {
     fs::read_to_string(file).unwrap()
 }
 
-/// Runs a command that fails, and returns what it says.
+/// Runs a command that must fail, and returns its stderr.
 fn refused(build: &Build, cluster: &Cluster, arguments: &[&str]) -> String {
     let output = build.run(&cluster.path(), arguments);
     assert!(!output.status.success(), "{arguments:?} succeeded");

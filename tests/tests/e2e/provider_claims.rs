@@ -49,7 +49,7 @@ impl Setup {
         self.provider.sign(&claims)
     }
 
-    /// What `assistant` is told when it exchanges a person's token; empty if it succeeds.
+    /// Exchanges a person's token as the agent `assistant`. Returns stderr, or "" on success.
     fn exchange(&self, sub: &str, groups: &[&str]) -> String {
         let home = self.cluster.path();
         let claims =

@@ -19,7 +19,7 @@ const COMMITS: [&str; 6] = [
     "9d3fb3d", "12fe71e5", "4b39d5ea", "def14724", "b7da7d17", "a4ed1cda",
 ];
 
-/// The parts of an API by their names or numbers, each with the properties on which programs rely.
+/// Maps each protobuf method, message, field and enum value to the signature that must not change.
 #[derive(Default)]
 struct Api(BTreeMap<String, String>);
 
@@ -97,7 +97,7 @@ fn every_released_protobuf_field_and_method_still_exists() {
 
 /// `cli.txt` has a line for each command, like `node add: --admission --ca <ARGUMENT>`.
 #[test]
-fn every_command_still_accepts_its_options() {
+fn every_released_command_and_option_is_still_accepted() {
     let home = tempfile::tempdir().unwrap();
     // Most lines are the same in every release.
     let mut seen = HashSet::new();

@@ -10,11 +10,11 @@ use chancery_tests::{
 use v1::revoke_key_request::Keys;
 
 const NODES: usize = 3;
-/// The agent that the commands name.
+/// The index of the agent that the revocations and suspensions target.
 const SUBJECT: usize = 0;
-/// An agent with the same owner.
+/// The index of an agent with the same owner as the targeted agent.
 const SIBLING: usize = 1;
-/// An agent with another owner.
+/// The index of an agent with a different owner than the targeted agent.
 const BYSTANDER: usize = 2;
 /// The node whose signing key is revoked.
 const STOLEN: usize = 1;

@@ -27,7 +27,7 @@ use v1::revoke_request::Credential;
 
 /// How often the keys rotate.
 const EPOCH: Duration = Duration::from_secs(10);
-/// The shortest test in which signing keys also expire.
+/// The minimum test duration at which the test also checks that old signing keys have expired.
 const LONG: Duration = Duration::from_secs(240);
 /// The maximum number of epochs that scheduled rotations keep alive.
 const MAX_SCHEDULED_EPOCHS: u64 = 14;
@@ -132,7 +132,7 @@ impl JwksOnly {
         }
     }
 
-    /// Verifies a token. An unknown key is fetched, because a new process signs at once.
+    /// Verifies a token against the cached JWKS, refetching it if the token's key is unknown.
     async fn verifies(&self, token: &str, counts: &Counts) -> bool {
         let kid = jsonwebtoken::decode_header(token).unwrap().kid.unwrap();
         let mut keys = self.keys(counts).await;
@@ -277,7 +277,7 @@ async fn mint_until(
     followed
 }
 
-/// The epochs with a signing key that has not expired.
+/// The epochs that have an unexpired signing key, ignoring persistent keys.
 fn epochs(cluster: &Cluster) -> BTreeSet<u64> {
     let issuers = json(&cluster.path(), &["epoch", "show", "--profile", "profile"]);
     let issuers = issuers.as_array().unwrap().iter();
@@ -291,8 +291,8 @@ fn newest_epoch(cluster: &Cluster) -> u64 {
     epochs(cluster).into_iter().next_back().unwrap()
 }
 
-/// Sets the shortest durations, and then epochs of ten seconds, which are refused until the
-/// previous durations no longer apply.
+/// Shortens token lifetimes and cache ages, then sets a ten-second key rotation period. Retries
+/// until the earlier settings no longer prevent that.
 async fn rotate_quickly(cluster: &Cluster) {
     let home = cluster.path();
     let set = ["settings", "set", "--profile", "profile"];

@@ -35,7 +35,7 @@ fn remember(node: &mut Node) {
     );
 }
 
-/// Mints until `stop` is set. Returns the token count, and whether a mint was throttled.
+/// Spawns a task that mints until `stop` is set. Returns its live token count and throttled flag.
 fn keep_minting(client: Client, stop: Arc<AtomicBool>) -> (Arc<AtomicU64>, Arc<AtomicBool>) {
     let (minted, is_slowed) = (
         Arc::new(AtomicU64::new(0)),

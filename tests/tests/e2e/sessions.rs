@@ -62,8 +62,8 @@ async fn verdict(client: &Client, agent: &Agent, token: &str) -> String {
     answer.unwrap().reason
 }
 
-/// The next node has not applied the client's changes yet. It waits until it has, for every kind of
-/// request, although no request names a revision itself.
+/// The client fails over to a lagging node, which must catch up with the client's writes before it
+/// responds, although the caller sets no `min_revision`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_reads_its_own_writes_after_failover() {
     let mut cluster = Cluster::of(3).await;

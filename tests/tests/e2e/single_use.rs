@@ -29,7 +29,7 @@ impl Fixture {
         }
     }
 
-    /// A token that the node at `position` minted.
+    /// Mints a single-use transaction token at the node at `position`.
     async fn minted_at(&self, position: usize) -> String {
         let agent = self.agent.at(&self.cluster, &[position]);
         token_for(&agent, transfer().once()).await

@@ -12,7 +12,7 @@ use crate::stalled_leaders::{FOREVER, with_slow_disks};
 
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 
-/// Returns the number of the new leader. If `number` is 0, the cluster chooses.
+/// Transfers leadership to node `number` (0: the cluster chooses). Returns the new leader's number.
 async fn transfer(cluster: &Cluster, number: u64) -> Result<u64, Error> {
     let meta = meta("a test").unwrap();
     let request = v1::TransferRequest { meta, number };

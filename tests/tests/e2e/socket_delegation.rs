@@ -17,7 +17,7 @@ use crate::workload_agent::WorkloadAgent;
 
 const FORM: &str = "content-type: application/x-www-form-urlencoded\r\n";
 
-/// A program under `agent run`, which finds no token files.
+/// A program under `agent run --no-token-files`, whose socket the test calls for tokens.
 struct Program(WorkloadAgent);
 
 impl Program {
@@ -48,7 +48,7 @@ impl Program {
         answer["access_token"].as_str().unwrap().to_owned()
     }
 
-    /// The status, `reason` and `stopped` of an error.
+    /// Sends a token request that must fail. Returns `[status, reason, stopped]` from the response.
     fn refusal(&self, form: &str) -> Value {
         let (status, answer) = self.ask(form);
         assert!(!answer.to_string().contains("eyJ"), "{status} {answer}");

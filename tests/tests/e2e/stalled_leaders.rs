@@ -109,7 +109,7 @@ async fn a_suspension_overtakes_a_flood_of_registrations() {
 
 /// Each sync takes longer than an election may, so there is no leader, or only a slow one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_too_slow_disks_a_suspension_succeeds_or_no_tokens_are_minted() {
+async fn minting_stops_within_ten_seconds_of_a_suspension_request_on_very_slow_disks() {
     let files = tempfile::tempdir().unwrap();
     let (cluster, disks) = with_slow_disks(files.path()).await;
     let agent = Agent::register(&cluster, "busy").await;

@@ -1,7 +1,6 @@
-//! Stops (commands that suspend or revoke) are executed: through another node, although the
-//! operator has no free connection, with a reason that is too long, and after a quorum was lost.
-//! They are not undone by accident, and the last operator who can suspend is not removed by
-//! accident.
+//! Suspensions and revocations succeed despite an isolated node, an exhausted connection limit, an
+//! overlong reason or a temporary loss of quorum. Safeguards prevent lifting a suspension, or
+//! removing the last responder, by accident.
 
 use std::{
     fs::File,
@@ -27,7 +26,7 @@ const REFUSED: i32 = 3;
 const OUTAGE: i32 = 4;
 const UNKNOWN: i32 = 5;
 
-/// Adds the first operator's profile.
+/// Appends the first operator's `--profile` option to the arguments.
 fn as_root<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     [arguments, &["--profile", "profile"]].concat()
 }

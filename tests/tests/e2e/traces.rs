@@ -39,7 +39,7 @@ impl Program {
         client.with_traceparent(move || Some(self.traceparent()))
     }
 
-    /// The spans of its trace, once there are `count`.
+    /// Waits until the collector has at least `count` spans of this trace, and returns them.
     async fn spans(self, collector: &Collector, count: usize) -> Vec<Sent> {
         let what = format!("{count} spans of {} had come", self.traceparent());
         until(&what, || async {

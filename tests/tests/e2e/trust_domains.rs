@@ -21,7 +21,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, SanType};
 use serde_json::{Value, json as object};
 use tokio::sync::watch;
 
-/// The certificate of a trust domain's CA, as `x5c` has it.
+/// Generates a self-signed CA certificate for a trust domain, as Base64 DER for a JWK's `x5c`.
 fn ca(trust_domain: &str) -> String {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -37,7 +37,7 @@ async fn expect_refusals(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_method_refuses_unauthorized_callers() {
+async fn every_protected_grpc_method_refuses_unauthorized_callers() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "curious").await;
     cluster.settled().await;
@@ -86,7 +86,7 @@ async fn every_method_refuses_unauthorized_callers() {
     })
     .await;
 
-    // After its suspension the agent is refused at every method.
+    // After its suspension the agent is refused at every method that needs authentication.
     suspend(&cluster, &agent.id);
     let client = agent.at(&cluster, &[0]);
     for method in method::public().iter().filter(|it| !it.is_open()) {

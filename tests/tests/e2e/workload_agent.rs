@@ -14,13 +14,13 @@ use serde_json::Value;
 use tonic::{Request, Status, client::Grpc, transport::Endpoint};
 use tonic_prost::ProstCodec;
 
-/// `chancery workload` or `chancery agent run`, until it is dropped.
+/// A running `chancery workload` or `chancery agent run` process, which is stopped on drop.
 pub struct WorkloadAgent {
     process: Child,
     socket: PathBuf,
 }
 
-/// `JWTSVIDRequest`. Without fields it is `X509SVIDRequest`.
+/// The SPIFFE Workload API's `JWTSVIDRequest`. When empty, it also serves as `X509SVIDRequest`.
 #[derive(Message)]
 struct SvidRequest {
     #[prost(string, repeated, tag = "1")]

@@ -14,7 +14,7 @@ use v1::revoke_key_request::Keys;
 
 use crate::seeds::Seeds;
 
-/// The node whose memory is stolen.
+/// The index of the node whose signing keys the thief has read from memory.
 const STOLEN: usize = 1;
 
 /// Starts three nodes. Returns them with the seeds of the `STOLEN` node's signing keys.
@@ -101,7 +101,7 @@ async fn no_token_of_a_revoked_signing_key_is_accepted_whatever_its_claims() {
     )
     .await;
 
-    // With the newest revision, and with one that does not exist yet.
+    // Forgeries are refused with the newest `rev`, and with one that does not exist yet.
     let minted = agent
         .at(&cluster, &[0])
         .mint(v1::MintRequest {

@@ -36,7 +36,8 @@ struct Node {
 }
 
 impl Node {
-    /// Starts the node with these arguments.
+    /// Starts a one-node cluster with known key seeds and extra `arguments`, and registers an
+    /// agent.
     async fn with(arguments: &[&str]) -> Self {
         let mut cluster = Cluster::of(1).await;
         assert_eq!(cluster.nodes[0].stop(), Some(0));
@@ -102,7 +103,7 @@ impl Node {
         (issuer, self.seeds.position(&published))
     }
 
-    /// Waits until another signing key than `former` signs.
+    /// Waits until the node replaces signing key `former`. Returns the new number and seed index.
     async fn await_next_issuer(&self, former: u32) -> (u32, usize) {
         until("another issuer signed", || async {
             let issuer = self.cluster.status(0).await.ok()?.issuer?;

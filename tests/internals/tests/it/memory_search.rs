@@ -78,11 +78,11 @@ impl Mapping {
 /// §5.1.6), in the forms in which the signing libraries keep them.
 pub struct KeyParts {
     patterns: Vec<Vec<u8>>,
-    /// The name of each pattern.
+    /// For each search pattern, the name of the key part and encoding that it matches.
     names: Vec<String>,
 }
 
-/// The order of the group: 2^252 + 27742317777372353535851937790883648493.
+/// The Ed25519 group order, little-endian: 2^252 + 27742317777372353535851937790883648493.
 const ORDER: [u8; 32] = [
     0xed, 0xd3, 0xf5, 0x5c, 0x1a, 0x63, 0x12, 0x58, 0xd6, 0x9c, 0xf7, 0xa2, 0xde, 0xf9, 0xde, 0x14,
     0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x10,
@@ -298,7 +298,7 @@ fn mappings(pid: u32) -> Vec<Mapping> {
 mod tests {
     use super::*;
 
-    /// A scalar with all bits set, 2^256 − 1, and its remainder from another calculator.
+    /// Compares 2^256 − 1 modulo the group order with an independently computed value.
     #[test]
     fn scalar_reduction_matches_an_independent_result() {
         assert_eq!(reduced(&ORDER), [0; 32]);

@@ -1,4 +1,4 @@
-//! The data of each released commit covers all tables that its build knew.
+//! Checks that the data fixture of each release has rows in all tables that the release knew.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use chancery_authority::Table;
 use chancery_consensus::Survivor;
 use chancery_tests::released::unpack;
 
-/// Every row is read, and there is one in each table that the build knew.
+/// The current build decodes each release's fixture, which covers all tables of that release.
 #[test]
 fn released_data_has_a_readable_row_in_every_table() {
     for (commit, newest) in [

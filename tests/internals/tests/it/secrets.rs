@@ -54,7 +54,7 @@ impl Printed {
             .unwrap();
         let shown = process_info(child.id(), arguments);
         let mut stdin = child.stdin.take().unwrap();
-        // A command that reads nothing may have closed it.
+        // A command that reads no input may have closed its standard input.
         let _ = stdin.write_all(input.as_bytes());
         drop(stdin);
         let stderr = std::thread::spawn(|| stderr.read());
@@ -316,7 +316,7 @@ async fn by_sdk(cluster: &Cluster, identity: impl Fn() -> Identity) -> Vec<Secre
     tokens
 }
 
-/// All private keys in files.
+/// The private keys of the root CA, the operator, the agent and the nodes' TLS listeners.
 fn keys(cluster: &Cluster) -> Vec<Secret> {
     let home = cluster.path();
     let mut keys = vec![

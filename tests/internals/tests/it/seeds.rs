@@ -10,7 +10,7 @@ use chancery_tests::node::Node;
 use sha2::{Digest, Sha256};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_serve-given-seeds");
-/// More keys than a node makes in any test.
+/// The number of seeds given to a node: more than the signing keys that it makes in any test.
 const SEEDS: usize = 16;
 
 /// The seeds from which a node makes its signing keys, in this order.

@@ -31,7 +31,7 @@ enum Way {
     Instance,
     /// A process enrols with a secret that was made earlier.
     Secret,
-    /// The same job enrols again, with a new token and a new key.
+    /// An enrolled CI job enrols again, with a new identity provider token and a new key.
     ProviderToken,
     /// A job of another repository enrols, which creates a new agent from the template.
     Template,
@@ -202,7 +202,7 @@ struct Job {
     instance: InstanceNumber,
 }
 
-/// The credentials that are created in advance of an attempt.
+/// An enrolment secret and a subject token, created before the attempt that uses them.
 struct Prepared {
     secret: Enrolment,
     delegated: String,

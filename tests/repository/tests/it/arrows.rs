@@ -246,7 +246,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Libraries that only one crate may use.
+/// Pairs of a restricted library and a crate that may use it. No unlisted crate may use it.
 const RESTRICTED_LIBRARIES: &[(&str, &str)] = &[
     ("clap", "cli"),
     ("rocksdb", "storage"),
@@ -287,7 +287,7 @@ fn is_simulated(dependency: &Dependency) -> bool {
     target.as_deref() == Some("cfg(simulation)")
 }
 
-/// The dependencies of each crate.
+/// The direct dependencies of each crate in `crates/`, without dev and simulation dependencies.
 fn crates(metadata: &Metadata) -> BTreeMap<String, BTreeSet<String>> {
     metadata
         .workspace_packages()

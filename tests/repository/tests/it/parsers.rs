@@ -11,15 +11,15 @@ use crate::tree::{files, root};
 
 /// How a parser is tested.
 enum Run {
-    /// By this fuzz target, which has a folder in `fuzz/corpus`.
+    /// The parser is run by the named fuzz target, which has a folder in `fuzz/corpus`.
     By(&'static str),
-    /// By no fuzz target, for this reason.
+    /// No fuzz target runs the parser, for the given reason.
     Not(&'static str),
 }
 use Run::{By, Not};
 
-/// The file and the name of each parser: the function, or the type that implements `FromStr` or
-/// `TryFrom`.
+/// Each parser's file, its name (a function, or a type that implements `FromStr` or `TryFrom`), and
+/// its fuzz target or the reason why it has none.
 const PARSERS: &[(&str, &str, Run)] = &[
     (
         "authority/src/settings/mod.rs",
@@ -531,7 +531,7 @@ fn declared(line: &str, in_codec: bool) -> Option<String> {
     (is_declaration && is_one).then_some(name)
 }
 
-/// Every parser in the sources, without tests.
+/// The file and name of every parser under `crates/`, excluding test code.
 fn found() -> BTreeSet<(String, String)> {
     let mut found = BTreeSet::new();
     for file in files(&root().join("crates")) {
@@ -553,7 +553,7 @@ fn found() -> BTreeSet<(String, String)> {
 }
 
 #[test]
-fn every_parser_is_run_by_a_fuzz_target() {
+fn every_parser_is_listed_with_a_fuzz_target_or_an_exemption() {
     let listed: BTreeMap<(String, String), &Run> = PARSERS
         .iter()
         .map(|(file, name, run)| (((*file).to_owned(), (*name).to_owned()), run))

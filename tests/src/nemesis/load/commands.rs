@@ -223,7 +223,7 @@ impl Load {
         None
     }
 
-    /// Suspends and resumes one agent all the time.
+    /// Alternately suspends and resumes one agent, with random pauses, until the load ends.
     pub(super) async fn suspend_and_resume(self: Arc<Self>, position: usize, seed: u64) {
         let caller = &self.fickle[position];
         let subject = Subject::Agent(caller.agent.id.clone());

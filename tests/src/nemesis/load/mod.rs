@@ -32,7 +32,7 @@ const CHURNING_AGENTS: usize = 4;
 const VERIFIERS: u32 = 2;
 /// The number of agents that are never suspended.
 const STEADY: usize = 4;
-/// The number of tokens from which a check chooses.
+/// The capacity of each of the two pools of recent tokens (valid and revoked) that checks draw on.
 const TOKENS: usize = 64;
 /// The deadline of requests that need no long wait.
 const IMPATIENT: Duration = Duration::from_millis(900);
@@ -198,19 +198,20 @@ impl Load {
         Identity::from_pem(&self.operator, Some(&self.operator_certificate)).unwrap()
     }
 
-    /// The operator at one node, with a short deadline.
+    /// A new operator session that calls only one node, with a short deadline.
     fn operator_at(&self, position: usize) -> Session {
         let client = self.client(&[position], self.operator(), IMPATIENT);
         Session::new(&self.recorder, Responder::Node(position as u64 + 1), client)
     }
 
-    /// The operator at one node, with a deadline that allows for enforcement.
+    /// A new operator session that calls only one node, with a deadline that allows for
+    /// enforcement.
     fn waiting_at(&self, position: usize) -> Session {
         let client = self.client(&[position], self.operator(), WAITING);
         Session::new(&self.recorder, Responder::Node(position as u64 + 1), client)
     }
 
-    /// The operator at any node, beginning with `first`.
+    /// A new operator session that prefers node `first` and fails over to all others.
     fn operator_over_all(&self, first: usize) -> Session {
         let count = self.apis.len();
         let positions: Vec<usize> = (0..count).map(|at| (first + at) % count).collect();

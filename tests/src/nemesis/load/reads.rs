@@ -135,8 +135,8 @@ impl Load {
         }
     }
 
-    /// After the load: reads every acknowledged registration and checks every revoked token at a
-    /// node, and records the responses.
+    /// After the load, reads the registrations of `agents` and verifies the most recently revoked
+    /// tokens at one node. Records the responses.
     pub async fn read_back(&self, position: usize, agents: &[String]) {
         let session = self.operator_at(position);
         for agent in agents {

@@ -135,7 +135,7 @@ async fn occupied_store(head: u16, conditional: u16) -> (String, Arc<AtomicBool>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_existing_backup_is_never_overwritten_in_any_kind_of_object_store() {
+async fn a_backup_is_not_overwritten_even_if_the_store_mishandles_conditional_writes() {
     let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     make_key(&home);

@@ -22,7 +22,7 @@ use rustls::pki_types::{CertificateDer, pem::PemObject};
 use tempfile::TempDir;
 use v1::subject::Subject;
 
-/// Two nodes that certify agents.
+/// Starts a two-node cluster in which both nodes can issue X.509 certificates to agents.
 async fn certifying_cluster() -> Cluster {
     let cluster = Cluster::of(2).await;
     certify_nodes(&cluster, 2).await;

@@ -20,7 +20,7 @@ mod interop {
     use super::super::{agent, certify, certify_nodes, directory};
 
     const GUIDE: &str = include_str!("../../../../docs/guides/certificates.md");
-    /// PostgreSQL refuses to run as root.
+    /// The user id of `nobody`, used when the tests run as root, which PostgreSQL refuses.
     const NOBODY: u32 = 65534;
 
     /// A program of Debian's PostgreSQL, or one on the `PATH`.
@@ -43,7 +43,7 @@ mod interop {
     }
 
     impl Postgres {
-        /// `svid`: a directory with a certificate for `localhost`, the workload root and the CRLs.
+        /// Starts PostgreSQL with the certificate, workload root and CRLs in the directory `svid`.
         fn start(svid: &Path, trust_domain: &str) -> Self {
             let home = tempfile::tempdir().unwrap();
             let user = geteuid().is_root().then_some(NOBODY);

@@ -100,7 +100,7 @@ async fn apply_makes_the_registry_match_the_files_and_leaves_the_rest_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn apply_cannot_move_an_agent_away_from_a_suspended_owner() {
+async fn apply_moves_an_agent_from_a_suspended_owner_only_if_the_agent_is_suspended_too() {
     let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let file = home.join("registry.toml");

@@ -25,7 +25,7 @@ fn enrol(home: &Path, directory: &str) {
     succeed(home, &["agent", "enrol", &secret, directory]);
 }
 
-/// Copies the directory `own`.
+/// Copies the key directory `own` to `copy`, as a thief would.
 fn copy(home: &Path) {
     let mut copy = Command::new("cp");
     let copied = copy.args(["-r", "own", "copy"]).current_dir(home).status();

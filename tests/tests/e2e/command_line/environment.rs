@@ -63,7 +63,7 @@ async fn an_empty_environment_variable_counts_as_unset() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn times_are_read_in_the_local_time_zone() {
+async fn time_arguments_without_an_offset_are_parsed_in_the_local_time_zone() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     // An unusual offset, so that a time would be wrong if it were read in any other zone.

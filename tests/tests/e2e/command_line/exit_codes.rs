@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::shell::{free_addresses, stderr};
 
-/// The exit codes that `chancery --help` documents.
+/// The exit code of a local error. `chancery --help` documents it and the following codes.
 const LOCAL: i32 = 1;
 const USAGE: i32 = 2;
 const REFUSED: i32 = 3;
@@ -115,7 +115,7 @@ async fn a_resent_command_that_reaches_no_node_reports_an_unknown_outcome() {
 }
 
 #[test]
-fn the_help_documents_every_exit_code() {
+fn the_help_documents_exit_codes_1_to_5() {
     let home = tempfile::tempdir().unwrap();
     let help = run(home.path(), &["--help"]);
     assert_eq!(help.status.code(), Some(0));

@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, path::Path};
 
 use chancery_tests::chancery::run;
 
-/// Every option and argument that reads a file, as the help texts show it. `saved_files.rs` tests
-/// each with every text encoding.
+/// The file-reading options and arguments that `saved_files.rs` tests with every text encoding,
+/// spelled as in the help texts.
 const READERS: [&str; 33] = [
     "agent enrol FILE",
     "agent register --public-key",

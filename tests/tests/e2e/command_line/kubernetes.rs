@@ -20,7 +20,7 @@ echo 'Starting to serve'
 exec sleep 120
 "#;
 
-/// Runs a command, and returns its error. `respond` gets each request line.
+/// Runs a command against a mock Kubernetes API served by `respond`. On failure, returns stderr.
 fn run(
     home: &Path,
     line: &str,

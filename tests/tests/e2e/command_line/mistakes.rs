@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::console::served::Console;
 
-/// Runs a command of the first operator. Returns its exit code, and both outputs one after the other.
+/// Runs a command as the first operator. Returns its exit code, and stdout followed by stderr.
 fn typed(home: &Path, line: &str, more: &[&str]) -> (i32, String) {
     let words: Vec<_> = line.split(' ').collect();
     let output = run(home, &[&words, more, &["--profile", "profile"]].concat());

@@ -16,7 +16,7 @@ const LOCAL: i32 = 1;
 const USAGE: i32 = 2;
 const REFUSED: i32 = 3;
 
-/// Adds the operator's profile.
+/// Appends the operator's `--profile` option to the arguments.
 fn with_profile<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     [arguments, &["--profile", "profile"]].concat()
 }
@@ -38,7 +38,7 @@ fn fails_as_operator(home: &Path, code: i32, arguments: &[&str], words: &[&str])
     fails(home, code, &with_profile(arguments), words)
 }
 
-/// Creates another cluster, whose only node is `name`.
+/// Runs `init` for a second cluster whose only node is `name`, without starting the node.
 fn another_cluster(home: &Path, name: &str, api: &str) {
     let [peer] = free_addresses().map(|address| address.to_string());
     let request = ["node", "request", "--dir", name, "--name", name];

@@ -1,4 +1,4 @@
-//! Every command that reads shows the same facts as a table and as JSON.
+//! Table and JSON output show the same facts, and reflect revocations and key rotations.
 
 use std::path::Path;
 

@@ -65,8 +65,8 @@ fn parsed(text: &[u8]) -> Value {
     }
 }
 
-/// The command whose answer is in the file `name`: `history --limit 0.json` has that of
-/// `chancery history --limit 0`. The first release has dashes for spaces.
+/// The arguments of the command whose expected output is in `<name>.json`. The name is the command
+/// line, such as `history --limit 0`; the first release has dashes for spaces.
 fn command(name: &str) -> Vec<&str> {
     let mut words = match name {
         "history---limit-0" => vec!["history", "--limit", "0"],

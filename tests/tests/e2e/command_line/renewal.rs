@@ -134,7 +134,7 @@ async fn a_node_that_knows_no_current_member_rejoins_with_a_new_join_bundle() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn expiring_certificates_of_all_nodes_are_renewed_over_the_network() {
+async fn renew_all_renews_only_certificates_that_are_due_and_refuses_a_foreign_ca() {
     let mut cluster = Cluster::of(1).await;
     cluster.join().await;
     let (home, root) = (cluster.path(), cluster.root());

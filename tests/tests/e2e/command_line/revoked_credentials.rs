@@ -43,7 +43,7 @@ impl Source {
         source
     }
 
-    /// The token, or the status of the refusal.
+    /// Requests a token from the workload agent. The error is the HTTP status, if it responded.
     fn token(&self) -> Result<Vec<u8>, Option<u16>> {
         let request = format!("GET /token?resource={AUDIENCE}");
         let (status, answer) = self.agent.http(&request, "", "").ok_or(None)?;

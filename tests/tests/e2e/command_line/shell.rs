@@ -35,7 +35,7 @@ pub struct Shown {
 }
 
 impl Shown {
-    /// A single object, which the table shows with one line for each heading.
+    /// Runs a command that shows one object, and parses both its table and its JSON output.
     pub fn record(directory: &Path, arguments: &[&str]) -> Self {
         let lines = table(directory, arguments);
         let cells = lines.lines().map(|line| {
@@ -48,7 +48,7 @@ impl Shown {
         }
     }
 
-    /// A list of objects, which the table shows with one line of headings and one line for each.
+    /// Runs a list command in both output formats, and pairs each table row with its JSON object.
     pub fn list(directory: &Path, arguments: &[&str]) -> Vec<Self> {
         let text = table(directory, arguments);
         let mut lines = text.lines().map(cells);
@@ -68,7 +68,7 @@ impl Shown {
         .collect()
     }
 
-    /// Asserts that each cell of the table has the value of its JSON member.
+    /// Asserts that the table and the JSON agree on each `(heading, JSON pointer)` pair.
     pub fn agrees_on(&self, facts: &[(&str, &str)]) {
         for (heading, pointer) in facts {
             let member = self.json.pointer(pointer);
@@ -78,7 +78,7 @@ impl Shown {
         }
     }
 
-    /// A string in the JSON.
+    /// The string at `pointer` in the JSON output. Panics if there is none.
     pub fn text(&self, pointer: &str) -> &str {
         let member = self.json.pointer(pointer).and_then(Value::as_str);
         member.unwrap_or_else(|| panic!("no text {pointer} in {}", self.json))

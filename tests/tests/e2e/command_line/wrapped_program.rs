@@ -1,4 +1,4 @@
-//! `agent run` and `workload -- COMMAND` behave like the program that they run.
+//! `agent run` and `workload -- COMMAND` pass on their child program's signals and exit status.
 
 use std::{
     fs,
@@ -26,7 +26,7 @@ const RECORDER: &str = r#"
     echo $$ >program.pid; echo $PPID >wrapper.pid
     while test -e recorder; do sleep 0.05 & wait; done"#;
 
-/// A process that is killed if the test fails.
+/// A shell process that is killed when dropped.
 pub struct Running(Process);
 
 impl Running {

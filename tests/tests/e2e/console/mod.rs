@@ -24,7 +24,7 @@ use served::{Console, cli, press, rows, sees, text};
 
 /// An HTML injection payload, which the console must escape.
 const MARKUP: &str = "<img src=x onerror=\"document.title='taken'\"><b>bold</b>";
-/// The agents that have worked for weeks, and how many seconds ago they got their last token.
+/// Agents with seeded activity, as `(name, seconds since the last mint)`.
 const KNOWN: [(&str, u64); 4] = [
     ("billing", 40),
     ("invoices", 600),

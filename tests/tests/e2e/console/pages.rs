@@ -23,7 +23,7 @@ use super::{
 
 const LIMITED: &str = "pay:send depth=1 tool=pay.send(amount<=50,currency=EUR)";
 
-/// Fetches a page, and returns its links and whatever is wrong with it.
+/// JavaScript that fetches a page, and returns its links and its HTTP, markup and label errors.
 const INSPECT: &str = "async (address) => {
     const answer = await fetch(address);
     const page = new DOMParser().parseFromString(await answer.text(), 'text/html');
@@ -42,7 +42,7 @@ const INSPECT: &str = "async (address) => {
     return { faults: faults.filter(Boolean), links: links.map((it) => it.href.split('#')[0]) };
 }";
 
-/// Loads every page that can be reached from the first one, and returns their addresses.
+/// Crawls the console from `/`, asserts that no page has errors, and returns the visited URLs.
 pub fn follow_every_link(browser: &Browser, console: &Console) -> BTreeSet<String> {
     let mut seen = BTreeSet::from([console.page("/")]);
     let mut queue = vec![console.page("/")];

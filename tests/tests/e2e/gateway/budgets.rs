@@ -75,7 +75,7 @@ async fn usage(operator: &chancery_client::Client, key: &v1::BudgetKey) -> v1::B
     budget.unwrap().usage.unwrap()
 }
 
-/// A client that can reach every gateway, and stays with one until that one fails.
+/// A client with a connection to every gateway, which uses one until that one fails.
 #[derive(Clone)]
 struct Client {
     gateways: Vec<Caller>,
@@ -95,7 +95,7 @@ impl Client {
         }
     }
 
-    /// The client of one of many callers, which are spread evenly over the gateways.
+    /// A clone of this client that starts at gateway `number` modulo the number of gateways.
     fn of_caller(&self, number: usize) -> Self {
         Self {
             gateways: self.gateways.clone(),

@@ -1,4 +1,4 @@
-//! Once a budget, a throttle or a connection is reported as enforced, no gateway serves without it.
+//! Once a budget or a throttle is reported as enforced, gateways obey it, even under faults.
 
 use std::time::Duration;
 

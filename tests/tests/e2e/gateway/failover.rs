@@ -1,4 +1,4 @@
-//! A request that a gateway certainly did not send goes to another gateway.
+//! The agent's proxy retries at another gateway if a request certainly never reached the upstream.
 
 use chancery_tests::{
     cluster::Cluster,

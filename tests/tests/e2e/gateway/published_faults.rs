@@ -302,7 +302,7 @@ async fn a_request_with_a_foreign_credential_is_refused_even_for_an_allowed_host
 
 /// Regression test for the fault published as CVE-2026-42208.
 #[tokio::test]
-async fn the_proxy_port_has_no_management_api() {
+async fn a_gateways_agent_port_serves_no_metrics_or_management_api() {
     let deployment = Deployment::start(&[]).await;
     let agent = deployment.agent("a", &["connection:api ANY /"]).await;
     let gateway = &deployment.gateways[0];

@@ -133,7 +133,7 @@ impl Traffic {
         .await;
     }
 
-    /// Asserts that everything is cut, and that the upstream got no more than `arrived` bytes.
+    /// Asserts that all streams fail, and that the upstream's total stays within `arrived` bytes.
     async fn assert_cut(mut self, deployment: &Deployment, arrived: u64) {
         let (label, upstream) = (self.label.clone(), &deployment.upstream);
         let requests = upstream.seen(&label).requests;

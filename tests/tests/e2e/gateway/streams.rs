@@ -14,7 +14,7 @@ const WIKI: &str = "https://wiki.example read";
 
 struct Stream {
     socket: WebSocket,
-    /// Another connection with the same token.
+    /// A second gateway connection with the stream's token, to probe whether that is still valid.
     caller: Caller,
 }
 
@@ -132,7 +132,7 @@ async fn a_stream_survives_token_expiry_but_not_the_end_of_its_grant_or_registra
 }
 
 #[tokio::test]
-async fn a_stream_survives_key_rotation_and_the_removal_of_its_node() {
+async fn a_stream_survives_key_rotation_and_the_removal_of_the_node_that_minted_its_token() {
     let deployment = Deployment::on(Cluster::of(3).await, 1, &[]).await;
     let agent = deployment.agent("a", &[BRIEF]).await;
     let mut stream = Stream::open(&deployment, &[&agent]).await;

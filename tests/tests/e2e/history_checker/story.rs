@@ -43,20 +43,20 @@ impl HistoryBuilder {
         self
     }
 
-    /// The response of the last operation is based on this revision, and reports this age.
+    /// Sets the revision and state age (ms) that the last operation's response reported.
     pub fn seeing(mut self, revision: u64, age: Option<u64>) -> Self {
         let age = age.map(Duration::from_millis);
         self.0.operations.last_mut().unwrap().seen = Some(Seen { revision, age });
         self
     }
 
-    /// The answered attempt of the last operation was sent at this time.
+    /// Sets when the last operation's answered attempt was sent, in milliseconds.
     pub fn asked(mut self, ms: u64) -> Self {
         self.0.operations.last_mut().unwrap().asked = at(ms);
         self
     }
 
-    /// The last operation was never answered.
+    /// Marks the last operation as never answered.
     pub fn unanswered(mut self) -> Self {
         self.0.operations.last_mut().unwrap().ended = None;
         self
@@ -132,14 +132,14 @@ impl HistoryBuilder {
         self
     }
 
-    /// The last status report has this revision and this digest.
+    /// Sets the revision and state digest of the last status report.
     pub fn digest(mut self, revision: u64, digest: &str) -> Self {
         let last = self.0.reports.last_mut().unwrap();
         (last.revision, last.digest) = (revision, digest.to_owned());
         self
     }
 
-    /// A fault began or ended at this time.
+    /// Records that a fault began or ended at time `ms`.
     pub fn disturbed(mut self, ms: u64) -> Self {
         self.0.disturbances.push(at(ms));
         self

@@ -79,7 +79,7 @@ impl Setup {
         }
     }
 
-    /// The token endpoint's answer to a program that knows only OAuth.
+    /// Sends a pod's token to the OAuth token endpoint as a JWT bearer grant. Returns the body.
     async fn exchange(&self, token: &str) -> String {
         let grant = "urn:ietf:params:oauth:grant-type:jwt-bearer";
         let form = format!("grant_type={grant}&assertion={token}");

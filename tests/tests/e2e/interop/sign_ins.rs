@@ -91,7 +91,7 @@ impl Login {
     }
 }
 
-/// Signs in at the browser of this machine.
+/// Runs `chancery login`, and completes the issuer's forms as a local browser would.
 fn sign_in(cluster: &Cluster, issuer: &Issuer, profile: &str, login: &str) {
     let waiting = Login::begin(cluster, profile, &[], 2);
     let page = issuer.sign_in(&waiting.asks[1], login, "");
@@ -99,7 +99,7 @@ fn sign_in(cluster: &Cluster, issuer: &Issuer, profile: &str, login: &str) {
     waiting.end();
 }
 
-/// The reason and the text of a refusal.
+/// Runs a command that must fail. Returns its reason code and its whole JSON error.
 fn refused(home: &Path, arguments: &[&str]) -> (String, String) {
     let output = run(home, &[arguments, &["--output", "json"]].concat());
     assert!(!output.status.success(), "{arguments:?} was carried out");

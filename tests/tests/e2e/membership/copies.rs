@@ -17,7 +17,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(copied.unwrap().success());
 }
 
-/// Lets a copy listen at other ports of the same host.
+/// Changes the ports in a copied node's configuration, so that they differ from the original's.
 fn change_ports(to: &Path) {
     let configuration = to.join("node.toml");
     let text = std::fs::read_to_string(&configuration).unwrap();

@@ -1,5 +1,5 @@
 //! Under load, a cluster grows from one node to three and five, its first three nodes are replaced,
-//! and it shrinks to three again: no request fails, every token verifies on every node, and no
+//! and it shrinks to three again: no request fails, sampled tokens verify on every node, and no
 //! acknowledged write is lost.
 //!
 //! Each serving node gets 100 mints per second. `CHANCERY_MEMBERSHIP_RATE=500` sets another rate.

@@ -8,7 +8,7 @@ use chancery_tests::{
 };
 use serde_json::Value;
 
-/// When this variable is set, `transcript.txt` is written again. Read the difference.
+/// The environment variable that, set to `1`, regenerates `transcript.txt`.
 const REWRITE: &str = "REWRITE";
 
 /// The transcript so far.

@@ -50,7 +50,7 @@ impl Upgrade {
         }
     }
 
-    /// Stops a node as `systemctl restart` does, and starts it as another build.
+    /// Stops a node gracefully, restarts it with the binary `build`, and waits until it serves.
     async fn run_as(&mut self, position: usize, build: &Build) {
         assert_eq!(self.cluster.nodes[position].stop(), Some(0));
         self.start_as(position, build).await;

@@ -29,9 +29,9 @@ use super::{
 };
 
 const PROFILE: [&str; 2] = ["--profile", "profile"];
-/// More mints than one segment of 64 KiB holds.
+/// A number of mints whose records overflow one 64 KiB issuance log segment.
 const SEGMENT: usize = 900;
-/// More commands than lie between two snapshots.
+/// A number of commands that is large enough to trigger a snapshot.
 const COMMANDS: usize = 110;
 const CONFIGURATION: &str = "snapshot_every = 100\n[records]\nsegment_bytes = 65536\n";
 /// The second node deletes old segments, and so writes hourly rollups without waiting for an hour.
@@ -142,8 +142,8 @@ impl Rollback {
         }
     }
 
-    /// Restarts a node as `build`, which reads its issuance log in between. Returns the content of
-    /// the files that the first release does not know.
+    /// Stops a node, verifies its issuance log with `build`, and restarts it with that binary.
+    /// Returns the contents of the files that the first release ignores.
     async fn restart(&mut self, position: usize, build: &Build) -> BTreeMap<PathBuf, Vec<u8>> {
         if !self.is_first_release() && self.cluster.nodes.len() > 1 {
             self.await_escrow().await;

@@ -102,7 +102,8 @@ impl Fixture {
         self.workload.http("POST /verify", &headers, &body).unwrap()
     }
 
-    /// An agent's calls by `reporter tool outcome reason`, according to the last node.
+    /// An agent's call counts from the last node's call log, keyed by `reporter tool outcome
+    /// reason`.
     async fn calls(&self, agent: &str) -> BTreeMap<String, u32> {
         let request = v1::ListCallsRequest {
             principal: agent.to_owned(),

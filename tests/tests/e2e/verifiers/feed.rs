@@ -63,7 +63,7 @@ impl Watch {
         self.requests.send(request).await.unwrap();
     }
 
-    /// Reads the next event, and applies it.
+    /// Reads the next feed event, and updates the tracked revision and terms.
     async fn next(&mut self) -> Result<Event, Status> {
         let event = self.feed.message().await?.unwrap().event.unwrap();
         match &event {
@@ -101,7 +101,7 @@ impl Watch {
     }
 }
 
-/// Opens a watch. Returns its requests and its events.
+/// Opens a revocation feed. Returns a sender for further requests, and the event stream.
 async fn open(
     client: &Client,
     begin: v1::WatchRequest,

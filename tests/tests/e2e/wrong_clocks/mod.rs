@@ -144,8 +144,8 @@ impl Scenario {
         self.act(&format!("{}, right again", step.name)).await;
     }
 
-    /// Suspends, revokes, registers and mints. Stops have to succeed; the outcome of the others is
-    /// printed.
+    /// Registers, mints, revokes and suspends. The revocation and suspension must succeed; the
+    /// other outcomes are only printed.
     async fn act(&mut self, when: &str) {
         self.count += 1;
         let victim = Agent::unregistered(&format!("victim-{}", self.count), "payments");
@@ -191,8 +191,8 @@ async fn suspensions_and_revocations_succeed_while_all_three_clocks_differ() {
     }
 }
 
-/// Runs all steps: one after another, or at the same time in clusters of their own if they take
-/// long.
+/// Runs every clock jump in turn on one cluster. With a nonzero `CHANCERY_CLOCK_SECONDS`, runs them
+/// concurrently on separate clusters.
 async fn run_all_steps(begin: impl AsyncFn() -> Scenario) {
     let seconds = std::env::var("CHANCERY_CLOCK_SECONDS").map_or(0, |text| text.parse().unwrap());
     if seconds == 0 {

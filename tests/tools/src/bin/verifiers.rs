@@ -46,7 +46,7 @@ fn usage(pid: u32) -> Usage {
     }
 }
 
-/// The CPU time used since `before`, as a part of one processor.
+/// The process's average CPU use since `before`, where 1.0 is one full core.
 fn load(before: &Usage, pid: u32) -> f64 {
     let now = usage(pid);
     (now.cpu - before.cpu) / (now.at - before.at).as_secs_f64()

@@ -37,7 +37,7 @@ const PROVIDERS: [(&str, &str, &[Api]); 2] = [
     ),
     ("anthropic", "api.anthropic.com", &[Api::Messages]),
 ];
-/// Each agent, and the tokens that its responses report.
+/// Each agent's name, and the model token usage reported per response (`None`: not reported).
 const AGENTS: [(&str, Option<u64>); 3] = [
     ("within", Some(300)),
     ("beyond", Some(3 * RESERVATION)),
@@ -47,8 +47,8 @@ const AGENTS: [(&str, Option<u64>); 3] = [
 /// The number of requests with each label.
 type Arrivals = watch::Sender<BTreeMap<String, u64>>;
 
-/// Reports the usage that the query's `tokens` names. No response with a label ends before
-/// [`STREAMS`] requests with that label are open.
+/// Mocks a model response whose usage is the query's `tokens`. Its body stalls until [`STREAMS`]
+/// requests with the same `label` have arrived.
 fn respond(api: Api, arrivals: &Arrivals, uri: &Uri, request: &str) -> Response {
     let query = form_urlencoded::parse(uri.query().unwrap().as_bytes());
     let query: BTreeMap<_, _> = query.into_owned().collect();

@@ -90,7 +90,7 @@ impl Endpoints {
         self.issue(connection, claim("sub"), assertion).await
     }
 
-    /// Responds as RFC 6749 §5.1 says. The SDKs of OpenAI and Anthropic read the same fields.
+    /// Issues an access token (RFC 6749 §5.1), unless the test has set an outage or a refusal.
     async fn issue(&self, connection: &'static str, subject: String, presented: &str) -> Response {
         self.ledger.lock().fetches += 1;
         drop(self.gate.lock().await);
@@ -164,7 +164,7 @@ async fn openai(State(endpoints): Shared, Json(request): Json<Value>) -> Respons
     endpoints.exchange("openai", assertion).await
 }
 
-/// The request is that of `lib/credentials/_workload.py` in anthropic-sdk-python 2.25. See also
+/// Mocks the token endpoint called by `lib/credentials/_workload.py` in anthropic-sdk-python 2.25:
 /// <https://platform.claude.com/docs/en/manage-claude/wif-reference>.
 async fn anthropic(
     State(endpoints): Shared,

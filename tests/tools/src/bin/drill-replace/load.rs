@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// What the clients have done.
 #[derive(Default)]
 pub struct Totals {
-    /// Each of these tokens was minted, and used for one call of the service.
+    /// The ids of the minted tokens, each of which was used for one call of the service.
     pub token_ids: Mutex<Vec<String>>,
     /// Calls through the gateways, including streams.
     pub api_calls: AtomicU64,

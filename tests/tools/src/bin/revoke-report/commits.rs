@@ -9,7 +9,7 @@ use crate::{
     spans::Durations,
 };
 
-/// How long the revocations took.
+/// Revocation latencies when waiting only for the commit, and when waiting for enforcement.
 pub struct Commits {
     pub plain: Durations,
     pub enforced: Durations,

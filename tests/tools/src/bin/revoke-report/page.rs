@@ -25,12 +25,12 @@ pub struct Report {
 }
 
 impl Report {
-    /// F·κ: the promised limit for a node after the commit, in milliseconds.
+    /// How long a node may accept a token after its revocation is committed (F·κ), in milliseconds.
     pub fn bound_ms(&self) -> f64 {
         GUARANTEES.w().as_secs_f64() * 1_000.0
     }
 
-    /// Whether all promises were kept.
+    /// Whether all targets were met: no late acceptance, no lost mint, and both latency limits.
     pub fn is_kept(&self) -> bool {
         let accepted = self
             .series

@@ -145,14 +145,14 @@ impl Fixture {
         }
     }
 
-    /// A client of the operator over all nodes, which need not begin with the leader.
+    /// An operator session for all nodes, whose preferred node rotates with each measured token.
     pub fn operator(&self) -> Session {
         let positions: Vec<usize> = (0..NODES).map(|at| (at + self.turn) % NODES).collect();
         let client = at(&self.cluster, &positions, Duration::from_secs(15));
         Session::new(&self.recorder, Responder::Cluster, client)
     }
 
-    /// When the last acceptance of a token began, at a node and in a verifier.
+    /// The start times of the token's last successful checks: `(at any node, in any verifier)`.
     pub fn last_acceptances(&self, target: &Target) -> (Moment, Moment) {
         let accepted = self.observations.accepted.lock().unwrap();
         let last = |in_verifiers: bool| {
@@ -164,7 +164,7 @@ impl Fixture {
         (last(false), last(true))
     }
 
-    /// Discards what the observers have seen so far.
+    /// Stops watching the current token, and clears all recorded acceptances.
     pub fn forget(&self) {
         *self.observations.watched.lock().unwrap() = None;
         self.observations.accepted.lock().unwrap().clear();
@@ -259,7 +259,7 @@ pub async fn revoke(
 }
 
 impl Target {
-    /// A token that is not observed.
+    /// Wraps a token that is to be revoked without the observers checking it.
     pub const fn of(token: String) -> Self {
         Self { number: 0, token }
     }

@@ -22,9 +22,9 @@ use crate::{
     tally::Tally,
 };
 
-/// The pause before and after a phase.
+/// How long baseline latency is measured before and after each abuse phase.
 const QUIET_PERIOD: Duration = Duration::from_secs(30);
-/// The time after which a node must have noticed the connections that were left open.
+/// The wait before measuring a baseline, in which nodes close a flood's leftover connections.
 const SETTLE: Duration = Duration::from_secs(15);
 /// The rate of revocation state changes, which continue in all phases.
 const CHANGES_A_SECOND: u32 = 20;
@@ -32,7 +32,7 @@ const CHANGES_A_SECOND: u32 = 20;
 const FACTOR: f64 = 2.0;
 /// Latency differences below this many milliseconds are treated as scheduler noise.
 const NOISE: f64 = 5.0;
-/// How often a phase is tried on a machine whose speed varies.
+/// The maximum number of attempts at an abuse phase whose result is inconclusive.
 const TRIES: usize = 3;
 /// How much more memory a node may use under any abuse, in MiB.
 const MAX_GROWTH_MIB: u64 = 512;
@@ -205,7 +205,7 @@ impl Durations {
         within(self.during.median, self.before.median)
     }
 
-    /// Whether the latency before and after the phase is about the same, as it should be.
+    /// Whether the median latencies before and after the abuse phase are within tolerance.
     fn is_steady(&self) -> bool {
         let (before, after) = (self.before.median, self.after.median);
         within(after, before) && within(before, after)

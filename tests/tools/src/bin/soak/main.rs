@@ -21,7 +21,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::{rig::Rig, samples::Sampler, tally::Tally};
 
-/// How often the nodes are sampled under load, and under abuse.
+/// The interval between samples of the nodes' resource use during the mixed load.
 const SAMPLE_EVERY: Duration = Duration::from_secs(10);
 const SAMPLE_CLOSELY: Duration = Duration::from_secs(1);
 

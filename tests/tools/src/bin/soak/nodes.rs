@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs};
 
 use chancery_tests::{http, node::Node};
 
-/// The metrics that are sampled. Each is summed over its labels, except for the given ones.
+/// The sampled metrics. A name without labels stands for the sum over all its label values.
 pub const SAMPLED_METRICS: [&str; 17] = [
     "chancery_agents",
     "chancery_issuers{state=\"open\"}",
@@ -57,7 +57,8 @@ impl ObservedNode {
         }
     }
 
-    /// Reads proc(5); `None` when the process has ended.
+    /// Samples memory, threads, open files and CPU time from `/proc`; `None` if the node has
+    /// exited.
     pub fn process(&self) -> Option<Process> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
         let field = |name: &str| {
@@ -74,7 +75,7 @@ impl ObservedNode {
         })
     }
 
-    /// utime and stime, which Linux reports in hundredths of a second.
+    /// The process's user plus system CPU time in milliseconds, from ticks of 10 ms.
     fn cpu_ms(&self) -> Option<u64> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid)).ok()?;
         let (_, after_name) = stat.rsplit_once(") ")?;

@@ -7,9 +7,9 @@ use crate::samples::Sample;
 const COLUMNS: usize = 60;
 const ROWS: usize = 12;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-/// How much more memory a node may use at the end than after the warm-up: a tenth and this many
-/// KiB. The first sixth does not count: then caches and memtables fill, and threads get their
-/// arenas.
+/// The memory growth allowed on top of 10 %, in KiB, between the second and the last sixth of the
+/// run. The first sixth is ignored, because caches, memtables and allocator arenas are still
+/// filling then.
 const BESIDES_KIB: f64 = 16.0 * 1024.0;
 const TENTH: f64 = 0.1;
 const SIXTHS: u32 = 6;
@@ -98,7 +98,7 @@ pub fn draw(samples: &[Sample], length: Duration) {
     }
 }
 
-/// A bar between zero and the greatest value.
+/// The bar character for the mean of `values`, on a scale from zero to `top`.
 fn bar(values: &[f64], top: f64) -> char {
     if values.is_empty() {
         return ' ';

@@ -109,12 +109,12 @@ impl Rig {
     }
 }
 
-/// All nodes, beginning with `first`.
+/// The indexes of the three nodes, rotated to start at `first` modulo 3.
 pub fn beginning_with(first: usize) -> [usize; 3] {
     [first % 3, (first + 1) % 3, (first + 2) % 3]
 }
 
-/// The first operator at one node, with retries.
+/// A client with the first operator's identity that calls one node, with long retries.
 pub fn operator_at(cluster: &Cluster, position: usize) -> Client {
     cluster.client(
         &[position],

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Display, sync::Mutex, time::Duration};
 
-/// The number of failures that are printed in full.
+/// The maximum number of error messages that are printed for each kind of call.
 const PRINTED_FAILURES: u64 = 20;
 
 /// Counts by kind of call.

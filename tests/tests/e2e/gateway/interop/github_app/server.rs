@@ -1,4 +1,4 @@
-//! A GitHub with one App, which is installed on the organization `acme` with every permission.
+//! A mock GitHub server with one App, installed on the organization `acme` with every permission.
 //!
 //! - <https://docs.github.com/en/apps/creating-github-apps/authenticating-with-a-github-app/generating-a-json-web-token-jwt-for-a-github-app>
 //! - <https://docs.github.com/en/rest/apps/apps#create-an-installation-access-token-for-an-app>

@@ -70,7 +70,7 @@ async fn subscribe(plan: &Arc<Plan>, number: usize, connector: &TlsConnector, co
     });
 }
 
-/// Whether the stream ends after what was already sent.
+/// Drains the feed, and returns whether it ends within two seconds.
 async fn is_cut(mut feed: Streaming<v1::WatchResponse>) -> bool {
     let reading = async { while let Ok(Some(_)) = feed.message().await {} };
     timeout(Duration::from_secs(2), reading).await.is_ok()
@@ -118,7 +118,7 @@ struct PausableStream<T> {
     deaf: Arc<AtomicBool>,
 }
 
-/// How often a connection that does not read checks whether it should.
+/// How often a paused connection checks whether it may read again.
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
 impl<T: AsyncRead + Unpin> AsyncRead for PausableStream<T> {

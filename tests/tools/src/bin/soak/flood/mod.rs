@@ -31,7 +31,7 @@ use crate::rig::Rig;
 pub struct Kind {
     pub name: &'static str,
     pub what: &'static str,
-    /// The duration.
+    /// How long the flood runs, in seconds.
     pub seconds: u64,
 }
 
@@ -144,7 +144,7 @@ impl Plan {
     }
 }
 
-/// The counts of a flood.
+/// A flood's shared event counters, keyed by outcome, such as "opened".
 #[derive(Clone, Default)]
 struct Counts(Arc<Mutex<BTreeMap<String, u64>>>);
 

@@ -14,7 +14,7 @@ use super::{Load, MintedToken, each};
 const VERIFY_EVERY: Duration = Duration::from_millis(15);
 const CHECK_EVERY: Duration = Duration::from_millis(15);
 const BATCH_EVERY: Duration = Duration::from_millis(200);
-/// The number of credentials in a message, and of messages in a stream.
+/// The number of credentials in each `CheckStream` message.
 const BATCH: usize = 40;
 const BATCHES: u64 = 60;
 

@@ -32,13 +32,13 @@ use crate::{
 /// The number of tokens from which checks choose.
 const TOKENS: usize = 1_000;
 
-/// A token that must be valid as long as it is in the list.
+/// A minted token, with the certificate digest and consistency token needed to verify it.
 #[derive(Clone)]
 pub struct MintedToken {
     pub token: String,
     pub min_revision: String,
     pub certificate: Vec<u8>,
-    /// Not used after this time, since it may expire soon.
+    /// When the load stops checking the token: halfway through its lifetime.
     until: Instant,
 }
 
@@ -124,7 +124,7 @@ impl<'a> Load<'a> {
         tokens.get(position).cloned()
     }
 
-    /// Waits for a response that has to be a success, and counts it.
+    /// Awaits a request, and tallies its latency and outcome under `kind`. `None` if it failed.
     pub async fn ask<T, E: Display>(
         &self,
         kind: &'static str,

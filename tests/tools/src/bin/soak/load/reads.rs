@@ -1,4 +1,4 @@
-//! Auditors, pollers and clients that fetch the published keys.
+//! The soak test's reads: the audit log, revocation polling, the agent list and the JWKS.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ pub async fn history(load: &Load<'_>) {
     }
 }
 
-/// Runs a poller at each node.
+/// Polls each of the three nodes for revocation changes until the load ends.
 pub async fn changes(load: &Load<'_>) {
     tokio::join!(poll(load, 0), poll(load, 1), poll(load, 2));
 }
@@ -75,7 +75,7 @@ async fn poll_once(load: &Load<'_>, position: usize, since: &mut String) -> Resu
     }
 }
 
-/// Reads the whole registry, page by page.
+/// Lists all agents page by page, every two seconds until the load ends.
 pub async fn agents(load: &Load<'_>) {
     let mut pace = each(AGENTS_EVERY);
     for turn in 0.. {

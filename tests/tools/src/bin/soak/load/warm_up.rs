@@ -13,8 +13,7 @@ use crate::{
 
 /// The metric of the recent-changes buffer, which is the last to fill.
 const FULL_LAST: &str = "chancery_memory_bytes{part=\"recent_changes\"}";
-/// The number of agents that are suspended and resumed at a time, and how often between two
-/// measurements.
+/// The number of agents that the warm-up suspends and resumes concurrently.
 const LANES: usize = 32;
 const TURNS: usize = 64;
 /// The maximum number of measurements. The list of 64 Ki changes is full after sixteen.

@@ -13,7 +13,7 @@ use super::Load;
 const WATCHERS: u64 = 24;
 /// The shortest and the longest time that a subscriber stays, in seconds.
 const STAY: (u64, u64) = (3, 20);
-/// The pause after a node could not renew its read lease.
+/// The pause before subscribing again after a node was unavailable or at its stream limit.
 const BUSY: Duration = Duration::from_millis(500);
 
 pub async fn watch(load: &Load<'_>) {
