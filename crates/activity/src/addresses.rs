@@ -7,8 +7,8 @@ use chancery_credential::InstanceNumber;
 
 use crate::Signal;
 
-/// Returning to the previous address within this time indicates a copied key rather than a process
-/// that moved.
+/// An instance that returns to its previous address within this time is reported as having a copied
+/// key, rather than as having moved.
 const ALTERNATION_WINDOW_S: u64 = 600;
 /// Maximum number of instances that are remembered.
 const MAX_INSTANCES: usize = 250_000;

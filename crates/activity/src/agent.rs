@@ -26,15 +26,16 @@ pub struct AgentActivity {
     pub last: u64,
     /// How many tokens the agent minted.
     pub minted: u64,
-    /// How many requests were refused.
+    /// How many of the agent's token requests were refused.
     pub refused: u64,
     /// The resources that the agent used, sorted.
     pub uses: Vec<Use>,
     /// The agent's mint rate and its peaks.
     pub pace: Pace,
-    /// The same figures for the agent's calls, in which `minted` counts accepted calls.
+    /// The agent's calls to services, tracked like its mints. In it, `minted` counts accepted
+    /// calls.
     pub calls: Option<Box<AgentActivity>>,
-    /// Like `calls`, for the calls of other agents with tokens that this one delegated.
+    /// The accepted calls that other agents made with tokens delegated by this agent.
     pub delegated_calls: Option<Box<AgentActivity>>,
     /// The requests refused as not allowed in the current ten-minute window.
     pub(crate) probing: Probing,
@@ -173,7 +174,8 @@ impl AgentActivity {
         }
     }
 
-    /// If audiences may have been evicted, a time after which none of those was used.
+    /// The last use of the least recently used audience, which bounds the last use of any evicted
+    /// audience. `None` if the list is not full, so none was evicted.
     pub(crate) fn evicted_audiences_until(&self) -> Option<u64> {
         let oldest = self.of(Kind::Audience).map(|known| known.last).min();
         oldest.filter(|_| self.of(Kind::Audience).count() >= MAX_RESOURCES)

@@ -40,7 +40,7 @@ impl RateWindow {
 }
 
 const WEEK_S: u64 = 7 * DAY_S;
-/// The current week, and the four before.
+/// The number of weekly peaks that are kept: the current week and the four before.
 const WEEKS: usize = 5;
 
 /// The current count and the weekly peaks for one window length.
@@ -48,7 +48,7 @@ const WEEKS: usize = 5;
 pub struct Spans {
     /// The number of the current window, counted from the Unix epoch.
     pub now: u64,
-    /// How many tokens were minted in the current window.
+    /// How many mints or calls were counted in the current window.
     pub minted: u64,
     /// The number of the current week since the Unix epoch.
     pub week: u64,
@@ -113,13 +113,13 @@ impl Spans {
 pub struct Pace {
     /// The counts for each window length, in the order of [`RateWindow::ALL`].
     pub spans: [Spans; 3],
-    /// The five-minute peak as of the start of the previous and the current hour, and likewise for
-    /// the day.
+    /// Snapshots of the five-minute peak, taken at the start of `[[previous hour, current hour],
+    /// [previous day, current day]]`.
     pub earlier_peaks: [[u32; 2]; 2],
 }
 
 impl Pace {
-    /// Counts tokens that were minted at a time, in seconds since the Unix epoch.
+    /// Adds `minted` mints or calls to every window, at the time `at` in Unix seconds.
     pub fn add(&mut self, at: u64, minted: u64) {
         self.earlier_peaks = self.earlier_peaks_at(at);
         for (spans, span) in self.spans.iter_mut().zip(RateWindow::ALL) {
@@ -128,7 +128,7 @@ impl Pace {
         }
     }
 
-    /// How many tokens were minted in the window that contains `now`.
+    /// How many mints or calls were counted in the window of length `span` that contains `now`.
     #[must_use]
     pub fn present(&self, span: RateWindow, now: u64) -> u64 {
         let spans = self.of(span);
@@ -189,7 +189,7 @@ impl Pace {
         }
     }
 
-    /// Merges another node's counts into these.
+    /// Merges another node's counts of the same events, keeping the larger of each pair.
     pub fn merge(&mut self, other: &Self) {
         let hour = |pace: &Self| pace.of(RateWindow::Hour).now;
         let at = hour(self).max(hour(other)).saturating_mul(HOUR_S);

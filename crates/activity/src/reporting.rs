@@ -12,14 +12,14 @@ const MAX_SILENCE_S: u64 = DAY_S;
 /// Maximum number of audiences that are tracked. The others count as not reporting.
 const MAX_AUDIENCES: usize = 10_000;
 
-/// A series of reports without a long silence. Times are in seconds since the Unix epoch.
+/// A period in which an audience's calls were reported at least daily. Times are Unix seconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Reports {
-    /// The first report.
+    /// When the first call report of the series arrived, in Unix seconds.
     pub first: u64,
-    /// The last report.
+    /// When the latest call report arrived, in Unix seconds.
     pub last: u64,
-    /// When calls were last lost, or 0.
+    /// When calls to the audience last went unrecorded, in Unix seconds; 0 means never.
     pub lost: u64,
 }
 
@@ -48,7 +48,7 @@ impl Reporting {
         };
     }
 
-    /// Notes that calls to an audience were lost.
+    /// Notes that calls to a tracked audience went unrecorded at `at`, in Unix seconds.
     pub fn note_loss(&mut self, audience: &str, at: u64) {
         if let Some(known) = self.0.get_mut(audience) {
             known.lost = known.lost.max(at);

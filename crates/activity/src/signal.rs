@@ -10,13 +10,13 @@ use crate::{AgentActivity, DAY_S, RateWindow, UsedResource};
 
 /// An agent that mints nothing for this long is considered dormant.
 pub(crate) const DORMANT_S: u64 = 30 * DAY_S;
-/// First use of a resource is reported only if the agent has used nothing new for this long.
+/// First use of a resource is reported only after this long without a new one of the same kind.
 pub(crate) const QUIET_S: u64 = 14 * DAY_S;
 /// How much history an agent needs before its rate is checked.
 const MIN_HISTORY_S: u64 = 7 * DAY_S;
 /// New networks are not reported for an agent that already calls from more than this many.
 pub(crate) const FEW_NETWORKS: usize = 4;
-/// The numbers of refused requests and of distinct audiences that together indicate probing.
+/// This many refused requests in ten minutes, across `MANY_AUDIENCES` audiences, indicate probing.
 pub(crate) const MANY_REFUSED: u64 = 20;
 pub(crate) const MANY_AUDIENCES: usize = 3;
 /// The reason code for a key that is no longer registered.
@@ -45,18 +45,18 @@ pub enum Signal {
         span: RateWindow,
         /// The tokens minted in the window.
         minted: u64,
-        /// The previous peak.
+        /// The agent's previous highest number of mints in a window of the same length.
         busiest: u64,
         /// Notice or alert, depending on how far the peak was exceeded.
         level: Level,
     },
     /// The agent's call rate exceeded its peak of the last four weeks.
     CallPace {
-        /// The length of the period.
+        /// The length of the window in which the calls were counted.
         span: RateWindow,
-        /// The accepted calls.
+        /// The number of accepted calls in the window.
         calls: u64,
-        /// The previous peak.
+        /// The agent's previous highest number of calls in a window of the same length.
         busiest: u64,
         /// Notice or alert, depending on how far the peak was exceeded.
         level: Level,
@@ -92,8 +92,8 @@ pub enum Signal {
     },
 }
 
-/// The thresholds for each window: the multiples of the peak, in halves, that raise a notice and an
-/// alert, and the minimum excess in tokens.
+/// Rate thresholds: (window, notice factor, alert factor, minimum count above the peak). Factors
+/// are in halves, so 4 means twice the agent's peak.
 const RULES: [(RateWindow, u64, u64, u64); 3] = [
     (RateWindow::Minutes, 4, 6, 100),
     (RateWindow::Hour, 4, 6, 300),

@@ -35,7 +35,7 @@ pub struct Uses {
     pub requests: u32,
     /// When the last request arrived, in seconds since the Unix epoch.
     pub at: u64,
-    /// Set if the entry only reports the address from which an instance minted.
+    /// An instance and the address that it minted from. If set, the entry counts no requests.
     pub instance: Option<(InstanceNumber, IpAddr)>,
 }
 
@@ -101,7 +101,8 @@ pub struct AgentAnomaly {
     pub agent: SpiffeId,
     /// The anomaly that was detected.
     pub signal: Signal,
-    /// The audience with the largest share of the latest report, and that share in percent.
+    /// For rate and refused-call signals: the agent's top audience in the report, and its
+    /// percentage.
     pub mostly: Option<(ArcStr, u64)>,
 }
 
@@ -135,7 +136,7 @@ fn most(sums: &BTreeMap<&ArcStr, u64>) -> Option<(ArcStr, u64)> {
     Some(((*audience).clone(), most.saturating_mul(100) / all.max(1)))
 }
 
-/// What all agents did.
+/// The table of each agent's mints and reported calls, in which anomalies are detected.
 #[derive(Debug, Default)]
 pub struct Activity {
     agents: BTreeMap<SpiffeId, AgentActivity>,
@@ -292,7 +293,7 @@ impl Activity {
         self.revisions.extend(revisions.take(MAX_REVISIONS));
     }
 
-    /// The revisions that were noted, by their times.
+    /// The revision samples: a map from a time in Unix seconds to the cluster's revision then.
     #[must_use]
     pub const fn revisions(&self) -> &BTreeMap<u64, u64> {
         &self.revisions
@@ -329,7 +330,7 @@ impl Activity {
         self.since = self.since.max(oldest + 1);
     }
 
-    /// What an agent did; `None`: nothing, as far as is known.
+    /// An agent's recorded activity; `None` if the table has no entry for it.
     #[must_use]
     pub fn agent(&self, id: &SpiffeId) -> Option<&AgentActivity> {
         self.agents.get(id)

@@ -21,7 +21,7 @@ fn uses(agent: &str, at: u64, requests: u32) -> Uses {
     }
 }
 
-/// An agent that mints 50 tokens an hour for 20 days.
+/// Builds a table in which one agent has minted 50 tokens an hour for 20 days.
 fn steady() -> Activity {
     let mut activity = Activity::default();
     for hour in 0..20 * 24 {

@@ -41,7 +41,8 @@ impl Document for AdmissionFile {
 #[serde(deny_unknown_fields)]
 struct LineageFile {
     generation: u64,
-    /// 16 hex digits: numbers of 64 bits do not survive every JSON reader.
+    /// The cluster ID's random part, as 16 hex digits because some JSON readers round 64-bit
+    /// numbers.
     random: String,
 }
 

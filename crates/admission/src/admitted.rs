@@ -49,7 +49,7 @@ pub struct Admission {
     pub server_certificate_chain: String,
     /// The root certificate that clients trust, PEM.
     pub root_certificate: String,
-    /// The other nodes.
+    /// The cluster's other nodes at the time when the join bundle was made.
     pub peers: Vec<AdmittedPeer>,
     /// The revision at which `peers` was read. The node ignores memberships of earlier
     /// revisions.
@@ -73,7 +73,7 @@ pub struct AdmittedPeer {
     pub peer_address: String,
     /// The address for clients; empty when unknown.
     pub api_address: String,
-    /// The peer key that this node pins.
+    /// The other node's public peer key, which the joining node pins.
     pub public_key: PeerPublicKey,
 }
 

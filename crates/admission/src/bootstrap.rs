@@ -69,10 +69,11 @@ macro_rules! define {
             pub trust_domain: String,
             /// The `iss` of every token.
             pub issuer_url: String,
-            /// How much faster or slower than real time a clock may run, percent: 10.
+            /// How much faster or slower than real time a clock may run, in percent. Normally 10.
             pub rho_percent: u64,
             $($(#[$doc])+ pub $name: u64,)+
-            /// `refuse` or `drop`.
+            /// What a node does when its issuance log falls behind: `refuse` mints, or `drop`
+            /// records.
             pub records_when_behind: String,
         }
 

@@ -8,11 +8,11 @@ use super::error::AdmissionError;
 
 /// A kind of file: a request or a join bundle.
 pub(super) trait Document: Serialize + DeserializeOwned {
-    /// The value of the member `kind`.
+    /// The value of the JSON field `kind`, which identifies this type of file.
     const KIND: &'static str;
     /// The name of the kind in errors.
     const NAME: &'static str;
-    /// The value of the member `version`.
+    /// The format version that this build reads and writes, in the JSON field `version`.
     const VERSION: u64;
 }
 

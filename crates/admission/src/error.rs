@@ -31,7 +31,7 @@ pub enum AdmissionError {
         /// The error of the system.
         why: String,
     },
-    /// A new file was to be made at a path that exists.
+    /// A file was not created, because its path already exists.
     #[error(
         "`{path}` exists already and is never overwritten, because it may be in use: choose \
          another path, or move the file away if you are sure that nothing depends on it"
@@ -55,7 +55,7 @@ pub enum AdmissionError {
     /// The file does not hold text, or is too long.
     #[error(transparent)]
     Unusable(FileError),
-    /// The file is not the expected kind of file.
+    /// The file cannot be parsed as the expected key, certificate, request or join bundle.
     #[error(
         "`{path}` is not a usable {expected} ({why}): create the file again, or get a new copy"
     )]
@@ -166,7 +166,7 @@ pub enum AdmissionError {
          port"
     )]
     Name(String),
-    /// The names lack the host of the node's API address.
+    /// The names requested for a server certificate omit the host of the node's API address.
     #[error(
         "the certificate's names do not include `{0}`, the host of the node's API address, so \
          clients would not trust the node at that address: add `--san {0}`"
@@ -184,7 +184,7 @@ pub enum AdmissionError {
     /// A key or certificate could not be made.
     #[error("a key or certificate could not be generated on this machine: {0}")]
     Crypto(String),
-    /// Another root signed the previous join bundle.
+    /// The join bundle or certificate to be renewed was signed by a different root CA.
     #[error(
         "this join bundle was not created with this root CA ({0}): use the root CA directory of \
          the bundle's cluster"

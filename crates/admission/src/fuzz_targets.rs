@@ -3,8 +3,8 @@
 
 use super::{Admission, JoinToken, NodeRequest, SubjectName, host_of, spki_from_pem, spki_pem};
 
-/// A request file. Only a file with valid proofs is accepted, so every field is as the node
-/// wrote it.
+/// Fuzzes the node request parser: an accepted request must round-trip, and have different peer and
+/// server keys.
 pub fn node_request(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -19,7 +19,7 @@ pub fn node_request(input: &[u8]) -> bool {
     true
 }
 
-/// A join bundle file.
+/// Fuzzes the join bundle parser: an accepted bundle must round-trip.
 pub fn admission(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -33,7 +33,7 @@ pub fn admission(input: &[u8]) -> bool {
     true
 }
 
-/// A join token.
+/// Fuzzes the join token parser: an accepted token must encode to the same text.
 pub fn join_token(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -45,7 +45,7 @@ pub fn join_token(input: &[u8]) -> bool {
     true
 }
 
-/// A public key or a certificate, PEM.
+/// Fuzzes reading a public key from a PEM key or certificate: the key must round-trip.
 pub fn public_key_pem(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -57,7 +57,7 @@ pub fn public_key_pem(input: &[u8]) -> bool {
     true
 }
 
-/// An address, `host:port`.
+/// Fuzzes the `host:port` parser: the host of an accepted address must round-trip.
 pub fn address(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;

@@ -27,7 +27,7 @@ use super::{
 
 /// The name of the join bundle file in a node's directory.
 pub const ADMISSION_FILE: &str = "admission.json";
-/// The name of the file with the server certificate, in the same directory.
+/// The name of the server certificate's file in a node's directory.
 pub const SERVER_CERTIFICATE_FILE: &str = "server.pem";
 /// The name of the directory with the replicated log and state.
 const DATA_DIRECTORY: &str = "data";
@@ -242,7 +242,7 @@ impl InstalledNode {
         &self.admission
     }
 
-    /// Both private keys.
+    /// The node's private peer key and server key.
     #[must_use]
     pub const fn keys(&self) -> &NodeKeys {
         &self.keys

@@ -14,7 +14,7 @@ use super::{
     root::random_serial,
 };
 
-/// The file of the key.
+/// The name of the issuing CA's key file in a node's directory.
 pub const ISSUING_CA_KEY_FILE: &str = "issuing-ca.key";
 
 /// The key of a node's issuing CA.
@@ -69,7 +69,7 @@ impl IssuingCaKey {
         &self.public
     }
 
-    /// The key for certificates and revocation lists.
+    /// Returns the CA's key as a signer of certificates and revocation lists.
     ///
     /// # Errors
     /// [`AdmissionError::Crypto`]; it cannot happen after [`Self::load_or_create`].

@@ -31,7 +31,7 @@ use super::{
     },
 };
 
-/// The certificate of the new root, until its key is in place.
+/// The file that stages the new root's certificate during a rotation, until its key is installed.
 const NEXT_FILE: &str = "root-next.pem";
 /// The file with the new root's cross-certificate, followed by the previous root's certificate.
 pub const FORMER_FILE: &str = "root-former.pem";
@@ -77,7 +77,7 @@ impl PreviousRoot {
     }
 }
 
-/// The file of the certificate for this key. An interrupted [`Root::replace`] is completed.
+/// Returns the root certificate's path, after completing an interrupted rotation to `key`.
 pub(super) fn certificate_file(
     directory: &Path,
     key: &CertificateKey,
@@ -172,8 +172,8 @@ impl Root {
 }
 
 impl Admission {
-    /// The join bundle with another server certificate. If a new root signed it, which the current
-    /// root certifies, the node trusts that one from now on, too.
+    /// Returns the join bundle with `chain` as its server certificate chain. If the chain includes
+    /// a new root that a trusted root has cross-certified, the bundle trusts the new root too.
     ///
     /// # Errors
     /// [`AdmissionError::Untrusted`].

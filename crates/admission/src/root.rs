@@ -188,7 +188,7 @@ impl Root {
         )
     }
 
-    /// The same join bundle with a new server certificate, valid for another 90 days.
+    /// Returns a copy of the join bundle `former` with a new 90-day server certificate.
     ///
     /// # Errors
     /// [`AdmissionError::OtherRoot`], or as [`Self::sign`].

@@ -13,7 +13,7 @@ use super::*;
 
 const API: &str = "127.0.0.1:7411";
 
-/// An operator with a root, and the directories of nodes.
+/// Test fixture: an operator's root CA, and a temporary directory that holds node directories.
 struct Operator {
     home: tempfile::TempDir,
     root: Root,

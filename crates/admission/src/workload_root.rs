@@ -32,7 +32,7 @@ pub const ISSUING_CA_DAYS: u64 = 90;
 /// A scheduled renewal replaces a certificate that expires within this many days.
 const RENEW_WITHIN_DAYS: u32 = 60;
 const ROOT_DAYS: u64 = 3650;
-/// The attribute `serialNumber` of a name (X.520 §6.2.9): the number of the node.
+/// The OID of the name attribute `serialNumber` (X.520 §6.2.9), which holds the node's number.
 const SERIAL_NUMBER: [u64; 4] = [2, 5, 4, 5];
 
 /// The workload root: its private key and its certificate.

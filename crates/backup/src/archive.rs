@@ -42,12 +42,12 @@ impl<W: Write> ArchiveWriter<W> {
         Ok(())
     }
 
-    /// How much was written.
+    /// The number of bytes written so far.
     pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The output, once the last part was written.
+    /// Returns the underlying writer, or fails if the backup's end marker was not written.
     ///
     /// # Errors
     /// [`BackupError::CutOff`].
@@ -164,7 +164,7 @@ fn read_part(input: &mut impl Read) -> Result<Option<BackupPart>, BackupError> {
     part.map(Some).map_err(|error| damaged(&error.to_string()))
 }
 
-/// A varint; `None` if the input ends before it.
+/// Reads a part's length prefix, a varint; `None` at the end of the input.
 fn read_length(input: &mut impl Read) -> Result<Option<u64>, BackupError> {
     let mut length = 0_u64;
     for position in 0..5 {

@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 
 use crate::error::BackupError;
 
-/// The first line of every encrypted file.
+/// The prefix by which an age-encrypted file is recognized.
 const MAGIC: &[u8] = b"age-encryption.org/";
 
 /// A new key for backups.
@@ -101,7 +101,7 @@ fn recipient(text: &str) -> Result<Box<dyn age::Recipient + Send>, String> {
     if let Ok(key) = text.parse::<pq::Recipient>() {
         return Ok(Box::new(key));
     }
-    // The kind that older releases of age make.
+    // Fall back to X25519 keys, which older releases of age generate.
     match text.parse::<x25519::Recipient>() {
         Ok(key) => Ok(Box::new(key)),
         Err(_) => Err(

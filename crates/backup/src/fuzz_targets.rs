@@ -2,7 +2,7 @@
 
 use crate::{Archive, BackupLocation};
 
-/// An unencrypted backup: it is read completely or rejected.
+/// Fuzzes the reader of unencrypted backups. Returns whether the input is a complete backup.
 pub fn backup(input: &[u8]) -> bool {
     let Ok(mut archive) = Archive::open(input) else {
         return false;
@@ -19,7 +19,7 @@ pub fn backup(input: &[u8]) -> bool {
     true
 }
 
-/// A backup's path or URL.
+/// Fuzzes the parser of backup locations (paths and URLs). Returns whether the input parses.
 pub fn backup_place(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;

@@ -172,8 +172,8 @@ impl NewFile {
             return Err(at(&path, &exists));
         }
         let mut unfinished = path.clone().into_os_string();
-        // Process ids repeat, above all in containers. A file that a crash left can be another link
-        // to a complete backup.
+        // Add the time to the name, because process ids repeat in containers. A crash's leftover
+        // file must not be reused: it can be a hard link to a complete backup.
         let (process, now) = (std::process::id(), Timestamp::now().as_nanosecond());
         unfinished.push(format!(".{process}-{now}.part"));
         let unfinished = PathBuf::from(unfinished);

@@ -21,13 +21,13 @@ use crate::{
 
 /// The suffix of a data directory that is being built.
 const UNFINISHED: &str = "unfinished";
-/// The start of the suffix of a data directory that recovery has replaced.
+/// Recovery keeps the old data directory under this suffix, followed by the cluster's generation.
 const PREVIOUS: &str = "lineage-";
 
 /// How far a backup is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Rows so far.
+    /// The number of rows read from the backup so far.
     pub rows: u64,
     /// The approximate total number of rows.
     pub of: u64,

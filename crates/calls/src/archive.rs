@@ -12,7 +12,7 @@ use crate::{
 /// What was copied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Archived {
-    /// The number of segments, including the open one.
+    /// The number of segments that this run copied or extended, including the open one.
     pub segments: u64,
     /// The total size of the copied segments.
     pub bytes: u64,
@@ -59,7 +59,7 @@ pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
                 {
                     return Err(conflict(OTHER_LOG));
                 }
-                // If the node still has the previous segment, the archive shows the damage.
+                // Only deleted segments count as missed. Verification reports other chain breaks.
                 let is_deleted = !segment_path(from, last).exists();
                 archived.missed = archived.missed.or(is_deleted.then_some((last, number - 1)));
             }

@@ -13,13 +13,13 @@ const PART_BYTES: usize = 8 << 10;
 /// The field number of [`Batch::tokens`].
 const TOKENS_TAG: u32 = 7;
 
-/// A report, or a part of one.
+/// A service's report of calls, or a part of one, as the call log stores it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Batch {
     /// The authenticated principal that sent the report.
     #[prost(string, tag = "1")]
     pub reporter: String,
-    /// The reporting process.
+    /// The random id of the process that sent the report.
     #[prost(fixed64, tag = "2")]
     pub process: u64,
     /// The report's number within the process.
@@ -69,7 +69,7 @@ impl Batch {
             }),
             ..Self::default()
         };
-        // A message is encoded like bytes, so the entries need no buffers of their own.
+        // Protobuf encodes nested messages like `bytes` fields, so write the entries directly.
         let mut encoded = Vec::with_capacity(head.encoded_len() + report.encoded_len());
         head.encode_raw(&mut encoded);
         prost::encoding::message::encode_repeated(TOKENS_TAG, &report.tokens, &mut encoded);

@@ -8,7 +8,7 @@ use std::{
 
 use chancery_files::durable;
 
-/// Several times the size of the largest file that a node writes.
+/// The size limit for reading a call log file: several times the largest that a node writes.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 
 /// The path of a segment's file.

@@ -12,7 +12,7 @@ use crate::{
     segment::{self, Header},
 };
 
-/// A segment file. An intact one that is cut short reads as a prefix of itself.
+/// Fuzzes the segment reader: an intact segment without its last byte loses only its last frame.
 pub fn call_segment(input: &[u8]) -> bool {
     let mut parts = Vec::new();
     let (_, scan) = Index::build(input, |part| parts.push(part.clone())).unwrap();
@@ -28,7 +28,7 @@ pub fn call_segment(input: &[u8]) -> bool {
     true
 }
 
-/// A batch from a peer. It is read back from a segment with the same entries.
+/// Fuzzes batch decoding: a valid batch keeps its entries when written to a segment and read back.
 pub fn call_batch(input: &[u8]) -> bool {
     let Ok(batch) = Batch::decode(Bytes::copy_from_slice(input)) else {
         return false;
@@ -53,7 +53,7 @@ pub fn call_batch(input: &[u8]) -> bool {
     true
 }
 
-/// An index file. A lookup may fail, but returns no more frames than the file describes.
+/// Fuzzes the index reader: an unfiltered lookup returns as many frames as the summary states.
 pub fn call_index(input: &[u8]) -> bool {
     let path = std::env::temp_dir().join(format!("chancery-call-index-{}", std::process::id()));
     let mut options = std::fs::File::options();

@@ -24,7 +24,7 @@ const SUMMARY_BYTES: usize = 8 + 8 * 8 + HASH_BYTES + 4;
 const BUCKETS: usize = 1 << 12;
 const FRAMES_AT: u64 = (SUMMARY_BYTES + 4 * (BUCKETS + 1)) as u64;
 pub(crate) const FRAME_BYTES: usize = 32;
-/// A segment is closed at either limit, which bounds the index in memory.
+/// A segment is closed at this many frames, or at `MAX_ENTRIES`, to bound its index in memory.
 const MAX_FRAMES: usize = 60_000;
 const MAX_ENTRIES: usize = 1 << 20;
 
@@ -88,7 +88,7 @@ struct IndexedCall {
     outcome: i32,
 }
 
-/// The times of the calls in a frame or a segment.
+/// The time range of the calls in a frame or segment, and when its latest batch arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Times {
     pub first_ms: u64,
@@ -137,7 +137,7 @@ pub(crate) struct Frame {
 pub(crate) struct Described(Frame, Vec<Term>);
 
 impl Described {
-    /// `None` if the part is malformed.
+    /// Extracts the time range and search terms of a frame's batch part; `None` if it is malformed.
     pub(crate) fn new(offset: usize, length: usize, part: &Batch) -> Option<Self> {
         let mut times = Times::empty(part.received_ms);
         let mut terms = Vec::with_capacity(4 * part.tokens.len());
@@ -201,7 +201,7 @@ impl Summary {
         }
     }
 
-    /// The size of the segment and its index.
+    /// The combined size of the segment file and its index file, in bytes.
     pub(crate) const fn disk_bytes(&self) -> u64 {
         self.bytes.saturating_add(self.index_bytes())
     }

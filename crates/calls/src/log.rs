@@ -28,7 +28,7 @@ pub enum AppendError {
     /// The queue is full, or the log is closed.
     #[error("the call log is busy")]
     Busy,
-    /// The remaining space is left to the issuance log and the Raft log.
+    /// The disk is nearly full, and the rest is reserved for the issuance log and the Raft log.
     #[error("the disk is nearly full")]
     DiskFull,
     /// An I/O error occurred. The node logs the details.

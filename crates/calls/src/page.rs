@@ -50,7 +50,7 @@ impl Key {
         format!("{since_ms}.{}.{}", self.time_ms, self.id())
     }
 
-    /// The start of the period, and the position, in a page token.
+    /// Parses a page token into the query's `since_ms` and the key below which the page starts.
     pub(crate) fn of_page_token(token: &str) -> Option<(u64, Self)> {
         let (since_ms, key) = token.split_once('.')?;
         let (time_ms, id) = key.split_once('.')?;
@@ -59,7 +59,7 @@ impl Key {
     }
 }
 
-/// Builds a page from `records`, which are in descending order. Below `end` they may be incomplete.
+/// Builds a page from `records`, newest first. Stops when it is full, or at keys below `end`.
 pub(crate) fn fill(
     query: &Query,
     records: impl Iterator<Item = (Key, v1::CallRecord)>,

@@ -18,11 +18,11 @@ const MAX_PAGE: usize = 2_000;
 pub struct InvalidQuery {
     /// The field's name.
     pub field: &'static str,
-    /// What is expected.
+    /// What a valid value of the field looks like, as an error message.
     pub why: &'static str,
 }
 
-/// The filters and the position of one page.
+/// A validated search of the call log: its filters, page size and starting position.
 #[derive(Debug, Clone)]
 pub struct Query {
     pub(crate) request: v1::ListCallsRequest,

@@ -26,14 +26,14 @@ use crate::{
     segment::{self, HASH_BYTES, MAX_LINKED_BYTES},
 };
 
-/// After reading this many bytes, a page ends as soon as its token would make progress.
+/// After reading this many bytes, a search ends its page early, once the next can start further on.
 const PAGE_WORK: usize = if cfg!(test) { 64 << 10 } else { 48 << 20 };
 /// The search fails after reading this many bytes.
 const MAX_WORK: usize = 512 << 20;
-/// The cost of a read, in addition to its bytes.
+/// The fixed cost, in bytes, that each read adds to a search's work counter.
 const READ_WORK: usize = 2 << 10;
 
-/// One node's page.
+/// One page of search results from a single node's call log.
 #[derive(Debug)]
 pub struct Found {
     /// The records, the gaps and the next page's token.
@@ -49,7 +49,7 @@ pub struct Found {
 struct Unread {
     last_ms: u64,
     segment: u64,
-    /// The frame's offset and length.
+    /// The frame's byte offset and length; `None` for a segment whose index is still to be read.
     frame: Option<(u32, u32)>,
 }
 
@@ -236,10 +236,10 @@ struct Source {
     reporter: String,
 }
 
-/// The newest matching records: a page, and one more to show that another page follows.
+/// Collects the newest matching records: one page, plus one record to detect a further page.
 struct Matches<'a> {
     query: &'a Query,
-    /// Rules out most tokens before they are decoded.
+    /// A substring search for a filter's value, which skips most tokens without decoding them.
     text: Finder<'a>,
     newest: BTreeMap<Key, (Rc<Source>, v1::CallCount)>,
 }

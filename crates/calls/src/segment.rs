@@ -144,7 +144,7 @@ pub(crate) fn scan(
         };
         let frame = linked.get(..HASH_BYTES + length);
         let part = frame.and_then(|frame| read_frame(frame, &mut decompressor));
-        // An intact hash may end with a few zeros.
+        // Trailing zeros mean a torn write only if over four: a hash may end with a few.
         if frame.is_none() || (part.is_none() && written + 4 < offset + length) {
             scan.torn_bytes = rest.len();
             break;

@@ -34,7 +34,7 @@ pub struct Verified {
     pub records: u64,
     /// The number of calls that the records stand for.
     pub calls: u64,
-    /// The number of calls in gaps.
+    /// The number of calls that the log's gap entries report as unrecorded.
     pub missing_calls: u64,
     /// The bytes of unfinished writes, which were never acknowledged or synced.
     pub torn_bytes: u64,

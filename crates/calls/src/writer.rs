@@ -57,7 +57,8 @@ pub(crate) struct Writer {
     /// The quota in effect on this disk.
     keep_bytes: u64,
     has_space: bool,
-    /// Set by an I/O error. The files are read again before the next write.
+    /// When the last operation failed with an I/O error. If set, segments are reloaded before a
+    /// write.
     failed_at: Option<Instant>,
 }
 
@@ -248,7 +249,7 @@ impl Writer {
             self.close_segment()?;
         }
         let expired_ms = now_ms.saturating_sub(self.limits.keep_seconds.saturating_mul(1_000));
-        // The newest segment carries the chain, so an empty one replaces it before it is deleted.
+        // The newest segment holds the hash chain's head, so start another before deleting it.
         let newest = self.catalog.read().closed.values().next_back().copied();
         if self.open.is_none()
             && newest
@@ -327,7 +328,7 @@ fn load_index(directory: &Path, number: u64) -> io::Result<Summary> {
 #[must_use]
 pub fn quota(disk: Disk, keep_bytes: u64) -> u64 {
     match disk.total / 4 {
-        // An in-memory file system without a limit.
+        // An unlimited in-memory file system reports a size of 0: apply only `keep_bytes`.
         0 => keep_bytes,
         quarter => keep_bytes.min(quarter),
     }

@@ -117,7 +117,7 @@ mod tests {
 
     use super::*;
 
-    /// The headers of a request as the node gets them.
+    /// Sends `request` through an `Attempt`, and returns a response that echoes the sent headers.
     async fn echoed(
         previous: u32,
         seen: &Arc<NewestState>,

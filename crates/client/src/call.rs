@@ -101,7 +101,7 @@ impl Tries {
         let began = SystemClock::boot();
         let before = u32::from(idempotence == Idempotence::Repeated);
         let mut rounds = 0;
-        // Whether a node has answered that is not known to be of another cluster.
+        // Whether any node has replied with a reason code other than `OTHER_CLUSTER`.
         let mut is_reached = false;
         'rounds: loop {
             let mut other_cluster = None;

@@ -15,7 +15,7 @@ impl SystemClock {
         Self::boot().since(earlier).unwrap_or_default()
     }
 
-    /// CLOCK_BOOTTIME.
+    /// Reads `CLOCK_BOOTTIME`, a monotonic clock that keeps running while the machine is suspended.
     #[must_use]
     pub fn boot() -> BootTime {
         let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);

@@ -115,7 +115,7 @@ impl Client {
     ) -> Result<Minted, Error> {
         request.dpop_proof = self.cluster_proof(key, None).await?;
         match self.mint(request.clone()).await {
-            // The signing key that signed the nonce was revoked.
+            // The cached nonce was rejected, as after a key revocation. Retry with a new one.
             Err(error) if error.reason() == Some(USE_DPOP_NONCE) => {
                 self.endpoints().nonce.lock().take();
                 request.dpop_proof = self.cluster_proof(key, None).await?;

@@ -49,12 +49,12 @@ pub enum InvalidEndpoint {
     Tls(String),
 }
 
-/// One node.
+/// A client's handle for one node: its address, gRPC channel and mint streams.
 pub(crate) struct Node {
     pub(crate) address: String,
     pub(crate) channel: Channel,
     pub(crate) lane: Lane,
-    /// Whether the channel may have a connection.
+    /// Whether the lazy channel has been handed out for a call, and so may be connected.
     is_used: AtomicBool,
 }
 
@@ -85,7 +85,8 @@ impl Nodes {
 /// node costs the client one failed attempt, and not one for each call.
 pub(crate) struct Endpoints {
     nodes: RwLock<Nodes>,
-    /// `None` in tests and simulations, which make their own connections.
+    /// The TLS settings for new connections. `None` in tests and simulations, which supply
+    /// channels.
     tls: Option<Arc<ClientConfig>>,
     pub(crate) membership: Membership,
     pub(crate) mint_limit: MintLimit,
@@ -205,7 +206,7 @@ impl Endpoints {
         }
     }
 
-    /// The node at `address`. Its connection is temporary if calls do not use that address.
+    /// Returns the listed node at `address`, or else a temporary one that is not added to the list.
     pub(crate) fn node(&self, address: &str) -> Option<Arc<Node>> {
         let nodes = self.nodes.read();
         let listed = nodes.list.iter().find(|node| node.address == address);

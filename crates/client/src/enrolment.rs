@@ -242,7 +242,7 @@ mod tests {
         tries: Arc<Mutex<Vec<Vec<u8>>>>,
     }
 
-    /// More attempts than fit into the client's deadline.
+    /// How many enrolment attempts the mock fails: more than fit into the client's deadline.
     const LOST: usize = 10;
 
     #[tonic::async_trait]

@@ -7,7 +7,7 @@ use thiserror::Error;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-/// The domain of Chancery's reasons in a status.
+/// The `domain` of the gRPC `ErrorInfo` that carries Chancery's reason codes.
 const DOMAIN: &str = "chancery";
 
 /// A refusal by the cluster.

@@ -11,8 +11,8 @@ use crate::{
     Enrolment, Identity, PlatformAccess, Refusal, protect::Bearer, verifier::decode_changes,
 };
 
-/// The details of a refusal (`grpc-status-details-bin`), which a node may have written, or an
-/// attacker in its place.
+/// Fuzzes the decoding of a refusal's untrusted details (`grpc-status-details-bin`). Returns
+/// whether they contain a reason code.
 pub fn refusal(input: &[u8]) -> bool {
     let details = input.to_vec().into();
     let status = Status::with_details(Code::PermissionDenied, "a message", details);
@@ -24,7 +24,7 @@ pub fn refusal(input: &[u8]) -> bool {
     !refusal.reason.is_empty()
 }
 
-/// A private key, in PEM.
+/// Fuzzes parsing an identity from a PEM private key: an accepted one must round-trip.
 pub fn identity(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -42,7 +42,7 @@ pub fn identity(input: &[u8]) -> bool {
     true
 }
 
-/// Changes of a view, as a node sends them.
+/// Fuzzes decoding a revocation feed's `ViewDelta` and applying it to a view.
 pub fn told_changes(input: &[u8]) -> bool {
     let Ok(delta) = v1::ViewDelta::decode(input) else {
         return false;
@@ -67,7 +67,7 @@ pub fn told_changes(input: &[u8]) -> bool {
     true
 }
 
-/// The `Authorization` header of a request to a protected service.
+/// Fuzzes the parser of the `Authorization` header. Returns whether it found a bearer token.
 pub fn bearer(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -80,7 +80,7 @@ pub fn bearer(input: &[u8]) -> bool {
     true
 }
 
-/// The file with an enrolment secret.
+/// Fuzzes the enrolment file parser: an accepted file must round-trip.
 pub fn enrolment(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -93,7 +93,7 @@ pub fn enrolment(input: &[u8]) -> bool {
     true
 }
 
-/// The file with which a process on an identity provider finds the cluster.
+/// Fuzzes the parser of workload identity settings: an accepted file must round-trip.
 pub fn platform_access(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;

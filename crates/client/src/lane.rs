@@ -115,8 +115,8 @@ impl Lane {
     }
 }
 
-/// Whether the node itself is lost or shutting down. Any other status is about the caller or about
-/// streams, and the mint is sent alone to get its own response.
+/// Whether a stream's error means that the node failed or is shutting down. After any other error,
+/// the mint is resent to the same node as a unary call.
 fn is_loss(status: &Status) -> bool {
     matches!(
         status.code(),

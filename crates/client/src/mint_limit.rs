@@ -21,7 +21,7 @@ use crate::{
 
 /// The limit of a client that has seen no overload: what its streams to one node can carry.
 const MAX: usize = crate::lane::STREAMS * crate::shared_stream::WINDOW;
-/// The prompt responses that raise the limit by one.
+/// The number of fast responses after which the limit on concurrent mints grows by one.
 const RESPONSES_PER_STEP: usize = 4;
 /// An attempt is slow after half of its timeout, but never before this time.
 const MIN_SLOW: Duration = Duration::from_millis(250);
@@ -35,7 +35,7 @@ pub(crate) struct MintLimit {
 
 struct State {
     limit: usize,
-    /// Slots in use above the limit. They are dropped when they are released.
+    /// How many slots are in use above a lowered limit. When released, they are not reused.
     excess: usize,
     prompt_responses: usize,
     lowered_at: Option<BootTime>,
@@ -44,7 +44,7 @@ struct State {
 /// The right to send one mint, with its retries.
 pub(crate) struct Slot<'a>(&'a MintLimit);
 
-/// Times one attempt. An attempt that times out is dropped, and counts as slow.
+/// Times one mint attempt. When dropped, it lowers the concurrency limit if the attempt was slow.
 struct Timer<'a> {
     limit: &'a MintLimit,
     began: BootTime,
@@ -116,7 +116,7 @@ impl MintLimit {
         outcome
     }
 
-    /// Lowers the limit to half of the slots in use, once for all concurrent attempts.
+    /// Halves the limit, based on the slots in use, unless it was lowered since this attempt began.
     fn lower(&self, attempt_began: BootTime) {
         let mut state = self.state.lock();
         if state.lowered_at.is_some_and(|at| attempt_began <= at) {

@@ -19,7 +19,7 @@ use crate::{
     trace::TraceSource,
 };
 
-/// Requests that are waiting to be sent before [`MintStream::send`] waits.
+/// How many requests can be queued before [`MintStream::send`] waits.
 const WINDOW: usize = 128;
 
 /// An open stream of mints at one node. The stream ends if the node is lost or the caller is no

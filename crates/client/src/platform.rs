@@ -17,7 +17,7 @@ use crate::{
     retry::RetryPolicy,
 };
 
-/// The longest file with a token, in bytes. A token of a cloud's platform has a few thousand.
+/// The size limit of an identity provider's token file, in bytes. Tokens have a few thousand.
 const MAX_TOKEN_FILE: usize = 64 << 10;
 
 /// The settings that a process needs to enrol with a token from a trusted identity provider

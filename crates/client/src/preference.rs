@@ -21,7 +21,8 @@ pub(crate) enum Problem {
 /// problems.
 pub(crate) struct Preference {
     preferred: usize,
-    /// By position: the newest problem, and when it was found.
+    /// For each node, by its index in the endpoint list: its latest problem, and when that
+    /// occurred.
     problems: Vec<Option<(Problem, BootTime)>>,
 }
 

@@ -85,7 +85,7 @@ impl NewestState {
                 .to_owned(),
             retry_after: None,
         });
-        // It fails only for a text that cannot be encoded.
+        // Writing the status headers fails only if the message cannot be encoded.
         let _ = refusal.add_header(headers);
     }
 

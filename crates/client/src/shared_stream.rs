@@ -18,8 +18,8 @@ use crate::{clock::SystemClock, error::status_of, trace::Traceparent};
 /// The maximum number of unanswered requests on one stream.
 pub(crate) const WINDOW: usize = 256;
 
-/// A stream ends when nothing was answered for this long, unless its oldest unanswered request was
-/// sent later: either there are no requests, or the node has stopped answering.
+/// A mint stream is closed after this long without a response. If a request is pending, the time
+/// counts from when the oldest one was sent, if that is later.
 const IDLE: Duration = Duration::from_secs(15);
 
 /// The outcome of a request.
@@ -106,7 +106,7 @@ impl SharedStream {
         trace: Traceparent,
         slot: OwnedSemaphorePermit,
     ) -> Option<oneshot::Receiver<Answer>> {
-        // Numbered and sent under one lock, so that the order is the same.
+        // Number and send the request under one lock, so the queue matches the order on the wire.
         let mut unanswered = self.unanswered.lock();
         if unanswered.ended {
             return None;
@@ -150,7 +150,7 @@ impl Reader {
         };
         self.slots.close();
         for request in left {
-            // A task that has given up needs no answer. The same holds below.
+            // Ignore a send error: the waiting task may have been cancelled.
             let _ = request.answer.send(Answer::Lost(status.clone()));
         }
     }
@@ -229,8 +229,8 @@ fn lost(why: &str) -> Status {
 mod tests {
     use super::*;
 
-    /// A stream on which nothing was answered for a while, with one request that was sent this long
-    /// ago, or none: how much longer it goes on, and whether it takes more requests.
+    /// Builds an idle stream whose one pending request, if any, was sent `sent` ago. Returns its
+    /// remaining timeout, and whether it still accepts requests.
     fn idle(sent: Option<Duration>) -> (Option<Duration>, bool) {
         let slots = Arc::new(Semaphore::new(1));
         let mut unanswered = Unanswered::default();

@@ -5,7 +5,7 @@ use std::{
     os::unix::fs::{MetadataExt, PermissionsExt},
 };
 
-/// Set in every container of a pod.
+/// An environment variable that Kubernetes sets in every container, used to detect a pod.
 const KUBERNETES: &str = "KUBERNETES_SERVICE_HOST";
 
 /// The process that reads a key.
@@ -23,7 +23,7 @@ impl Reader {
         }
     }
 
-    /// The permission bits of a key that too many users can read; `None` when they are right.
+    /// Returns a key file's permission bits if they grant too much access, and `None` otherwise.
     ///
     /// A group may read the key in two cases, in which the process has no other way to read it.
     /// Another user owns the file and shares it through its group, as secrets are mounted for a

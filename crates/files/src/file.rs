@@ -64,12 +64,12 @@ pub enum FileError {
     },
 }
 
-/// The users that may be able to read a file.
+/// Whether a file's permissions must be checked before it is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Readers {
-    /// The file is public.
+    /// The file is public, so its permissions are not checked.
     Anyone,
-    /// The file is a secret.
+    /// The file is a secret, and is refused if its permissions expose it to other users.
     OwnerOnly,
 }
 
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_key_is_read_and_a_longer_one_is_refused() {
+    fn a_key_file_at_the_size_limit_is_read_and_a_larger_one_is_refused() {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("server.key");
         fs::write(&path, [b'k'; MAX_KEY_FILE]).unwrap();

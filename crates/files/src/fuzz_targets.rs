@@ -2,7 +2,7 @@
 
 use crate::{PrivateKey, certificates, decode, pem_lines};
 
-/// Text in any encoding: decoded text decodes to itself.
+/// Fuzzes text decoding: the output is normalized, and decoding it again changes nothing.
 pub fn file_text(input: &[u8]) -> bool {
     let Ok(text) = decode(input) else {
         return false;
@@ -12,7 +12,7 @@ pub fn file_text(input: &[u8]) -> bool {
     true
 }
 
-/// A private key in PEM.
+/// Fuzzes the PEM private key parser. Returns whether the input was accepted.
 pub fn private_key_pem(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -25,7 +25,7 @@ pub fn private_key_pem(input: &[u8]) -> bool {
     true
 }
 
-/// Certificates in PEM.
+/// Fuzzes the PEM certificate parser. Returns whether the input was accepted.
 pub fn certificates_pem(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 /// SEC 1 or PKCS #1).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdentityFiles {
-    /// The chain, leaf first.
+    /// The path of the PEM certificate chain, leaf first.
     pub certificate: PathBuf,
-    /// The leaf's private key; only its owner may read it.
+    /// The path of the leaf certificate's private key, which only its owner may read.
     pub key: PathBuf,
 }

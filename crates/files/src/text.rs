@@ -39,7 +39,7 @@ pub fn decode(bytes: &[u8]) -> Result<Zeroizing<String>, NotText> {
         return Err(NotText::Binary);
     }
     if result != DecoderResult::InputEmpty {
-        // DER begins with the tag of a sequence, and has no lines to name.
+        // A first byte of 0x30 (an ASN.1 sequence) suggests DER, so report a binary file.
         let is_binary = bytes.first() == Some(&0x30);
         let line = text.matches('\n').count().saturating_add(1);
         return Err(if is_binary {
@@ -82,8 +82,8 @@ fn plain_lines(text: Zeroizing<String>) -> Zeroizing<String> {
     plain
 }
 
-/// A PEM text (RFC 7468) for strict parsers: without the byte order marks, the indentation, the
-/// trailing spaces and the empty lines that editors and clipboards add.
+/// Normalizes PEM (RFC 7468) for strict parsers: removes the byte order marks, indentation,
+/// trailing spaces and empty lines that editors and clipboards add.
 #[must_use]
 pub fn pem_lines(text: &str) -> Zeroizing<String> {
     let mut lines = Zeroizing::new(String::with_capacity(text.len().saturating_add(1)));

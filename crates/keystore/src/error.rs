@@ -35,13 +35,13 @@ pub enum KeyError {
         /// The error of the terminal.
         source: io::Error,
     },
-    /// An empty passphrase protects nothing.
+    /// The passphrase or PIN is empty, which is not allowed.
     #[error("the passphrase must not be empty")]
     Empty,
     /// The passphrase was typed differently the second time.
     #[error("the two passphrases differ: try again")]
     Differ,
-    /// The text is no usable URI of a key in a token.
+    /// The text is not a valid PKCS #11 key URI.
     #[error("`{uri}` does not identify a key in a PKCS #11 token: {why}")]
     Uri {
         /// The URI, truncated before any PIN.

@@ -1,8 +1,8 @@
-//! Fuzz targets for the names of keys in tokens (`chancery-fuzzing` defines what a target is).
+//! Fuzz target for PKCS #11 URIs (`chancery-fuzzing` defines what a target is).
 
 use crate::TokenUri;
 
-/// A PKCS #11 URI. An accepted URI must round-trip.
+/// Fuzzes the PKCS #11 URI parser: an accepted URI must round-trip.
 pub fn token_uri(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;

@@ -22,7 +22,7 @@ pub enum KeyStorage {
     Plain,
     /// In a file, encrypted with this passphrase.
     Encrypted(Passphrase),
-    /// In a PKCS #11 token.
+    /// The key is generated in, or imported into, the PKCS #11 token at this URI.
     Token(TokenUri),
     /// In a PKCS #11 token, where another tool has already put it.
     ExistingInToken(TokenUri),
@@ -33,7 +33,7 @@ pub enum KeyStorage {
 pub struct KeyWithFile {
     /// The key.
     pub key: StoredKey,
-    /// The text of its file.
+    /// The contents for the key file: PEM, possibly encrypted, or a PKCS #11 URI.
     pub file: Zeroizing<String>,
 }
 
@@ -64,7 +64,8 @@ impl KeyStorage {
         }
     }
 
-    /// Makes a key on P-256, or opens the existing one.
+    /// Generates a P-256 key in this storage. For `ExistingInToken`, opens the existing key
+    /// instead.
     ///
     /// # Errors
     /// The token cannot make the key, or lacks the existing one.

@@ -15,11 +15,11 @@ use crate::error::KeyError;
 
 /// The environment variable that names the file with the passphrase.
 pub const PASSPHRASE_FILE: &str = "CHANCERY_PASSPHRASE_FILE";
-/// Where systemd puts the credentials of a service (systemd.exec(5)).
+/// The environment variable that names a systemd service's credentials directory.
 const CREDENTIALS: &str = "CREDENTIALS_DIRECTORY";
 const CREDENTIAL: &str = "chancery-passphrase";
 
-/// What was typed last: one command may read several keys that have the same passphrase.
+/// Caches the last typed passphrase, because one command may read several keys that share it.
 static TYPED: Mutex<Option<Passphrase>> = Mutex::new(None);
 
 static ASKS_NOBODY: AtomicBool = AtomicBool::new(false);
@@ -67,8 +67,8 @@ pub(crate) enum Source {
     Typed,
 }
 
-/// The passphrase of `what`. One that was typed for another key is tried first, if `again` is not
-/// set.
+/// Gets the passphrase for `what` from the configured file, or else reuses the last typed one, or
+/// else prompts. With `again`, the last typed one is not reused.
 pub(crate) fn ask(what: &str, again: bool) -> Result<(Passphrase, Source), KeyError> {
     if let Some(file) = file() {
         return Ok((read(&file)?, Source::File));
@@ -81,7 +81,7 @@ pub(crate) fn ask(what: &str, again: bool) -> Result<(Passphrase, Source), KeyEr
     Ok((typed, Source::Typed))
 }
 
-/// A PIN, which is only for one token: from its file, or typed if `may_ask`.
+/// Reads a PKCS #11 PIN from `source` or the passphrase file, or else prompts if `may_ask`.
 pub(crate) fn pin(
     token: &str,
     source: Option<&Path>,
@@ -116,7 +116,7 @@ fn file() -> Option<PathBuf> {
     credential.exists().then_some(credential)
 }
 
-/// The first line of a file, as editors save it.
+/// Reads a passphrase from the first line of a private file. Fails if the line is empty.
 fn read(path: &Path) -> Result<Passphrase, KeyError> {
     let text = read_secret(path)?;
     not_empty(text.lines().next().unwrap_or_default())

@@ -20,7 +20,7 @@ use crate::{
     uri::TokenUri,
 };
 
-/// The private key of a file.
+/// A private key opened from a key file. It is either in memory or in a PKCS #11 token.
 #[derive(Debug)]
 pub enum StoredKey {
     /// The file has the key, which is in memory now.
@@ -56,7 +56,7 @@ impl StoredKey {
         Ok(Self::Readable(key))
     }
 
-    /// The key for certificates and revocation lists.
+    /// Returns this key as a signer of certificates and revocation lists.
     ///
     /// # Errors
     /// [`KeyError::Crypto`] for a key of an unusual kind.
@@ -114,9 +114,9 @@ pub(crate) fn unlock(text: &str, path: &Path) -> Result<(PrivateKey, Passphrase)
 
 /// A key that signs certificates.
 pub enum CertificateKey {
-    /// In memory.
+    /// A certificate-signing key that is held in memory.
     Readable(Zeroizing<KeyPair>),
-    /// In a token.
+    /// A certificate-signing key that stays in a PKCS #11 token.
     InToken(Arc<TokenKey>),
 }
 
@@ -145,8 +145,8 @@ impl rcgen::SigningKey for CertificateKey {
     }
 }
 
-/// Runs work that may block, such as a call to a busy or unreachable PKCS #11 token, without
-/// stalling the thread's other tasks.
+/// Runs blocking work, such as a PKCS #11 call, on this thread. A multi-thread Tokio runtime moves
+/// other tasks off the thread first; a current-thread runtime stalls until the work is done.
 fn blocking<T>(work: impl FnOnce() -> T) -> T {
     let runtime = Handle::try_current().map(|handle| handle.runtime_flavor());
     match runtime {

@@ -34,7 +34,7 @@ use crate::{
 
 /// The default PKCS #11 module: p11-kit, which proxies every token configured on the machine.
 const EVERY_MODULE: &str = "libp11-kit.so.0";
-/// P-256 in DER (RFC 5480 §2.1.1.1).
+/// The DER-encoded OID of the curve P-256 (RFC 5480 §2.1.1.1).
 const P256: [u8; 10] = [0x06, 0x08, 0x2A, 0x86, 0x48, 0xCE, 0x3D, 0x03, 0x01, 0x07];
 /// The DER OCTET STRING header that precedes an uncompressed P-256 point in `CKA_EC_POINT`.
 const POINT_HEADER: [u8; 2] = [0x04, 65];
@@ -62,7 +62,7 @@ struct LoggedIn {
 }
 
 impl TokenKey {
-    /// Finds the key.
+    /// Logs in to the PKCS #11 token, and finds the existing key that `uri` names.
     ///
     /// # Errors
     /// [`KeyError::Token`] says which part of the URI did not match.
@@ -259,7 +259,7 @@ fn private_attributes() -> Vec<Attribute> {
     ]
 }
 
-/// The label of a new key, and an id that joins its two halves.
+/// The label and id attributes for a new key pair. Fails if the label is missing or taken.
 fn new_names(uri: &TokenUri, session: &Session) -> Result<Vec<Attribute>, KeyError> {
     let Some(label) = &uri.object else {
         return Err(wrong(
@@ -364,7 +364,7 @@ fn log_in(
     if !about.login_required() {
         return Ok((session, None));
     }
-    // Another key of the same token has logged this process in.
+    // Skip the login if this process has already logged in to the token, for another key.
     let state = session
         .get_session_info()
         .map_err(unusable)?

@@ -30,7 +30,7 @@ pub struct TokenUri {
     pub(crate) object: Option<String>,
     /// `CKA_ID` of the key.
     pub(crate) id: Option<Vec<u8>>,
-    /// The library of the token.
+    /// The path of the token's PKCS #11 shared library.
     pub(crate) module: Option<PathBuf>,
     /// The file with the PIN.
     pub(crate) pin_source: Option<PathBuf>,
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pin_in_a_uri_is_refused_and_never_repeated() {
+    fn a_uri_with_a_pin_is_refused_without_echoing_the_pin() {
         for text in [
             "pkcs11:token=a?pin-value=471147",
             "pkcs11:token=a;pin-value=471147",

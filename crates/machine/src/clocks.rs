@@ -7,7 +7,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::steady_clock::SteadyClock;
 
-/// The two clocks of one machine.
+/// A machine's boot clock and wall clock. Tests and simulations substitute their own.
 pub trait Clocks: Send + Sync + 'static {
     /// CLOCK_BOOTTIME: never stepped, and it counts while the machine sleeps. Freshness is
     /// measured with it.

@@ -6,10 +6,10 @@ use std::{io, path::Path};
 /// Reserved space: enough for RocksDB to write, flush and compact for days of suspensions and
 /// revocations.
 const RESERVED_BYTES: u64 = 256 << 20;
-/// At most one part in this many of a small disk is reserved.
+/// The reserve is capped at the disk's total size divided by this number.
 const RESERVED_PART: u64 = 8;
 
-/// The free space on a disk.
+/// How much free space a disk has, relative to the reserve for suspensions and revocations.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskSpace {
     /// More than twice the reserve: enough for everything.
@@ -24,7 +24,7 @@ pub enum DiskSpace {
 /// The free and total space of a file system, in bytes.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct Disk {
-    /// Free for this process.
+    /// The free bytes that are available to this process.
     pub free: u64,
     /// The total size; 0 for an in-memory file system without a limit.
     pub total: u64,

@@ -11,7 +11,7 @@ thread_local! {
     static RUNNING: RefCell<Option<Arc<dyn Clocks>>> = const { RefCell::new(None) };
 }
 
-/// Runs `work` as the machine that has these clocks.
+/// Runs `work` while `SystemClock` reads this simulated machine's `clocks` on this thread.
 pub fn running<T>(clocks: Arc<dyn Clocks>, work: impl FnOnce() -> T) -> T {
     RUNNING.set(Some(clocks));
     let done = work();
@@ -19,7 +19,7 @@ pub fn running<T>(clocks: Arc<dyn Clocks>, work: impl FnOnce() -> T) -> T {
     done
 }
 
-/// The clocks of the running machine.
+/// Reads the clocks of the simulated machine that is currently running on this thread.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
@@ -30,7 +30,7 @@ impl SystemClock {
         read(|clocks| clocks.wall_ms())
     }
 
-    /// CLOCK_BOOTTIME.
+    /// The running simulated machine's `CLOCK_BOOTTIME`.
     #[must_use]
     pub fn boot() -> BootTime {
         read(|clocks| clocks.boot())

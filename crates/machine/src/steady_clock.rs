@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 /// A wall clock that differs by more than this from the time expected by CLOCK_BOOTTIME was
 /// stepped. The limit is well above what NTP slews between two readings.
 const STEP_MS: u64 = 1_000;
-/// Log time differs from the correct time by at most this: it advances once a second.
+/// A stepped clock agrees with the Raft log's time if they differ by at most this much.
 const LOG_TIME_MS: u64 = 3_000;
-/// Smaller changes of the offset are not stored, so that readers seldom write.
+/// Changes of the wall-to-boot clock offset up to this size are not stored, to avoid writes.
 const SLEW_MS: u64 = 20;
 /// The value of the offset before the first reading.
 const UNREAD: i64 = i64::MIN;
@@ -45,7 +45,7 @@ impl Default for SteadyClock {
 }
 
 impl SteadyClock {
-    /// How long a stepped clock has to keep its new time.
+    /// How long a wall clock step must persist before it is accepted.
     pub const ACCEPTED_AFTER: Duration = Duration::from_secs(60);
 
     /// A clock that accepts its first reading.
@@ -152,7 +152,8 @@ mod tests {
         BootTime(seconds * 1_000_000_000)
     }
 
-    /// The steady time when the wall clock is `ahead_ms` ahead, `seconds` after boot.
+    /// Reads the clock `seconds` after boot, with the wall clock `ahead_ms` ahead, less those
+    /// seconds.
     fn read(clock: &SteadyClock, seconds: u64, ahead_ms: i64) -> u64 {
         let right = NOW_MS + seconds * 1_000;
         clock.read(right.saturating_add_signed(ahead_ms), at(seconds)) - seconds * 1_000
@@ -206,7 +207,7 @@ mod tests {
     fn a_step_is_accepted_despite_drift_between_the_wall_and_boot_clocks() {
         let clock = SteadyClock::new();
         read(&clock, 1, 0);
-        // Their rates differ by a tenth.
+        // The wall clock is stepped by 5 s, and also runs 10% faster than the boot clock.
         let stepped = |second: u64| read(&clock, second, 5_000 + second.cast_signed() * 100);
         for second in 2..62 {
             assert_eq!(stepped(second), NOW_MS, "after {second} s");

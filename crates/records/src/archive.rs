@@ -116,7 +116,7 @@ fn lacks_end(directory: &Path, segment: u64) -> bool {
     }
 }
 
-/// The time at which a segment was closed, if another segment follows it.
+/// When a segment was closed by a rotation, in Unix milliseconds; `None` if it was not.
 fn rotated_at(directory: &Path, segment: u64) -> io::Result<Option<u64>> {
     let Ok(mut reader) = SegmentReader::open(directory, segment, u64::MAX) else {
         return Ok(None);
@@ -136,7 +136,7 @@ pub fn copied_at(directory: &Path) -> Option<SystemTime> {
     humantime::parse_rfc3339(text.trim()).ok()
 }
 
-/// The file that says when records were copied.
+/// The name of the archive's file that holds the start time of the last archive run.
 const COPIED: &str = "copied-at";
 
 /// Checks that `to` is an archive of the log in `from`. A node starts a new log after

@@ -22,7 +22,7 @@ impl BootId {
         Some(Self(id))
     }
 
-    /// Whether both are the same boot. An unknown id equals none.
+    /// Whether both ids are of the same boot. An unknown (all-zero) id matches nothing.
     pub(super) fn is_same_boot(self, earlier: Self) -> bool {
         self == earlier && self != Self::default()
     }

@@ -73,8 +73,8 @@ impl Closer {
         })
     }
 
-    /// Queues a closed segment that has a successor. `format` is the format that the node writes
-    /// now.
+    /// Queues a closed segment for rollup and compression. `format` is the format that the node
+    /// currently writes.
     pub(super) fn take(&self, segment: u64, format: Version) {
         // Sending cannot fail: the thread runs until this sender is dropped.
         let _ = self.jobs.send(Job::Close(segment, format));

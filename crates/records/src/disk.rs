@@ -104,7 +104,7 @@ impl Directory {
             let Some(segment) = name.to_str().and_then(segment_number) else {
                 continue;
             };
-            // It may have been compressed or deleted since.
+            // Skip a file that was compressed or deleted after the directory was listed.
             let Ok(metadata) = entry.metadata() else {
                 continue;
             };

@@ -131,7 +131,7 @@ pub(super) fn compress(
     Ok(output.metadata()?.len())
 }
 
-/// Creates an empty private file whose name carries the information.
+/// Creates an empty marker file with mode 0600.
 pub(super) fn create_marker(path: &Path) -> io::Result<()> {
     let mut options = File::options();
     options.write(true).create(true).truncate(true);

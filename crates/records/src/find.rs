@@ -26,7 +26,7 @@ pub struct Filter {
     pub until: Option<u64>,
     /// The token's id.
     pub token: Option<TokenId>,
-    /// This token, or one that was derived from it.
+    /// Matches the token with this id, and all tokens derived from it.
     pub derived_from: Option<TokenId>,
     /// Matches only tokens that are in a status list.
     pub listed: bool,
@@ -66,9 +66,9 @@ pub struct Found {
     pub network: Option<Network>,
     /// The revision at which the token was minted.
     pub revision: Revision,
-    /// Seconds since the Unix epoch.
+    /// When the token was issued, in seconds since the Unix epoch.
     pub issued_at: u64,
-    /// Seconds since the Unix epoch.
+    /// When the token expires, in seconds since the Unix epoch.
     pub expires_at: u64,
     /// Whether the token is bound to a certificate or key, so that using it requires proof of
     /// possession.

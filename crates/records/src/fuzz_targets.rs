@@ -29,13 +29,13 @@ fn round_trips<T: PartialEq + Debug>(
     true
 }
 
-/// The first frame's payload.
+/// Fuzzes the decoder of segment headers. Accepted input must round-trip.
 pub fn segment_header(input: &[u8]) -> bool {
     let header = SegmentHeader::decode(input).ok();
     round_trips(input, header, SegmentHeader::encode)
 }
 
-/// A mark, which must also be recognized without its frame.
+/// Fuzzes the decoder of progress marks: a valid mark round-trips, and `Mark::at` finds it too.
 pub fn segment_mark(input: &[u8]) -> bool {
     let mark = Mark::decode(input).ok();
     assert!(mark.is_none() || Mark::at(input) == mark);
@@ -47,12 +47,12 @@ pub fn segment_gap(input: &[u8]) -> bool {
     round_trips(input, Gap::decode(input).ok(), Gap::encode)
 }
 
-/// The closing frame's payload.
+/// Fuzzes the decoder of a segment's closing frame. Accepted input must round-trip.
 pub fn segment_close(input: &[u8]) -> bool {
     round_trips(input, Close::decode(input).ok(), Close::encode)
 }
 
-/// One record. Unknown flags, which a later build may set, are ignored.
+/// Fuzzes the record decoder in both formats. A record must round-trip, apart from unknown flags.
 pub fn segment_record(input: &[u8]) -> bool {
     if let Some(previous) = Record::decode(input, Version::First) {
         assert!(!previous.is_named(&Names::default()), "it has a subject");
@@ -71,7 +71,7 @@ pub fn segment_record(input: &[u8]) -> bool {
     true
 }
 
-/// A row that counts refused requests.
+/// Fuzzes the decoder of rows that count refused requests. Accepted rows must round-trip.
 pub fn segment_refusal(input: &[u8]) -> bool {
     let Some(row) = RefusalRow::decode(input) else {
         return false;
@@ -111,13 +111,13 @@ pub fn segment_names(input: &[u8]) -> bool {
     true
 }
 
-/// A whole segment. If it is valid, no frame is incomplete and every record has its names.
+/// Fuzzes the segment reader. Returns whether the input is a valid segment without a torn frame.
 pub fn segment(input: &[u8]) -> bool {
     is_whole(input)
 }
 
-/// The frames of a segment, without hashes: kind, length (2 bytes), payload. The hashes are added
-/// here, so that the parsers of the payloads are tested, too.
+/// Fuzzes the segment reader with frames given as kind, 2-byte length and payload. It adds valid
+/// hashes, so that the input reaches the payload parsers.
 pub fn segment_frames(input: &[u8]) -> bool {
     let (mut chain, mut sealed) = (Chain::START, Vec::new());
     let mut rest = input;
@@ -163,7 +163,7 @@ fn is_whole(bytes: &[u8]) -> bool {
     true
 }
 
-/// The first frame's payload in a file of hourly rollups.
+/// Fuzzes the decoder of a rollup file's header. Accepted input must round-trip.
 pub fn sums_header(input: &[u8]) -> bool {
     round_trips(
         input,
@@ -172,12 +172,12 @@ pub fn sums_header(input: &[u8]) -> bool {
     )
 }
 
-/// The frames of a file of hourly rollups.
+/// Fuzzes the parser of uncompressed rollup files. Accepted rows must round-trip.
 pub fn sums(input: &[u8]) -> bool {
     round_trips_as_rollups(input)
 }
 
-/// The name of a segment's file.
+/// Fuzzes the parser of segment file names: an accepted name must be rebuilt from its number.
 pub fn segment_file_name(input: &[u8]) -> bool {
     let Ok(name) = std::str::from_utf8(input) else {
         return false;

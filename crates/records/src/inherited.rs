@@ -29,7 +29,7 @@ pub struct Receipt {
     pub complete: bool,
     /// The node logged nothing after this time, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// The thumbprint of the node's peer key. A readmitted node has another, and logs more.
+    /// The thumbprint of the node's peer key. If it has changed, the node was readmitted since.
     pub peer_key: String,
 }
 

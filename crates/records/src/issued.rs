@@ -26,9 +26,9 @@ pub struct Issued {
     /// The requester's address. Only its network prefix is stored.
     pub address: Option<IpAddr>,
     pub rev: Revision,
-    /// Seconds since the Unix epoch.
+    /// When the token was issued, in seconds since the Unix epoch.
     pub issued_at: u64,
-    /// Seconds since the Unix epoch.
+    /// When the token expires, in seconds since the Unix epoch.
     pub expires_at: u64,
     /// Whether the token is bound to a certificate or a key.
     pub bound: bool,

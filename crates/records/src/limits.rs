@@ -48,7 +48,7 @@ impl Default for RecordLimits {
 pub type Bound = (&'static str, u64, u64, u64, &'static str);
 
 impl RecordLimits {
-    /// All limits.
+    /// Each numeric setting with its key, current value and allowed range, for validation.
     pub fn bounds(&self) -> [Bound; 6] {
         [
             (

@@ -13,7 +13,7 @@ const CHUNK: usize = 1 << 16;
 
 /// A disk writes blocks of this many bytes, or of a multiple, completely or not at all.
 const SECTOR: u64 = 512;
-/// The number of zero bytes at the end of a sector or file that indicates an unfinished write.
+/// A partial sector of zeros indicates an unfinished write only if it has at least this many bytes.
 const MIN_TRAILING_ZEROS: usize = 4;
 
 /// Whether a sector after `from` has only zeros, or the rest of the sector that `from` is in. A
@@ -58,7 +58,7 @@ pub(super) fn synced_by_marks_after(
     file.seek(io::SeekFrom::Start(from))?;
     let mut synced = 0;
     let is_own = |mark: &Mark| (mark.segment, mark.process) == (segment, process);
-    // The bytes read last, after the tail of the previous chunk, in which a mark may begin.
+    // Keep the previous chunk's tail in the window, so that a mark spanning two chunks is found.
     let mut window = Vec::with_capacity(CHUNK + MARK_BYTES);
     loop {
         let read = file.by_ref().take(CHUNK as u64).read_to_end(&mut window)?;

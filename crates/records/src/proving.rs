@@ -92,7 +92,7 @@ fn end_of(
     }
 }
 
-/// Where the valid frames of a segment end.
+/// Reads a segment, and returns the head at its last valid frame; `None` if it cannot be opened.
 fn end_by_reading(
     directory: &Path,
     segment: u64,

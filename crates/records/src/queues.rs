@@ -19,7 +19,7 @@ pub(super) struct RecordQueue {
     /// The number of mints that are enqueueing a record now.
     enqueueing: AtomicUsize,
     dropped: AtomicU64,
-    /// The lowest and the highest signing key of the dropped records.
+    /// The lowest signing key number among the dropped records.
     lowest: AtomicU32,
     highest: AtomicU32,
 }
@@ -111,7 +111,7 @@ impl Drop for EnqueueGuard<'_> {
     }
 }
 
-/// The number of this thread among the minting ones, from 0.
+/// A sequential id for the calling thread, assigned from 0 on its first call.
 pub(super) fn thread_number() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {

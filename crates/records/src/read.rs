@@ -28,13 +28,13 @@ pub(super) enum Step {
     /// A frame of refused requests, which [`SegmentReader::refusals`] returns.
     Refusals,
     Gap(Gap),
-    /// All segments up to this one were deleted.
+    /// A frame that says that retention deleted all segments up to and including this number.
     Deleted(u64),
     /// A frame of names, a mark or the closing frame, which the reader has processed itself.
     Passed,
     /// The end of the segment, after a whole frame.
     End,
-    /// The end of the segment, within a frame.
+    /// The segment ends in the middle of a frame.
     Torn,
     /// A frame that is not valid here, and why.
     Damaged(String),
@@ -310,7 +310,7 @@ pub(super) struct Opening {
     pub(super) header: SegmentHeader,
     /// The gap that the segment's writer found at startup.
     pub(super) gap: Option<Gap>,
-    /// All segments up to this one were deleted when this one began.
+    /// The highest segment number that retention deleted when this segment began, if any.
     pub(super) deleted: Option<u64>,
 }
 
@@ -358,7 +358,7 @@ fn is_rollback(directory: &Path, header: &SegmentHeader, gap: &Gap) -> bool {
         Ok(previous) => {
             previous.header().version == Version::Second && previous.file_bytes() == gap.torn_bytes
         }
-        // A missing segment is reported as such, unless it was deleted for its age.
+        // Assume a rollback if the previous segment is gone. Verification reports that separately.
         Err(OpenError::Io(error)) => error.kind() == io::ErrorKind::NotFound,
         Err(OpenError::Damaged(_)) => false,
     }

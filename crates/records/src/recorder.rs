@@ -23,9 +23,8 @@ use super::{
     queues::{RecordQueue, thread_number},
 };
 
-/// Records are behind when the file lacks one that was enqueued this long ago. A record is normally
-/// in the file after a tenth of this, so that a machine that is busy for a moment does not count as
-/// behind.
+/// The issuance log counts as behind when a record is still unwritten this long after it was
+/// enqueued. This is ten times the normal delay, to tolerate brief load.
 const BEHIND_AFTER: Duration = Duration::from_secs(1);
 /// How long a credential waits at most for its record to be synced. A client then asks another
 /// node.
@@ -56,13 +55,13 @@ pub enum RecordError {
 #[derive(Debug)]
 pub struct Recorder {
     queues: Box<[RecordQueue]>,
-    /// This process has a segment, so the next start can record a gap for what it could not write.
+    /// Whether this process's first segment is on disk. No record is accepted before then.
     begun: AtomicBool,
     closed: AtomicBool,
     /// Whether a mint with the setting `drop` has happened or is expected.
     drops: AtomicBool,
-    /// How many more records may be dropped: the file already says that this many may be missing.
-    /// Dropped records are added again once the file counts them.
+    /// The remaining budget of records that may be dropped without being counted in the file. It is
+    /// refilled as the file records earlier drops.
     uncounted: AtomicU64,
     /// The file has every record that was enqueued before this time of CLOCK_BOOTTIME, in
     /// nanoseconds.
@@ -245,7 +244,7 @@ impl Recorder {
         Version::for_cluster_version(self.cluster_version.load(Ordering::Acquire))
     }
 
-    /// Whether a mint would be refused now. Asked before signing, to save the signature.
+    /// Whether a mint would be refused for lack of queue space. Checked first, to avoid signing.
     pub fn refuses(&self, when_behind: WhenBehind) -> bool {
         let may_drop = when_behind == WhenBehind::Drop && self.has_begun() && self.may_drop();
         !may_drop && self.is_full()
@@ -259,7 +258,7 @@ impl Recorder {
     /// Asks the writer to record in the file that drops are possible, which must precede the first
     /// drop.
     pub fn expect_drops(&self) {
-        // Read first: a cache line that is not written stays shared by all threads.
+        // Load before storing, to avoid invalidating a cache line that all threads read.
         if !self.drops.load(Ordering::Relaxed) {
             self.drops.store(true, Ordering::Relaxed);
         }

@@ -15,7 +15,7 @@ use super::{
     writer::BATCH_BYTES,
 };
 
-/// The beginning of the next segment.
+/// The state from which the next segment continues the issuance log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct NextSegment {
     pub(super) number: u64,
@@ -97,7 +97,7 @@ fn is_clean(reader: &SegmentReader) -> bool {
         .is_some_and(|close| close.ending == Ending::Stopped)
 }
 
-/// Why the process did not close its segment, if nothing shows that the file was modified.
+/// Classifies an unclosed segment: a crash if the boot id is unchanged, otherwise a power loss.
 fn cause_of_interruption(reader: &SegmentReader, boot: BootId) -> Cause {
     if boot.is_same_boot(BootId(reader.header().boot)) {
         Cause::Crash
@@ -117,7 +117,7 @@ fn cause_of(directory: &Directory, reader: &SegmentReader, boot: BootId) -> io::
     let (segment, process) = (header.segment, header.process);
     let synced = match synced_by_marks_after(directory.path(), segment, process, broken_at) {
         Ok(synced) => synced,
-        // It is compressed, so it was closed and whole.
+        // Only complete segments are compressed, so a bad frame in a compressed one is damage.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Cause::Damage),
         Err(error) => return Err(error),
     };
@@ -147,8 +147,8 @@ fn missing_at_most(reader: &SegmentReader) -> u64 {
         .saturating_add(header.unsynced_at_most)
 }
 
-/// The first segment of a directory. If earlier processes of this node registered signing keys,
-/// their records may have been there.
+/// The starting state for an empty log. It has a gap if this node registered signing keys before,
+/// since the records of their tokens are missing.
 fn first_segment(issuers: Vec<IssuerNumber>, now_ms: u64) -> NextSegment {
     NextSegment {
         number: 1,
@@ -194,8 +194,8 @@ fn after_unreadable(
     }
 }
 
-/// Sets when each segment ended, by the header of the next one. If that cannot be read, the segment
-/// ended before the next one that can.
+/// Sets each segment's end time to the node's uptime in the next readable segment header, or to
+/// `next.uptime_ms` if there is none.
 pub(super) fn set_end_times(directory: &Directory, kept: &mut [EndedSegment], next: &NextSegment) {
     let mut ended_at = next.uptime_ms;
     for segment in kept.iter_mut().rev() {

@@ -11,10 +11,10 @@ use super::{
     format::{NameKind, NameTable, RefusalRow},
 };
 
-/// The maximum number of rows between two writes.
+/// The maximum number of refusal rows between two writes. Refusals that need more are not counted.
 const MAX_ROWS: usize = 4_096;
-/// The maximum number of distinct audiences for one agent between two writes. An agent can make up
-/// any number of them.
+/// After this many rows for one agent between two writes, its further refusals are counted without
+/// their audience and network, since an agent can invent audiences.
 const MAX_AUDIENCES: u32 = 16;
 
 /// A request that was refused.
@@ -28,7 +28,7 @@ pub struct Refused {
     pub network: Option<Network>,
     /// The stable reason code, in `UPPER_SNAKE` case.
     pub refusal: &'static str,
-    /// Seconds since the Unix epoch.
+    /// When the request was refused, in seconds since the Unix epoch.
     pub at: u64,
 }
 

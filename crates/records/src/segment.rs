@@ -60,8 +60,8 @@ pub(super) struct Segment {
     /// The number of records that the node has written, those of this segment included.
     records: u64,
     issued: IssuedWithin,
-    /// Records that may be dropped once the file is synced up to an offset: offset and number, in
-    /// order.
+    /// Pending increases of the drop budget, in order: (the offset up to which the file must be
+    /// synced, the number of records that may then be dropped).
     drops_to_allow: VecDeque<(u64, u64)>,
     ending: Option<Ending>,
 }
@@ -169,7 +169,7 @@ impl Segment {
         self.chain.append(Kind::Gap, &gap.encode(), out);
     }
 
-    /// Whether the next segment has to begin.
+    /// Whether the segment must be rotated: it has reached `bytes`, or its name table is full.
     pub(super) fn is_full(&self, bytes: u64) -> bool {
         self.tail.length() >= bytes || self.names.is_full()
     }
@@ -227,7 +227,7 @@ impl Segment {
         self.records
     }
 
-    /// The end of the segment as it is in the file; `None` while the file lacks a part of it.
+    /// The issuance log's head at this segment's end; `None` while buffered frames are unwritten.
     pub(super) fn head(&self) -> Option<RecordsHead> {
         let end = self.end();
         (self.tail.written() == end.length).then_some(RecordsHead {

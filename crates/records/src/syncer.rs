@@ -19,7 +19,7 @@ struct Job {
     writer: Thread,
 }
 
-/// The result: up to where the file is synced.
+/// The result of a sync: the byte offset up to which the file is durable.
 type Done = io::Result<u64>;
 
 /// A thread that syncs one file at a time.

@@ -79,7 +79,7 @@ impl Tail {
         Ok(())
     }
 
-    /// Drops the first `up_to` bytes of the segment, which are synced.
+    /// Discards the buffered bytes before the file offset `up_to`, which are now synced.
     pub(super) fn synced(&mut self, up_to: u64) {
         let count = usize::try_from(up_to.saturating_sub(self.base)).unwrap_or(usize::MAX);
         let count = count.min(self.written);

@@ -14,7 +14,7 @@ use super::{GrantUsed, Issued, Network, Refused};
 /// The maximum number of distinct usage keys between two collections. A node mints for fewer agents
 /// than this in a few seconds.
 const MAX_ROWS: usize = 100_000;
-/// The maximum number of distinct usage keys for one agent. Further keys are counted together.
+/// Beyond this many usage keys, an agent's requests are counted without audience and other details.
 const MAX_PER_AGENT: u32 = 64;
 
 /// How often an instance is reported while its address stays the same.

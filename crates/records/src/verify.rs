@@ -21,7 +21,7 @@ pub struct SegmentReport {
     pub node: NodeNumber,
     /// The cluster ID when the process started.
     pub lineage: Lineage,
-    /// Distinguishes the processes of the node.
+    /// The id of the process that wrote the segment, which differs on each start of the node.
     pub process: u64,
     /// When the segment began, in milliseconds since the Unix epoch.
     pub begun_ms: u64,
@@ -30,7 +30,7 @@ pub struct SegmentReport {
     pub as_of_ms: u64,
     /// The number of valid records in it.
     pub records: u64,
-    /// The size of the file, in bytes.
+    /// The segment's uncompressed size, in bytes.
     pub bytes: u64,
     /// Whether the segment is closed, open, cut short or damaged.
     pub standing: Standing,
@@ -52,7 +52,7 @@ pub struct Report {
     pub records: u64,
     /// The number of heads from the Raft log that match the files.
     pub heads_found: u64,
-    /// Empty when the chain is intact.
+    /// The corrupt, modified or missing parts of the log; empty if it is intact.
     pub damage: Vec<Damage>,
 }
 

@@ -27,16 +27,16 @@ pub struct Damage {
 /// How a segment ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// With a closing frame: another segment follows, or the node stopped.
+    /// The segment has a closing frame, written at a rotation or a clean shutdown.
     Closed,
-    /// Without a closing frame, as the last segment: the node is running, or was interrupted.
+    /// The last segment has no closing frame: its node is still running, or was interrupted.
     Open {
         /// The size of an incomplete frame at the end, which may still be being written.
         torn_bytes: u64,
     },
-    /// Without a closing frame, and the next segment begins with a gap.
+    /// The segment was interrupted: it has no closing frame, and the next one begins with a gap.
     Cut,
-    /// Damaged.
+    /// The segment is corrupt or modified, or does not fit the rest of the chain.
     Damaged,
 }
 
@@ -53,13 +53,13 @@ pub(super) trait Visitor {
     /// Called for each frame of refused requests.
     fn refusals(&mut self, _reader: &SegmentReader) {}
 
-    /// A whole frame was read.
+    /// Called after each valid frame, including the segment's header.
     fn passed(&mut self, _reader: &SegmentReader) {}
 
     /// Called for each gap that a segment records.
     fn gap(&mut self, segment: u64, gap: Gap);
 
-    /// A segment was read to its end.
+    /// Called when reading a segment ends, whether at its end or at damage.
     fn ended(&mut self, reader: &SegmentReader, standing: Standing);
 }
 
@@ -156,7 +156,8 @@ struct Walk<'a> {
     missing: Vec<(u64, u64)>,
     /// Segments that were listed, but deleted before they were read.
     vanished: Vec<u64>,
-    /// The log lacks its later segments, including their records of deletions.
+    /// Whether this is an incompletely inherited log, which may lack segments without being
+    /// damaged.
     is_partial: bool,
 }
 
@@ -179,7 +180,7 @@ impl Walk<'_> {
 
     /// Reports missing segments as damage, unless the chain says that they were deleted.
     fn report_missing(&mut self) {
-        // The node did not delete a segment while an older one is still there.
+        // Retention deletes oldest first, so it explains a loss only if the first segment is gone.
         let is_pruned = !exists(self.directory, self.walked.first);
         let vanished = self.vanished.iter().copied();
         let unexplained =

@@ -35,8 +35,8 @@ const DRAIN_EVERY: Duration = Duration::from_millis(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(60);
 /// How often the file is synced: at most this much is lost in a power loss.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
-/// How often the time is written while nothing is minted: this is how exactly the beginning of the
-/// gap after a crash is known.
+/// How often an idle writer appends a progress mark. This sets the precision of the start time of a
+/// gap after a crash.
 const MARK_EVERY_MS: u64 = 1_000;
 /// How often the counts of refused requests are written.
 const REFUSALS_EVERY_MS: u64 = 60_000;
@@ -47,8 +47,8 @@ const ESTIMATE_EVERY_MS: u64 = 10_000;
 /// The maximum number of records of one batch, and thereby the most that are neither in a queue nor
 /// in the file.
 pub(super) const BATCH_RECORDS: u64 = 4_096;
-/// The maximum number of records that are in the file and not synced: no record is smaller than
-/// this assumes, and nothing is taken from the queues while the tail is full.
+/// An upper bound on the records that are written but not synced: a full buffer of the smallest
+/// records, plus one batch.
 pub(super) const UNSYNCED_RECORDS: u64 = (MAX_UNSYNCED / RECORD_BYTES) as u64 + BATCH_RECORDS;
 /// The size beyond which a batch ends, in bytes.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
@@ -84,13 +84,13 @@ pub(super) struct Writer<D> {
     reserved: u64,
     /// What was written last has to be synced without delay.
     sync_at_once: bool,
-    /// A sync has succeeded that no mark shows yet.
+    /// Whether a sync has succeeded since the last progress mark, so that a new mark is due.
     sync_unmarked: bool,
     /// The number of sync requests whose records have been written.
     written_for: u64,
     /// The number of sync requests that the current or last sync covers.
     syncing_for: u64,
-    /// Refused requests that are not written yet, and when the last ones were.
+    /// Counts of refused requests that are not written yet. `refusals_ms` is the last write's time.
     refusals: Refusals,
     refusals_ms: u64,
     /// Activity counts that are not published yet, and when they were last published.
@@ -100,7 +100,7 @@ pub(super) struct Writer<D> {
     estimated_ms: u64,
     /// Somebody removed the file of the present segment.
     is_gone: bool,
-    /// The last segment that was given to the closer.
+    /// The last segment that was queued for rollup and compression.
     closing: u64,
     /// The format of the newest segment of this process.
     format: Version,
@@ -111,8 +111,8 @@ pub(super) struct Writer<D> {
     as_of_ms: u64,
     /// When the queues were last asked for dropped records, in milliseconds since the Unix epoch.
     drops_seen_ms: u64,
-    /// When the time was last written, on the scale of `uptime_ms`, which no change of the clock
-    /// affects.
+    /// When a header, batch or mark last wrote a timestamp, in milliseconds of the node's
+    /// cumulative uptime.
     marked_ms: u64,
     first_queue: usize,
     /// Whether the queues were empty the last time.
@@ -250,8 +250,8 @@ impl<D: Disk> Writer<D> {
         }
         self.begin_segment(begun.0)?;
         self.write()?;
-        // This comes before the queues are emptied: if every pass fails after that, nothing else
-        // would end the segment or sync it.
+        // Rotate and sync before draining the queues. Otherwise a write that fails in every pass
+        // would prevent both forever.
         self.rotate_when_due(begun.0)?;
         if is_past(self.synced, SYNC_EVERY) {
             self.sync();
@@ -432,7 +432,7 @@ impl<D: Disk> Writer<D> {
         }
         let format = self.recorder.format();
         if std::mem::replace(&mut self.format, format) != format {
-            // The segments that had to stay uncompressed go to the closer again.
+            // The format has changed: queue all closed segments again, now for compression.
             self.closing = 0;
         }
         let reserved = self.reservation();

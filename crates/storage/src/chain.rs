@@ -21,18 +21,18 @@ const BEYOND_LINKS: [u8; 2] = [OWN, b'x'];
 /// The number of the link that is never deleted.
 const FIRST: u64 = 0;
 
-/// The end of a database's chain.
+/// Numbers a database's writes, so that a missing one can be detected. Holds the last number.
 #[derive(Debug)]
 pub(crate) struct Chain {
     last: u64,
 }
 
-/// What the links of a database show.
+/// Whether a database's write sequence numbers (links) are absent, complete, or show lost writes.
 #[derive(Debug)]
 pub(crate) enum Links {
     /// The database was made by a release without the chain.
     None,
-    /// The chain, and the value of its last link.
+    /// No write is missing. Holds the chain and the encoded position that its last write recorded.
     Whole(Chain, Box<[u8]>),
     Gap,
 }
@@ -65,7 +65,7 @@ impl Chain {
         database.write(batch, Durability::Synced)
     }
 
-    /// The chain of a database that was just opened for writing, and is at `position`.
+    /// Resumes the write chain of an opened database that is at `position`. Fails if it has a gap.
     pub(crate) fn resume(database: &Database, position: Option<u64>) -> Result<Self> {
         let mut batch = WriteBatch::default();
         let chain = match Links::of(database)? {
@@ -80,8 +80,8 @@ impl Chain {
                 Self::BEGUN
             }
         };
-        // A release without the chain has written. The link goes straight into a table: a manifest
-        // that loses that release's tables then loses the link too.
+        // An older release wrote without links. Flush the new link straight to an SST file, so that
+        // a manifest that loses that release's files loses the link too, which reveals the gap.
         database.write(batch, Durability::Memory)?;
         database.flush()?;
         Ok(chain)
@@ -93,16 +93,16 @@ impl Chain {
         batch.put(link(Self::BEGUN.last), value(position));
     }
 
-    /// Makes a batch the next write of the chain. If it cannot be written, no other may follow.
+    /// Adds the next link to `batch`. If writing that batch fails, no later batch may be written.
     pub(crate) fn extend(&mut self, batch: &mut WriteBatch, position: Option<u64>) {
-        // Each link is put once, so it and its deletion vanish together when a table is written.
+        // Each link is put only once, so `single_delete` is safe and leaves no lasting tombstone.
         batch.single_delete(link(self.last));
         self.last += 1;
         batch.put(link(self.last), value(position));
     }
 }
 
-/// Returns an error when a database has a gap.
+/// Fails if some of a database's writes are missing although later ones are present.
 pub(crate) fn must_have_no_gap(database: &Database) -> Result<()> {
     match Links::of(database)? {
         Links::None | Links::Whole(..) => Ok(()),

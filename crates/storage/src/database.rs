@@ -115,7 +115,7 @@ impl Database {
     /// opened with them before, which checks its files and its owner.
     pub(crate) fn open_tables(path: &Path, cache: &Cache) -> Result<Self> {
         let mut options = options::database(cache);
-        // RocksDB wants a directory that exists. This one holds only other databases.
+        // Point the WAL directory at the parent, which exists but has no WAL files to replay.
         options.set_wal_dir(path.join(".."));
         let raw = DB::open_for_read_only(&options, path, false)
             .map_err(Error::rocksdb(path, "open the database's tables"))?;
@@ -232,7 +232,7 @@ impl Database {
         self.options.get_ticker_count(Ticker::WalFileSynced)
     }
 
-    /// Writes the data in memory into synced tables.
+    /// Flushes the memtables to synced SST files.
     pub(crate) fn flush(&self) -> Result<()> {
         self.raw
             .flush()

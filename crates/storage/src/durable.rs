@@ -18,7 +18,7 @@ use crate::{Error, Result};
 const DIRECTORY_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 
-/// How long to wait for another holder of a lock, and how often to retry.
+/// How long to keep retrying a file lock that another handle holds.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCK_RETRY: Duration = Duration::from_millis(10);
 

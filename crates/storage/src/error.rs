@@ -72,7 +72,7 @@ pub enum Error {
         /// The data directory.
         path: PathBuf,
     },
-    /// One of the crate's own small files does not have the form in which it was written.
+    /// A metadata file, such as `MARKER`, is malformed or fails its checksum.
     #[error(
         "{path}: {why}; the file was damaged by the disk, or edited: do not use this data \
          directory again; remove the node from the cluster and add it again under a new number"
@@ -160,7 +160,7 @@ pub enum Error {
         /// The last batch that the log holds.
         found: u64,
     },
-    /// The state ends before the log begins.
+    /// Entries are missing: the Raft log has purged some that the state database has not applied.
     #[error(
         "{path}: data is missing: the state database ends at entry {applied}, but the Raft log \
          begins after entry {purged}; the database lost synced writes, or an old copy was \
@@ -192,7 +192,7 @@ pub enum Error {
         /// The `.reached` file, which records the last applied entry.
         mark: PathBuf,
     },
-    /// A database holds data that was never written to it.
+    /// A database is corrupt: its data fails a checksum, is malformed, or is partly missing.
     #[error(
         "{path}: corrupt: {why}; the disk changed stored data: remove the node from the cluster \
          and add it again under a new number"

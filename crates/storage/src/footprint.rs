@@ -3,7 +3,7 @@
 /// Approximately how much disk and memory a database uses, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
-    /// Table files on the disk.
+    /// The total size of the SST files on disk, in bytes.
     pub tables: u64,
     /// Memory for writes that are in no table yet; the write-ahead log on the disk holds them, too.
     pub memtables: u64,

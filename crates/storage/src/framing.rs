@@ -9,9 +9,9 @@ use std::{fs::File, io::Read, path::Path};
 
 use crate::{Error, Result, durable};
 
-/// No record's header or content crosses the end of a block.
+/// The block size of manifests and write-ahead logs. No physical record spans two blocks.
 const BLOCK: u64 = 32 << 10;
-/// Four bytes of checksum, two of length and one of type.
+/// The size of a record header: four bytes of checksum, two of length and one of type.
 const HEADER: usize = 7;
 /// The types of records in recycled files.
 pub(crate) const RECYCLED: [u8; 6] = [5, 6, 7, 8, 11, 131];
@@ -52,7 +52,7 @@ pub(crate) fn parse_types(block: &[u8]) -> impl Iterator<Item = u8> {
     records.filter_map(|record| record.get(HEADER - 1).copied())
 }
 
-/// What follows the first record, if that one is whole.
+/// The bytes after the first record; `None` if it is truncated or fails its checksum.
 fn after_whole_record(bytes: &[u8]) -> Option<&[u8]> {
     let (stored, rest) = bytes.split_first_chunk::<4>()?;
     let (length, rest) = rest.split_first_chunk::<2>()?;

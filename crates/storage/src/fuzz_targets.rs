@@ -15,8 +15,8 @@ const KIND: Kind = Kind {
     version: 1,
 };
 
-/// A sealed file: any content is read back as it was sealed, and bytes that were not sealed are
-/// refused.
+/// Fuzzes the checksummed file format: any content round-trips, and an accepted file is exactly
+/// what sealing its content produces.
 pub fn sealed(input: &[u8]) -> bool {
     let path = Path::new("a file");
     let resealed = KIND.seal(input);
@@ -28,7 +28,7 @@ pub fn sealed(input: &[u8]) -> bool {
     true
 }
 
-/// The marker of a data directory.
+/// Fuzzes the parser of a data directory's marker. Accepted input must round-trip.
 pub fn marker(input: &[u8]) -> bool {
     let Some((read, phase)) = marker::parse(input) else {
         return false;
@@ -37,7 +37,7 @@ pub fn marker(input: &[u8]) -> bool {
     true
 }
 
-/// The key of an entry of the log.
+/// Fuzzes the parser of Raft log entry keys. Accepted input must round-trip.
 pub fn entry_key(input: &[u8]) -> bool {
     let Some(index) = form::parse_entry_key(input) else {
         return false;
@@ -46,7 +46,7 @@ pub fn entry_key(input: &[u8]) -> bool {
     true
 }
 
-/// The key of a row of the state.
+/// Fuzzes the parser of state row keys. Accepted input must round-trip.
 pub fn row_key(input: &[u8]) -> bool {
     let Some((table, key)) = crate::row::parse_key(input) else {
         return false;
@@ -55,7 +55,7 @@ pub fn row_key(input: &[u8]) -> bool {
     true
 }
 
-/// The record of the applied index.
+/// Fuzzes the parser of the stored applied index. Accepted input must round-trip.
 pub fn applied(input: &[u8]) -> bool {
     let Some(applied) = Applied::parse(input) else {
         return false;
@@ -64,7 +64,7 @@ pub fn applied(input: &[u8]) -> bool {
     true
 }
 
-/// The name of a state's database.
+/// Fuzzes the parser of numbered state database names. An accepted name must round-trip.
 pub fn state_number(input: &[u8]) -> bool {
     let Ok(name) = std::str::from_utf8(input) else {
         return false;

@@ -22,8 +22,8 @@ pub struct Marker {
     pub incarnation: u64,
 }
 
-/// How far the creation of the directory has got. Nothing is stored before `Member`; the databases
-/// of a `Member` must exist.
+/// The lifecycle phase of a data directory: being created, in use by a member, or outdated by
+/// another copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// The databases are being made.

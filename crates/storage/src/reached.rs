@@ -45,7 +45,7 @@ impl Reached {
         durable::replace_file(&path, &KIND.seal(&content))
     }
 
-    /// Returns an error when the directory ends at `index` and its node had applied more.
+    /// Fails if the directory's data ends at `index`, but the node is known to have applied more.
     pub(crate) fn check(&self, index: u64) -> Result<()> {
         match self.read() {
             Some(reached) if reached > index => Err(Error::OlderCopy {

@@ -10,7 +10,7 @@ use crate::{
     database::{BEYOND, Database, KEPT},
 };
 
-/// The limits of one read: it ends at the limit that is reached first.
+/// The most rows that a scan reads in one chunk. `CHUNK_BYTES` can end the chunk earlier.
 const CHUNK_ROWS: usize = 1024;
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -150,7 +150,7 @@ impl Rows {
             let row = parse(&database, &key, value)?;
             self.chunk.push_back(row);
             if self.chunk.len() >= CHUNK_ROWS || bytes >= CHUNK_BYTES {
-                // The least key after this one.
+                // Resume just after this key: appending a zero byte gives the next possible key.
                 self.from = key.into_vec();
                 self.from.push(0);
                 return Ok(());
@@ -171,7 +171,7 @@ pub(crate) fn parse(database: &Database, key: &[u8], value: Box<[u8]>) -> Result
     })
 }
 
-/// The table and the key within it.
+/// Splits a database key into its table number and row key; `None` if it is not a row's key.
 pub(crate) fn parse_key(key: &[u8]) -> Option<(u8, &[u8])> {
     match key {
         [KEPT, table, key @ ..] => Some((*table, key)),

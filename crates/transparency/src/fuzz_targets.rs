@@ -13,12 +13,12 @@ fn is_read<T: FromStr + Display + PartialEq>(input: &[u8]) -> Option<T> {
     Some(read)
 }
 
-/// A signed note.
+/// Fuzzes the parser of signed notes. An accepted note must round-trip.
 pub fn signed_note(input: &[u8]) -> bool {
     is_read::<Note>(input).is_some()
 }
 
-/// The text of a checkpoint.
+/// Fuzzes the parser of checkpoints. An accepted checkpoint must round-trip.
 pub fn log_checkpoint(input: &[u8]) -> bool {
     is_read::<Checkpoint>(input).is_some()
 }

@@ -9,7 +9,7 @@ use crate::tree::{Hash, TreeHead};
 /// must be the same in every build.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
-    /// The node.
+    /// The number of the node whose issuance log this head describes.
     pub node: u64,
     /// When the head was recorded, in seconds since the Unix epoch by the cluster wall clock.
     pub noted_at: u64,
@@ -22,7 +22,7 @@ pub struct Head {
     /// The issuance log's chain hash at that position.
     #[serde(with = "crate::encoded")]
     pub chain: Hash,
-    /// How many records there were in all.
+    /// The total number of records in the node's issuance log up to this head.
     pub records: u64,
     /// The Merkle tree over the most recent records; `None` if the node could not read them back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -34,7 +34,7 @@ pub struct Head {
 pub struct RecordsTree {
     /// The number of the first record, counted from 0.
     pub first: u64,
-    /// The root.
+    /// The Merkle root hash of the records that the tree covers.
     #[serde(with = "crate::encoded")]
     pub root: Hash,
     /// The lowest and highest signing key numbers in those records.

@@ -10,13 +10,13 @@ use crate::Malformed;
 use crate::checkpoint::Checkpoint;
 use crate::note::{Note, VerifierKey};
 
-/// The keys of a log's nodes.
+/// The node public keys that an auditor trusts to sign transparency log checkpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogKeys {
     keys: Vec<VerifierKey>,
 }
 
-/// A checkpoint that enough nodes have signed.
+/// A checkpoint with verified signatures from a majority of the log's trusted keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedCheckpoint {
     /// The verified checkpoint.
@@ -36,7 +36,7 @@ pub enum Untrusted {
     /// None of the trusted keys belongs to the checkpoint's log.
     #[error("none of the trusted keys belongs to the log `{0}`")]
     OtherLog(String),
-    /// Somebody changed the checkpoint or a signature.
+    /// A signature that names a trusted key does not verify.
     #[error("a signature on the checkpoint does not verify")]
     Forged,
     /// Too few nodes have signed it.
@@ -62,13 +62,13 @@ impl LogKeys {
         }
     }
 
-    /// Whether a key is there.
+    /// Whether `key` is one of the trusted keys.
     #[must_use]
     pub fn has(&self, key: &VerifierKey) -> bool {
         self.keys.contains(key)
     }
 
-    /// Adds all that another list has.
+    /// Adds all keys of `others`, skipping duplicates.
     pub fn add_all(&mut self, others: Self) {
         others.keys.into_iter().for_each(|key| self.add(key));
     }

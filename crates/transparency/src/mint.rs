@@ -29,7 +29,7 @@ pub struct Mint<'a> {
     /// The token's scopes; absent if only their hash was recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Cow<'a, str>>,
-    /// The hash of the scopes, where these are absent.
+    /// The SHA-256 hash of the scopes, in hex. Present only if `scope` is absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope_sha256: Option<Cow<'a, str>>,
     /// The grant that allowed it.
@@ -48,9 +48,9 @@ pub struct Mint<'a> {
     pub network: Option<Cow<'a, str>>,
     /// The revision at which the token was minted (`rev`).
     pub revision: u64,
-    /// Seconds since the Unix epoch.
+    /// When the token was issued, in seconds since the Unix epoch.
     pub issued_at: u64,
-    /// Seconds since the Unix epoch.
+    /// When the token expires, in seconds since the Unix epoch.
     pub expires_at: u64,
     /// Whether the token is bound to a key.
     pub bound: bool,
@@ -81,7 +81,7 @@ pub enum Unproved {
     /// The mint is not in the head's tree, or its signing key is outside the head's range.
     #[error("the token's record in the proof does not match the hash of the node's issuance log")]
     OtherMint,
-    /// The log does not have the head.
+    /// The inclusion path does not prove that the node's head is in the transparency log.
     #[error("the signed checkpoint does not cover the issuance log hash that the proof relies on")]
     OtherHead,
 }

@@ -119,8 +119,8 @@ pub fn root<E>(size: u64, mut subtree: impl FnMut(u32, u64) -> Result<Hash, E>) 
     }
 }
 
-/// The path from a leaf to the root of the tree of `size` leaves (RFC 6962 §2.1.1). Empty, and of no use, for a leaf
-/// that is not in it.
+/// The inclusion proof for the leaf at index `leaf` in a tree of `size` leaves (RFC 6962 §2.1.1).
+/// Empty if the index is out of range.
 ///
 /// # Errors
 /// Those of `subtree`.
@@ -145,8 +145,8 @@ pub fn inclusion_path<E>(
     Ok(path)
 }
 
-/// The path that shows that the tree of `size` leaves begins with that of `former` (RFC 6962 §2.1.2). Empty, and of no
-/// use, for a `former` beyond `size`.
+/// The proof that the tree of `size` leaves extends the tree of its first `former` leaves (RFC 6962
+/// §2.1.2). Empty unless `0 < former < size`.
 ///
 /// # Errors
 /// Those of `subtree`.
@@ -184,7 +184,7 @@ pub fn consistency_path<E>(
 pub struct TreeHead {
     /// How many leaves it has.
     pub size: u64,
-    /// Its root.
+    /// The Merkle tree's root hash.
     pub root: Hash,
 }
 

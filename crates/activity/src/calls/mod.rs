@@ -7,10 +7,10 @@ use crate::{AgentActivity, HOUR_S, Kind, Reporting, Signal, UsedResource, signal
 
 /// An upper bound on a token's lifetime.
 const LONGEST_TOKEN_S: u64 = HOUR_S;
-/// The lowest default limit of a throttle, per five minutes.
+/// The minimum of a throttle's default limit, in mints or calls per five minutes.
 const LOWEST_LIMIT: u64 = 10;
 
-/// How calls relate to the agent that they are counted for.
+/// Classifies the reported calls that are counted for an agent, by outcome and caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallKind {
     /// Accepted calls by the agent itself.
@@ -30,7 +30,7 @@ pub struct Calls {
     pub agent: SpiffeId,
     /// The audience that was called.
     pub audience: ArcStr,
-    /// How the calls relate to the agent.
+    /// Whether the calls were accepted, delegated, refused or blocked.
     pub kind: CallKind,
     /// The number of calls.
     pub count: u32,
@@ -46,8 +46,8 @@ pub struct CallEvidence {
     pub calls: u64,
     /// When the last accepted call was reported.
     pub last_call: Option<u64>,
-    /// The start and end of the period in which every call would have been reported. `None` if only
-    /// mints can show use.
+    /// The start and end (Unix seconds) of the period in which every call would have been reported.
+    /// `None` if there is no such period, so only mints are evidence of use.
     pub reported: Option<(u64, u64)>,
 }
 
@@ -115,7 +115,8 @@ impl AgentActivity {
         calls.max(self.pace.usual_peak(now)).max(LOWEST_LIMIT)
     }
 
-    /// What calls say about the agent's use of the audiences that match a pattern.
+    /// The agent's accepted calls to audiences that match `pattern`, and the period that reports
+    /// cover.
     #[must_use]
     pub fn call_evidence(
         &self,

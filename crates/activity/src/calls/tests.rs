@@ -1,7 +1,7 @@
 use super::{CallKind::*, *};
 use crate::{Activity, AgentAnomaly, DAY_S, Level, Reports, Uses};
 
-/// Noon.
+/// The tests' current time: noon of an arbitrary day, in Unix seconds.
 const NOW: u64 = 20_000 * DAY_S + 12 * HOUR_S;
 const START: u64 = NOW - 10 * DAY_S;
 const LEDGER: &str = "https://ledger.example";
@@ -67,7 +67,7 @@ fn reported_since(table: &Activity, pattern: &str, now: u64) -> Option<u64> {
 }
 
 #[test]
-fn a_burst_of_calls_is_an_alert_and_changes_nothing_about_mints() {
+fn a_burst_of_calls_raises_an_alert_and_leaves_mint_statistics_unchanged() {
     let mut table = steady("a");
     let before = agent(&table).clone();
     assert_eq!(call(&mut table, ("a", LEDGER), (Blocked, 9_000), NOW), []);
@@ -144,7 +144,7 @@ fn a_wildcard_grant_has_no_call_evidence_while_a_matching_audience_does_not_repo
 }
 
 #[test]
-fn silence_and_loss_end_the_reported_period() {
+fn the_reported_period_restarts_after_a_silent_service_or_lost_calls() {
     let mut table = steady("b");
     assert_eq!(reported_since(&table, LEDGER, NOW + DAY_S), None);
     mint(&mut table, LEDGER, 1, NOW + HOUR_S);

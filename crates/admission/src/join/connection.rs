@@ -39,7 +39,7 @@ pub async fn contact_joining_node(address: &str, answer: Option<&str>) -> io::Re
     .await
 }
 
-/// The node's side of a connection on which an answer has arrived.
+/// A joining node's side of a connection, on which the operator's answer has arrived.
 #[derive(Debug)]
 pub struct JoinConnection {
     stream: TcpStream,
@@ -62,7 +62,8 @@ impl JoinConnection {
         .await
     }
 
-    /// Replies with an error message, or with an empty one. A caller that misses the reply retries.
+    /// Replies to the operator's answer with `error`, which is empty on success. Ignores I/O
+    /// errors.
     pub async fn reply(mut self, error: &str) {
         drop(with_timeout(write_message(&mut self.stream, error)).await);
     }

@@ -37,7 +37,7 @@ pub enum JoinAnswer {
 #[serde(deny_unknown_fields)]
 struct RequestMessage {
     request: String,
-    /// HMAC-SHA-256, hex.
+    /// The request's HMAC-SHA-256, keyed with the join token's secret, in hex.
     mac: String,
 }
 

@@ -122,7 +122,7 @@ async fn a_relay_sends_nothing_to_an_unrelated_server_and_does_not_leak_its_bann
     let address = listener.local_addr().unwrap().to_string();
     let server = async {
         let (mut stream, _) = listener.accept().await.unwrap();
-        // What follows the first 17 bytes would pass for a message.
+        // After 17 bytes, the greeting's length, this banner looks like a valid join message.
         let banner = b"220 private host\n\0\0\0\x07private";
         stream.write_all(banner).await.unwrap();
         let mut received = Vec::new();

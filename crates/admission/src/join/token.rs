@@ -16,7 +16,7 @@ use crate::{AdmissionError, Root, host_of, spki_from_pem};
 /// How every join token begins.
 pub const JOIN_TOKEN_PREFIX: &str = "chancery-join-";
 const VERSION: &str = "v1";
-/// Detects mistakes in copying. It is no protection against forgery; the MAC is.
+/// The length of a join token's checksum, which detects copying mistakes but not forgery.
 const CHECKSUM_BYTES: usize = 4;
 
 /// Why a text is not a join token. No message quotes the text.
@@ -46,7 +46,7 @@ pub struct JoinToken {
     pub api_address: String,
     /// The node's address for peers, `host:port`.
     pub peer_address: String,
-    /// Seconds since the Unix epoch.
+    /// When the join token expires, in seconds since the Unix epoch.
     pub expires_at: u64,
     pub(super) root_key: KeyThumbprint,
     pub(super) secret: Zeroizing<[u8; 32]>,
@@ -127,7 +127,7 @@ impl JoinToken {
         Zeroizing::new(format!("{JOIN_TOKEN_PREFIX}{VERSION}.{}", *encoded))
     }
 
-    /// Every field except the secret.
+    /// Serializes every field of the join token except the secret.
     pub(super) fn terms(&self) -> Vec<u8> {
         let node = format!("{} {} {}", self.name, self.api_address, self.peer_address);
         let expires_at = self.expires_at.to_be_bytes();

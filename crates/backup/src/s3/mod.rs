@@ -47,7 +47,7 @@ const CREDENTIALS: [Key; 10] = [
 const EXISTS: &str = "the S3 object already exists, and is never overwritten: choose another object key, or end \
      the key with a slash to name each backup after the time it is taken";
 
-/// The name of an object.
+/// An S3 location: a bucket, and an object key or key prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
     bucket: String,
@@ -102,14 +102,14 @@ struct Connection {
     runtime: Handle,
 }
 
-/// Reads an environment variable, without the line ending that a Windows file or a mounted secret
-/// leaves.
+/// Reads an environment variable and trims it, because Windows files and mounted secrets leave a
+/// line ending. `None` if it is unset or empty.
 fn variable(name: &str) -> Option<String> {
     let value = env::var(name).ok()?;
     Some(value.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
-/// A client's settings. It sends `headers` with each request.
+/// Configures an S3 client from the `AWS_*` variables. It sends `headers` with each request.
 fn builder(bucket: &str, transport: &Transport, headers: HeaderMap) -> AmazonS3Builder {
     let options = ClientOptions::new().with_default_headers(headers);
     let retry = RetryConfig {
@@ -146,7 +146,7 @@ fn builder(bucket: &str, transport: &Transport, headers: HeaderMap) -> AmazonS3B
     .with_bucket_name(bucket)
 }
 
-/// The store's own explanation of an error, which is in XML, or else the error with its causes.
+/// Formats an S3 error: the code and message of its XML body, or else the error with its causes.
 fn explained(error: &Error) -> String {
     let mut text = error.to_string();
     let mut next = std::error::Error::source(error);
@@ -231,8 +231,8 @@ impl Connection {
         result.map_err(|error| self.object.fault(explained(&error)))
     }
 
-    /// Fails if the object exists. Returns whether it is known to be absent: an account that may
-    /// only write is not told.
+    /// Fails if the object exists. Returns true if it is absent, and false if the account lacks the
+    /// permission to check.
     fn check_absent(&self) -> Result<bool, BackupError> {
         match self.runtime.block_on(self.store.head(&self.path)) {
             Ok(_) => Err(self.object.fault(EXISTS)),
@@ -258,7 +258,7 @@ impl Connection {
 /// with `If-None-Match: *`. Some stores ignore that header, so the key is also looked up first.
 pub struct Uploader {
     connection: Connection,
-    /// Whether the key has the time of the backup, so that no earlier backup has it.
+    /// Whether the object key was generated from the backup's time, and so is assumed to be unused.
     is_named_by_time: bool,
     upload: MultipartId,
     sent: Vec<PartId>,
@@ -308,7 +308,7 @@ impl Uploader {
         match runtime.block_on(completing) {
             Ok(_) => {}
             Err(Error::Precondition { .. }) => return Err(object.fault(EXISTS)),
-            // `object_store` has this status only in its message.
+            // `object_store` exposes status 501 (no conditional writes) only in its message.
             Err(error) if !error.to_string().contains("501 Not Implemented") => {
                 return Err(object.fault(explained(&error)));
             }

@@ -24,9 +24,9 @@ const TRANSIENT: [&str; 4] = [
 
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
-    /// The bucket's server.
+    /// The URL of the S3 endpoint and bucket.
     store: Uri,
-    /// Honours `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
+    /// The HTTP client that honours `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
     proxied: Client,
     direct: Client,
 }
@@ -39,7 +39,7 @@ impl Transport {
             chancery_outbound::client(tls.clone())
                 .connect_timeout(CONNECT_TIMEOUT)
                 .read_timeout(READ_TIMEOUT)
-                // Requests are few, and a store that answers HEAD with a body ruins its connection.
+                // Disable connection reuse: a store that answers HEAD with a body corrupts it.
                 .pool_max_idle_per_host(0)
         };
         Ok(Self {
@@ -112,7 +112,7 @@ mod tests {
             (Method::PUT, 400, "RequestTimeout", 503),
             (Method::POST, 200, "InternalError", 503),
             (Method::PUT, 400, "InvalidDigest", 400),
-            // The content of an object.
+            // A downloaded object that merely looks like an error is not retried.
             (Method::GET, 200, "InternalError", 200),
         ] {
             let body = format!("<Error><Code>{code}</Code></Error>");

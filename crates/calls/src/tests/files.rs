@@ -34,7 +34,7 @@ fn find_all(log: &CallLog) -> crate::Found {
 }
 
 #[tokio::test]
-async fn a_crash_at_any_byte_keeps_the_whole_frames_and_the_chain() {
+async fn a_torn_segment_keeps_its_complete_frames_and_a_valid_hash_chain() {
     let original = tempfile::tempdir().unwrap();
     let ends = write_segment(original.path(), 1).await;
     let file = fs::read(segment_path(original.path(), 1)).unwrap();
@@ -202,7 +202,7 @@ async fn an_archive_only_grows_and_refuses_a_rewritten_log() {
 }
 
 #[tokio::test]
-async fn the_corpus_has_each_format() {
+async fn the_fuzz_corpus_has_samples_of_batches_segments_and_indexes() {
     let home = tempfile::tempdir().unwrap();
     let (log, report) = (
         open(home.path()).await,

@@ -13,7 +13,7 @@ use crate::{Batch, CallLimits, CallLog, Query};
 
 const NOW_MS: u64 = 1_800_000_000_000;
 
-/// Small enough for a test to fill several segments.
+/// Call log limits that are small enough for a test to fill several segments.
 fn limits() -> CallLimits {
     CallLimits {
         keep_bytes: 1 << 20,

@@ -82,7 +82,7 @@ async fn pages_from_three_nodes_list_each_matching_record_once() {
         }
         let reports: Vec<_> = (1..=40).map(|number| report(rng, number, 120)).collect();
         for report in &reports {
-            // Two copies, and sometimes retries, which can reach the same node again.
+            // Store each report 2 to 4 times at random nodes, like replication and retries.
             for _ in 0..rng.u8(2..5) {
                 append(&logs[rng.usize(..3)], report).await;
             }

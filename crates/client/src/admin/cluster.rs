@@ -5,7 +5,7 @@ methods! {
     /// node, use a client with only that endpoint.
     fn status(StatusRequest) -> Call<StatusResponse> = "ClusterService/Status";
 
-    /// Lists the clients that are connected to a member, and may not find another one.
+    /// Lists the clients of one node that might be unable to fail over to another node.
     fn list_dependent_clients(ListDependentClientsRequest) -> Call<ListDependentClientsResponse>
         = "MembershipService/ListDependentClients";
 

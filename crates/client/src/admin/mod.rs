@@ -1,7 +1,7 @@
 //! Typed calls for administrators and readers: one method of [`Client`](crate::Client) for each RPC.
 
-/// Declares a method of `Client` for each line: `Call` for what is idempotent by itself, `Command`
-/// for a request with `meta`. The tests check every line against the protobuf descriptors.
+/// Generates a `Client` method for each listed RPC. It returns a `Call` for an idempotent RPC, and
+/// a `Command` for a request with `meta`. Tests check the list against the protobuf descriptors.
 macro_rules! methods {
     ($(
         $(#[$doc:meta])+

@@ -93,7 +93,7 @@ fn every_public_rpc_has_a_typed_method_with_matching_message_types() {
 #[derive(Clone)]
 struct LossyAudiences {
     lost: usize,
-    /// The metadata of each request, and whether it said that it was sent before.
+    /// Each received request's `CommandMeta`, and whether its headers marked it as a retry.
     received: Arc<Mutex<Vec<(v1::CommandMeta, bool)>>>,
 }
 

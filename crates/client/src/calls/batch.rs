@@ -8,7 +8,7 @@ use prost::{
 
 use super::buffer::BufferedCalls;
 
-/// A node reads messages of up to 64 KiB. The rest is for the batch's own fields.
+/// The size limit of a batch's encoded calls. It leaves 1 KiB of a 64 KiB message for other fields.
 const BATCH_BYTES: usize = 63 * 1024;
 /// The maximum number of bytes that a field's tag and length add to it.
 const FIELD_BYTES: usize = 4;
@@ -78,7 +78,7 @@ fn move_field(number: u32, message: &mut Vec<u8>, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 impl BufferedCalls {
-    /// The calls as a node reads them.
+    /// Encodes the buffered calls into batches and decodes them again, as a node would.
     pub(super) fn decoded(&self) -> Vec<v1::TokenCalls> {
         let decode = |batch: Batch| {
             v1::ReportCallsRequest::decode(&*batch.encoded)

@@ -14,9 +14,9 @@ use super::Entry;
 
 /// The maximum number of records that wait. With a token for each, they take about 15 MB.
 const MAX_RECORDS: usize = 50_000;
-/// The number of records at which the reporter does not wait for its interval.
+/// At this many buffered records, the reporter sends immediately instead of at its next interval.
 const SEND_AT: usize = 4_000;
-/// The number of records per token beyond which calls that match no record lose their method and
+/// Once a token has this many records, further kinds of call are recorded without their method and
 /// tool, so an agent that invents names cannot fill the buffer.
 const MAX_KINDS: usize = 128;
 /// The maximum number of records of calls without a token. Anybody can make such calls.
@@ -31,7 +31,7 @@ enum Key {
 #[derive(Debug, Default)]
 pub(super) struct Buffer {
     taken: BufferedCalls,
-    /// Positions in `taken.tokens`.
+    /// Maps a token id, or the audience of tokenless calls, to its position in `taken.tokens`.
     index: foldhash::HashMap<Key, usize>,
     anonymous: usize,
     /// Reused for encoding.
@@ -63,7 +63,7 @@ pub(super) struct Record {
     pub(super) time_ms: u64,
     pub(super) span_ms: u32,
     pub(super) count: u32,
-    /// The byte range of the `CallCount`'s other fields, already encoded.
+    /// The range in the buffer's `bytes` that holds the encoded method, tool, outcome and reason.
     pub(super) attributes: Range<usize>,
     /// The index of the same token's previous record.
     previous: Option<usize>,

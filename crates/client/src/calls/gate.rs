@@ -31,7 +31,7 @@ impl Progress {
 }
 
 impl PolicyGate {
-    /// Sets whether the verifier waits for this policy. At first it does not.
+    /// Sets whether the verifier delays feed messages until this policy catches up. Off by default.
     pub fn set_enforced(&self, is_enforced: bool) {
         self.0
             .send_modify(|progress| progress.is_enforced = is_enforced);
@@ -42,8 +42,8 @@ impl PolicyGate {
         self.0.send_modify(|progress| progress.applied = state);
     }
 
-    /// Returns once the verifier has been waiting for this long, which suggests that the policy's
-    /// stream has stalled.
+    /// Returns once the applied policy has lagged the required revision for `after`, which suggests
+    /// that the policy's stream has stalled.
     pub async fn overdue(&self, after: Duration) {
         loop {
             self.until(Progress::is_behind).await;
@@ -60,7 +60,7 @@ impl PolicyGate {
         progress.has(state) && progress.applied != Some(state)
     }
 
-    /// Waits until the policy of this revision is in effect.
+    /// Waits until the applied policy has reached `revision`. Returns at once if not enforced.
     pub(crate) async fn require(&self, lineage: Lineage, revision: Revision) {
         let state = ConsistencyToken { lineage, revision };
         self.0

@@ -113,7 +113,7 @@ impl Calls {
         }
     }
 
-    /// Lets the reporter send what is left, and end.
+    /// Tells the reporter task to send the remaining calls and then exit.
     pub(crate) fn close(&self) {
         self.phase.send_replace(Phase::Closed);
     }

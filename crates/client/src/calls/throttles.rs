@@ -14,7 +14,8 @@ use tokio::sync::watch;
 
 /// The period of a throttle's limit.
 const PERIOD_NS: u64 = 300_000_000_000;
-/// An agent may use this much of its allowance in a burst, and always one call.
+/// The burst size: a throttled agent may make ten seconds' worth of calls at once, and at least
+/// one.
 const BURST_NS: u64 = 10_000_000_000;
 
 #[derive(Debug, Default)]
@@ -181,7 +182,7 @@ mod tests {
         }
     }
 
-    /// The seconds to wait; 0 if the call is allowed.
+    /// Makes a call by the agents in `chain`. Returns the seconds to wait, or 0 if it is allowed.
     fn call(throttles: &Throttles, chain: &[&str], second: u64) -> u64 {
         let id = |agent| format!("spiffe://a.b/{agent}").parse().unwrap();
         let chain: Vec<SpiffeId> = chain.iter().map(id).collect();

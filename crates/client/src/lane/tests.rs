@@ -21,7 +21,8 @@ use tonic::{Code, Request, Response, Status, Streaming, service::Routes};
 
 use crate::{error::reason_of, fake_node::FakeNode, lane::Lane};
 
-/// Special audiences that make the mock refuse, end the stream, or respond out of order.
+/// The audience for which the mock refuses a streamed mint. `END` ends the stream instead, and
+/// `SWAP` gets a wrong sequence number.
 const REFUSE: &str = "refuse";
 const END: &str = "end";
 const SWAP: &str = "swap";
@@ -245,7 +246,7 @@ async fn a_broken_stream_fails_its_pending_mints_and_is_reopened() {
         .iter()
         .map(|answer| answer.as_ref().map_or_else(Status::code, |_| Code::Ok))
         .collect();
-    // The retry policy sends them again, to another node.
+    // Pending mints fail as `Unavailable`, which a full client would retry at another node.
     let lost = Code::Unavailable;
     assert_eq!(codes, [Code::Ok, Code::Ok, lost, lost]);
     let answers = join_all(["d", "e"].map(|audience| mint(&lane, audience))).await;

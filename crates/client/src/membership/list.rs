@@ -121,7 +121,8 @@ pub(super) mod tests {
         text.split_whitespace().map(str::to_owned).collect()
     }
 
-    /// Members named `replica…` and `checker…` do not vote, and the latter do not mint.
+    /// Builds a list from space-separated names. Only `n…` members vote; `checker…` ones do not
+    /// mint.
     pub(in crate::membership) fn list(seeds: &str, members: &str, removed: &str) -> MemberList {
         let member = |address: String| Member {
             voter: address.starts_with('n'),

@@ -28,7 +28,7 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// The first and the longest pause between the polls that failed calls cause.
+/// The initial pause between membership polls while calls fail. It doubles up to `MAX_BACKOFF`.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
 /// How long a new client waits for its first seed before it probes the other nodes too.
@@ -38,7 +38,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBE_DELAY: Duration = Duration::from_secs(2);
 /// How long a successful probe is valid.
 const PROBE_LIFETIME: Duration = Duration::from_secs(600);
-/// Members whose round-trip time is within this much of the shortest one share the clients.
+/// A client picks randomly among members whose round-trip time is within this of the shortest.
 const LATENCY_WINDOW: Duration = Duration::from_millis(15);
 
 /// The outcome of `ListMembers` at one node.
@@ -46,7 +46,7 @@ enum Reply {
     /// The member list, and the round-trip time of the request.
     Members(v1::ListMembersResponse, Duration),
     OlderRelease,
-    /// The node is busy or its link is down, which only a call or a new connection can tell apart.
+    /// The node did not reply in time. It may be overloaded or unreachable.
     TimedOut,
     Failed,
 }
@@ -137,14 +137,14 @@ impl Tracker {
     async fn poll(&mut self, endpoints: &Endpoints) -> Option<String> {
         let node = endpoints.preferred()?;
         let reply = ask(&node, self.report()).await;
-        // Probes would add handshakes to an overloaded cluster.
+        // Do not mark a slow node unreachable: the resulting probes would worsen an overload.
         if !matches!(reply, Reply::TimedOut) {
             self.record(endpoints, &node.address, reply);
         }
         (self.is_reachable(&node.address)).then(|| node.address.clone())
     }
 
-    /// Probes the members that are not known to be reachable, and `with_seeds` the seeds too.
+    /// Probes members without a recent successful contact, and such seeds too if `with_seeds`.
     async fn probe_members(&mut self, endpoints: &Endpoints, with_seeds: bool) {
         let mut due: Vec<_> = self.members().map(|it| it.address.clone()).collect();
         if with_seeds {
@@ -303,7 +303,7 @@ impl Tracker {
         matches!(self.contacts.get(address), Some((Contact::Reachable(_), _)))
     }
 
-    /// Whether the node at `address` was serving at the latest poll or since.
+    /// Whether the node at `address` was found reachable within the last poll interval.
     fn is_confirmed(&self, address: &str) -> bool {
         let contact = self.contacts.get(address);
         matches!(contact, Some((Contact::Reachable(_), at)) if SystemClock::elapsed(*at) < POLL_INTERVAL)

@@ -118,7 +118,7 @@ impl Denied {
                 | Rejected::NotSingleUse
                 | Rejected::NotRedeemed(_),
             ) => "Bearer error=\"invalid_token\"".to_owned(),
-            // RFC 9449 §7.1.
+            // An invalid proof gets a challenge of the `DPoP` scheme (RFC 9449 §7.1).
             Self::Rejected(Rejected::InvalidProof(_)) => {
                 "DPoP algs=\"ES256 EdDSA\", error=\"invalid_dpop_proof\"".to_owned()
             }

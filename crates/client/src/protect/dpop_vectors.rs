@@ -11,7 +11,7 @@ use crate::verifier::fixture::{Fixture, WALL, claims, token};
 
 const VECTORS: &str = include_str!("../../../../tests/vectors/dpop.json");
 
-/// `defaults`, with the members of `overrides`.
+/// Merges two JSON objects. Fields of `overrides` replace those of `defaults`.
 fn merged(defaults: &Value, overrides: &Value) -> Value {
     let mut members = defaults.as_object().unwrap().clone();
     members.extend(overrides.as_object().unwrap().clone());

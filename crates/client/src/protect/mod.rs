@@ -44,7 +44,7 @@ use crate::verifier::{
 pub struct ClientCertificate(pub CertificateThumbprint);
 
 impl ClientCertificate {
-    /// From the client's end-entity certificate, DER, after the handshake has finished.
+    /// Hashes the client's end-entity certificate (DER). Call it only after the TLS handshake.
     #[must_use]
     pub fn of(certificate: &[u8]) -> Self {
         Self(CertificateThumbprint::of_certificate(certificate))
@@ -192,7 +192,7 @@ where
 
     fn call(&mut self, mut request: Request<A>) -> Self::Future {
         let guard = self.guard.clone();
-        // The instance that is ready serves this request; its clone has to become ready again.
+        // Use the service that `poll_ready` was called on, and leave a clone for later requests.
         let waiting = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, waiting);
         Box::pin(async move {

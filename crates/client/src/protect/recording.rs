@@ -29,7 +29,7 @@ pub(super) struct Recording {
 }
 
 impl Recording {
-    /// Makes `token` record the tool calls that are checked against it.
+    /// Starts recording a request, and links `token` to it so that tool checks are logged too.
     pub(super) fn begin(
         verifier: &Verifier,
         token: &mut Accepted,

@@ -49,7 +49,7 @@ async fn call(
     answer.await.unwrap()
 }
 
-/// The buffered records, as `count agent tool outcome reason`.
+/// Drains the buffered call records, as sorted lines of `count agent tool outcome reason`.
 fn recorded(fixture: &Fixture) -> Vec<String> {
     let mut lines = Vec::new();
     for v1::TokenCalls { token, calls } in fixture.verifier.calls().take() {

@@ -12,7 +12,7 @@ use crate::verifier::{
     fixture::{AUDIENCE, BOUND, Fixture, bound_to, claims, id, token},
 };
 
-/// The response to a request with these headers: status, challenge and all headers.
+/// Calls a protected service. Returns the status, the `WWW-Authenticate` value and all headers.
 async fn answered(
     fixture: &Fixture,
     scopes: &str,

@@ -20,8 +20,8 @@ use crate::{
     error::Error,
 };
 
-/// The longest sleep. Tokens also age while the machine is suspended, and the clock of the runtime
-/// stops then.
+/// The longest single sleep while waiting to mint. Tokio's clock stops while the machine is
+/// suspended, so the time must be checked again.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// Caches and renews one token for one audience and one set of scopes. Create one source for each

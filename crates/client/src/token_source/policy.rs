@@ -39,7 +39,7 @@ impl TokenPolicy {
         earliest + random_part(lifetime * (to - from) / 100, entropy)
     }
 
-    /// The pause after this many failures in a row, from 1.
+    /// A random exponential backoff for this many consecutive failures, counted from 1.
     pub(super) fn pause_after(&self, failures: u32, entropy: u64) -> Duration {
         let doublings = failures.saturating_sub(1).min(16);
         let whole = self.first_pause.saturating_mul(1 << doublings);

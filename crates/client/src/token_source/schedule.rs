@@ -30,7 +30,7 @@ pub(super) enum Next {
     Refuse(Refusal),
 }
 
-/// The state of one token and its successors.
+/// A token source's current token and backoff state, which decide when it mints next.
 pub(super) struct Schedule {
     policy: TokenPolicy,
     current: Option<CurrentToken>,
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     const LIFETIME: Duration = Duration::from_secs(300);
-    /// How often an agent checks whether it may ask.
+    /// The interval at which a simulated agent checks whether its backoff has ended.
     const STEP: Duration = Duration::from_millis(100);
 
     fn seconds(seconds: u64) -> Elapsed {
@@ -281,7 +281,7 @@ mod tests {
         assert_eq!(at(&schedule, 165), "mint");
     }
 
-    /// SplitMix64: entropy that is the same each time.
+    /// The next number from the deterministic generator `SplitMix64`.
     fn draw(state: &mut u64) -> u64 {
         *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = *state;

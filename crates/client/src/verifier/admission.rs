@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use super::{Accepted, Expectations, Presented, Rejected, Verifier};
 use crate::calls::{CallReporting, Calls, Entry, now_ms};
 
-/// Calls that a service reports later are dated at most this far back.
+/// The timestamps of calls that a service reports late are clamped to this maximum age.
 const MAX_DELAY_MS: u64 = 600_000;
 
 /// A call to a service, for [`Verifier::admit`].
@@ -96,7 +96,7 @@ impl Verifier {
             (Err(rejected), RecordCall::Now | RecordCall::IfRefused) => {
                 let mut entry = Entry::now(call.method, call.tool).refused(rejected.code());
                 let signed = match rejected {
-                    // Its signature is not worth checking twice.
+                    // The signature is known to be invalid, so do not verify it again.
                     Rejected::Refused(Reason::BadSignature) => None,
                     _ => self.signed(token, audience),
                 };
@@ -141,7 +141,7 @@ impl Verifier {
             };
             (accepted.check_tool_call(&tool_call)).map_err(Rejected::ToolCall)?;
         }
-        // Last, so that a refused call does not use the token up.
+        // Redeem after all other checks, so that a refused call does not consume the token.
         if is_single_use {
             self.redeem(token, &expected.audience, &presented).await?;
         }
@@ -196,7 +196,7 @@ impl Verifier {
         taken.map_err(|retry_after| Rejected::Throttled { retry_after })
     }
 
-    /// Like [`throttle_claims`](Self::throttle_claims), for exactly these agents.
+    /// Counts one call against the throttles of the given agents, without those of their templates.
     ///
     /// # Errors
     /// [`Rejected::Throttled`].

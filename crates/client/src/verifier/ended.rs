@@ -14,8 +14,8 @@ use super::{
     following::{Shared, SharedClock},
 };
 
-/// The longest sleep: CLOCK_BOOTTIME continues while the machine is suspended, and the clock of the runtime
-/// does not.
+/// The longest sleep between staleness checks. It is short because Tokio's clock, unlike
+/// `CLOCK_BOOTTIME`, stops while the machine is suspended.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// Why work that was authorized by a token should stop.
@@ -182,7 +182,7 @@ pub(super) async fn end_when_stale(shared: &Shared, when_stale: WhenStale, clock
     }
 }
 
-/// How much longer a view can be used; `None` if it cannot.
+/// The time until a view's freshness, plus the grace period `beyond`, expires; `None` if it has.
 fn left(proof: Freshness, beyond: Duration, now: BootTime) -> Option<Duration> {
     let age = now.since(proof.as_of)?;
     let left = proof.bound.saturating_add(beyond).checked_sub(age)?;

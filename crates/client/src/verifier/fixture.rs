@@ -144,7 +144,7 @@ impl Fixture {
         Self::new(WhenStale::Refuse, Duration::from_secs(60))
     }
 
-    /// Tokens are validated against another view from now on.
+    /// Makes the fixture's verifier validate tokens against `view` from now on.
     pub(crate) fn follow(&mut self, view: Arc<View>) {
         self.view = view.clone();
         self.verifier

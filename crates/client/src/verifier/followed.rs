@@ -13,7 +13,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::{ended::Ended, follower::Acknowledge, hold::Signal};
 
-/// What can end a token before it expires.
+/// A subject, token or signing key whose revocation invalidates a monitored token.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Cause {
     Subject(Subject),
@@ -26,7 +26,7 @@ pub(super) enum Cause {
 pub(super) enum Affected {
     Causes(Vec<Cause>),
     All,
-    /// The view was replaced by a snapshot, which may lack some of the changes since.
+    /// Check every monitored token: a snapshot replaced the view, so changes may have been missed.
     AllUnseen,
 }
 
@@ -159,7 +159,7 @@ impl MonitoredTokens {
         *tokens.unreleased.get(&number).unwrap_or(&tokens.revision)
     }
 
-    /// The highest revision that the next ping may acknowledge.
+    /// Limits what a ping acknowledges: no later revision while an ended hold is not yet dropped.
     pub(super) fn acknowledge(&self) -> Acknowledge {
         let tokens = self.tokens.lock();
         match tokens.unreleased.values().min() {
@@ -231,7 +231,7 @@ impl Tokens {
             // The receiver may have been dropped.
             Listener::Future(sender) => drop(sender.send(ended)),
             Listener::Hold(signal) => {
-                // Whatever ended the hold, later revocations of its token are no longer noticed.
+                // Its token is no longer monitored, so block acknowledgements until the hold drops.
                 self.unreleased.insert(number, self.revision);
                 signal.end(ended);
             }
@@ -293,7 +293,7 @@ fn subjects_of(claims: &Claims) -> impl Iterator<Item = Subject> {
         .chain(claims.set.iter().cloned().map(Subject::GrantSet))
 }
 
-/// The token, and those that it derives from.
+/// The ids of a token and of all its ancestors.
 fn ids_of(claims: &Claims) -> impl Iterator<Item = &TokenId> {
     std::iter::once(&claims.jti).chain(&claims.anc)
 }

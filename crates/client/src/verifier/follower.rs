@@ -29,7 +29,7 @@ const MIN_PING_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_PING_INTERVAL: Duration = Duration::from_secs(60);
 /// The shortest time to wait for the response to a ping, before another node is followed.
 const MIN_PING_TIMEOUT: Duration = Duration::from_millis(500);
-/// The maximum number of changes in a snapshot: twice as many as a cluster is made for.
+/// The most changes accepted in a revocation snapshot: twice a cluster's design capacity.
 const MAX_CHANGES: usize = 20_000_000;
 
 /// Why a stream is not followed any further. The view stays as it was, except where a variant says
@@ -57,7 +57,7 @@ pub(super) enum FeedError {
          revocation data"
     )]
     Gap,
-    /// The view's time was wrong, so the view is emptied.
+    /// The node asked for a reset, because the cluster's clocks were set back. The view is cleared.
     #[error(
         "the cluster's clocks were set back, so the verifier reloads its revocation data from a \
          snapshot"
@@ -158,7 +158,7 @@ impl Follower {
         std::mem::take(&mut self.affected)
     }
 
-    /// Sets what the following pings report.
+    /// Sets which revision later pings acknowledge to the node.
     pub(super) fn set_acknowledge(&mut self, acknowledge: Acknowledge) {
         self.has_unreported_change |= acknowledge != self.acknowledge;
         self.acknowledge = acknowledge;
@@ -170,7 +170,7 @@ impl Follower {
         self.to_report = revision;
     }
 
-    /// Begins a new stream, whatever the state of the one before. Returns its first message.
+    /// Resets the state for a new feed stream, keeping the view. Returns the opening request.
     pub(super) fn begin(&mut self) -> v1::WatchRequest {
         self.end();
         let view = self.view.as_ref();
@@ -429,7 +429,7 @@ impl Follower {
         matches!(self.stage, Stage::Live { .. })
     }
 
-    /// How long until there is something to do, if no message arrives before.
+    /// The time until the next ping is due, or until the outstanding ping times out.
     pub(super) fn next_action_in(&self, now: BootTime, wanted: Option<BootTime>) -> Duration {
         let ping = self.ping_in(now, wanted);
         ping.or_else(|| self.answer_due_in(now))

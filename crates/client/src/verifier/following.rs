@@ -38,8 +38,8 @@ pub(super) type SharedClock = Arc<dyn Clock + Send + Sync>;
 const START_SILENCE: Duration = Duration::from_secs(2);
 /// How long a message waits for the policies that it requires. Then another node is followed.
 const POLICY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The longest sleep: CLOCK_BOOTTIME continues while the machine is suspended, and the clock of the
-/// runtime does not.
+/// The feed loop's longest sleep. It is short because Tokio's clock, unlike `CLOCK_BOOTTIME`, stops
+/// while the machine is suspended.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// The view that tokens are validated against now, with the cluster's issuer and limits.
@@ -244,7 +244,7 @@ async fn stream(
                     return "the latest throttles, connections or budgets did not arrive".to_owned();
                 }
                 last_message = clock.now().boot;
-                // An event of a later version, which this SDK cannot read.
+                // Skip events from a newer protocol version, which this SDK cannot read.
                 let Some(event) = event else {
                     continue;
                 };

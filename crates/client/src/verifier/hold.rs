@@ -140,7 +140,7 @@ impl Hold {
     }
 }
 
-/// For the gateway, which has nodes authorize its open streams again.
+/// Methods with which the gateway renews a hold after a node has reauthorized an open stream.
 #[doc(hidden)]
 impl Hold {
     /// A revision up to which nothing has ended this hold.
@@ -195,7 +195,7 @@ mod tests {
         follower::Acknowledge,
     };
 
-    /// A fixture whose view at revision 20 has been examined.
+    /// A test verifier whose revocation monitoring has processed everything up to revision 20.
     fn fixture(when_stale: WhenStale) -> Fixture {
         let fixture = Fixture::new(when_stale, Duration::ZERO);
         fixture.take(20, &[]);

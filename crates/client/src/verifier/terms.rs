@@ -77,7 +77,7 @@ mod tests {
         assert_eq!(terms.as_of(sent, 0), Some(sent));
         // 90 µs by a slow clock are 110 by a fast one.
         assert_eq!(terms.as_of(sent, 90), Some(BootTime(9_999_890_000)));
-        // Rounded to the safe side.
+        // The scaled age is rounded up, so the view never appears fresher than it is.
         assert_eq!(terms.as_of(sent, 1), Some(BootTime(10_000_000_000 - 1_223)));
         // A time before the machine's boot cannot be proved.
         assert_eq!(terms.as_of(BootTime(1_000), 2), None);

@@ -61,7 +61,7 @@ async fn a_full_signature_cache_keeps_most_of_the_recently_verified_tokens() {
     assert!(cache.len() < tokens.len());
     let recent = tokens.iter().rev().take(100).map(|token| cache.read(token));
     let kept = recent.filter(|it| matches!(it, Ok(chancery_revocation::Presented::Signed(_))));
-    // Tokens are spread over the cache's shards at random.
+    // Allow some misses: tokens are spread randomly over shards, which evict independently.
     assert!(kept.count() > 80);
 }
 

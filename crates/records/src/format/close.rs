@@ -17,9 +17,9 @@ pub(crate) enum Ending {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Close {
     pub(crate) ending: Ending,
-    /// Milliseconds since the Unix epoch.
+    /// When the segment was closed, in milliseconds since the Unix epoch.
     pub(crate) at_ms: u64,
-    /// Records in this segment.
+    /// The number of records in the closed segment.
     pub(crate) records: u64,
 }
 

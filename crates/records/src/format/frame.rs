@@ -14,11 +14,11 @@ pub(crate) enum Kind {
     Header = 1,
     /// Names that records of this segment refer to by number.
     Names = 2,
-    /// Records.
+    /// A batch of issuance records, one per minted token.
     Records = 3,
     /// A progress mark of the writer.
     Mark = 4,
-    /// Records that are missing.
+    /// A notice that records are missing at this position, and why.
     Gap = 5,
     /// Which segments were deleted for their age or size.
     Deleted = 6,
@@ -56,7 +56,7 @@ const HEAD_BYTES: usize = 8;
 /// The longest payload, in bytes.
 const MAX_PAYLOAD: usize = 0xff_ffff;
 
-/// The hash of the last frame of a segment.
+/// The running state of a segment's hash chain: the hash of the last frame read or written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Chain(Hash);
 
@@ -67,7 +67,7 @@ pub(crate) enum Piece {
     Frame(Kind),
     /// The end of the segment, after a whole frame.
     End,
-    /// The end of the segment, within a frame.
+    /// The segment ends in the middle of a frame.
     Torn,
     /// A frame that does not match its hash or its kind, and why.
     Broken(&'static str),

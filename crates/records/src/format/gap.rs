@@ -8,8 +8,8 @@ use super::DecodeError;
 /// Why records are missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// The process ended without closing its segment. The volume may have been lost at the same
-    /// time, which does not show: then unsynced records may be missing too.
+    /// The process exited without closing its segment. Unsynced records may be missing too, because
+    /// a simultaneous loss of the volume cannot always be detected.
     Crash,
     /// The node could not write its records fast enough, and the cluster's setting is `drop`.
     Dropped,
@@ -32,7 +32,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The causes that a file has, in the order of their numbers in the file, which begin at 1.
+    /// The causes that can be stored in a file (all but `Rollback`), in the order of their codes.
     const ALL: [Self; 6] = [
         Self::Crash,
         Self::Dropped,
@@ -83,8 +83,8 @@ pub struct Gap {
     pub from_ms: u64,
     /// The missing records were enqueued before this time, whether or not the clock was set back.
     pub to_ms: u64,
-    /// The signing keys with which the process signed then, sorted. For `Dropped`: the lowest and
-    /// the highest since the first drop of the process.
+    /// The signing keys that may have signed the unrecorded tokens, sorted. For `Dropped`: only the
+    /// lowest and highest key number among the process's drops so far.
     pub issuers: Vec<IssuerNumber>,
     /// Bytes at the end of the previous segment that are not part of the chain: an incomplete
     /// frame.

@@ -34,9 +34,9 @@ impl Version {
 /// since no other clock shows when a token was issued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IssuedWithin {
-    /// Seconds since the Unix epoch.
+    /// The earliest issue time in the segment, in seconds since the Unix epoch.
     earliest: u64,
-    /// Seconds since the Unix epoch.
+    /// The latest issue time in the segment, in seconds since the Unix epoch.
     latest: u64,
 }
 
@@ -70,7 +70,7 @@ impl Default for IssuedWithin {
     }
 }
 
-/// Where a segment ends.
+/// A segment's final hash, valid length and range of issue times, as the next header stores them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct SegmentEnd {
     /// The hash of the segment's last frame; zeros when there is no segment.
@@ -91,9 +91,9 @@ pub(crate) struct SegmentHeader {
     pub(crate) node: NodeNumber,
     /// The cluster ID when the process started.
     pub(crate) lineage: Lineage,
-    /// Distinguishes the processes of a node.
+    /// The id of the process that wrote the segment, which differs on each start of the node.
     pub(crate) process: u64,
-    /// The boot of the machine that the process ran in; zeros when that is not known.
+    /// The kernel's boot id when the segment was written; zeros if it is unknown.
     pub(crate) boot: [u8; 16],
     /// When the segment began, in milliseconds since the Unix epoch.
     pub(crate) begun_ms: u64,

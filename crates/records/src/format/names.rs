@@ -19,7 +19,7 @@ pub(crate) enum NameKind {
     GrantSet = 4,
     /// 32 bytes: the thumbprint of a key.
     Key = 5,
-    /// Numbers of names, 4 bytes each.
+    /// A list of other names, stored as their 4-byte numbers in the name table.
     List = 6,
     /// Token ids, 16 bytes each.
     Tokens = 7,
@@ -67,12 +67,12 @@ impl NameKind {
 
 /// The maximum number of names in a segment. The writer rotates the segment at this limit.
 const MAX_NAMES: usize = 262_144;
-/// The maximum number of bytes of names.
+/// The total size of a segment's name table, in bytes, at which the segment is rotated.
 const MAX_NAMES_BYTES: usize = 16 << 20;
 /// The bytes before each name: its kind and its length.
 const ENTRY_HEAD: usize = 3;
 
-/// The names of the segment that is being written, by their bytes.
+/// Interns the names of the segment being written: maps each distinct name to a number.
 #[derive(Debug, Default)]
 pub(crate) struct NameTable {
     numbers: HashMap<Box<[u8]>, u32, RandomState>,
@@ -101,7 +101,7 @@ impl NameTable {
         number
     }
 
-    /// The number of a list of names; 0 for an empty one.
+    /// Interns each name and then the list. Returns the list's number, or 0 if it is empty.
     pub(crate) fn list<T: AsRef<str>>(&mut self, kind: NameKind, names: &[T]) -> u32 {
         if names.is_empty() {
             return 0;
@@ -114,7 +114,7 @@ impl NameTable {
         self.number(NameKind::List, &numbers)
     }
 
-    /// The number of a list of token ids; 0 for an empty one.
+    /// Interns a list of token ids. Returns its number in the table, or 0 if it is empty.
     pub(crate) fn tokens(&mut self, ids: &[TokenId]) -> u32 {
         if ids.is_empty() {
             return 0;
@@ -123,7 +123,7 @@ impl NameTable {
         self.number(NameKind::Tokens, &bytes)
     }
 
-    /// The number of a network.
+    /// Interns a network prefix, and returns its number in the name table.
     pub(crate) fn network(&mut self, network: Network) -> u32 {
         self.number(NameKind::Network, network.prefix())
     }
@@ -169,7 +169,8 @@ impl Names {
             self.entries.push((kind, name.into()));
             payload = rest;
         }
-        // The last batch of a segment may exceed the limits at which the segment ends.
+        // Allow twice the writer's limits, because its last batch before a rotation can exceed
+        // them.
         let within = self.entries.len() <= 2 * MAX_NAMES && self.bytes <= 2 * MAX_NAMES_BYTES;
         if payload.is_empty() && within {
             Ok(())
@@ -230,7 +231,7 @@ impl Names {
             .flatten()
     }
 
-    /// The texts of a list; empty for 0.
+    /// Resolves the list with this number to its strings; empty for 0, `None` if it is invalid.
     pub(crate) fn texts(&self, kind: NameKind, list: u32) -> Option<Vec<&str>> {
         if list == 0 {
             return Some(Vec::new());
@@ -244,14 +245,14 @@ impl Names {
             .collect()
     }
 
-    /// The thumbprint of a key.
+    /// The key thumbprint with this number in the name table; `None` if there is no such key.
     pub(crate) fn key(&self, number: u32) -> Option<KeyThumbprint> {
         let (found, name) = self.get(number)?;
         let bytes = name.try_into().ok()?;
         (found == NameKind::Key).then(|| KeyThumbprint::from_bytes(bytes))
     }
 
-    /// The hash of a long `scope` claim.
+    /// The hash of a long `scope` claim, looked up by its number in the name table.
     pub(crate) fn scopes_hash(&self, number: u32) -> Option<Hash> {
         let (found, name) = self.get(number)?;
         (found == NameKind::ScopesHash)

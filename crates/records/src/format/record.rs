@@ -34,9 +34,9 @@ pub(crate) struct Record {
     pub(crate) network: u32,
     pub(crate) scope: Scope,
     pub(crate) rev: Revision,
-    /// Seconds since the Unix epoch.
+    /// When the token was issued, in seconds since the Unix epoch.
     pub(crate) issued_at: u64,
-    /// Seconds.
+    /// The token's lifetime, in seconds.
     pub(crate) lifetime: u32,
     /// Whether the token is bound to a certificate or key, so that using it requires proof of
     /// possession.
@@ -55,8 +55,8 @@ pub(crate) enum Scope {
 }
 
 impl Record {
-    /// Replaces names by their numbers, and assigns numbers to new names. It adds no kind of name
-    /// that `version` lacks.
+    /// Builds a token's record, interning its strings in `names`. Format 1 omits the grant and the
+    /// network, and stores only a hash of the scopes.
     pub(crate) fn new(issued: &Issued, names: &mut NameTable, version: Version) -> Self {
         let is_detailed = version == Version::Second;
         let lifetime = issued.expires_at.saturating_sub(issued.issued_at);

@@ -8,14 +8,14 @@ use super::{NameKind, Names};
 /// into the segment's name table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RefusalRow {
-    /// The times of the first and last request, in seconds since the Unix epoch.
+    /// When the first refused request arrived, in Unix seconds. `to` is the time of the last.
     pub(crate) from: u64,
     pub(crate) to: u64,
     pub(crate) agent: u32,
-    /// 0 if the row covers several audiences, or none.
+    /// The audience's index in the name table; 0 if the row covers several audiences, or none.
     pub(crate) audience: u32,
     pub(crate) refusal: u32,
-    /// 0 if the row covers several networks, or the network is unknown.
+    /// The network's index in the name table; 0 if the row covers several, or it is unknown.
     pub(crate) network: u32,
     pub(crate) requests: u32,
 }

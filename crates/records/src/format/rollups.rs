@@ -12,13 +12,13 @@ use super::{DecodeError, Hash, NameKind, Names};
 const MAGIC: [u8; 8] = *b"CHANCSUM";
 const VERSION: u32 = 1;
 
-/// The payload of the first frame.
+/// The header of a file of hourly rollups, stored in its first frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RollupHeader {
     /// The file's number. Numbers are consecutive from 1.
     pub(crate) file: u64,
     pub(crate) node: NodeNumber,
-    /// The segments whose records are rolled up, from the first to the last.
+    /// The first segment that this file rolls up. `through` is the last.
     pub(crate) from: u64,
     pub(crate) through: u64,
     /// The hash of the last frame of the file before; zeros if there is none.
@@ -88,11 +88,11 @@ pub(crate) struct RollupRow {
     pub(crate) agent: u32,
     /// The index of the list of owners; 0 if there are none.
     pub(crate) owners: u32,
-    /// 0 if the row covers several audiences.
+    /// The audience's index in the name table; 0 if the row covers several audiences.
     pub(crate) audience: u32,
     /// The name index of the grant; 0 if none was needed, or it is unknown.
     pub(crate) grant: u32,
-    /// The reason for refusing the requests; 0 if they succeeded.
+    /// The refusal reason's index in the name table; 0 if the requests succeeded.
     pub(crate) refusal: u32,
     pub(crate) requests: u64,
 }

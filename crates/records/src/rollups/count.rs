@@ -12,7 +12,7 @@ use crate::{
 
 pub(super) const HOUR_S: u64 = 3_600;
 
-/// The node's cumulative uptime at the start and end of a segment, in milliseconds.
+/// The node's cumulative uptime at a segment's start and end, and where it is damaged, if at all.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SegmentTimes {
     /// The byte offset of the segment's first damaged frame, if any.
@@ -21,8 +21,8 @@ pub(super) struct SegmentTimes {
     pub(super) ended_ms: u64,
 }
 
-/// Adds a segment to `sums`, as far as it is valid. `None`: it is not there, or cannot be read at
-/// all.
+/// Adds the mints and refusals in a segment's valid frames to `sums`. Returns `None` if the segment
+/// is missing or its header is damaged.
 ///
 /// # Errors
 /// When the file cannot be read.
@@ -92,7 +92,8 @@ pub(super) fn count(
     }))
 }
 
-/// A row with names in place of their numbers.
+/// Resolves a row's name indexes to build its rollup key; `None` if its agent or owners are
+/// missing.
 pub(super) fn named(row: &RollupRow, names: &Names) -> Option<HourlyRollupKey> {
     let text = |kind, number| names.text(kind, number).map(str::to_owned);
     let owners = names.texts(NameKind::Owner, row.owners)?;

@@ -27,7 +27,7 @@ const SUFFIX: &str = ".sum.zst";
 const DIGITS: usize = 20;
 /// The maximum uncompressed size of a rollup file. Nodes never write larger files.
 const MAX_BYTES: u64 = 256 << 20;
-/// The bytes of rows in one frame.
+/// The size of pending rows and names, in bytes, at which they are written as frames.
 const FRAME_BYTES: usize = 4 << 20;
 
 pub(crate) fn path(directory: &Path, number: u64) -> PathBuf {
@@ -54,7 +54,7 @@ pub(crate) fn numbers(directory: &Path) -> io::Result<BTreeSet<u64>> {
     Ok(numbers)
 }
 
-/// A file that was read whole.
+/// The parsed contents of one file of hourly rollups.
 pub(super) struct RollupFile {
     pub(super) header: RollupHeader,
     names: Names,
@@ -237,7 +237,7 @@ pub(super) fn remove(directory: &Path, number: u64) -> io::Result<u64> {
     fs::remove_file(path).map(|()| bytes)
 }
 
-/// The size of a file, in bytes.
+/// The size of a rollup file in bytes; 0 if it cannot be determined.
 pub(super) fn size(directory: &Path, number: u64) -> u64 {
     fs::metadata(path(directory, number)).map_or(0, |metadata| metadata.len())
 }

@@ -88,8 +88,8 @@ pub fn sums(
     let (mut through, mut last_file) = (0, None);
     let mut damage = Vec::new();
     loop {
-        // A node writes a segment's rollups before it deletes the segment. In this order, every
-        // segment is therefore listed, or is in a file.
+        // List segments before rollup files. A node writes a segment's rollups before deleting it,
+        // so this order misses nothing.
         let listed = segments(directory)?;
         for number in numbers(directory)? {
             if Some(number) <= last_file {
@@ -109,7 +109,7 @@ pub fn sums(
             return Err(io::Error::new(io::ErrorKind::NotFound, NO_SEGMENTS));
         }
         let (sums, unreadable) = count_after(directory, listed, through)?;
-        // The file that replaces a deleted segment may also cover segments that were just counted.
+        // If a segment was deleted meanwhile, retry: its new rollup file may overlap these counts.
         let is_deleted = unreadable
             .iter()
             .any(|damage| !exists(directory, damage.segment));
@@ -122,7 +122,7 @@ pub fn sums(
     }
 }
 
-/// Counts the segments after `through`.
+/// Computes hourly rollups from the segments after `through`. Also returns the damage found.
 fn count_after(
     directory: &Path,
     listed: BTreeSet<u64>,

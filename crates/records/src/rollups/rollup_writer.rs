@@ -35,10 +35,10 @@ pub(crate) struct RollupWriter {
     sums: Rollups,
     /// The first segment of the pending rows, and the node's cumulative uptime when it began.
     from: Option<(u64, u64)>,
-    /// The last segment that was added, and when it ended.
+    /// The number of the last segment that was counted. `added_ms` is the node's uptime at its end.
     added: u64,
     added_ms: u64,
-    /// Every segment up to this one is in a file.
+    /// The last segment whose rollups have been written to a file.
     through: u64,
     head: Option<SumsHead>,
     /// Each rollup file's number, the node's cumulative uptime at its end, and its size.

@@ -3,7 +3,7 @@
 use super::*;
 use crate::Standing;
 
-/// Closed segments, at least three, small enough to test every byte.
+/// Builds a log of at least three closed segments, small enough to tamper with every byte.
 fn three_segments() -> TestNode {
     let node = TestNode::with(RecordLimits {
         segment_bytes: 300,
@@ -50,7 +50,7 @@ fn a_flipped_byte_is_found_wherever_it_is() {
 }
 
 #[test]
-fn truncation_is_detected_and_a_truncated_last_segment_is_not_closed() {
+fn a_truncated_segment_is_reported_as_damaged_or_if_it_is_the_last_as_open() {
     let node = three_segments();
     let last = node.verify().segments.last().unwrap().segment;
     for segment in [1, 2, last] {

@@ -55,7 +55,7 @@ fn process_by(node: &TestNode, process: u64, wall: &Wall) -> Records {
     records
 }
 
-/// Mints as a node does, with the time of its own clock.
+/// Enqueues `count` records dated by `wall`, waits for the queues to drain, and returns their ids.
 fn mint_by(wall: &Wall, records: &Records, count: u64) -> Vec<TokenId> {
     let mut ids = Vec::new();
     for _ in 0..count {
@@ -71,7 +71,7 @@ fn mint_by(wall: &Wall, records: &Records, count: u64) -> Vec<TokenId> {
     ids
 }
 
-/// Up to when the last segment says that it is complete.
+/// The time, in Unix milliseconds, up to which the last segment claims to have every record.
 fn complete_until_ms(node: &TestNode) -> u64 {
     node.verify().segments.last().unwrap().as_of_ms
 }
@@ -163,7 +163,7 @@ fn a_gap_starts_in_the_past_even_if_the_clock_was_ahead_at_the_crash() {
     let [(_, gap)] = &report.gaps[..] else {
         panic!("{:?}", report.gaps);
     };
-    // From the last time that the right clock wrote, to the latest time of either clock.
+    // The gap runs from the last correct timestamp in the file to the future timestamp.
     assert_eq!(gap.from_ms, right);
     assert_eq!(gap.to_ms, right + TEN_YEARS_MS);
 

@@ -70,7 +70,7 @@ fn a_bit_flip_in_a_compressed_segment_is_detected_or_harmless() {
     assert_eq!(node.verify().damage[0].segment, 2);
 }
 
-/// Every request of a directory, by agent and refusal.
+/// The request totals in a node's rollups, by agent and refusal reason (`None` for mints).
 fn summed(node: &TestNode) -> BTreeMap<(String, Option<String>), u64> {
     let mut all = BTreeMap::new();
     let mut add = |sum: &crate::HourlyRollupKey, requests: u64| {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{CommittedHead, RecordsHead, verify_against_heads};
 
-/// A node that stopped, and the heads that it committed while it ran.
+/// Runs and stops a test node. Returns it with log heads that were sampled while it ran.
 fn noted() -> (TestNode, Vec<CommittedHead>) {
     let node = TestNode::with(RecordLimits {
         segment_bytes: 8 << 10,
@@ -59,9 +59,9 @@ fn committed_heads_still_match_after_more_mints() {
 }
 
 #[test]
-fn a_rewritten_chain_is_detected() {
+fn committed_heads_reveal_a_log_rewritten_with_a_valid_hash_chain() {
     let (node, heads) = noted();
-    // The same numbers of records, by the same node, in a chain that is valid.
+    // Replace the log by another valid chain with the same node and number of records.
     let (forged, _) = noted();
     for segment in forged.verify().segments {
         let segment = segment.segment;
@@ -77,7 +77,7 @@ fn a_rewritten_chain_is_detected() {
 }
 
 #[test]
-fn a_truncated_log_is_detected() {
+fn committed_heads_reveal_a_truncation_that_the_hash_chain_does_not() {
     let (node, heads) = noted();
     let last = heads.last().unwrap().head;
     // Truncate the last segment to its header.

@@ -10,7 +10,7 @@ use crate::{
     writer::{BATCH_RECORDS, UNSYNCED_RECORDS},
 };
 
-/// The files of a running node, once they have its `minted` records.
+/// Simulates `kill -9`: copies a running node's files once they contain `minted` records.
 fn killed(minted: u64) -> TestNode {
     let node = TestNode::new();
     let records = node.start(1, 1);
@@ -23,7 +23,7 @@ fn killed(minted: u64) -> TestNode {
     killed
 }
 
-/// Tries every length to which the last write may have been cut.
+/// Tries truncating the segment at every fifth byte after its header.
 #[test]
 fn a_restart_after_a_crash_records_a_gap_that_names_the_signing_keys() {
     let killed = killed(3);
@@ -100,7 +100,7 @@ fn trailing_zeros_mean_power_loss_after_a_reboot_and_volume_loss_otherwise() {
     assert_eq!(report.gaps[0].1.torn_bytes, 5_000);
 }
 
-/// A copy with zeros within the segment, where the disk did not finish writing.
+/// Copies a node's log and zeroes 40 bytes of segment 1 at `at`, like an unfinished write.
 fn with_a_hole(killed: &TestNode, at: usize) -> TestNode {
     let node = killed.copy();
     let mut bytes = fs::read(node.segment(1)).unwrap();
@@ -109,7 +109,7 @@ fn with_a_hole(killed: &TestNode, at: usize) -> TestNode {
     node
 }
 
-/// The files of a node that was killed before any sync, with more records than can wait.
+/// Simulates killing a node whose `minted` records were all written, but none synced.
 fn killed_unsynced(node: &TestNode, minted: u64) -> TestNode {
     let faults = Faults::none();
     faults.unsynced.store(true, Ordering::SeqCst);

@@ -161,7 +161,7 @@ fn the_gap_after_a_crash_covers_dropped_records() {
     assert_eq!((gap.cause, gap.is_exact()), (Cause::Crash, false));
     let missing = given - report.records;
     assert!(missing <= gap.records, "{missing} are missing: {gap:?}");
-    // No more records can be dropped than the file allows.
+    // The whole drop budget was used before mints were refused.
     assert!(missing >= UNCOUNTED, "{missing}");
 
     // Once the file counts the dropped records, as many more may be dropped.
@@ -176,7 +176,7 @@ fn the_gap_after_a_crash_covers_dropped_records() {
 
 /// The disk is full when the node starts, and when a segment ends.
 #[test]
-fn failed_segment_creation_is_retried() {
+fn segment_creation_that_fails_on_a_full_disk_is_retried() {
     let faults = Faults::none();
     let node = TestNode::with(RecordLimits {
         segment_bytes: 1,
@@ -185,7 +185,7 @@ fn failed_segment_creation_is_retried() {
     faults.room.store(10, Ordering::SeqCst);
     let records = start_on(&node, &faults);
     let recorder = records.recorder().clone();
-    // A crash now could not be recorded as a gap, so nothing is taken.
+    // Without a first segment, a crash would leave no trace, so all records are refused.
     let mut minted = mint_until_refused(&recorder);
     assert_eq!(minted, 0);
     until("the node was behind", || is_behind(&records));

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Barrier, thread};
 use super::*;
 use crate::Standing;
 
-/// A million records, from four threads, in many segments; and all records of one agent.
+/// Four threads write a million records over several segments; a search finds all of one agent's.
 #[test]
 fn a_million_mints_are_all_recorded_and_searchable_by_agent() {
     const EACH: u64 = 250_000;

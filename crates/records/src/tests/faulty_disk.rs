@@ -19,14 +19,14 @@ pub(super) struct Faults {
     pub(super) room: AtomicU64,
     /// How many writes failed because the disk was full.
     pub(super) refused: AtomicU64,
-    /// Syncs fail.
+    /// If set, syncs fail, but the written data is kept.
     pub(super) unsynced: AtomicBool,
     /// Syncs fail, and the data written since the last successful one is lost, as Linux drops pages
     /// that it could not write.
     pub(super) forgets: AtomicBool,
-    /// How often data was lost.
+    /// How many syncs have failed and discarded the unsynced data.
     pub(super) forgot: AtomicU64,
-    /// Each write beyond the previous end fails once, and succeeds when it is repeated.
+    /// If set, each write at a new offset fails once, and succeeds when it is retried.
     pub(super) fails_once: AtomicBool,
 }
 

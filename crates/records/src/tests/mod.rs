@@ -34,7 +34,7 @@ use super::{
     Records, Report, WriterIdentity, find, format::segment_path, start, verify,
 };
 
-/// How long a condition may take on a busy machine.
+/// How long a test waits for a condition. It is generous, for busy machines.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ISSUER: IssuerNumber = IssuerNumber(7);
 
@@ -82,7 +82,7 @@ impl TestNode {
         self.start_as(author(process), threads, issuers_of)
     }
 
-    /// Starts a process after the machine went down.
+    /// Starts the log writer with a different boot id, as after a power loss.
     fn start_after_power_loss(&self, process: u64) -> Records {
         let boot = BootId([2; 16]);
         let author = WriterIdentity {
@@ -156,7 +156,7 @@ fn author(process: u64) -> WriterIdentity {
     }
 }
 
-/// A new id of [`ISSUER`] each time.
+/// Returns a unique token id under the signing key [`ISSUER`].
 fn token_id() -> TokenId {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     let mut random = [0; 12];

@@ -131,7 +131,7 @@ proptest! {
     }
 }
 
-/// A name is in each segment that needs it, and only once.
+/// Each segment has its own name table, so its records can be resolved without other segments.
 #[test]
 fn every_segment_can_be_read_alone() {
     let node = TestNode::with(RecordLimits {

@@ -7,7 +7,7 @@ use crate::{RecordsHead, next_head, prove};
 
 const WANTED: &dyn Fn() -> bool = &|| true;
 
-/// A head as the Raft log has it.
+/// Converts an issuance log head to a transparency log entry, with a fixed time and revision.
 fn noted(head: &RecordsHead) -> Head {
     Head {
         node: head.node.0,
@@ -29,7 +29,7 @@ fn note(node: &TestNode, present: &RecordsHead, heads: &mut Vec<Head>) {
     }
 }
 
-/// A node that minted in several segments and processes, and what it committed meanwhile.
+/// Mints over several segments and two runs. Returns the node, the token ids and the log heads.
 fn minted(limits: RecordLimits) -> (TestNode, Vec<TokenId>, Vec<Head>) {
     let node = TestNode::with(RecordLimits {
         segment_bytes: 8 << 10,
@@ -115,7 +115,7 @@ fn rewritten_records_yield_no_proof() {
             "{refused}"
         );
     }
-    // The head of modified records has no Merkle root.
+    // A validly rewritten segment still gets a Merkle root; a damaged or missing one gets none.
     let last = noted_end(&heads);
     let head = next_head(node.path(), None, &last, WANTED)
         .unwrap()

@@ -102,7 +102,7 @@ fn segments_expire_by_cumulative_uptime() {
     close(goes_on_after(3, 3_000_000));
     assert_eq!(node.verify().deleted_through, 0);
     close(goes_on_after(4, 3_000_000));
-    // The second segment ended when the third process had begun.
+    // Segment 2 is kept: its age counts from the start of segment 3, under an hour of uptime ago.
     let report = node.verify();
     assert_eq!((report.damage.len(), report.deleted_through), (0, 1));
     assert_eq!(report.records_before, 2);

@@ -36,12 +36,12 @@ pub(super) struct CommitShared {
     pub(super) failure: Failure,
     pub(super) counters: Counters,
     sync_times: Mutex<SyncTimes>,
-    /// Like `work`, for the async task that replaces the thread in the simulator.
+    /// Wakes the async task that replaces the group-commit thread in the simulator.
     #[cfg(simulation)]
     pub(super) called: Arc<tokio::sync::Notify>,
 }
 
-/// Counts since the log was opened.
+/// The numbers of entries and votes that were synced since the log was opened.
 #[derive(Default)]
 pub(super) struct Counters {
     pub(super) entries: AtomicU64,

@@ -33,7 +33,7 @@ impl FlushedIndex {
         }
     }
 
-    /// The index, `None` before the first entry.
+    /// The highest log index that is durable on this disk; `None` if there is none.
     pub fn get(&self) -> Option<u64> {
         *self.index.borrow()
     }

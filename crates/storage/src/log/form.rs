@@ -106,7 +106,7 @@ pub(super) fn read_metadata(database: &Database) -> Result<LogMetadata> {
     })
 }
 
-/// The first index, and the one after the last; they are equal when there is no entry.
+/// Reads the log's index range as (first, last + 1). They are equal if the log is empty.
 pub(super) fn read_extent(database: &Database, purged: Option<&Purged>) -> Result<(u64, u64)> {
     let start = purged.map_or(0, |purged| purged.index.saturating_add(1));
     let first = database

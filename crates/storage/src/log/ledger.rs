@@ -43,7 +43,7 @@ pub(super) struct Ledger {
 pub(super) struct Plan {
     pub(super) disk: Range<u64>,
     pub(super) tail: Entries,
-    /// [`Ledger::cuts`] when it was planned.
+    /// The count of truncations and purges when the read was planned, to detect a concurrent one.
     pub(super) cuts: u64,
 }
 
@@ -82,7 +82,7 @@ impl Ledger {
         };
         let mut expected = self.expected().unwrap_or(*start);
         for (index, _) in entries {
-            // The greatest index has no successor.
+            // Also reject `u64::MAX`, because the next index would overflow.
             if *index != expected || *index == u64::MAX {
                 return Err(Error::NotConsecutive {
                     expected,

@@ -50,7 +50,7 @@ pub(super) struct Waiting {
 /// The content of one batch.
 pub(super) struct Drained {
     pub(super) waiting: Vec<Waiting>,
-    /// The committed log id, if it changed since it was last written. No sync is made for it alone.
+    /// The committed log id to write with this batch, if it changed. It never forces a sync itself.
     pub(super) committed: Option<Bytes>,
 }
 

@@ -51,11 +51,11 @@ struct Read {
 
 /// Why reading from the disk ended.
 enum End {
-    /// The answer is as large as it may be.
+    /// The next entry would exceed the read's `max_bytes`.
     Full,
     /// The whole range was read.
     Complete,
-    /// This entry is not there.
+    /// The entry with this index was expected on disk, but is missing.
     Missing(u64),
 }
 

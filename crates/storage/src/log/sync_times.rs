@@ -69,7 +69,7 @@ mod tests {
             mean_ms(second, 1);
         }
         assert_eq!(mean_ms(3_661, 1), 1);
-        // Nothing was written for a while.
+        // After a long idle period, earlier syncs no longer count toward the mean.
         assert_eq!(mean_ms(9_000, 80), 80);
     }
 }

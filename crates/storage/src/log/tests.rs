@@ -126,7 +126,7 @@ fn a_callback_that_panics_fails_storage_and_leaves_nobody_waiting() {
     let broken = Box::new(|_| panic!("a callback that breaks its promise"));
     log.append(vec![(0, Bytes::new())], Box::new(|_| {}))
         .unwrap();
-    // Both wait behind the first write, and share the second.
+    // Queue the entry whose callback panics, and another, while the first write is blocked.
     log.append(vec![(1, Bytes::new())], broken).unwrap();
     let (on_flushed, flushed) = completion();
     log.append(vec![(2, Bytes::new())], on_flushed).unwrap();

@@ -106,13 +106,13 @@ fn make(table: &mut Table, batch: &WriteBatch) {
 /// The content of a simulated database.
 #[derive(Default)]
 pub(crate) struct Content {
-    /// What a process reads.
+    /// The current data as readers see it, including unsynced writes.
     now: Table,
-    /// What the disk holds.
+    /// The data as of the last sync, without the pending writes.
     synced: Table,
     /// The unsynced batches in order, each with whether it has reached the kernel.
     pending: Vec<(WriteBatch, bool)>,
-    /// Whether the directory itself, with its tables, is on the disk.
+    /// Whether the database's directory is durable. If not, a power loss removes the database.
     is_there: bool,
     /// How many pending batches have been acknowledged as durable.
     promised: usize,

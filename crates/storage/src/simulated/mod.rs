@@ -66,7 +66,7 @@ pub fn format(seed: u64) {
     *DISKS.lock() = Some(Disks::of(seed));
 }
 
-/// How long a sync of the disk at `root` takes, in microseconds.
+/// Sets the range of the sync latency of the simulated disk at `root`, in microseconds.
 pub fn set_flush(root: &Path, flush_us: Range<u64>) {
     with(|disks| disks.machine(root).flush_us = flush_us);
 }

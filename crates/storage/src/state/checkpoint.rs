@@ -160,8 +160,8 @@ impl Images {
         durable::remove(&installed::path(&self.root, index))
     }
 
-    /// Removes all but the newest checkpoints. A checkpoint that is being read is removed at a
-    /// later call.
+    /// Removes all but the two newest checkpoints. One that is still in use is left for a later
+    /// call.
     fn retire(&mut self) {
         let root = &self.root;
         let newest = self.known.len().saturating_sub(KEPT_CHECKPOINTS);

@@ -1,5 +1,5 @@
-//! The state as it is found at startup, before anything in it is changed. A state with a gap goes
-//! back to its tables, and the log brings it up to date.
+//! Inspects the state database at startup, without changing it. If writes are missing, it is then
+//! rolled back to its SST files, so that the Raft log can be replayed.
 
 use std::path::PathBuf;
 

@@ -35,7 +35,7 @@ pub(super) fn read(root: &Path) -> Result<u64> {
     Ok(u64::from_be_bytes(number))
 }
 
-/// Makes another database the current state, durably.
+/// Durably points the `INSTALLED` file at database `number`, making it the current state.
 pub(super) fn write(root: &Path, number: u64) -> Result<()> {
     durable::replace_file(&root.join(FILE), &KIND.seal(&number.to_be_bytes()))
 }

@@ -264,7 +264,7 @@ impl StateStore {
         let mut current = self.inner.current.write();
         current.must_not_go_back(finished.applied().index)?;
         let (number, database, applied) = finished.into_parts();
-        // From here on its files must not be removed: the pointer may name them.
+        // Keep the new database even on failure: the `INSTALLED` file may already point to it.
         database.set_delete_on_drop(false);
         self.watch(installed::write(&self.inner.root, number))?;
         #[cfg(simulation)]

@@ -118,7 +118,7 @@ fn opening_waits_for_an_exiting_process_to_release_the_lock() {
     let ending = open(home.path());
     thread::scope(|scope| {
         scope.spawn(move || {
-            // The time that the other process takes to end; the test does not wait for it.
+            // Hold the lock for a moment, as a process does while it exits.
             thread::sleep(Duration::from_millis(200));
             drop(ending);
         });

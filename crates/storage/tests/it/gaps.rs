@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 const STATE: &str = "state/00000000000000000000";
 const REVOKED: u8 = 1;
-/// The last entry of [`after_two_runs`].
+/// The index of the last log entry that [`after_two_runs`] writes.
 const LAST: u64 = 5;
 
 /// Logs and applies the entry `index`, which revokes a token of its own.
@@ -29,9 +29,8 @@ fn revoke(log: &LogStore, state: &StateStore, index: u64) {
     state.write(vec![revoked], applied(index)).unwrap();
 }
 
-/// The directory of a node that ran twice. The second start and a checkpoint have
-/// each written a table, and the last writes are in the write-ahead logs. With a table more,
-/// RocksDB would merge them.
+/// Builds the directory of a node that ran twice, with its log purged through `purged`. The restart
+/// and a checkpoint each wrote an SST file, and the last writes are only in the write-ahead logs.
 fn after_two_runs(purged: Option<u64>) -> TempDir {
     let live = member();
     let (log, state) = open(live.path()).open_stores().unwrap();
@@ -126,7 +125,7 @@ fn a_state_with_a_damaged_manifest_rolls_back_to_before_the_gap() {
 }
 
 #[test]
-fn a_state_whose_missing_writes_are_purged_from_the_log_is_refused_and_left_alone() {
+fn a_state_whose_lost_writes_cannot_be_replayed_is_refused_and_left_unchanged() {
     let node = after_two_runs(Some(3));
     let mut gaps = 0;
     for damaged in with_each_length_flipped(node.path(), STATE) {
@@ -178,7 +177,7 @@ fn a_power_loss_that_truncates_only_the_older_wal_loses_no_revocation() {
         revoke(&log, &state, index);
     }
 
-    // The power goes before the table is written.
+    // Simulate a power loss before the SST file is written, which truncates the older WAL.
     drop((log, state));
     let node = copy(live.path());
     let database = node.path().join(STATE);
@@ -222,7 +221,7 @@ fn losing_writes_of_a_release_without_gap_detection_is_still_detected() {
     let (log, state) = open(live.path()).open_stores().unwrap();
     append(&log, 0..1, 1);
     drop((log, state));
-    // The row and the applied index, as such a release writes them.
+    // Write a row and the applied index directly, like a release without gap detection.
     let older = rocksdb::DB::open(&rocksdb::Options::default(), live.path().join(STATE)).unwrap();
     older.put(b"\x01\x01token 0", "revoked").unwrap();
     older.put(b"\0a", 0_u64.to_be_bytes()).unwrap();

@@ -245,8 +245,8 @@ fn a_full_write_queue_blocks_appends_but_not_votes() {
     for _ in 0..=32 {
         seen.recv().unwrap();
     }
-    // The 33rd MiB is accepted, and the 34th is not. If it were accepted, this check could pass by
-    // chance; it never fails by chance.
+    // The 34th append of 1 MiB must block. A slow machine can make this check pass wrongly, but
+    // never fail wrongly.
     assert_eq!(
         seen.recv_timeout(Duration::from_millis(50)),
         Err(mpsc::RecvTimeoutError::Timeout)

@@ -100,7 +100,7 @@ fn image(path: &Path) -> Image {
 }
 
 #[test]
-fn power_loss_at_any_byte_keeps_all_synced_writes_and_no_partial_one() {
+fn a_power_loss_mid_write_keeps_all_synced_writes_and_no_partial_one() {
     let steps: [&dyn Fn(&LogStore); 7] = [
         &|log| vote(log, "term 1"),
         &|log| append(log, 0..6, 1),
@@ -358,7 +358,7 @@ fn creating_a_node_can_be_interrupted_and_done_again() {
     append(&open_log(home.path()), 0..1, 1);
 }
 
-/// The marker with its phase, the byte after the header, set back, and sealed again.
+/// Rewrites a marker file's phase byte to `Creating`, and recomputes its checksum.
 fn interrupted_marker(whole: &[u8]) -> Vec<u8> {
     use sha2::{Digest, Sha256};
     let (body, _) = whole.split_last_chunk::<32>().unwrap();

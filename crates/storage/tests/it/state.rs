@@ -299,7 +299,7 @@ fn a_corrupt_row_in_a_checkpoint_is_returned_as_an_error() {
     assert!(state.newest_checkpoint().unwrap().is_none());
 }
 
-/// Sends a checkpoint to another node's directory.
+/// Installs a checkpoint of `from` as the state of `to`. Returns the rows' count and digest.
 fn transfer(from: &StateStore, to: &StateStore) -> Tally {
     let image = from.checkpoint().unwrap();
     let mut staged = to.stage().unwrap();
@@ -451,7 +451,7 @@ fn a_crash_during_a_transfer_discards_it_and_keeps_the_old_state() {
         let state = open_state(crashed.path());
         assert_eq!(state.applied(), Some(applied(1)));
         assert_eq!(numbers(&crashed.path().join("state")), [0]);
-        // The number can be used again.
+        // Staging works again, and reuses the discarded database's number.
         drop(state.stage().unwrap());
         assert_eq!(rows(state.rows()), expected(&[(1, "a", "1")]));
     }

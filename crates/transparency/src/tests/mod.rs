@@ -13,7 +13,7 @@ use crate::{
     origin, root, sign,
 };
 
-/// All whole subtrees of a tree whose leaves are the numbers from 0 on.
+/// A test Merkle tree that keeps the hash of every complete subtree, and its root at every size.
 #[derive(Default)]
 struct Tree {
     frontier: Frontier,
@@ -248,7 +248,7 @@ fn a_proof_fails_for_a_substituted_mint() {
 }
 
 #[test]
-fn more_than_half_of_the_nodes_have_to_sign() {
+fn a_checkpoint_needs_valid_signatures_from_a_majority_of_trusted_keys() {
     let tree = Tree::of(3).heads[3];
     let verify = |nodes, by: &[u8]| keys(nodes).verify(&signed(tree, by));
     assert_eq!(verify(3, &[1, 3]).unwrap().signed, 2);
@@ -282,7 +282,7 @@ fn the_example_note_of_the_specification_verifies() {
 
 /// Later builds hash the same records again, so the leaves' JSON must never change.
 #[test]
-fn the_leaves_are_the_same_in_every_build() {
+fn mint_and_head_leaves_serialize_to_the_expected_fixed_json() {
     let expected = r#"{"token_id":"AAAABAcHBwcHBwcHBwcHBw","subject":"spiffe://example.org/billing","owners":["payments"],"audience":"https://ledger.example/v1","scope":"ledger:read","grant":"https://ledger.example/*","key":"aa","revision":41,"issued_at":1700000000,"expires_at":1700000300,"bound":true,"listed":false}"#;
     assert_eq!(mint(7), expected);
     let read: MintProof = serde_json::from_slice(&proved().extra).unwrap();

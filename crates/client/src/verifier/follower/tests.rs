@@ -12,7 +12,7 @@ use crate::verifier::{
 };
 
 const MS: u64 = 1_000_000;
-/// Generation 2 of a cluster.
+/// The cluster ID in these tests. Its generation is 2, so that an older ID exists.
 const LINEAGE: Lineage = Lineage {
     generation: 2,
     random: 7,
@@ -158,7 +158,7 @@ fn an_unsolicited_pong_is_rejected() {
     let mut twice = pinging();
     twice.receive(pong(at(1_000), 100, 0)).unwrap();
     assert!(twice.receive(pong(at(1_000), 100, 0)).is_err());
-    // The response to a ping of the stream before.
+    // A pong for a ping that was sent on the previous stream is rejected.
     let mut again = pinging();
     again.begin();
     again.receive(terms()).unwrap();

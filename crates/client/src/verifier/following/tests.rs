@@ -25,7 +25,7 @@ use chancery_wire::v1::{
     watch_response::Event,
 };
 
-/// How long a condition may take on a busy machine.
+/// How long a test waits for a condition. It is generous, for busy machines.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A mock node's revocation feed, in which signing key 1 was added at revision 5.
@@ -38,7 +38,7 @@ struct MockFeed {
     /// Whether pongs report a state that is one second old, as from a partitioned node.
     is_cut_off: AtomicBool,
     answered: AtomicUsize,
-    /// The revision of the last ping.
+    /// The revision that the verifier acknowledged in the last ping that the mock answered.
     reported: AtomicU64,
     /// The `since` cursor of the most recent subscription.
     since: Mutex<String>,
@@ -189,7 +189,7 @@ impl RevocationService for Service {
     }
 }
 
-/// A connection within this process.
+/// Serves the mock feed in memory, and returns a gRPC channel to it.
 fn channel(node: &Arc<MockFeed>) -> tonic::transport::Channel {
     let service = RevocationServiceServer::new(Service(node.clone()));
     FakeNode::serve(Routes::new(service)).channel()
@@ -254,7 +254,7 @@ async fn a_subscribed_verifier_validates_tokens_locally() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_from_another_node_waits_for_a_node_that_lags() {
+async fn verifying_a_newer_token_waits_until_the_followed_node_catches_up() {
     let node = MockFeed::at(20);
     let verifier = verifier(std::slice::from_ref(&node));
     verifier.ready(WAIT_TIMEOUT).await.unwrap();

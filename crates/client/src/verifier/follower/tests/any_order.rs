@@ -22,7 +22,7 @@ enum Action {
         revision: u64,
         age_us: u64,
     },
-    /// Done by the verifier: it pings if it may.
+    /// The verifier sends a ping, if one is due.
     Ping,
     Pass(u64),
 }
@@ -124,7 +124,7 @@ struct World {
     /// When each revision from 1 on was committed.
     commits: Vec<u64>,
     in_transit: VecDeque<Event>,
-    /// Sent on this stream up to this revision.
+    /// The highest revision that the simulated node has sent on the current stream.
     sent_up_to: u64,
     owed: Option<v1::Ping>,
     follower: Follower,
@@ -135,7 +135,7 @@ enum Step {
     Commit,
     Pass(u64),
     Ping,
-    /// The node answers a ping, if there is one, from a state that is this old.
+    /// The node answers the pending ping, if any, from a state this many microseconds old.
     Answer(u64),
     Push,
     Deliver,
@@ -159,7 +159,7 @@ impl World {
         BootTime(real * 10 * self.verifier_rate)
     }
 
-    /// The last revision that was committed by then.
+    /// The last revision committed by the true time `real`, in microseconds.
     fn committed(&self, real: u64) -> u64 {
         self.commits.partition_point(|time| *time <= real) as u64
     }
@@ -198,7 +198,7 @@ impl World {
     fn take(&mut self, step: Step) {
         match step {
             Step::Commit => {
-                // A change that is committed in the moment of a response may be in it or not.
+                // Advance time, so that a commit never has the same timestamp as an earlier pong.
                 self.now += 1;
                 self.commits.push(self.now);
             }
