@@ -6,7 +6,7 @@ use futures::future::join_all;
 
 use crate::sample::{Meter, Sample};
 
-/// As many as `chancery bench` opens.
+/// The number of client connections, which equals the default of `chancery bench`.
 pub const CONNECTIONS: usize = 4;
 const WARM_UP: Duration = Duration::from_millis(500);
 

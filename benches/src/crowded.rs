@@ -71,7 +71,7 @@ impl Crowded {
         self.cluster.serving(0).await;
     }
 
-    /// The resident memory of its process, in bytes.
+    /// The resident memory of the node's process, in bytes.
     ///
     /// # Panics
     /// When the node is not running.

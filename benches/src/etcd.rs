@@ -20,7 +20,7 @@ use crate::{
 /// From Debian's package `etcd-server`.
 const PROGRAM: &str = "etcd";
 const CLIENTS: usize = 64;
-/// About as much as a registration writes.
+/// The size of each etcd value: about as much as an agent's registration writes.
 const VALUE_BYTES: usize = 400;
 
 /// A cluster of three nodes. Stopped when this is dropped.

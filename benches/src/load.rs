@@ -48,7 +48,7 @@ pub fn outlived(home: &Path, load: &[&str]) -> Value {
     report
 }
 
-/// The nodes' CPU time for each response, in microseconds.
+/// Reads the nodes' CPU time per response, in microseconds, from a `chancery bench` report.
 ///
 /// # Panics
 /// When the nodes did not report it.
@@ -57,7 +57,7 @@ pub fn cost_us(report: &Value) -> f64 {
     report["node_cpu_us"].as_f64().unwrap()
 }
 
-/// Answers per second.
+/// Reads the responses per second from a `chancery bench` report.
 ///
 /// # Panics
 /// When the report has no such field.
@@ -66,7 +66,7 @@ pub fn a_second(report: &Value) -> f64 {
     report["per_second"].as_f64().unwrap()
 }
 
-/// The median delay, in microseconds.
+/// Reads the median latency, in microseconds, from a `chancery bench` report.
 ///
 /// # Panics
 /// When the report has no such field.

@@ -21,7 +21,7 @@ use tower::ServiceExt;
 
 use crate::{closed_loop::CONNECTIONS, foreign::connect};
 
-/// The programs with their names, in the order in which they are looked for.
+/// Each server's executable and product name, in the order in which they are tried.
 const PROGRAMS: [(&str, &str); 2] = [("bao", "OpenBao"), ("vault", "Vault")];
 const HOST: &str = "127.7.7.11";
 const API: &str = "127.7.7.11:8200";
@@ -95,7 +95,7 @@ disable_mlock = true
         self.name
     }
 
-    /// The server's process.
+    /// The server's process ID.
     #[must_use]
     pub fn process(&self) -> u32 {
         self.server.id()
@@ -169,7 +169,7 @@ disable_mlock = true
 }
 
 impl Session {
-    /// The response, `Null` when it is empty. `None` when the server refuses.
+    /// Calls the API, and returns the JSON response (`Null` if empty), or `None` on any failure.
     async fn ask(&self, method: Method, path: &str, message: &Value) -> Option<Value> {
         let body = match message {
             Value::Null => Body::empty(),

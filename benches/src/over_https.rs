@@ -107,7 +107,7 @@ impl OverHttps {
             .await
     }
 
-    /// The node's CPU time for each request of `work`.
+    /// Runs `work`, and returns the node's CPU time per request, in microseconds.
     async fn cost_us(&self, work: impl Future) -> f64 {
         let before = self.cpu_time().await;
         work.await;

@@ -13,7 +13,7 @@ use crate::{
 
 const ROUNDS: usize = 5;
 const CALLS: usize = 8_000;
-/// The services take turns within a round, because the speed of a shared machine drifts.
+/// Requests per service before the next one's turn. Turns even out drift in the machine's speed.
 const TURN: usize = 1_000;
 /// The number of connections, whether each request has a new token, and what the ratio means.
 const LOADS: [(usize, bool, &str); 4] = [

@@ -13,7 +13,7 @@ const WIDTH: u32 = 860;
 const ROW: u32 = 30;
 /// The longest bar, in multiples of the bound.
 const MOST: f64 = 3.0;
-/// The width of the names before the bars.
+/// The width of the label column left of the bars, in units of the x-axis.
 const NAMES: f64 = 1.5;
 const MET: RGBColor = RGBColor(0, 158, 115);
 const NOT_MET: RGBColor = RGBColor(213, 94, 0);
@@ -98,11 +98,11 @@ pub fn comparison(results: &Comparison, ours: &str, path: &Path) {
     root.present().unwrap();
 }
 
-/// How costs change with a count, relative to the first value.
+/// The data of a chart that shows how costs change as a quantity grows.
 pub struct Growth {
-    /// What is counted.
+    /// The name of the quantity on the x-axis, such as `agents`.
     pub of: &'static str,
-    /// The costs by name, each with its value for every count.
+    /// Each cost's name, and its (count, cost) points.
     pub costs: Vec<(&'static str, Vec<(f64, f64)>)>,
 }
 

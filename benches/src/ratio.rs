@@ -14,7 +14,7 @@ pub struct Ratio {
     pub meaning: &'static str,
     /// The median over all rounds.
     pub value: f64,
-    /// The value that it should not exceed, or should reach.
+    /// The ratio's target: an upper or a lower bound.
     #[serde(flatten)]
     pub bound: Bound,
     /// Whether it meets the bound.

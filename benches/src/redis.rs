@@ -24,7 +24,7 @@ const PORT: &str = "6379";
 const REVOKED: &str = "1000000";
 /// The number of pipelined batches in each measurement.
 const ASKED: u32 = 100_000;
-/// The number of ids that are asked for; half of them are not in the database.
+/// The size of the key space that look-ups draw from. About half of it is not in the database.
 const ASKED_ABOUT: &str = "2000000";
 
 /// A server without persistence. Stopped when this is dropped.
@@ -60,8 +60,7 @@ impl Redis {
         Some(started)
     }
 
-    /// `EXISTS` requests over 8 connections, with `pipelined` requests at a time on
-    /// each.
+    /// Measures `EXISTS` requests over 8 connections, each with a pipeline depth of `pipelined`.
     ///
     /// # Panics
     /// When Redis does not answer.
@@ -83,7 +82,8 @@ impl Redis {
     }
 }
 
-/// Runs the load generator, and returns the figures of its report.
+/// Runs `redis-benchmark`. Returns requests per second, then the mean, minimum, p50, p95, p99 and
+/// maximum latency in milliseconds.
 fn ask(command: &[&str]) -> Option<[f64; 7]> {
     let asked = Command::new(GENERATOR)
         .args(["-h", ADDRESS, "-p", PORT, "-c", "8", "--csv"])

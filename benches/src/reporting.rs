@@ -21,7 +21,7 @@ use chancery_tests::{
 
 use crate::ratio::{Bound::AtMost, Ratio, median};
 
-/// The callers take turns, so a token has a few calls in each report, as at the design load.
+/// The number of tokens used in turn, so that each has a few calls per report, as at design load.
 const TOKENS: usize = 4_000;
 const CALLS: usize = 40_000;
 const ROUNDS: usize = 9;
@@ -167,7 +167,7 @@ impl Point {
         Self::spawn(command.current_dir(home), socket)
     }
 
-    /// Starts a program whose last argument is its socket.
+    /// Starts `command` with the path `socket` appended as its last argument.
     pub(crate) fn spawn(command: &mut Command, socket: PathBuf) -> Self {
         let process = Process::start(command.arg(&socket));
         Self {
@@ -202,7 +202,7 @@ impl Point {
         }
     }
 
-    /// Waits until it accepts the request.
+    /// Resends `request` until this enforcement point answers it with HTTP 200.
     pub(crate) async fn accepts(&self, request: &str) {
         until("it accepted a token", || async {
             let mut connection = UnixStream::connect(&self.socket).ok()?;

@@ -22,7 +22,7 @@ const BATCH: usize = 16;
 /// (`crates/server-replica/src/feed/recent.rs`).
 const KEPT_FOR_WATCHERS: f64 = 16.0 * 1024.0 * 1024.0;
 
-/// A view, and tokens to validate with it.
+/// A revocation view with many revoked tokens, and tokens to validate against it.
 pub struct Revoked {
     view: View,
     bytes_each: f64,
@@ -34,7 +34,7 @@ pub struct Revoked {
 }
 
 impl Revoked {
-    /// The limits for every token.
+    /// The clock leeway and maximum lifetime with which all benchmark tokens are validated.
     pub const LIMITS: Limits = Limits {
         leeway: 2,
         ttl_cap: 900,
@@ -68,13 +68,13 @@ impl Revoked {
         }
     }
 
-    /// The view.
+    /// The revocation view.
     #[must_use]
     pub const fn view(&self) -> &View {
         &self.view
     }
 
-    /// The memory for one revocation: in the view, and in the recent changes for watchers.
+    /// The bytes of memory per revocation, including a share of the change buffer for watchers.
     #[must_use]
     pub const fn bytes_each(&self) -> f64 {
         self.bytes_each

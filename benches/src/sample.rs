@@ -14,7 +14,7 @@ use crate::{
 pub struct Sample {
     /// Operations per second.
     pub per_second: f64,
-    /// The CPU time of all servers for an operation.
+    /// The CPU time per operation, summed over all server processes, in microseconds.
     pub cpu_us: f64,
     /// The median latency of a call.
     pub p50_ms: f64,
@@ -34,7 +34,7 @@ impl Sample {
     }
 }
 
-/// Observes server processes from outside.
+/// Measures the CPU time and memory of server processes during one round.
 pub struct Meter {
     servers: Vec<String>,
     cpu: Duration,
@@ -74,16 +74,16 @@ impl Meter {
     }
 }
 
-/// The rounds of several systems that take turns.
+/// The benchmark results of all compared systems, with one series per system and load.
 #[derive(Debug, Default, Serialize)]
 pub struct Comparison(Vec<Series>);
 
 /// The rounds of one system under one load.
 #[derive(Debug, Serialize)]
 pub struct Series {
-    /// What the clients do.
+    /// The name of the workload, such as `Durable writes`.
     pub load: String,
-    /// The server.
+    /// The name of the measured system, such as `etcd`.
     pub system: String,
     rounds: Vec<Sample>,
 }

@@ -91,7 +91,7 @@ plugins {{
         Some(Self { server, home })
     }
 
-    /// The server's process.
+    /// The server's process ID.
     #[must_use]
     pub fn process(&self) -> u32 {
         self.server.id()
@@ -131,7 +131,7 @@ plugins {{
         connections
     }
 
-    /// What one of the server's commands prints. `None` when it fails.
+    /// Runs a `spire-server` subcommand, and returns its output, or `None` if it fails.
     fn ask(&self, command: &[&str]) -> Option<String> {
         // A command has two words; its options follow.
         let (name, options) = command.split_at(2);
@@ -167,7 +167,7 @@ async fn new_token(agent: &Channel) -> Result<NewJwtSvidAnswer, Status> {
 /// The agent's certificate and its key.
 type Svid = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// Makes a key and has the server certify it as the agent's.
+/// Attests a SPIRE agent with the join token, and returns its certificate chain and new key.
 async fn attest(root: &str, token: &str) -> Svid {
     let key = KeyPair::generate().unwrap();
     let request = CertificateParams::default().serialize_request(&key);

@@ -27,8 +27,8 @@ pub fn bench(criterion: &mut Criterion) {
     matching(criterion);
 }
 
-/// Matches a request against the most grants that a registration can have, of which only the last
-/// permits it.
+/// Measures matching a request against 64 grants, the most that an agent can have. Only the last
+/// grant permits the request.
 fn matching(criterion: &mut Criterion) {
     let grants: Vec<Grant> = (0..64).map(grant).collect();
     let audience: Audience = "https://service-63.example/v1".parse().unwrap();

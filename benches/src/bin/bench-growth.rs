@@ -14,7 +14,7 @@ use chancery_client::{Verifier, VerifierConfig};
 use chancery_tests::{cluster::Cluster, service::Service};
 
 const SHORT: [&str; 4] = ["--for", "10s", "--warm-up", "2s"];
-/// The number of verifiers of one service: fewer than the connections that a principal may have.
+/// How many verifiers share one service identity. It is below the per-principal connection limit.
 const PER_SERVICE: usize = 200;
 const FLEET: [&str; 3] = ["fleet", "--agents", "1000"];
 

@@ -17,7 +17,8 @@ const BUDGETS: &str = include_str!("../../budgets.toml");
 /// How often each operation is repeated.
 const TIMES: u64 = 1_000;
 
-/// How far a count may exceed its budget: hash keys and entropy differ a little at each run.
+/// The factor by which an instruction count may exceed its budget, because hash keys and entropy
+/// vary between runs.
 const TOLERANCE: f64 = 1.05;
 
 fn main() -> ExitCode {
@@ -54,7 +55,7 @@ fn guard() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Reports that nothing was counted, which is a failure in CI.
+/// Reports that the instruction count check was skipped. In CI, a skip is a failure.
 fn skip(reason: &str) -> ExitCode {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/skip.sh");
     if Command::new(script).arg(reason).status().unwrap().success() {
@@ -94,7 +95,7 @@ fn instructions(work: &str) -> f64 {
         .unwrap()
 }
 
-/// Repeats the operation. Preparing it is not counted.
+/// Runs `work` `TIMES` times. Callgrind counts only the instructions within this function.
 #[inline(never)]
 fn counted(work: &mut dyn FnMut(u64)) {
     (0..TIMES).for_each(work);

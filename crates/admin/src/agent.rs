@@ -6,7 +6,7 @@ use prost::Message;
 
 use crate::{Failure, caller::agent_id};
 
-/// The limits of one command: the number of agents, and the size of its message in bytes.
+/// The limits of one batch registration: the number of agents, and the message size in bytes.
 pub const MAX_AGENTS: usize = 256;
 
 pub const MAX_BYTES: usize = 64 << 10;

@@ -84,7 +84,7 @@ impl ClusterAccess {
         }
     }
 
-    /// A copy whose clients do not check a node's cluster ID against the profile's pin.
+    /// A copy whose clients skip checking a node's cluster ID against the profile's pin.
     pub fn unpinned(&self) -> Self {
         Self {
             is_unpinned: true,
@@ -139,7 +139,7 @@ impl ClusterAccess {
         self.timeout.is_some()
     }
 
-    /// How long to retry.
+    /// How long a call is retried: `--timeout`, or 10 seconds by default.
     pub fn timeout(&self) -> DurationArg {
         self.timeout.unwrap_or(TIMEOUT)
     }
@@ -227,7 +227,7 @@ impl ClusterAccess {
         }
     }
 
-    /// The directory where a profile is to be made: the one that is given, or the one in the user's home.
+    /// Where to create a profile: the given directory, or else `~/chancery/profile`.
     pub fn profile_to_make(&self) -> Option<PathBuf> {
         let home = || std::env::var_os("HOME").filter(|home| !home.is_empty());
         let default = || Some(Path::new(&home()?).join("chancery/profile"));
@@ -269,7 +269,7 @@ impl ClusterAccess {
         self.effective().map(Some)
     }
 
-    /// The configuration, with the known members in place of the profile's removed nodes.
+    /// The profile with command-line overrides applied, and its endpoints updated to known members.
     fn effective(&self) -> Result<Profile, Failure> {
         let mut profile = self.configured()?;
         if let Some(directory) = self.profile_of_endpoints() {

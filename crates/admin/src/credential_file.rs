@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 use crate::Failure;
 
-/// What a file contains.
+/// The kind of credential that a file contains.
 #[derive(Debug, Clone, Copy)]
 pub enum CredentialFile {
     Token,
@@ -60,7 +60,7 @@ impl CredentialFile {
         .map_err(|error| failed(path, &error))
     }
 
-    /// Removes the file, if it contains a credential of this kind.
+    /// Removes the file if it is empty or contains a credential of this kind. Ignores errors.
     pub fn remove(self, path: &Path) {
         if self.check(path).is_ok() {
             let _ = fs::remove_file(path);

@@ -46,7 +46,7 @@ impl Kind {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Failure {
     pub kind: Kind,
-    /// The cluster's reason, `UPPER_SNAKE`; empty for a failure on this machine.
+    /// The reason code, such as `RATE_LIMITED`. Empty if the failure has none.
     pub reason: String,
     pub message: String,
     /// What to do next; empty when the message says it.
@@ -243,7 +243,7 @@ impl From<KeyError> for Failure {
 }
 
 impl From<AdmissionError> for Failure {
-    /// `next` stays empty: the text of an admission error says what to do.
+    /// Converts the error without adding a remedy, because its message already includes one.
     fn from(error: AdmissionError) -> Self {
         let kind = match &error {
             AdmissionError::Name(_)

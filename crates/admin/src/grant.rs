@@ -16,9 +16,8 @@ use crate::{
 /// A word that differs from `bearer` by at most this many letters counts as a typing error.
 const MAX_TYPOS: usize = 1;
 
-/// A grant in one argument. Audiences and scopes contain no spaces. A scope that looks
-/// like an option has to be written with `scope=` before it. A grant for a connection has rules
-/// in place of scopes.
+/// A grant parsed from one argument, `AUDIENCE SCOPE... [OPTION...]`. A scope that looks like an
+/// option needs the prefix `scope=`. A grant for a connection has rules in place of scopes.
 #[derive(Debug, Clone)]
 pub struct Grant(pub v1::Grant);
 
@@ -150,7 +149,7 @@ fn unknown_option(word: &str) -> String {
     )
 }
 
-/// A grant as it is shown.
+/// A grant in the form used for table and JSON output.
 #[derive(Debug, Serialize)]
 pub struct GrantView {
     audience: String,

@@ -13,7 +13,7 @@ const METHODS: [&str; 8] = [
     "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", WEBSOCKET,
 ];
 
-/// One rule in one argument: `METHODS PATH`.
+/// An HTTP rule parsed from one argument, `METHODS PATH`.
 #[derive(Debug, Clone)]
 pub struct HttpRule(pub v1::ToolCalls);
 
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_is_shown_as_it_is_typed() {
+    fn connection_grants_round_trip_through_their_text_form() {
         for typed in [
             "GET /repos/acme/",
             "ANY / GET,POST https://a.example:8443/v1 ttl=60s bearer depth=0",

@@ -123,8 +123,8 @@ fn load_failure(directory: &Path, error: InvalidProfile) -> Failure {
     }
 }
 
-/// The failure for a directory without a profile. `chancery dev DIR` makes the profile in
-/// `DIR/profile`, and users often give DIR.
+/// Adds a remedy to the error for a missing profile. It suggests `DIR/profile` if that exists,
+/// because users often give the `DIR` of `chancery dev DIR`.
 fn missing_profile(file: &Path, failure: Failure) -> Failure {
     let inside = file.with_file_name("profile");
     if !file.exists() && inside.join(CLIENT_FILE).exists() {

@@ -51,9 +51,9 @@ impl fmt::Display for DurationArg {
 /// Why a text could not be read as an instant.
 #[derive(Debug)]
 enum InvalidInstant {
-    /// It is an instant that cannot be used, for this reason.
+    /// The text is a timestamp, but is ambiguous or unsupported. The value is the error message.
     Unusable(String),
-    /// It does not have the format of an instant.
+    /// The text is not in any supported timestamp format.
     OtherFormat,
 }
 

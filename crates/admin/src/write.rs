@@ -117,7 +117,7 @@ impl WriteRequest {
         })
     }
 
-    /// Whether `--request-id` is given.
+    /// Whether this request retries an earlier one, whose ID was given with `--request-id`.
     pub fn is_repeated(&self) -> bool {
         self.idempotence == Idempotence::Repeated
     }
@@ -136,7 +136,7 @@ impl WriteRequest {
         call.idempotence(self.idempotence)
     }
 
-    /// The metadata for the request message.
+    /// The request ID, audit reason and wait options to put in the request message.
     pub fn meta(&self) -> Option<v1::CommandMeta> {
         Some(self.meta.clone())
     }
@@ -179,7 +179,7 @@ impl WriteRequest {
         GatewayWait::new(client, &committed.consistency_token)
     }
 
-    /// What remains of `--at-most`.
+    /// The time left to wait for enforcement, out of `--at-most` or its default.
     pub fn time_left(&self) -> Duration {
         self.within.saturating_sub(self.begun.elapsed())
     }
@@ -233,8 +233,8 @@ impl WriteRequest {
         )
     }
 
-    /// The failure of this command. An unknown outcome is not an outage: the command may have been
-    /// carried out.
+    /// Converts a write's error to a `Failure`. An unknown outcome gets retry instructions, because
+    /// the command may have been applied.
     pub fn failure(&self, error: Error) -> Failure {
         match error {
             Error::Unknown { last } => Failure {
@@ -301,7 +301,7 @@ pub struct CommittedView {
     /// The longest time that enforcement at the verifiers can still take, milliseconds; absent when
     /// unknown.
     pub verifiers_at_most_ms: Option<u64>,
-    /// The token for `--at-least-as-fresh`.
+    /// Identifies this change's revision. Pass it to `--at-least-as-fresh` to read the change.
     pub consistency_token: String,
 }
 

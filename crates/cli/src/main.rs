@@ -48,8 +48,8 @@ use crate::{
     output::{Format, Output},
 };
 
-/// Every request makes small allocations, on many threads. The system's allocator takes twice as
-/// long for them.
+/// Uses mimalloc, because the system allocator takes twice as long for the many small allocations
+/// that requests make.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

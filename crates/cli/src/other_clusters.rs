@@ -18,14 +18,14 @@ use serde::Serialize;
 /// How long a node may take to answer. It is asked once.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A node that answered.
+/// A node that answered a probe, with the ID of the cluster that it belongs to.
 #[derive(Debug, Clone, Serialize)]
 pub struct ProbedNode {
     pub endpoint: String,
     pub cluster_id: ClusterId,
     /// Whether it holds a read lease, and so mints and accepts tokens.
     pub serving: bool,
-    /// The addresses of the nodes that its cluster has removed. A restore removes all others.
+    /// The API addresses of the nodes that this node's cluster has removed, including by a restore.
     #[serde(skip)]
     removed: Vec<String>,
 }

@@ -58,7 +58,8 @@ impl<'a> Pattern<'a> {
             })
     }
 
-    /// `id` as the rule spells it, if it fits the rule except for case.
+    /// If `id` matches the pattern ignoring case, returns it with the literal parts' case
+    /// corrected.
     fn respell(&self, id: &str) -> Option<String> {
         if self.shape.split('/').count() != id.split('/').count() {
             return None;

@@ -15,7 +15,7 @@ use chancery_files::{FileError, read_text_from};
 use clap::Args;
 use zeroize::Zeroizing;
 
-/// More than any token (8 KiB) takes, even in UTF-16 and with white space.
+/// The input size limit. It fits any token (8 KiB), even in UTF-16 and with white space.
 const MAX_INPUT_BYTES: usize = 20 << 10;
 
 /// The option for the source of a token.
@@ -37,7 +37,7 @@ impl TokenInput {
         name.is_some_and(|name| name.parse::<TokenId>().is_ok())
     }
 
-    /// The file, unless the user gave a token in its place.
+    /// The input file's path. Fails if the argument looks like a token instead of a path.
     pub fn path(&self) -> Result<&Path, Failure> {
         if looks_like_a_token(&self.from) {
             return Err(Failure::usage(

@@ -20,7 +20,7 @@ const HINT_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Unregistered {
     /// Whether an identity provider rule assigns this ID to a person.
     pub is_person: bool,
-    /// The names of the same kind that differ from it only in case.
+    /// The known names that differ from the unregistered name only in case.
     pub similar: Vec<String>,
 }
 

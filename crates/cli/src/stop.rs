@@ -19,7 +19,7 @@ use crate::{
 
 /// The maximum length of the reason that is sent, in bytes. The audit log truncates it further.
 const MAX_REASON: usize = 4096;
-/// How long a command waits for gateways before it says so.
+/// How long a command waits for gateways before it prints a progress message.
 const SILENT_WAIT: Duration = Duration::from_secs(1);
 
 /// A command that suspends, revokes or removes.
@@ -100,7 +100,7 @@ impl Stop {
         }
     }
 
-    /// The view of the answer, with the stage that the change had reached by then.
+    /// Converts the response for display without waiting. Warns if the audit reason was truncated.
     pub fn view(&self, committed: Option<v1::Committed>) -> Result<CommittedView, Failure> {
         if committed
             .as_ref()
@@ -111,9 +111,9 @@ impl Stop {
         CommittedView::of(committed)
     }
 
-    /// As [`WriteRequest::committed`]. Unless the command line sets a limit, it waits for gateways
-    /// for as long as that takes. When the user stops waiting after that, the answer shows the stage
-    /// that was reached.
+    /// Waits for the change to be enforced. Unless the command line sets a limit, the wait for
+    /// gateways is unbounded, and interrupting it is an error. Interrupting the later wait for
+    /// nodes or verifiers returns the stage reached.
     pub async fn committed(
         &self,
         committed: Option<v1::Committed>,
@@ -221,10 +221,9 @@ impl Stop {
     }
 }
 
-/// Sends a command that removes something until it is carried out. The cluster remembers its
-/// request id for a minute. After that, a command that may have been carried out is not sent
-/// under another id, since that could remove what was added again meanwhile: `is_gone` reads
-/// whether the removal happened.
+/// Retries a removal until it is applied. If its request ID expires (after a minute) with an
+/// unknown outcome, `is_gone` checks whether the removal happened. Resending under a new ID could
+/// remove an object that was added again meanwhile.
 async fn retry_removal<T>(
     client: &Client,
     begin: impl Fn() -> Result<Stop, Failure>,
@@ -380,7 +379,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_removal_is_sent_under_another_id_only_if_none_can_have_been_carried_out() {
+    async fn a_removal_gets_a_new_request_id_only_if_no_earlier_attempt_can_have_applied() {
         let last = "n1: connection refused".to_owned();
         let unavailable = Error::Unavailable {
             last: last.clone(),

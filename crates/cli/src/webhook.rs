@@ -63,7 +63,7 @@ pub struct Webhook {
 #[derive(Default)]
 struct Queue {
     events: VecDeque<String>,
-    /// How often the first event has failed.
+    /// The number of failed attempts to deliver the oldest queued event.
     failures: u32,
 }
 
@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrong_url_or_secret_is_retried_only_while_following() {
+    fn webhook_statuses_for_a_wrong_url_or_secret_are_retried_only_with_follow() {
         for (statuses, once, following) in [
             ([400, 413, 422], true, true),
             ([301, 401, 404], true, false),

@@ -23,7 +23,7 @@ use crate::{
     pages::{self, Context},
 };
 
-/// The path of the link that lets a browser in.
+/// The URL path of the one-time sign-in link.
 pub(crate) const OPEN: &str = "/open";
 /// The maximum number of browser sessions. At the limit, the oldest is signed out.
 const MAX_SESSIONS: usize = 16;
@@ -36,7 +36,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 /// secrets.
 type Hash = [u8; 32];
 
-/// The links and sessions of a console.
+/// The console's access control state: accepted hosts, the unused sign-in link, and sessions.
 pub(crate) struct Access {
     /// The accepted `Host` header values, in order of preference.
     hosts: Vec<String>,
@@ -75,7 +75,7 @@ impl Access {
         Ok(format!("http://{host}{OPEN}?key={secret}"))
     }
 
-    /// Uses up the link, and returns the cookie of a new session.
+    /// Consumes the sign-in link and returns a session's `Set-Cookie` value, if `key` matches.
     fn open(&self, key: &str) -> io::Result<Option<String>> {
         let mut link = self.link.lock();
         if link.is_none_or(|link| link != hash(key)) {

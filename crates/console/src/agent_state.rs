@@ -35,7 +35,7 @@ pub(crate) fn id(agent: &v1::Agent) -> &str {
     agent.spec.as_ref().map_or("", |spec| &spec.id)
 }
 
-/// Whether a suspension blocks all of the agent's mints. That of a grant set blocks only some.
+/// Whether a suspension blocks all of the agent's mints. A grant set's suspension does not count.
 pub(crate) fn is_suspended(agent: &v1::Agent) -> bool {
     let blocks_all = |it: &v1::Subject| !matches!(it.subject, Some(Subject::GrantSet(_)));
     agent.suspended || agent.suspensions.iter().any(blocks_all)
@@ -54,7 +54,7 @@ pub(crate) fn expiry(at: u64, now: u64) -> Option<Badge> {
     }
 }
 
-/// When the agent's last throttle ends, in seconds since the Unix epoch.
+/// When the agent's active throttles end, in Unix seconds. `None` if it is not throttled.
 pub(crate) fn throttled_until(id: &str, findings: &[v1::Finding], now: u64) -> Option<u64> {
     let open = (findings.iter()).filter(|it| it.agent == id && it.closed_ms.is_none());
     let ends = open.filter_map(|finding| Some(finding.slowed_until_ms? / 1_000));

@@ -8,20 +8,20 @@ use crate::{
     text::{grouped, span},
 };
 
-/// The size of the picture, in its own units.
+/// The chart's width and height, in SVG units.
 const WIDTH: f64 = 720.0;
 const HEIGHT: f64 = 150.0;
 /// The number of points on a line. More would be indistinguishable.
 const POINTS: u64 = 240;
 /// The chart's possible time windows, in seconds. The shortest that covers all samples is used.
 const WINDOWS: [u64; 3] = [900, 3_600, REACH_S];
-/// Samples further apart have a gap between them: the console was asleep, or no node answered.
+/// The chart's line is broken between samples that are more than this many seconds apart.
 const GAP_S: u64 = 30;
 
 /// A line chart with its labels.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Chart {
-    /// How far it reaches back: `15 min`.
+    /// The label for the period that the chart covers, such as `15 min`.
     pub(crate) reach: String,
     /// The label of the y-axis maximum.
     pub(crate) top: String,
@@ -39,7 +39,7 @@ pub(crate) struct Mark {
     pub(crate) what: String,
 }
 
-/// The mean load between two points in time.
+/// The mean mint and refusal rates in one time bucket of the chart.
 #[derive(Clone, Copy, Default)]
 struct Point {
     at: u64,
@@ -49,7 +49,7 @@ struct Point {
 }
 
 impl Chart {
-    /// Draws the samples, from the oldest to the newest. `changes` are their times and what they were.
+    /// Builds the chart from samples, oldest first. `changes` has each marker's time and label.
     pub(crate) fn of(samples: &[Sample], changes: &[(u64, String)], now: u64) -> Option<Self> {
         let first = samples.first()?;
         let known = now.saturating_sub(first.at);
@@ -116,7 +116,7 @@ fn points(samples: &[Sample], begin: u64, window: u64) -> Vec<Point> {
     points
 }
 
-/// The line through the points (SVG 2 §9.3). `height` is between 0 and 1.
+/// Builds the SVG path through the points. `height` gives each one's share of the chart's height.
 fn path(
     points: &[Point],
     window: u64,
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_line_ends_now_and_has_a_gap_where_nothing_is_known() {
+    fn the_chart_line_ends_at_the_current_time_and_breaks_where_samples_are_missing() {
         let now = 100_000;
         let samples = [
             sample(now - 300, 0.0),

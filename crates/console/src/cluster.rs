@@ -62,7 +62,7 @@ impl Cluster {
         Ok(self.reads.list_activity(request).await?)
     }
 
-    /// What one agent did, with all that it used.
+    /// Fetches one agent's activity, including the audiences, grants, keys and networks it used.
     pub(crate) async fn activity_of(&self, agent: &str) -> Result<v1::AgentActivity, Problem> {
         let request = v1::ListActivityRequest {
             agent: agent.to_owned(),
@@ -177,7 +177,7 @@ impl Cluster {
         Ok(self.reads.list_platforms(request).await?.platforms)
     }
 
-    /// The operators and services, and a sentence if there are too many to read.
+    /// Lists the operators and services. Also returns a note if the list was truncated.
     pub(crate) async fn principals(&self) -> Result<(Vec<v1::Principal>, Option<String>), Problem> {
         let mut request = v1::ListPrincipalsRequest {
             page_size: PAGE_SIZE,

@@ -31,7 +31,7 @@ pub(crate) struct Delegator {
 // Its template escapes what it shows.
 impl HtmlSafe for Delegator {}
 
-/// The delegators in an agent's activity.
+/// Builds a childless tree node for each delegator in an agent's activity.
 fn named(uses: &[v1::AgentUse], now: u64) -> Vec<Delegator> {
     let uses = uses.iter().filter(|used| used.kind == "delegator");
     let delegator = |used: &v1::AgentUse| Delegator {

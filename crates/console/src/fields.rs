@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, convert::Infallible};
 use axum::extract::FromRequestParts;
 use http::request::Parts;
 
-/// The fields by their names.
+/// The decoded parameters of a query string or form, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Fields(BTreeMap<String, String>);
 

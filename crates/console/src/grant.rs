@@ -50,7 +50,7 @@ pub(crate) fn terms(grant: &v1::Grant) -> String {
     words.join(" ")
 }
 
-/// A rule such as `GET,POST /repos/acme/`. `None` if that form would not say the same as the limit.
+/// Formats a tool limit as an HTTP rule, such as `GET,POST /repos/acme/`, if that loses nothing.
 fn http_rule(calls: &v1::ToolCalls) -> Option<String> {
     let path = match calls.tool.strip_suffix('*') {
         Some(prefix) => prefix.ends_with('/').then_some(prefix)?,
@@ -119,7 +119,7 @@ pub(crate) fn claims(rule: &v1::PlatformRule) -> String {
     claims.join(" ")
 }
 
-/// A rule of an identity provider, with everything that it gives.
+/// Formats an identity provider rule for display: its name pattern, claims and granted access.
 pub(crate) fn rule(rule: &v1::PlatformRule) -> String {
     let mut words = vec![rule.agent.clone(), claims(rule)];
     words.extend((!rule.like.is_empty()).then(|| format!("like={}", rule.like)));

@@ -12,13 +12,13 @@ use crate::{cluster::Cluster, grant, problem::Problem, scan::Partial};
 const NAMED: usize = 3;
 const PAGE_SIZE: u32 = 1_000;
 
-/// The agents of each connection, by the connection's name.
+/// The agents that have a grant for each connection, by connection name.
 pub(crate) type Grantees = BTreeMap<String, Granted>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Granted {
     pub(crate) count: usize,
-    /// The SPIFFE IDs of the first agents.
+    /// The SPIFFE IDs of the first few agents with a grant for the connection.
     pub(crate) named: Vec<String>,
 }
 
@@ -51,7 +51,7 @@ pub(crate) async fn scan(
     }
 }
 
-/// The connections that grants name. A grant without rules gives no access.
+/// The names of the connections for which these grants have at least one rule.
 fn connections(grants: &[v1::Grant]) -> BTreeSet<String> {
     let with_rules = grants.iter().filter(|grant| !grant.tool_calls.is_empty());
     let names = with_rules.filter_map(|it| grant::audience(it).strip_prefix(AUDIENCE_PREFIX));

@@ -9,7 +9,7 @@ use crate::{cluster::Cluster, problem::Problem, pulse::Sample, text::now};
 
 /// How far back the rate is reconstructed, in seconds.
 pub(crate) const REACH_S: u64 = 3_600;
-/// The time between a node's entries, in seconds.
+/// How often a minting node records its issuance log's length in the audit log, in seconds.
 const INTERVAL_S: u64 = 60;
 /// The time between samples, in seconds.
 const STEP_S: usize = 5;
@@ -23,7 +23,7 @@ struct Length {
     records: u64,
 }
 
-/// The samples of the last hour, oldest first.
+/// Reconstructs the last hour's mint rate samples from the audit log, oldest first.
 pub(crate) async fn scan(cluster: Cluster) -> Result<Vec<Sample>, Problem> {
     let now = now();
     let mut request = v1::ListHistoryRequest {

@@ -7,7 +7,7 @@ use chancery_client::v1;
 
 use crate::{cluster::Cluster, problem::Problem};
 
-/// The number of pages of the audit log that are read for each command.
+/// The most audit log pages that are read of `SUSPEND` entries, and again of `RESUME` entries.
 const MAX_PAGES: usize = 20;
 
 /// A rule that maps an identity provider's tokens to people.
@@ -96,7 +96,7 @@ fn active(mut entries: Vec<v1::HistoryEntry>) -> BTreeMap<String, v1::HistoryEnt
     active
 }
 
-/// The entries of one command, newest first, and whether there are more.
+/// Reads the audit log entries of one command type, newest first, and whether older ones remain.
 async fn entries(
     cluster: &Cluster,
     command: &str,

@@ -5,7 +5,7 @@ use chancery_client::{Error, reasons};
 
 use crate::text::sentence;
 
-/// A problem, in words for the page.
+/// An error message and its remedy, rendered as an HTML paragraph.
 #[derive(Debug, Clone, PartialEq, Eq, Template)]
 #[template(
     ext = "html",

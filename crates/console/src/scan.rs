@@ -149,7 +149,7 @@ impl<T: Default> Slot<T> {
 }
 
 impl<T: Default> Partial<T> {
-    /// Shows `value` on pages, unless they have the complete result of an earlier scan.
+    /// Publishes a partial result, unless an earlier scan's complete result is available.
     ///
     /// # Errors
     /// If no page needs the result any more. The scan must then end.
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failed_scan_is_reported_and_repeated() {
+    async fn a_failed_scan_is_reported_and_the_next_request_scans_again() {
         let scans = Scans::<u32>::default();
         let failing = |_| ready(Err(Problem::new("No node answers.", "")));
         assert!(scans.get(String::new(), failing).await.problem.is_some());

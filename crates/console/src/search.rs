@@ -14,17 +14,18 @@ const CALL: u32 = 1_000;
 /// The time limit for one page of a search.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Agents in the order of their ids.
+/// One page of search results, ordered by agent ID.
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     pub(crate) agents: Vec<v1::AgentActivity>,
     /// After which agent the next page begins; empty on the last.
     pub(crate) next: String,
-    /// Whether the time was over before a page was full.
+    /// Whether the search reached its time limit before the page was full.
     pub(crate) is_cut: bool,
 }
 
-/// The agents of an owner, or all, whose id has `text` in it, after the agent `after`.
+/// Finds a page of agents after the ID `after` whose IDs contain `text`, ignoring case. An empty
+/// `owner` means all owners.
 pub(crate) async fn agents(
     cluster: &Cluster,
     owner: &str,

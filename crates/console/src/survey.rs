@@ -17,9 +17,9 @@ use crate::{
 };
 
 const DAY_S: u64 = 86_400;
-/// An agent that got no token for this long may not be needed any more.
+/// An agent that has minted no token for this many seconds is flagged as unused.
 const IDLE_S: u64 = 60 * DAY_S;
-/// How many agents are listed. All are counted.
+/// The most agents that are listed as needing attention. All of them are counted.
 const LISTED: usize = 100;
 const CALL: u32 = 1_000;
 
@@ -30,7 +30,7 @@ pub(crate) struct FlaggedAgent {
     pub(crate) why: Vec<String>,
 }
 
-/// What is known of an owner's agents.
+/// The result of scanning an owner's agents: how many there are, and which need attention.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Survey {
     pub(crate) agents: usize,
@@ -147,7 +147,7 @@ fn needs(
 }
 
 impl Scanned<Survey> {
-    /// `3 of 214 agents need attention`.
+    /// Summarizes the survey in a sentence, such as `3 of 214 agents need attention`.
     pub(crate) fn sentence(&self) -> String {
         let agents = counted(self.value.agents, "agent", "agents");
         match (self.value.needing, self.is_complete) {

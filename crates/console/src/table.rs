@@ -13,7 +13,7 @@ use crate::{
 /// The number of rows on one page of a table that is sorted in memory.
 const PAGE_ROWS: usize = 100;
 
-/// A table, or the reason why there is none.
+/// An HTML table, or an error or message that is shown in its place.
 #[derive(Debug, Default, Template)]
 #[template(path = "table.html")]
 pub(crate) struct Table {
@@ -23,7 +23,7 @@ pub(crate) struct Table {
     /// Shown instead of a table without rows.
     empty: String,
     problem: Option<Problem>,
-    /// What the reader has to know to interpret the rows.
+    /// Notes that are shown with the table, such as a warning that its data is incomplete.
     notes: Vec<String>,
     /// The address and text of the link to further rows.
     next: Option<(String, &'static str)>,
@@ -48,7 +48,7 @@ pub(crate) struct Sort<'a> {
     pub(crate) is_descending: bool,
 }
 
-/// A short statement of a state, such as `suspended`.
+/// A status label: its severity, and its text, such as `suspended`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Badge(pub(crate) Level, pub(crate) String);
 
@@ -256,12 +256,12 @@ impl Cell {
         Self::of(Part::Meter(percent), Some(Key::Number(percent)))
     }
 
-    /// A number that may be unknown, which is sorted as 0.
+    /// A cell with the number or, if it is `None`, with the text `unknown`, which sorts as 0.
     pub(crate) fn number_or(number: Option<u64>, unknown: &str) -> Self {
         number.map_or_else(|| Self::unknown(unknown), Self::number)
     }
 
-    /// A time in seconds since the Unix epoch.
+    /// A cell that shows the time `at` relative to `now`, both in seconds since the Unix epoch.
     pub(crate) fn time(at: u64, now: u64) -> Self {
         Self::of(Part::Time(When::at(at, now)), Some(Key::Number(at)))
     }
@@ -295,7 +295,7 @@ impl Cell {
         Self::link(href("/connection", "name", name), name)
     }
 
-    /// A link to the calls to an audience. The call log cannot be searched by a pattern.
+    /// A cell that links to an audience's calls. A wildcard audience is shown without a link.
     pub(crate) fn audience(audience: &str) -> Self {
         match audience.contains('*') {
             true => Self::text(audience),
@@ -355,7 +355,7 @@ impl Cell {
 const COMMA: &str = ",";
 
 impl Part {
-    /// Whether a space separates it from the previous part.
+    /// Whether a space is rendered before this part: true for everything except a list's comma.
     fn is_spaced(&self) -> bool {
         !matches!(self, Self::Text(text) if text == COMMA)
     }
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_order_or_offset_is_harmless() {
+    fn an_invalid_sort_or_offset_is_ignored_and_a_huge_offset_gives_an_empty_page() {
         assert!(table("sort=nothing&sort-from=x", 2).contains("&#60;i&#62;2<"));
         assert!(table(&format!("sort-from={}", usize::MAX), 2).contains("None."));
     }

@@ -7,7 +7,7 @@ use std::{
 
 use askama::{Template, filters::HtmlSafe};
 
-/// The last second of the year 9999: later ones cannot be written.
+/// The latest Unix time that RFC 3339 can express: the last second of the year 9999.
 const LAST_S: u64 = 253_402_300_799;
 
 /// A moment, and how long ago it was when the page was made.
@@ -21,7 +21,7 @@ pub(crate) struct When {
     pub(crate) about: String,
 }
 
-/// The name of an agent, which leads to its page.
+/// An agent's SPIFFE ID, rendered as a link to the agent's page with its short name.
 #[derive(Debug, Clone, PartialEq, Eq, Template)]
 #[template(
     ext = "html",
@@ -33,14 +33,14 @@ pub(crate) struct AgentLink(pub(crate) String);
 impl HtmlSafe for When {}
 impl HtmlSafe for AgentLink {}
 
-/// Seconds since the Unix epoch.
+/// The current time, in seconds since the Unix epoch.
 pub(crate) fn now() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.unwrap_or_default().as_secs()
 }
 
 impl When {
-    /// From a time in seconds since the Unix epoch.
+    /// Formats the Unix time `seconds` both exactly and relative to `now`.
     pub(crate) fn at(seconds: u64, now: u64) -> Self {
         let exact = UNIX_EPOCH + Duration::from_secs(seconds.min(LAST_S));
         let about = match now.checked_sub(seconds) {

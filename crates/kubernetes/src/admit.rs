@@ -273,8 +273,8 @@ impl<A: NodeAdmin> Controller<'_, A> {
         self.admin.report_change(pod, &event)
     }
 
-    /// Checks a member with a second node, so that one node's false report cannot get another
-    /// node removed, or its volume reused.
+    /// Fails unless a second node reports the same `member`, so that one false report cannot remove
+    /// a node or release its volume. Skipped if no other pod has joined.
     async fn confirm(
         &mut self,
         member: &Member,

@@ -18,7 +18,7 @@ use crate::kubectl::Tunnel;
 
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// How often a throttled request is sent again.
+/// The maximum number of retries after HTTP 429 from the Kubernetes API.
 const RETRIES: usize = 10;
 
 /// A Kubernetes API client for one namespace.

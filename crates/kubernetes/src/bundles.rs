@@ -44,17 +44,17 @@ impl Bundles {
             .map_err(Failure::local)
     }
 
-    /// The peer key to which a bundle is offered.
+    /// The thumbprint of the peer key that may install this pod's join bundle, if one is offered.
     pub fn offered(&self, pod: PodName) -> Option<&str> {
         self.0.get(&offered_entry(pod)).map(String::as_str)
     }
 
-    /// The peer key whose volume may be reused.
+    /// The peer key thumbprint of this pod's removed node, if the pod may reuse that node's volume.
     pub fn removed(&self, pod: PodName) -> Option<&str> {
         self.0.get(&removed_entry(pod)).map(String::as_str)
     }
 
-    /// The bundle that is offered to this key.
+    /// The pod's join bundle, if it is offered to the peer key with the thumbprint `key`.
     pub fn bundle_for(&self, pod: PodName, key: &str) -> Option<&String> {
         let bundle = self.0.get(&bundle_entry(pod));
         bundle.filter(|_| self.offered(pod) == Some(key))

@@ -69,11 +69,11 @@ pub struct FirstNode {
 /// Whether the pods' volumes are empty, which a new cluster requires.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Volumes {
-    /// All are empty, and this is the first pod's request.
+    /// All volumes are empty. The value is the first pod's join request.
     Empty(Request),
     /// This pod's volume holds a node's data.
     Used(PodName),
-    /// This pod has not reported yet.
+    /// This pod has not reported yet whether its volume is empty.
     Unknown(PodName),
 }
 
@@ -212,7 +212,8 @@ async fn existing_secret(api: &Api) -> Result<Option<&'static str>, Failure> {
     Ok(None)
 }
 
-/// Waits for the pods' reports. Returns the first pod's request, or a pod that has a node.
+/// Waits for the pods to report on their volumes. Returns the first pod's join request if all are
+/// empty, or as the inner error a pod whose volume has a node's data.
 async fn empty_volumes(api: &Api, notes: Notes) -> Result<Result<Request, PodName>, Failure> {
     let mut problems = Problems::new(notes);
     loop {
@@ -273,7 +274,7 @@ fn create(
     Ok(admission)
 }
 
-/// The contents of the staging Secret for a new cluster.
+/// Generates a new cluster's keys, profiles and first join bundle, as files for the staging Secret.
 fn new_keys(options: &InitOptions<'_>, api: &Api, request: &Request) -> Result<Files, Failure> {
     let directory = private_directory()?;
     let path = |name: &str| directory.path().join(name);

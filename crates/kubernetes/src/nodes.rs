@@ -24,7 +24,7 @@ pub struct Nodes<'a> {
     cluster: &'a ClusterAccess,
     /// The cached route to each pod, so that polls reuse their connections.
     routes: BTreeMap<PodName, Route>,
-    /// The latest change that this process made, which every later read has to reflect.
+    /// The consistency token of this process's latest change, which later reads must reflect.
     pub consistency_token: String,
 }
 

@@ -23,7 +23,7 @@ pub enum Role {
     Voter,
     /// A learner that has never been a voter.
     New,
-    /// A learner that stays one: it was demoted, is quarantined, or only checks tokens.
+    /// A learner that is never promoted automatically: it is demoted, quarantined or check-only.
     Learner,
     /// A node whose removal has begun.
     Retiring,
@@ -36,7 +36,7 @@ pub enum Role {
 pub enum Action {
     /// Delete the offer of a join bundle that is no longer needed.
     Withdraw,
-    /// Remove a node above the number of replicas, whose pod still runs.
+    /// Gracefully remove a node after a scale-down, while its pod still runs.
     Remove(Member),
     /// Remove a node whose pod or volume is gone.
     RemoveLost(Member),

@@ -17,11 +17,11 @@ use crate::{
     stateful_set::{self, PodName, Report},
 };
 
-/// The time for clients to learn that a pod is terminating.
+/// How long the `preStop` hook waits for clients to learn that the pod is terminating.
 const ENDPOINT_DELAY: Duration = Duration::from_secs(5);
 /// The time for `admit` to begin the removal of a surplus pod's node.
 const REMOVAL_DELAY: Duration = Duration::from_secs(40);
-/// The node's readiness, at the `admin_listen` of the chart.
+/// The URL of the node's readiness endpoint, at the admin address that the Helm chart configures.
 const READY_URL: &str = "http://127.0.0.1:7413/readyz";
 /// The start of the names of the directories that keep removed nodes' files.
 const ARCHIVE: &str = "removed-";

@@ -165,7 +165,7 @@ pub async fn replicas(api: &Api) -> Result<u32, Failure> {
     u32::try_from(replicas.unwrap_or(0)).map_err(Failure::local)
 }
 
-/// The nodes' pods, by ordinal.
+/// Lists the nodes' pods, sorted by ordinal.
 pub async fn pods(api: &Api) -> Result<Vec<Pod>, Failure> {
     let list = api.get("pods?labelSelector=app.kubernetes.io/name%3Dchancery");
     let list = list.await?.unwrap_or_default();
@@ -176,7 +176,7 @@ pub async fn pods(api: &Api) -> Result<Vec<Pod>, Failure> {
     Ok(pods)
 }
 
-/// The pods that have a volume, whether or not they exist. A volume outlives its pod.
+/// Lists the pod names that have a `PersistentVolumeClaim`, including pods that no longer exist.
 pub async fn claims(api: &Api) -> Result<Vec<PodName>, Failure> {
     let list = api.get("persistentvolumeclaims").await?.unwrap_or_default();
     let items = list.get("items").and_then(Value::as_array).into_iter();

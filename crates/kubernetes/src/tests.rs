@@ -44,7 +44,7 @@ fn healthy(replicas: u32) -> State {
     }
 }
 
-/// The actions that change something, by ordinal.
+/// The planned actions other than `Wait`, each with its pod's ordinal.
 fn changes(state: &State) -> Vec<(u32, Action)> {
     let actions = next_actions(state, None).into_iter();
     let actions = actions.filter(|(_, action)| !matches!(action, Action::Wait(_)));
@@ -79,7 +79,7 @@ fn a_new_pod_is_added_and_promoted_and_its_offer_is_withdrawn() {
 }
 
 #[test]
-fn a_node_is_lost_only_if_its_pod_waits_with_other_keys_and_no_data() {
+fn a_replicas_node_is_removed_as_lost_only_if_its_pod_waits_with_new_keys_and_no_data() {
     let mut state = healthy(3);
     state.pods[1] = waiting(1);
     let lost = Action::RemoveLost(state.members[1].clone());

@@ -57,7 +57,7 @@ pub async fn run_fleet(
     Ok(measured.after(connecting))
 }
 
-/// The total rate for so many agents on this machine, and a note that explains it.
+/// The default total mints per second for `agents` agents on this machine, and an explanatory note.
 pub fn default_fleet_rate(agents: u32) -> (f64, String) {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     scaled(agents, cores)

@@ -33,7 +33,7 @@ impl Plan {
     }
 }
 
-/// The result of a load.
+/// The raw results of a load test, from which its report is computed.
 pub struct Measurement {
     connections: usize,
     in_flight: usize,
@@ -176,12 +176,12 @@ pub struct Report<'a> {
     /// The number of failed requests by reason; `NOT_ASKED` were due but never sent, because all
     /// senders were waiting.
     failed: &'a BTreeMap<String, u64>,
-    /// The time from when a request was due to its answer.
+    /// Latency percentiles in microseconds, measured from each request's scheduled time.
     delay_us: Delays,
     /// Processor time of all nodes per answer, including their other work; null without any answer,
     /// or when a node did not report it.
     node_cpu_us: Option<f64>,
-    /// Processor time of this process per answer.
+    /// The load generator's own CPU time per response, in microseconds.
     own_cpu_us: Option<f64>,
     nodes: &'a [ResourceUse],
     #[serde(flatten)]

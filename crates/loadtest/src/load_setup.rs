@@ -32,7 +32,7 @@ pub(crate) struct LoadSetup {
     duration: Duration,
 }
 
-/// An agent of the load, with a connection of its own.
+/// A temporary agent of the load test, with its own connection.
 pub(crate) struct Agent {
     pub(crate) id: String,
     pub(crate) client: Client,

@@ -50,7 +50,7 @@ async fn used(endpoint: &str, client: &Client) -> ResourceUse {
     }
 }
 
-/// The resources that were used between two reports.
+/// Each node's CPU time between the readings `before` and `after`, and its memory at `after`.
 pub(crate) fn difference(before: &[ResourceUse], after: Vec<ResourceUse>) -> Vec<ResourceUse> {
     let since = |now: ResourceUse| {
         let then = before.iter().find(|then| then.endpoint == now.endpoint);

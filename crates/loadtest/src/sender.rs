@@ -17,7 +17,7 @@ use crate::{
     tally::reason,
 };
 
-/// The number of mints under way while the tokens of a load are made.
+/// The number of concurrent mints while tokens are prepared for `bench check --new`.
 const MINTS_AT_ONCE: usize = 64;
 
 /// The kind of request that a load test sends.
@@ -61,7 +61,7 @@ impl Workload {
     }
 }
 
-/// Sends one request after the other.
+/// A load test worker, which repeats one operation with a single request in flight.
 pub(crate) struct Sender {
     client: Client,
     operation: Operation,
@@ -167,7 +167,7 @@ pub(crate) async fn senders(
     Ok(all)
 }
 
-/// Requests to check tokens that no node has seen.
+/// Mints `count` tokens, and returns a check request for each.
 async fn new_tokens(
     setup: &LoadSetup,
     agent: &Agent,
@@ -347,7 +347,7 @@ impl Sender {
         }
     }
 
-    /// Prepares the next request: resumes the agent that was suspended.
+    /// In the suspend workload, resumes the agent before the next request. Otherwise does nothing.
     pub(crate) async fn reset(&mut self) {
         if let Operation::Suspend { agent } = &self.operation {
             // If resuming fails, the next suspension reports an error.

@@ -19,14 +19,14 @@ pub(crate) struct Tallies(Vec<Mutex<Tally>>);
 /// The outcomes of requests.
 #[derive(Clone)]
 pub(crate) struct Tally {
-    /// The delays of the answers, microseconds.
+    /// The latencies of successful requests, in microseconds.
     delays: Histogram<u64>,
     pub(crate) answered: u64,
     /// The number of failures by reason.
     pub(crate) failed: BTreeMap<String, u64>,
 }
 
-/// Quantiles of the delays, microseconds.
+/// Latency percentiles and the maximum, in microseconds.
 #[derive(Debug, Serialize)]
 pub(crate) struct Delays {
     p50: u64,

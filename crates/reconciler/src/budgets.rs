@@ -1,4 +1,5 @@
-//! The budgets in the files. A `budgets` list has all budgets of its agent or owner.
+//! Parses the `budgets` lists in the TOML files and plans their changes. A budget that is missing
+//! from its agent's or owner's list is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -146,7 +147,8 @@ pub fn insert(desired: &DesiredState, found: &[v1::Budget], planned: &mut Vec<Pl
     insert_before(looser, |it| matches!(it, Change::RemoveConnection(_)));
 }
 
-/// Waits until the gateways have the change of a budget that has this consistency token.
+/// Waits briefly for gateways to receive the budget change whose consistency token is `last`, and
+/// warns about those that have not.
 pub async fn confirm(client: &Client, last: Option<String>, notes: Notes) -> Result<(), Failure> {
     let Some(token) = last else {
         return Ok(());

@@ -204,8 +204,8 @@ fn changes_gateways(planned: &[Planned]) -> bool {
     planned.iter().any(|step| step.view.kind == "gateway")
 }
 
-/// Refuses a plan after which a reachable gateway could not open a secret: one that the plan
-/// writes or, if the plan changes gateways, any.
+/// Fails if a reachable gateway lacks the sealing key of a secret that the plan writes. If the plan
+/// changes gateways, the keys of all secrets are checked.
 pub async fn check_keys(client: &Client, planned: &[Planned]) -> Result<(), Failure> {
     if written(planned).next().is_none() && !changes_gateways(planned) {
         return Ok(());

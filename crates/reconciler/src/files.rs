@@ -64,7 +64,8 @@ pub struct DesiredAgent {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Complete {
-    /// Owners all of whose agents are in the files.
+    /// Owners whose agents the files list completely. An unlisted agent is removed if all of its
+    /// owners are in this list.
     pub agents_of: Vec<String>,
     /// Name patterns of the grant sets that the files list completely. A trailing `*` matches any
     /// suffix.

@@ -50,19 +50,19 @@ pub enum Change {
 /// A change, as it is shown before it is made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ChangeView {
-    /// `add`, `change` or `remove`.
+    /// The kind of change: `add`, `change` or `remove`.
     pub action: &'static str,
     pub kind: &'static str,
     pub name: String,
-    /// What differs.
+    /// A human-readable description of how the files differ from the cluster for this object.
     pub difference: String,
-    /// The thumbprints of the keys that it adds.
+    /// The thumbprints of the keys that the change adds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub added_keys: Vec<String>,
-    /// The thumbprints of the keys that it removes.
+    /// The thumbprints of the keys that the change removes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub removed_keys: Vec<String>,
-    /// The added keys that need `--allow-key`.
+    /// Added keys that were once removed during a suspension, and so need `--allow-key`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keys_to_confirm: Vec<String>,
     /// For a removal: a neighbouring file that defines the object, but is not being applied.

@@ -39,7 +39,7 @@ fn name(kind: &'static str, name: &str) -> Name {
     (kind, short.trim_start_matches('/').to_owned())
 }
 
-/// What the files and directories beside a path define.
+/// Maps the objects that are defined next to the applied path to the files that define them.
 pub struct Siblings(BTreeMap<Name, PathBuf>);
 
 impl Siblings {

@@ -159,7 +159,7 @@ fn sibling_files_are_indexed_unless_they_redefine_an_applied_object() {
 }
 
 #[test]
-fn budgets_tighten_before_agents_change_and_only_listed_subjects_lose_any() {
+fn budgets_tighten_before_agent_changes_and_are_removed_only_for_listed_subjects() {
     let home = tempfile::tempdir().unwrap();
     let text = "[owner.a]\nbudgets = ['ai 5 calls/day', 'ai 2k tokens/day', 'ai 1k calls/month']\n\
                 [owner.b]\n[agent.x]\nowners = ['a']\nbudgets = ['ai 1 calls/hour']\n";

@@ -18,7 +18,7 @@ const NO_ISSUING_CA: &str = "NO_ISSUING_CA";
 /// How long an optional certificate waits for an issuing CA. Nodes load a new one within a second.
 const ISSUING_CA_WAIT: Duration = Duration::from_secs(3);
 
-/// The certificate of a program.
+/// Writes and renews the X.509 certificate files of the supervised program.
 pub(crate) struct CertificateFiles {
     directory: PathBuf,
     dns_names: Vec<String>,

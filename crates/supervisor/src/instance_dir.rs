@@ -116,9 +116,9 @@ impl Drop for InstanceDir {
 /// The agent instance that this process authenticates as.
 #[derive(Clone)]
 pub struct Instance {
-    /// The directory of its profile.
+    /// The directory with the instance's key and profile.
     pub home: PathBuf,
-    /// The secret of this run, if no other program may use the key.
+    /// The secret that identifies this run to the cluster. Set only for exclusive use of the key.
     pub(crate) run: Option<Arc<Zeroizing<String>>>,
 }
 

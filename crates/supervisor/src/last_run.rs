@@ -22,7 +22,7 @@ pub(crate) struct LastRun {
     home: PathBuf,
     /// Whether this run reuses a saved key and has not reported that to the cluster yet.
     is_continued: bool,
-    /// The last run that the cluster and this directory agree about; 0: none.
+    /// The number of the last run that the cluster and this directory both know; 0 if none.
     known: u64,
     /// The hash of the secret of this run, if nobody else may use the key.
     exclusive: Option<SecretHash>,
@@ -45,7 +45,7 @@ struct Next {
     /// The hash of the run's secret, if the run has exclusive use of the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     exclusive: Option<[u8; 32]>,
-    /// With `random`, the request ID, which is saved so that a retry is idempotent.
+    /// The timestamp of the request ID. It is saved with `random`, so that a retry is idempotent.
     asked_ms: u64,
     random: [u8; 16],
 }

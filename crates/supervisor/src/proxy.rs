@@ -28,7 +28,7 @@ pub(crate) async fn list_connections(
     }
 }
 
-/// A running proxy, and the environment that leads the program to it.
+/// A running proxy, and the environment variables that direct the program's traffic to it.
 pub(crate) struct ProgramProxy {
     proxy: Proxy,
     environment: Environment,

@@ -48,9 +48,9 @@ pub(crate) struct CredentialRenewer {
     number: Arc<AtomicU64>,
     pub(crate) tokens: TokenFiles,
     pub(crate) certificate: CertificateFiles,
-    /// Present if the agent had a grant for a registered connection at the start.
+    /// The local proxy, if it is enabled and the agent had a grant for a connection at startup.
     pub(crate) proxy: Option<ProgramProxy>,
-    /// Present if a suspension terminates the program.
+    /// Detects `suspend everything`. Present only with `--terminate-on-suspension`.
     probe: Option<MintProbe>,
     notes: Notes,
     /// The last reported error, to suppress repeats.

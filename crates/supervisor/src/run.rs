@@ -36,7 +36,7 @@ pub struct RunOptions {
     pub dns_names: Vec<String>,
     /// Whether the cluster treats any other use of the instance's key as theft.
     pub exclusive: bool,
-    /// Whether to write a token file for each grant.
+    /// Whether to write token files. Wildcard, `dns:` and connection grants never get one.
     pub token_files: bool,
     /// Whether to start a proxy if the agent has grants for connections.
     pub proxy: bool,

@@ -28,7 +28,7 @@ pub(crate) fn is_final(failure: &Failure, is_removed: bool) -> bool {
 /// `WhoAmI` reports that suspension only as a revocation, and a node refuses only mints.
 #[derive(Default)]
 pub(crate) struct MintProbe {
-    /// The last revocation that is known not to be a suspension.
+    /// The latest `revoked_before` value that a probe showed not to come from a suspension.
     cleared: u64,
 }
 

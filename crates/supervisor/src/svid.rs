@@ -5,7 +5,7 @@ use std::path::Path;
 use chancery_admin::{Failure, credential_file::CredentialFile};
 use chancery_client::{CertifiedKey, Client, Error};
 
-/// The private key.
+/// The name of the file with the private key of the agent's certificate.
 pub const SVID_KEY_FILE: &str = "svid.key";
 
 /// The file with the agent's certificate, followed by the issuing CA's.

@@ -1,5 +1,5 @@
-//! Writes and renews a program's token files: one for each grant without wildcards, except the
-//! grants for connections.
+//! Writes and renews a program's token files: one for each active grant without wildcards, except
+//! the grants for connections and for DNS names.
 
 use std::{
     collections::BTreeSet,
@@ -17,7 +17,7 @@ use futures::future::join_all;
 /// The maximum length of a file name that is derived from an audience.
 const MAX_NAME: usize = 100;
 
-/// The tokens of a program.
+/// Writes and renews the token files of the supervised program.
 pub struct TokenFiles {
     directory: PathBuf,
     /// Whether tokens are minted and written at all.
@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_audience_has_a_file_of_its_own() {
+    fn token_file_names_are_sanitized_and_unique_for_each_audience() {
         let mut taken = BTreeSet::new();
         let mut name = |audience| file_name(audience, &mut taken);
         assert_eq!(name("http://localhost:8000/mcp"), "localhost-8000-mcp");

@@ -4,7 +4,7 @@ use chancery_benches::{load::sample, ratio::Ratio, redis::Redis, sample::Compari
 
 use crate::{SPAN, clusters, turns};
 
-/// The name of a load, its command, and the number of look-ups that Redis gets at once.
+/// Each load's name, its `chancery bench` arguments, and the pipeline depth for Redis.
 const LOADS: [(&str, &str, u32); 2] = [
     ("Checks", "check --facts --connections 8 --in-flight 1", 1),
     (

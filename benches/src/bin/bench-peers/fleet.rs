@@ -36,10 +36,11 @@ use crate::{
 
 const AGENTS: usize = 10_000;
 const MINT: &str = "/chancery.v1.TokenService/Mint";
-/// Calls per second. Without a rate, 64 calls are in flight.
+/// The call rates to measure, per second. `None` means full speed, with 64 calls in flight.
 const RATES: [Option<u32>; 3] = [Some(3_500), Some(10_000), None];
 
-/// The load runs on one thread, because hand-offs between threads would double its cost.
+/// Compares a fleet's mints with empty requests to nginx. The load runs on one thread, because
+/// hand-offs between threads would double its cost.
 #[tokio::main(flavor = "current_thread")]
 pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
     let files = raise_file_limit();
@@ -86,7 +87,7 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
 struct Fleet {
     server: u32,
     request: Request,
-    /// The connection that has been quiet for longest is first.
+    /// The idle connections, longest idle first.
     idle: Mutex<VecDeque<Box<Connection>>>,
 }
 

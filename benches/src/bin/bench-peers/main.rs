@@ -62,8 +62,8 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The turns of `count` systems in all rounds. Each round reverses the order, so that no system
-/// always runs beside another's background work.
+/// Yields the indices of `count` systems in measurement order, for all rounds. Each round reverses
+/// the order, so that no system always runs beside another's background work.
 fn turns(count: usize) -> impl Iterator<Item = usize> {
     (0..ROUNDS).flat_map(move |round| {
         (0..count).map(move |at| if round % 2 == 0 { at } else { count - 1 - at })
@@ -75,7 +75,7 @@ fn compared() -> Vec<String> {
     paths.split_terminator(':').map(str::to_owned).collect()
 }
 
-/// A cluster of this build, and one of each build that it is compared with.
+/// Starts a cluster of `size` nodes for this build and for each binary in `CHANCERY_COMPARED`.
 async fn clusters(size: usize) -> Vec<(String, Cluster)> {
     let mut clusters = vec![(OURS.to_owned(), Cluster::of(size).await)];
     for path in compared() {

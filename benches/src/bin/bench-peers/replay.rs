@@ -33,7 +33,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// A gRPC call that returns a token. Without a message, a request that is answered with 204.
+    /// Encodes a gRPC call that expects a token or, without `message`, a POST that expects 204.
     pub fn new(authority: &str, path: &str, message: Option<Vec<u8>>) -> Self {
         let text = |text: &str| [&[u8::try_from(text.len()).unwrap()], text.as_bytes()].concat();
         // POST, https, and a path that is not indexed.
@@ -86,7 +86,7 @@ impl Connection {
         connection
     }
 
-    /// Returns whether the call succeeded.
+    /// Sends the request, and returns whether the expected response arrived.
     pub async fn call(&mut self, request: &Request) -> bool {
         let stream = self.stream;
         self.stream += 2;

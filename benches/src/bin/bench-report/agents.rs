@@ -1,4 +1,4 @@
-//! What many agents and instances cost a node.
+//! Measures memory and mint latency with many agents, and memory with many instances.
 
 use std::hint::black_box;
 
@@ -48,7 +48,7 @@ pub async fn with_many_agents() -> Vec<Ratio> {
     ]
 }
 
-/// Measures an in-process registry in which one agent has many instances.
+/// Measures the memory per instance in an in-process registry where one agent has many instances.
 pub fn with_many_instances() -> Vec<Ratio> {
     println!("{INSTANCES} instances of one agent");
     let mut minter = MinterFixture::default();

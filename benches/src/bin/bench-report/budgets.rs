@@ -32,20 +32,20 @@ use crate::gateway::{CONNECTIONS, ROUNDS};
 /// The argument with which this program re-executes itself as an upstream server.
 pub const UPSTREAM_PART: &str = "upstream-server";
 const AGENTS: usize = 10_000;
-/// The connection that each gateway serves. Only the first has budgets.
+/// The connection names for the two compared gateways. Only the first connection has budgets.
 const SIDES: [&str; 2] = ["budgeted", "unlimited"];
 /// A budget limit that no agent reaches.
 const LIMIT: u64 = 1_000_000;
 const ROUND: Duration = Duration::from_secs(10);
 const CALLERS: usize = 128;
-/// An agent's first call waits for a lease, so many of those are made at once.
+/// The concurrency of the agents' first calls. It is high because each waits for a budget lease.
 const FIRST_CALLERS: usize = 1_024;
 const SETUP_CONCURRENCY: usize = 32;
 const BATCH: usize = 256;
 const LEASES: &str = "chancery_gateway_budget_leases_total";
 const SPENT: &str = "chancery_gateway_budget_spent_total";
 
-/// For each agent, a caller with its token on each side.
+/// Two callers per agent: for the gateway with budgets, and for the gateway without.
 type Fleet = Vec<[Caller; 2]>;
 
 /// Measures the Raft log entries and the gateway CPU time that budgets cost.
@@ -233,7 +233,8 @@ async fn call_both(sides: &[Caller; 2]) {
     }
 }
 
-/// Lets the agents call in turn, from `next` on. Returns the CPU time with budgets / without.
+/// Runs one round in which the agents call both gateways, starting at agent `next`. Returns the CPU
+/// time of the gateway with budgets divided by that of the gateway without.
 async fn round(deployment: &Deployment, fleet: &Fleet, next: &Cell<usize>) -> f64 {
     let cpu = |side: usize| cpu_time(&deployment.gateways[side].pid().unwrap().to_string());
     let (before, first, start) = ([0, 1].map(cpu), next.get(), Instant::now());

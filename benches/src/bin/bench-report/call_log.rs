@@ -28,9 +28,9 @@ use tonic_prost::ProstCodec;
 const AGENTS: u64 = 10_000;
 /// Records in a batch of almost 64 KiB.
 const BATCH: u64 = 400;
-/// At the design load, an agent makes about three calls in a reporter's one-second interval.
+/// Calls per aggregated record. At the design load, an agent makes about three in each report.
 const CALLS_PER_COUNT: u32 = 3;
-/// Ten times the design load, with a record for each call.
+/// Call records per second during the flood: ten times the design load.
 const FLOOD_PER_SECOND: u64 = 280_000;
 /// The searched calls are spread over this period, which stays within the last hour.
 const PERIOD_MS: u64 = 40 * 60_000;
@@ -142,7 +142,7 @@ async fn mint_latency(agent: Client, duration: Duration) -> f64 {
     median(latencies)
 }
 
-/// Measures a node that has received `calls` individual records.
+/// Fills a node's call log with `calls` records, and measures ingest, search and a report flood.
 pub async fn with_calls(calls: u64) -> Vec<Ratio> {
     let cluster = Cluster::create_on(Network::loopback(), &[], |node| {
         let file = File::options().append(true).open(node.configuration());

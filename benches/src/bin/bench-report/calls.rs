@@ -1,4 +1,4 @@
-//! What a call costs one node.
+//! Measures one node's CPU time for mints and token checks, relative to baselines.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ use crate::{ROUNDS, SHORT};
 /// The number of fleet rounds, which is low because opening the connections is slow.
 const FLEETS: usize = 3;
 
-/// The node's CPU time for each response, in microseconds.
+/// One round's CPU time per operation, in microseconds, for each RPC and for raw signatures.
 struct Round {
     signature: f64,
     nothing: f64,
@@ -53,7 +53,7 @@ impl Round {
     }
 }
 
-/// 10,000 agents with a connection each, compared with the controls of a round.
+/// The load reports of 10,000 agents with a connection each, and the round that is their baseline.
 struct Fleet<'r> {
     beside: &'r Round,
     minting: Value,

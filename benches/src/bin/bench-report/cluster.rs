@@ -1,4 +1,4 @@
-//! Three nodes: idle, and losing their leader.
+//! Measures three nodes: idle CPU use, redemption latency, and mints lost when the leader dies.
 
 use std::{
     thread,
@@ -44,7 +44,7 @@ pub async fn by_three_nodes() -> Vec<Ratio> {
     ratios
 }
 
-/// Measures the cost of an idle three-node cluster.
+/// Measures the CPU use per node of an idle cluster, as a percentage of one core.
 pub async fn idle(cluster: &Cluster) -> Ratio {
     cluster.settled().await;
     let processes: Vec<String> = (cluster.nodes.iter())

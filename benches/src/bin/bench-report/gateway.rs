@@ -29,7 +29,7 @@ use tokio::net::TcpStream;
 pub const ROUNDS: usize = 7;
 pub const CONNECTIONS: usize = 16;
 const REQUESTS: usize = 16_000;
-/// Latency is measured with one request at a time.
+/// The number of sequential requests over which latency is measured.
 const TIMED_REQUESTS: usize = 1_000;
 const STREAMS: usize = 1_000;
 const MIB: usize = 1 << 20;
@@ -37,7 +37,7 @@ const MIB: usize = 1 << 20;
 const HTTP1: &str = "http1.test";
 const HTTP2: &str = "api.test";
 
-/// One way from a client to the upstream server. Every client uses HTTP/1.1 and keeps its connection.
+/// A measured path to the upstream server, direct or through a proxy, with its HTTP/1.1 clients.
 struct Route {
     name: &'static str,
     /// The process whose CPU time counts.

@@ -39,7 +39,7 @@ use crate::{
 };
 
 const ROUNDS: usize = 5;
-/// The size of the call log, unless `call-log` is given another.
+/// The default number of records for the `call-log` benchmark.
 const CALLS: u64 = 10_000_000;
 const SHORT: [&str; 4] = ["--for", "3s", "--warm-up", "1s"];
 /// The page that explains the ratios which do not meet their bounds.

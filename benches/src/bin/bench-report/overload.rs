@@ -1,4 +1,4 @@
-//! What SDK clients get from a node that is offered twice its capacity.
+//! Measures goodput and `chancery stop` latency at a node that is offered twice its capacity.
 
 use std::{
     fs,

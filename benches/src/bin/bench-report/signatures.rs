@@ -10,7 +10,7 @@ use chancery_server_minting::tokens::test_support::{CertifierFixture, MinterFixt
 
 use crate::ROUNDS;
 
-/// Measures each signing operation in isolation, on one core.
+/// Compares in-process token and certificate issuance with raw signatures, on one core.
 pub fn signed() -> Vec<Ratio> {
     println!("signatures");
     let home = tempfile::tempdir().unwrap();
@@ -53,7 +53,7 @@ pub fn signed() -> Vec<Ratio> {
     ]
 }
 
-/// Measures the handling of subject tokens and single-use tokens in isolation, on one core.
+/// Measures in-process token exchange and single-use token redemption, on one core.
 pub fn exchanged() -> Vec<Ratio> {
     println!("exchanges and uses");
     let minter = MinterFixture::default();

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_measure_has_a_known_unit_and_period() {
+    fn a_budget_measure_parses_only_with_a_known_unit_and_period() {
         for text in ["calls/hour", "calls/day", "tokens/month"] {
             assert_eq!(text.parse::<Measure>().unwrap().to_string(), text);
         }

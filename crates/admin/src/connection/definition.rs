@@ -35,7 +35,7 @@ pub struct Definition {
     pub base_url_variable: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub base_url_path: String,
-    /// `KEY_ID.CHECKSUM.CIPHERTEXT`. Empty in a preset, and if the provider needs no secret.
+    /// The secret as `KEY_ID.CHECKSUM.CIPHERTEXT`. Empty in presets, or if no secret is needed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub sealed_secret: String,
     /// The provider's settings.
@@ -283,7 +283,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_survives_toml_and_an_edit_is_detected() {
+    fn a_connection_entry_round_trips_through_toml_and_edits_fail_its_checksum() {
         let mut entry = presets().unwrap().remove("github").unwrap().connection;
         let spec = entry.spec("github").unwrap();
         let secret = v1::SealedSecret {

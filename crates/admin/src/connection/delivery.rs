@@ -1,4 +1,4 @@
-//! Asks the gateways whether they can open a secret, and whether a change has reached them.
+//! Asks the gateways whether they can decrypt a secret, and whether a change has reached them.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ async fn probe_until(
     join_all(probes).await
 }
 
-/// Refuses a sealing key that a reachable gateway lacks.
+/// Fails if a gateway that answered its probe lacks the sealing key `key_id`.
 pub fn require_key(probes: &[Probe<'_>], key_id: &str) -> Result<(), Failure> {
     for probe in probes {
         if let Ok(status) = &probe.status
@@ -90,7 +90,7 @@ pub enum State {
 }
 
 impl Probe<'_> {
-    /// The state with respect to the connections that were changed at these revisions.
+    /// Whether this gateway has received, and can use, the connection changes at `revisions`.
     pub fn state(&self, revisions: &[u64]) -> State {
         let status = self.status.as_ref();
         status.map_or(State::Unreachable, |status| state(status, revisions))

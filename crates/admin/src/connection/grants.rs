@@ -72,7 +72,7 @@ pub fn check_against<'a>(
     Ok(())
 }
 
-/// The first method and path among these scopes.
+/// Finds two adjacent scopes that look like an HTTP rule, such as `GET /a`, and joins them.
 fn rule_in_scopes(scopes: &[String]) -> Option<String> {
     let is_rule = |pair: &&[String]| matches!(pair, [it, path] if is_methods(it) && is_path(path));
     scopes.windows(2).find(is_rule).map(|pair| pair.join(" "))
@@ -91,7 +91,7 @@ fn near_miss(scopes: &[String]) -> Option<String> {
     }
 }
 
-/// Why a gateway would allow nothing under one of this grant's rules.
+/// Explains why the grant's rules do not fit the connection, or returns `None` if they do.
 fn mismatch(spec: &v1::ConnectionSpec, grant: &v1::Grant) -> Option<String> {
     let rules = &grant.tool_calls;
     if rules.is_empty() {

@@ -75,7 +75,7 @@ pub fn key_id_of(connection: &v1::Connection) -> &str {
     connection.secret.as_ref().map_or("", |it| &it.key_id)
 }
 
-/// Refuses an address that no agent could connect to.
+/// Checks that a gateway's address is `HOST:PORT`, and not a wildcard such as `0.0.0.0`.
 pub fn check_address(address: &str) -> Result<(), String> {
     let (host, port) = address.rsplit_once(':').unwrap_or_default();
     let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();

@@ -28,7 +28,7 @@ pub struct GatewayWait<'a> {
 enum Progress {
     /// The cluster has no gateways, or the command does not wait for them.
     NotNeeded,
-    /// No node has answered.
+    /// No node has reported yet whether the gateways enforce the change.
     Unknown,
     /// A gateway may not enforce the change yet. The value is the longest remaining wait, in
     /// milliseconds.

@@ -92,7 +92,7 @@ struct GainView {
     subject: String,
     kind: String,
     value: String,
-    /// The grants that the gain gives access to.
+    /// The grants that the subject could use if the change is approved.
     grants: Vec<GrantView>,
     sensitive: bool,
     /// The number of agents that use the affected grant set.

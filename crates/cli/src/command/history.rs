@@ -170,7 +170,7 @@ fn subject(about: &str) -> String {
     }
 }
 
-/// The details without keys and grants.
+/// Removes the long `key=` and `grant=` words from an audit log entry's details.
 fn brief(details: &str) -> String {
     let is_long = |word: &&str| word.starts_with("key=") || word.starts_with("grant=");
     let words: Vec<_> = details.split(' ').filter(|word| !is_long(word)).collect();

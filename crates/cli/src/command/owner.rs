@@ -133,7 +133,7 @@ pub async fn check_is_known(client: &Client, name: &str) -> Result<(), Failure> 
     .next("check the name with `chancery owner list`"))
 }
 
-/// All owners, which come in pages.
+/// Fetches all owners, reading every page of the list.
 async fn owners(client: &Client, min_revision: String) -> Result<Vec<v1::Owner>, Failure> {
     let request = v1::ListOwnersRequest {
         min_revision,

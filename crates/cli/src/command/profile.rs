@@ -124,7 +124,7 @@ async fn only_cluster(cluster: &ClusterAccess, endpoints: &[String]) -> Result<C
 /// A cluster that `restore` or `recover` has made.
 pub struct Successor {
     pub cluster_id: ClusterId,
-    /// The address of its only node.
+    /// The API address of the new cluster's only node.
     pub endpoint: String,
     /// The known addresses of the previous cluster's other nodes.
     pub previous: Vec<String>,

@@ -104,7 +104,7 @@ impl NewClusterView {
         }
     }
 
-    /// Who can end the suspension with which the cluster begins.
+    /// A message that says which operators can resume the new cluster, which starts suspended.
     pub fn who_resumes(&self) -> String {
         match &self.resumed_by {
             Some(name) => format!(
@@ -121,8 +121,7 @@ impl NewClusterView {
     }
 }
 
-/// The thumbprint of the restoring operator's key, from the profile. Without it, the command only
-/// warns.
+/// The thumbprint of the restoring operator's key, or `None` if the profile has no readable key.
 pub fn restorer(profile: Option<&Path>) -> Option<KeyThumbprint> {
     let key = Profile::load(profile?).ok()?.identity?;
     Some(

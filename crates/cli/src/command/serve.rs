@@ -147,7 +147,7 @@ fn listening(key: &str, why: ErrorKind) -> String {
     }
 }
 
-/// Runs a node until a signal stops it, and then until it is drained.
+/// Runs a node until a stop signal arrives, then drains it and returns.
 pub async fn serve(config: Config) -> Result<(), Failure> {
     let stopped = signals::until_stopped().map_err(Failure::local)?;
     serve_until(config, stopped).await

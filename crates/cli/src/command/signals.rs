@@ -1,4 +1,4 @@
-//! The signals that shut a node down gracefully.
+//! Signal handling for the graceful shutdown of nodes and other long-running commands.
 
 use std::io::{self, IsTerminal as _};
 

@@ -55,7 +55,7 @@ pub(super) async fn known_agent(
     }
 }
 
-/// Finds an agent that is registered, or that expired so recently that its work may still run.
+/// Succeeds if the agent is registered, or expired so recently that it may still be running.
 async fn look_up(client: &Client, id: &str) -> Result<(), Failure> {
     let Err(failure) = get_agent(client, id, String::new()).await else {
         return Ok(());

@@ -110,7 +110,7 @@ struct TrustDomainView {
     fetched_at: Option<String>,
     /// Whether the federated cluster polls this one for suspended agents.
     asks_for_stops: bool,
-    /// Why the bundle cannot be fetched, and since when.
+    /// Why the trust bundle cannot be fetched. Empty if there is no problem.
     #[serde(skip_serializing_if = "String::is_empty")]
     problem: String,
     #[serde(skip_serializing_if = "Option::is_none")]

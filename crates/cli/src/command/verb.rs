@@ -83,7 +83,7 @@ struct VerbView {
     /// Registered names that differ from an unknown one only in case.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     similar_names: Vec<String>,
-    /// Nodes of other clusters that serve clients, and that the command did not reach.
+    /// Running nodes of other clusters, such as a restored copy, that this command did not affect.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     other_clusters: Vec<ProbedNode>,
     /// How many agents were created from the subject as a template, and are suspended with it.
@@ -115,8 +115,8 @@ const COLUMNS: [Column; 10] = [
     ("consistency token", "/committed/consistency_token"),
 ];
 
-/// What became of the subject's tokens: the text in a table, and the value in JSON, which programs
-/// compare.
+/// Two labels for what happened to the subject's tokens: the text for tables, and the stable value
+/// for JSON output.
 type Tokens = (&'static str, &'static str);
 
 const SUSPENDED: Tokens = ("revoked", "dead for good");
@@ -178,8 +178,8 @@ fn message(subject: &Subject) -> Option<v1::Subject> {
     })
 }
 
-/// Suspends a subject, and shows it as `name`. Returns whether its name is unknown. Whether the
-/// suspension has missed its target is checked afterwards, so that no check delays it.
+/// Suspends a subject and prints the result, then fails if a misspelt name or another running
+/// cluster may have made it ineffective. Returns true if the name is unregistered.
 pub async fn suspend_subject(
     cluster: &ClusterAccess,
     client: &Client,

@@ -146,7 +146,7 @@ const fn is_transient(code: Code) -> bool {
     )
 }
 
-/// The failure when the caller may no longer watch.
+/// Converts the non-retryable status that ended the watch stream to a `Failure`.
 fn ended(status: &Status) -> Failure {
     Failure {
         kind: Kind::Refused,

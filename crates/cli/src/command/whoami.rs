@@ -21,7 +21,7 @@ pub struct WhoAmIArgs {
 #[derive(Serialize)]
 struct WhoAmIView {
     principal: String,
-    /// Present if the service is a gateway.
+    /// `Some(true)` if the caller is a gateway, and otherwise `None`.
     #[serde(skip_serializing_if = "Option::is_none")]
     gateway: Option<bool>,
     roles: Vec<&'static str>,
@@ -33,7 +33,7 @@ struct WhoAmIView {
     grants: Vec<GrantView>,
     /// The owners whose agents the operator may manage; empty means all owners.
     owners: Vec<String>,
-    /// For an operator who signed in: the owners of each role that is limited to some.
+    /// For an SSO operator, the roles that apply only to certain owners, each with those owners.
     #[serde(skip_serializing_if = "Option::is_none")]
     role_limits: Option<Vec<RoleLimitView>>,
     /// When an operator's registration or sign-in ends.

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::{serve::LogArgs, signals::until_stopped};
 use crate::{cluster_args::ClusterArgs, output::Output, write_args::ReasonArgs};
 
-/// How often the cluster is asked what the agent may do.
+/// How often the workload agent polls the cluster for its agent's grants and status.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after the cluster did not answer.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -357,7 +357,7 @@ mod tests {
     /// Clients wait for a restart only while the socket's directory exists. With `DynamicUser=`,
     /// systemd moves a preserved directory to `/run/private`, where they cannot reach it.
     #[test]
-    fn the_socket_directory_survives_a_restart_by_systemd() {
+    fn the_systemd_unit_preserves_the_socket_directory_and_has_no_dynamic_user() {
         let unit = include_str!("../../../../deploy/systemd/chancery-workload.service");
         assert!(unit.contains("\nRuntimeDirectoryPreserve=yes\n"));
         assert!(!unit.contains("\nDynamicUser="));

@@ -20,7 +20,7 @@ use clap::{Args, Subcommand};
 use super::node::members;
 use crate::{cluster_args::ClusterArgs, output::Output, write_args::WriteArgs};
 
-/// How long a node that has just begun to serve may take to offer its issuing CA.
+/// How long to wait for all nodes to submit the public keys of their issuing CAs.
 const OFFERED_WITHIN: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -104,7 +104,7 @@ async fn renew(args: &RenewArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether a scheduled renewal with the keys in `ca` has anything to do.
+/// Whether the nodes' issuing CAs are due to be certified again by the workload root in `ca`.
 pub async fn is_due(client: &Client, ca: &Path) -> Result<bool, Failure> {
     let known = offered(client).await?;
     if known.root.is_empty() {

@@ -75,7 +75,7 @@ impl OperatorAction {
         (!order.agent().is_empty()).then_some(order)
     }
 
-    /// The agent that it is about; empty for a finding or a pending change.
+    /// The ID of the agent that the action targets; empty for a finding or a pending change.
     pub(crate) fn agent(&self) -> &str {
         match self {
             Self::Slow { agent, .. } | Self::Suspend { agent } | Self::Resume { agent } => agent,
@@ -83,7 +83,7 @@ impl OperatorAction {
         }
     }
 
-    /// The number of the pending change that it approves or declines.
+    /// For an approve or decline action, the number that identifies the pending change.
     pub(crate) const fn pending(&self) -> Option<u64> {
         match self {
             Self::Approve { pending } | Self::Decline { pending } => Some(*pending),

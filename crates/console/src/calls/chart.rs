@@ -11,7 +11,7 @@ use crate::{
 };
 
 const BARS: u64 = 60;
-/// The distance between bars and the height of the chart, in the units of the picture.
+/// The horizontal distance between bars, and the chart's height, in SVG units.
 const STEP: u64 = 12;
 const HEIGHT: u64 = 150;
 /// The minimum height of a bar's segment, so that one refusal among many calls is visible.
@@ -24,9 +24,9 @@ const OUTCOMES: [(CallOutcome, &str); 3] = [
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct CallChart {
-    /// The period that it covers: `60 min`.
+    /// The label for the period that the chart covers, such as `60 min`.
     pub(crate) reach: String,
-    /// The scale: `200 calls per minute`.
+    /// The label of the y-axis maximum, such as `200 per minute`.
     pub(crate) top: String,
     /// The chart in words, for screen readers.
     pub(crate) summary: String,

@@ -18,9 +18,9 @@ use crate::{
 const MAX_ENTRIES: usize = 10_000;
 const MAX_PAGES: usize = 50;
 const PAGE_SIZE: u32 = 2_000;
-/// The number of entries that are kept in full.
+/// How many of the newest call records are kept for tables. Older ones are only counted.
 pub(crate) const NEWEST: usize = 200;
-/// The number of gaps whose causes are shown.
+/// The most distinct causes that the warning about call log gaps lists.
 const CAUSES: usize = 3;
 
 /// The calls of the last hour that match a filter.
@@ -36,7 +36,7 @@ pub(crate) struct Calls {
     gaps: Vec<v1::CallGap>,
     unanswered: Vec<String>,
     pub(crate) newest: Vec<v1::CallRecord>,
-    /// The totals of the subjects on whose behalf agents made calls.
+    /// Call totals for delegated tokens, by the subject on whose behalf the calls were made.
     pub(crate) delegators: BTreeMap<String, Total>,
     pub(crate) reporters: BTreeMap<String, Total>,
     pub(crate) audiences: BTreeMap<String, Total>,
@@ -118,7 +118,7 @@ impl Calls {
         self.counts.len()
     }
 
-    /// The time of the oldest entry that was read, if there are older ones.
+    /// If the scan left older entries unread, the time of the oldest one read, in Unix seconds.
     fn cut_at(&self) -> Option<u64> {
         let (oldest, ..) = self.counts.last().filter(|_| self.is_cut)?;
         Some(*oldest)
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reason_for_missing_calls_is_stated() {
+    fn warnings_report_a_truncated_scan_log_gaps_and_unanswered_nodes() {
         let mut calls = Calls::ending(NOW);
         calls.add(v1::ListCallsResponse {
             next_page_token: "more".to_owned(),

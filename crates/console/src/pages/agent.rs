@@ -37,7 +37,7 @@ struct Agent {
     description: String,
     owners: Vec<String>,
     badges: Vec<Badge>,
-    /// Why the operator cannot throttle, suspend or resume it.
+    /// Why the operator may not throttle, suspend or resume this agent; `None` if they may.
     denied: Option<String>,
     /// The suspended subjects that affect the agent, such as `its owner payments`.
     suspended: Vec<String>,
@@ -58,7 +58,7 @@ struct Agent {
     changes: Table,
 }
 
-/// The agent's mint rate.
+/// The agent's mint statistics, formatted for display.
 struct Pace {
     last: Option<When>,
     hour: String,
@@ -164,10 +164,10 @@ async fn read(
     }
 }
 
-/// The scopes and limits of grants, by the names that `AgentUse` has for them.
+/// Each grant's scopes and limits as text, keyed by `AUDIENCE` or `GRANT-SET: AUDIENCE`.
 type Terms = BTreeMap<String, Vec<String>>;
 
-/// The terms of an agent's own grants and of those in its grant sets.
+/// Formats the scopes and limits of an agent's own grants, and of those in its grant sets.
 async fn grant_terms(cluster: &Cluster, spec: &v1::AgentSpec) -> Result<Terms, Problem> {
     let sets = try_join_all(spec.grant_sets.iter().map(|name| cluster.grant_set(name))).await?;
     let shared = sets
@@ -183,7 +183,7 @@ async fn grant_terms(cluster: &Cluster, spec: &v1::AgentSpec) -> Result<Terms, P
     Ok(terms)
 }
 
-/// The uses of one kind, most recent first.
+/// Builds the table of the agent's grants, audiences, keys or networks (`label`), last used first.
 fn used(uses: &[v1::AgentUse], label: &'static str, terms: &Terms, now: u64) -> Table {
     let kind = label.to_lowercase();
     let last = |used: &v1::AgentUse| used.last_at.max(used.last_call_at);

@@ -33,7 +33,7 @@ struct Approvals {
 #[template(path = "pending.html")]
 pub(super) struct Pending {
     pub(super) number: u64,
-    /// Whether the operator sent it, and therefore cannot approve it.
+    /// Whether the console's operator submitted this change, and therefore cannot approve it.
     pub(super) is_own: bool,
     command: String,
     sender: String,

@@ -14,7 +14,7 @@ use http::StatusCode;
 use super::{Context, changes, frame::Frame, page};
 use crate::{fields::Fields, problem::Problem, table::Table};
 
-/// A request ends once it has found this many entries.
+/// A search stops reading the audit log once it has found this many matching entries.
 const SHOWN: usize = 50;
 /// The number of entries that are read at once for a text search.
 const SEARCHED: u32 = 200;
@@ -106,7 +106,7 @@ fn request(frame: &Frame, fields: &Fields) -> Result<v1::ListHistoryRequest, Pro
     })
 }
 
-/// The start of a minute in UTC, as a browser's date and time field sends it. 0 if it is empty.
+/// Parses `YYYY-MM-DDTHH:MM` in UTC to Unix milliseconds. Returns 0 for an empty string.
 fn time_ms(text: &str) -> Result<u64, Problem> {
     if text.is_empty() {
         return Ok(0);

@@ -29,7 +29,8 @@ const HEADINGS: [&str; 7] = [
 const PAGE_ROWS: u32 = 100;
 /// The number of budgets of one agent, owner or connection that other pages show.
 const SUMMARY_ROWS: u32 = 20;
-/// The percentage at which the cluster raises a finding.
+/// The percentage spent from which a budget is shown as low. The cluster also raises a finding
+/// then.
 const WARNING_PERCENT: u64 = 80;
 
 #[derive(Template)]

@@ -18,7 +18,7 @@ use crate::{
     text::{grouped, href},
 };
 
-/// The number of entries on the page of an agent or a person.
+/// How many call records the page of an agent or a person shows.
 const RECENT: usize = 10;
 const OUTCOMES: [(CallOutcome, &str, Level); 3] = [
     (CallOutcome::Accepted, "accepted", Level::Well),

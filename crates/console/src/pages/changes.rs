@@ -13,15 +13,15 @@ use crate::{
 const OBJECTS: usize = 3;
 /// The number of characters of a command's parameters that are shown.
 const DETAILS: usize = 160;
-/// The number of entries on the page of an agent or a person.
+/// How many audit log entries the page of an agent or a person shows.
 const RECENT: u32 = 20;
 
-/// `REGISTER_AGENT` as `register agent`.
+/// Formats a command name or reason code for display: `REGISTER_AGENT` becomes `register agent`.
 pub(super) fn spoken(command: &str) -> String {
     command.to_lowercase().replace('_', " ")
 }
 
-/// An operator's name, or the kind and name of another sender.
+/// Strips the `operator:` prefix from an audit log actor. Other actors are unchanged.
 pub(super) fn sender(actor: &str) -> &str {
     actor.strip_prefix("operator:").unwrap_or(actor)
 }

@@ -36,7 +36,7 @@ const CONNECTION_HEADINGS: [&str; 7] = [
 const GATEWAY_HEADINGS: [&str; 4] = ["Gateway", "Address", "State", "Sealing keys"];
 const HTTPS_PORT: u32 = 443;
 
-/// What each gateway answered, by its name and address.
+/// Each gateway's status, or the error from fetching it, by gateway name and address.
 pub(crate) type Statuses = BTreeMap<(String, String), Result<GatewayStatus, String>>;
 
 pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) -> Response {
@@ -141,7 +141,7 @@ pub(super) fn sealing_key(connection: &v1::Connection) -> Cell {
     }
 }
 
-/// Each host, and below it where the credential goes. Consecutive hosts share that line.
+/// Builds a table cell with the connection's hosts, and how requests to them carry the credential.
 pub(super) fn hosts(spec: &v1::ConnectionSpec) -> Cell {
     let host = |upstream: &v1::Upstream| match upstream.port {
         HTTPS_PORT => Cell::text(&upstream.host),

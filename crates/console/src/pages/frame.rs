@@ -89,14 +89,14 @@ impl Frame {
         self.who.is(Role::Registrar) || self.who.is(Role::Keeper)
     }
 
-    /// Why the operator may not list the `operators` or `services`.
+    /// A denial message if the operator may not list operators or services; otherwise `None`.
     pub(super) fn cannot_list(&self, principals: &str) -> Option<String> {
         let what = format!("list {principals}");
         (!self.may_approve() && !self.may_audit())
             .then(|| self.lacks(&what, "registrar, admin or auditor"))
     }
 
-    /// Why the operator's team may not act on an agent with these owners.
+    /// A denial message if the responder role is limited to owners other than these; else `None`.
     pub(super) fn outside_team(&self, owners: &[String]) -> Option<String> {
         let team = self.who.team(Role::Responder);
         (!team.is_empty() && !owners.iter().any(|owner| team.contains(owner))).then(|| {
@@ -120,7 +120,7 @@ impl Frame {
         PAGES.map(|(path, title)| (path, title, title == self.title))
     }
 
-    /// Why the operator may not do something that needs a role.
+    /// The message that tells the operator that they need `role` to do `what`.
     pub(super) fn lacks(&self, what: &str, role: &str) -> String {
         match self.who.name.as_str() {
             "" => format!("The console has not confirmed your identity yet, so you cannot {what}."),
@@ -211,7 +211,7 @@ impl Tables {
     }
 }
 
-/// A page that has nothing to show, and says why.
+/// An error page, which shows only a problem within the shared layout.
 #[derive(Template)]
 #[template(path = "nothing.html")]
 pub(super) struct Nothing {

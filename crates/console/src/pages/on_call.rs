@@ -19,9 +19,9 @@ use crate::{
     text::{AgentLink, When, counted, grouped, sentence},
 };
 
-/// How many findings are shown at first.
+/// How many findings are shown unless the operator asks for all.
 const FINDINGS: usize = 25;
-/// How many changes are read, and how many of them are listed.
+/// How many audit log entries are fetched, and how many operators' changes are listed from them.
 const READ: u32 = 50;
 const CHANGES: usize = 20;
 
@@ -43,14 +43,14 @@ struct OnCall {
 /// A finding of anomaly detection, as the page shows it.
 pub(super) struct Finding {
     pub(super) number: u64,
-    /// `None` for a finding about many agents.
+    /// The agent that the finding is about, or `None` if it is about many agents.
     pub(super) agent: Option<AgentLink>,
     pub(super) is_alert: bool,
     pub(super) what: String,
     pub(super) raised: When,
     pub(super) slowed_until: Option<When>,
     pub(super) closed: Option<When>,
-    /// Why the operator's team may not act on it.
+    /// A denial message, if the finding's agent is outside the operator's permitted owners.
     outside_team: Option<String>,
 }
 
@@ -157,7 +157,7 @@ async fn samples(context: &Context, frame: &Frame) -> Vec<Sample> {
     earlier.chain(observed).collect()
 }
 
-/// Marks the findings about agents of other teams.
+/// Sets `outside_team` on the findings whose agents the operator's responder role does not cover.
 async fn check_team(context: &Context, frame: &Frame, findings: &mut [Finding]) {
     if frame.who.team(v1::Role::Responder).is_empty() {
         return;

@@ -40,9 +40,9 @@ struct Asked {
     finding: String,
     /// The change to approve or decline.
     pending: Option<Pending>,
-    /// Why the operator cannot do this.
+    /// Why the operator may not submit this action; `None` if they may.
     denied: Option<String>,
-    /// Where cancelling leads.
+    /// The URL of the Cancel link.
     back: String,
     /// What was wrong with the form.
     problem: Option<Problem>,

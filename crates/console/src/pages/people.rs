@@ -29,7 +29,7 @@ use crate::{
 const INTRODUCTION: &str = "People are not registered. This page lists those who are suspended, \
     those who appear in the last hour's calls, and those for whom the agents named in a rule have \
     acted.";
-/// The number of agents whose delegators are read.
+/// The most agents whose activity is fetched to find the people on whose behalf they acted.
 const MAX_AGENTS: usize = 50;
 
 pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) -> Response {
@@ -114,7 +114,7 @@ async fn known(context: &Context, frame: &Frame, fields: &Fields, rules: &[Rule]
         .note(calls::caveats(&scanned, frame.now))
 }
 
-/// When the agents that the rules name last minted a token for each of their delegators.
+/// Maps each subject to when an agent named in `rules` last minted a token on its behalf.
 async fn last_tokens(cluster: &Cluster, rules: &[Rule]) -> BTreeMap<String, u64> {
     let agents: BTreeSet<_> = rules.iter().flat_map(|it| &it.people.agents).collect();
     let agents: Vec<_> = agents.into_iter().take(MAX_AGENTS).collect();

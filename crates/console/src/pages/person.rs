@@ -15,11 +15,11 @@ use crate::{people, table::Table, text::When};
 struct Person {
     frame: Frame,
     id: String,
-    /// The rules that give a person this ID. `None` if there are none.
+    /// A table of the identity provider rules that match this ID, or `None` if none does.
     rules: Option<Table>,
-    /// Who suspended it, when and why.
+    /// The ID's active suspension, if any: who made it, when, and the reason.
     suspension: Option<(String, When, String)>,
-    /// Why a suspension may not be shown.
+    /// A note that the suspension status may be missing or out of date.
     caveat: Option<String>,
     calls: RecentCalls,
     changes: Table,

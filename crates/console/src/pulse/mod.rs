@@ -18,7 +18,7 @@ pub(crate) use self::state::{Level, Nodes, SILENT_MS};
 use crate::{cluster::Cluster, problem::Problem, text::now};
 
 const EVERY: Duration = Duration::from_secs(5);
-/// A rate needs two polls, so the second one comes early.
+/// The delay before the second poll. It is short, because computing a rate needs two polls.
 const SECOND_POLL: Duration = Duration::from_secs(1);
 /// How long one node may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,10 +33,10 @@ pub(crate) struct Asked {
     pub(crate) status: Option<v1::StatusResponse>,
 }
 
-/// The total load of all nodes, per second.
+/// The mints and refused mints per second at one time, summed over all nodes.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Sample {
-    /// Seconds since the Unix epoch.
+    /// When the sample was taken, in seconds since the Unix epoch.
     pub(crate) at: u64,
     pub(crate) minted: f64,
     /// Refused mints per second. `None` for the time before the console started.
@@ -69,7 +69,7 @@ pub(crate) struct Pulse {
     samples: Mutex<VecDeque<Sample>>,
 }
 
-/// What a node has counted since it started.
+/// One reading of a node's cumulative counters of mints and refused mints.
 #[derive(Clone, Copy)]
 struct Counts {
     at: Instant,

@@ -26,7 +26,7 @@ pub(crate) struct Nodes {
     pub(crate) level: Level,
     /// The summary, without a final full stop.
     pub(crate) what: String,
-    /// What it means and what to do; empty when all is well.
+    /// An explanation of the cluster's condition for the operator; empty if it is healthy.
     pub(crate) next: &'static str,
     /// How many agents are registered; absent while no node answers.
     pub(crate) agents: Option<u64>,

@@ -10,7 +10,8 @@ use chancery_admin::Failure;
 use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind};
 
-/// Job control signals are not forwarded: a shell sends them to the whole process group.
+/// The signals that are forwarded to the program. Job control signals already reach its whole
+/// group.
 const FORWARDED: [Signal; 9] = [
     Signal::HUP,
     Signal::INT,

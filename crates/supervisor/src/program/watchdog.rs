@@ -34,7 +34,7 @@ pub(super) struct Watchdog {
     pid: Pid,
     process: Option<Child>,
     socket: UnixStream,
-    /// False after a timeout: a late answer would be mistaken for the next one.
+    /// Whether the watchdog may still be queried. False after a timeout or an I/O error.
     is_responsive: bool,
 }
 

@@ -64,7 +64,7 @@ pub struct RemoveArgs {
 #[derive(Serialize)]
 struct ChangeView {
     agent: Option<AgentView>,
-    /// Whether the agent's tokens were revoked; absent where it cannot have any.
+    /// Whether the change revoked the agent's existing tokens. `None` for a new registration.
     held_killed: Option<bool>,
     /// Suspended owners and grant sets that the change took from the agent, so that they no longer
     /// suspend it.

@@ -56,7 +56,7 @@ struct FleetView {
     agents: usize,
     /// The number of agents that were already registered with the same keys, grants and limits.
     already_registered: usize,
-    /// The state of the last command; absent when all agents were registered before.
+    /// The enforcement state of the last batch sent. `None` if all agents were already registered.
     committed: Option<CommittedView>,
 }
 
@@ -266,7 +266,7 @@ impl FleetArgs {
     }
 }
 
-/// The line of the agent that a refusal names by its id or its position.
+/// The line number in the fleet file of the agent that an error message names by ID or index.
 fn line_of(message: &str, part: &[ListedAgent]) -> Option<usize> {
     let index = message
         .split_once("agents[")
@@ -279,7 +279,7 @@ fn line_of(message: &str, part: &[ListedAgent]) -> Option<usize> {
     by_index.or(named).map(|agent| agent.line)
 }
 
-/// Whether a registration is the one that the file and the options give.
+/// Whether the cluster's registration `known` matches `listed`, allowing a slightly earlier expiry.
 fn is_same_registration(known: &v1::AgentSpec, listed: &v1::AgentSpec) -> bool {
     let ends_alike = match (known.expires_at, listed.expires_at) {
         (0, listed) => listed == 0,

@@ -8,7 +8,7 @@ pub struct FleetLine<'a> {
     /// The number of the line, counted from 1.
     pub line: usize,
     pub id: &'a str,
-    /// The file of its public key or certificate.
+    /// The path of the agent's public key or certificate.
     pub key: &'a str,
 }
 

@@ -1,4 +1,4 @@
-//! `agent secret`, `agent enrol` and `agent instances`.
+//! Commands for an agent's instances: `agent secret`, `enrol`, `instances` and `end-instance`.
 
 use std::{path::PathBuf, time::Duration};
 

@@ -84,7 +84,7 @@ pub struct UpdateOnlyArgs {
 }
 
 impl RegistrationArgs {
-    /// Compares the given grants with the connections that they name.
+    /// Rejects `--grant` values that do not fit their connection, and warns of unknown connections.
     pub async fn check_grants(&self, client: &Client, output: Output) -> Result<(), Failure> {
         grants::check(
             client,
@@ -173,7 +173,7 @@ impl RegistrationArgs {
     }
 }
 
-/// An agent.
+/// An agent's registration and suspensions, as the CLI prints them.
 #[derive(Debug, Serialize)]
 pub struct AgentView {
     id: String,
@@ -191,7 +191,7 @@ pub struct AgentView {
     grants: Vec<GrantView>,
     grant_sets: Vec<String>,
     rate: u32,
-    /// The rate as text for tables.
+    /// The mint rate limit as text for tables, such as `unlimited`.
     rate_limit: String,
     expires_at: Option<String>,
     description: String,

@@ -7,7 +7,7 @@ use std::{
 
 use chancery_backup::Progress;
 
-/// How often the line is written.
+/// The minimum interval between redraws of the progress line.
 const EVERY: Duration = Duration::from_millis(200);
 
 /// A progress line on the terminal, which is redrawn in place.

@@ -74,7 +74,7 @@ struct Printed {
 }
 
 impl Printed {
-    /// Removes what an earlier poll has printed.
+    /// Removes the records, gaps and unanswered nodes that an earlier poll has reported.
     fn keep_new(&mut self, records: &mut Vec<v1::CallRecord>, notes: &mut Notes, now_ms: u64) {
         records.retain(|record| self.ids.insert(record.id.clone(), (now_ms, 0)).is_none());
         notes.gaps.retain_mut(|gap| {

@@ -39,7 +39,7 @@ pub struct RecordView {
     time_ms: u64,
     span_ms: u32,
     count: u32,
-    /// The caller. Empty if the call had no valid token.
+    /// The SPIFFE ID of the calling agent. Empty if the call had no valid token.
     agent: String,
     /// The token's subject if the token was delegated, and otherwise empty.
     on_behalf_of: String,
@@ -99,7 +99,7 @@ struct Group {
     reason: String,
 }
 
-/// For each group: its number of calls, and the times of the first and the last.
+/// For each group of calls: the count, and the first and last call times in Unix milliseconds.
 #[derive(Default)]
 pub struct Summary(BTreeMap<Group, (u64, u64, u64)>);
 

@@ -58,7 +58,7 @@ async fn keys(args: &KeysArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// The keys of the nodes, if all have answered.
+/// Returns the nodes' public checkpoint keys, or fails if any node did not answer.
 fn keys_of_all(signed: &Signed) -> Result<&LogKeys, Failure> {
     let Some(silent) = signed.silent.first() else {
         return Ok(&signed.keys);
@@ -68,7 +68,7 @@ fn keys_of_all(signed: &Signed) -> Result<&LogKeys, Failure> {
     Err(Failure::local(message).next("try again when all nodes are reachable"))
 }
 
-/// Reads the keys that an auditor keeps.
+/// Reads the nodes' public keys from a saved output of `chancery checkpoint keys`.
 pub fn read_keys(path: &Path) -> Result<LogKeys, Failure> {
     let text = chancery_admission::read(path)?;
     text.parse().map_err(|error| {

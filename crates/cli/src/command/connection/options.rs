@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn every_preset_describes_a_connection() {
+    fn every_preset_yields_a_valid_spec_given_its_required_settings() {
         for name in presets().unwrap().keys() {
             let settings = match name.as_str() {
                 "anthropic-federation" => "federation-rule-id=r organization-id=o",

@@ -249,7 +249,7 @@ pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
     output.record(&view, &[])
 }
 
-/// A change of one connection.
+/// The client, options and current registry with which a connection is added or rotated.
 struct Change<'a> {
     sealing: &'a SealingArgs,
     write: &'a WriteArgs,
@@ -275,7 +275,8 @@ impl<'a> Change<'a> {
         })
     }
 
-    /// Reads and seals the secret, unless a gateway could not open it.
+    /// Reads and encrypts the secret. Fails if a reachable gateway lacks `key`, or it looks
+    /// retired.
     async fn seal(
         &self,
         spec: &v1::ConnectionSpec,

@@ -73,7 +73,7 @@ impl SealingKeyArgs {
     }
 }
 
-/// Reads the text of a key, or the file that `argument` names.
+/// Parses `argument` as a public sealing key, or reads the key from the file that it names.
 pub fn from_argument(argument: &str) -> Result<PublicSealingKey, Failure> {
     let is_text = argument.trim().to_lowercase().starts_with("chancery-se");
     match is_text && !Path::new(argument).exists() {

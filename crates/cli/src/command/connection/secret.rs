@@ -49,7 +49,7 @@ impl SecretArgs {
         .next("give the secret with --secret-file FILE, or on standard input"))
     }
 
-    /// Refuses a secret for a connection that has none.
+    /// Fails if `--secret-file` is given. Call it for connections that need no secret.
     pub fn refuse_file(&self) -> Result<(), Failure> {
         if self.secret_file.is_none() {
             return Ok(());
@@ -60,7 +60,7 @@ impl SecretArgs {
         .next("leave out --secret-file"))
     }
 
-    /// Reads the secret of this connection.
+    /// Reads and validates the secret from `--secret-file`, a prompt or standard input.
     pub fn read(&self, spec: &v1::ConnectionSpec) -> Result<Zeroizing<String>, Failure> {
         if Kind::of(spec) == Some(Kind::GitHubApp) {
             return self.private_key(&spec.name);
@@ -74,7 +74,7 @@ impl SecretArgs {
         Ok(Zeroizing::new(secret.to_owned()))
     }
 
-    /// Reads the private key of a GitHub App, which has too many lines for a prompt.
+    /// Reads a GitHub App's private key from a file or a pipe. It has too many lines for a prompt.
     fn private_key(&self, name: &str) -> Result<Zeroizing<String>, Failure> {
         let next = "give --secret-file with the `.pem` file that GitHub generated for the App";
         let path = self.secret_file.as_deref();

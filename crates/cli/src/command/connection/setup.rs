@@ -17,7 +17,7 @@ use crate::{
     shell::shell_word,
 };
 
-/// The instructions for one connection.
+/// Instructions for configuring a connection's provider of short-lived credentials.
 #[derive(Debug, Serialize)]
 pub struct Setup {
     /// The claims to trust, if the provider accepts assertions.
@@ -29,7 +29,7 @@ pub struct Setup {
     steps: Vec<String>,
 }
 
-/// What the provider finds in an assertion.
+/// The claims of a gateway's JWT assertions, which the provider must be configured to trust.
 #[derive(Debug, Serialize)]
 struct Claims {
     issuer: String,

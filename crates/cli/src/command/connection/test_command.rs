@@ -87,7 +87,7 @@ pub async fn run(args: &TestArgs, output: Output) -> Result<(), Failure> {
     )))
 }
 
-/// Tests every address of every gateway.
+/// Asks each gateway, at each of its addresses, to fetch the connection's credential for the agent.
 async fn test(agent: &Client, args: &TestArgs) -> Result<Vec<TestView>, Failure> {
     let name = &args.name;
     let registry = Registry::read(agent, String::new()).await?;

@@ -86,7 +86,7 @@ impl GatewayArgs {
     }
 }
 
-/// The gateway. Clones control the same process.
+/// A handle to the development cluster's gateway process. Clones control the same process.
 #[derive(Clone)]
 pub(super) struct DevGateway {
     /// The gateway's directory; `None` with `--no-gateway`.

@@ -187,7 +187,7 @@ impl DevArgs {
         }
     }
 
-    /// Checks that the given ports are those that the directory was made with.
+    /// Checks that any port options match the ports in the existing node's configuration.
     fn must_fit(&self, config: &Config, file: &Path) -> Result<(), Failure> {
         for (option, given, made_with) in [
             ("--api-port", self.api_port, config.api_listen),
@@ -238,7 +238,7 @@ fn install(node: &Path, bundle: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Creates a cluster: the steps of the node and of the operator, one after the other.
+/// Creates a one-node cluster's files, as `node request`, `init` and `join` would.
 fn create_cluster(ports: Ports, directory: &DevDirectory) -> Result<(), Failure> {
     request_node(1, ports, directory)?;
     let api = loopback(ports.api).to_string();

@@ -176,7 +176,7 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    /// Adds a learner with the commands that an operator uses. Each can be repeated.
+    /// Adds node `number` as a learner and installs its join bundle, skipping completed steps.
     async fn add(&self, number: u16, ports: Ports) -> Result<(), Failure> {
         let node = self.directory.node(number);
         let (request, bundle) = (node.join(REQUEST_FILE), self.directory.join_bundle(number));

@@ -9,7 +9,7 @@ use reqwest::Url;
 use serde_json::json;
 use v1::issuer::State;
 
-/// The paths below the issuer URL. Nodes serve their own documents at the same ones.
+/// The documents' paths below the issuer URL. Nodes serve their own documents at these paths too.
 pub const DISCOVERY_PATH: &str = ".well-known/openid-configuration";
 pub const JWKS_PATH: &str = ".well-known/jwks.json";
 /// The most keys that AWS reads from a JWKS.
@@ -66,7 +66,7 @@ impl Issuer {
         document.to_string()
     }
 
-    /// The keys that are not revoked. If there are too many, those that can still sign are kept.
+    /// The unrevoked keys for the JWKS, at most `MAX_KEYS`. Keys that can still sign come first.
     pub fn published_keys(&self) -> Vec<&v1::Issuer> {
         let mut keys: Vec<_> = self.keys.iter().collect();
         keys.retain(|key| key.state() != State::Revoked);
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_jwks_keeps_the_keys_that_sign_and_has_no_revoked_key() {
+    fn a_jwks_over_the_key_limit_keeps_active_keys_and_omits_revoked_ones() {
         let key = |number, state: State| v1::Issuer {
             number,
             state: state.into(),
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_private_issuer_is_recognised() {
+    fn issuer_urls_with_non_public_hosts_are_detected() {
         for host in [
             "127.0.0.1:7411",
             "[::1]",

@@ -115,7 +115,7 @@ mod tests {
     };
 
     #[test]
-    fn a_stale_jwks_is_urgent_once_it_lacks_a_key_that_signs() {
+    fn a_jwks_without_a_current_key_is_a_fault_and_without_the_next_key_a_warning() {
         let key = |number: u32, node, lasting, state: State| v1::Issuer {
             number,
             node,

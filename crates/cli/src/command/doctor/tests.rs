@@ -151,7 +151,7 @@ fn each_node_problem_yields_one_finding_with_a_severity_and_a_remedy() {
 }
 
 #[test]
-fn a_transfer_is_advised_only_from_a_slow_leader_to_a_fast_majority() {
+fn leadership_transfer_is_advised_only_if_the_leaders_disk_is_slow_and_most_are_fast() {
     let advice = |seconds: [f64; 3]| {
         let mut nodes = cluster();
         for (node, seconds) in nodes.iter_mut().zip(seconds) {
@@ -181,7 +181,7 @@ fn a_disk_that_is_no_longer_slow_is_not_reported() {
 }
 
 #[test]
-fn a_follower_with_a_read_lease_shows_that_there_is_a_leader() {
+fn no_missing_leader_is_reported_while_a_follower_has_a_read_lease() {
     let mut follower = cluster().split_off(2);
     assert!(examine(&follower).is_empty());
     follower[0].status.as_mut().unwrap().fresh = false;

@@ -66,7 +66,7 @@ pub struct RemoveArgs {
     cluster: ClusterArgs,
 }
 
-/// One address of a gateway.
+/// A row of `gateway list`: a gateway's state at one of its addresses.
 #[derive(Serialize)]
 struct GatewayView<'a> {
     name: &'a str,

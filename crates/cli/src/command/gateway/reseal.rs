@@ -42,7 +42,7 @@ pub struct ResealArgs {
 #[derive(Serialize)]
 struct ResultView<'a> {
     name: &'a str,
-    /// `resealed`, `unchanged`, `pending` or `failed`.
+    /// The outcome for this connection: `resealed`, `unchanged`, `pending` (approval) or `failed`.
     result: &'static str,
     detail: String,
 }
@@ -152,7 +152,7 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether a secret is waiting for two-person approval. Nodes do not say which key it is sealed to.
+/// Whether any change that adds or replaces a connection is waiting for two-person approval.
 async fn has_pending_changes(admin: &Client) -> Result<bool, Failure> {
     let listed = admin
         .list_pending(v1::ListPendingRequest::default())
@@ -199,7 +199,7 @@ async fn fetch(args: &ResealArgs) -> Result<v1::WatchConnectionsResponse, Failur
     }
 }
 
-/// The request that seals a connection's secret to `target`; `None` if it already is.
+/// Builds the request that re-encrypts a secret to `target`. `None` if it already uses that key.
 fn reseal(
     connection: &v1::Connection,
     trust_domain: &str,

@@ -221,7 +221,7 @@ impl InitArgs {
     }
 }
 
-/// Checks that none of the cluster's paths exists yet, and generates the root CA in memory.
+/// Checks that the CA, profile and bundle paths are unused, and generates the root CA in memory.
 fn generate_root(
     args: &InitArgs,
     settings: &BootstrapSettings,

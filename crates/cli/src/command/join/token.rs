@@ -25,7 +25,7 @@ use crate::{
     secret_input::TokenInput,
 };
 
-/// Connections that are served at a time. Each lasts a few seconds at most.
+/// The most connections that a joining node handles concurrently while it waits for its bundle.
 const CONNECTIONS: usize = 64;
 
 /// Joins with the token in `input`. Returns `None` if this node joined earlier and is only to be

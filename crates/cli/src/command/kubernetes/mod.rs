@@ -78,7 +78,7 @@ struct NamesArgs {
     names: Vec<String>,
 }
 
-/// Checks a name that becomes part of a URL and of a path.
+/// Validates a namespace or Secret name, so that it is safe to use in a URL and a file path.
 fn object_name(name: &str) -> Result<String, &'static str> {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     if name.is_empty() || name.starts_with('-') || !name.chars().all(is_allowed) {

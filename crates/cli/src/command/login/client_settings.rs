@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 const FILE: &str = "login.json";
 
-/// The settings of one client at one identity provider.
+/// The locally saved settings of one OAuth client at one identity provider.
 #[derive(Serialize, Deserialize)]
 pub struct ClientSettings {
     issuer: String,

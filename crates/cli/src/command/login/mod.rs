@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn advice_names_the_claims_or_the_groups_overage() {
+    fn no_rule_advice_lists_the_claims_or_explains_entra_ids_group_limit() {
         let gitlab = no_rule_advice(&json!({ "groups_direct": ["acme/on-call"] }));
         assert!(gitlab.ends_with("claims: groups_direct"), "{gitlab}");
         let entra = no_rule_advice(&json!({ "_claim_names": { "groups": "src1" } }));

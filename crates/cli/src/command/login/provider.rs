@@ -297,7 +297,7 @@ pub fn tell(output: Output, text: &str) {
     }
 }
 
-/// The provider's error (RFC 6749 §5.2), without the response's body, which may contain a token.
+/// Converts an OAuth error to a `Failure` with a remedy, omitting the response body and the secret.
 fn refused<RE: std::error::Error, T: ErrorResponse>(
     error: &RequestTokenError<RE, T>,
     secret: Option<&ClientSecret>,
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_readable_and_has_no_secret() {
+    fn an_oauth_error_shows_the_providers_message_without_the_client_secret() {
         let failure = |description: &str, secret| {
             let said = json!({ "error": "invalid_request", "error_description": description });
             let said: BasicErrorResponse = serde_json::from_value(said).unwrap();

@@ -22,12 +22,12 @@ use crate::{command::console::OpeningPage, output::Output};
 /// How long a person may take to sign in.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const LAST_PAGE: Duration = Duration::from_secs(1);
-/// The port of a pasted redirect unless one is given. Nothing is expected to listen there.
+/// The default port in the redirect URI with `--paste`. Nothing is expected to listen there.
 const UNUSED_PORT: u16 = 47411;
 
 /// An OAuth redirect URI and, unless the user pastes the result, its listener.
 pub struct Redirect {
-    /// `None` if the user pastes the address.
+    /// The loopback listener for the redirect, or `None` if the user pastes the redirect URL.
     listener: Option<TcpListener>,
     pub url: String,
 }
@@ -105,8 +105,8 @@ impl Redirect {
 }
 
 impl Expected {
-    /// Reads the parameters of RFC 6749 §4.1.2, and `iss` of RFC 9207. `None` if they belong to
-    /// another request.
+    /// Extracts the authorization code or error from a redirect's query string. Returns `None` if
+    /// `state` or `iss` (RFC 9207) does not match this sign-in.
     fn answer(&self, query: &str) -> Option<Answer> {
         let value = |name: &str| {
             let mut pairs = form_urlencoded::parse(query.as_bytes());

@@ -143,7 +143,7 @@ pub fn is_member(node: &v1::Node) -> bool {
     matches!(node.standing(), Standing::Voter | Standing::Learner)
 }
 
-/// The revision of the state from which an answer came.
+/// Extracts the revision from a response's consistency token.
 pub(super) fn as_of(consistency_token: Option<&String>) -> Result<Revision, Failure> {
     consistency_token
         .and_then(|token| token.parse::<ConsistencyToken>().ok())

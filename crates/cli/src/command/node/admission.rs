@@ -64,7 +64,7 @@ impl AdmissionArgs {
     }
 }
 
-/// Reads the root from the directory of `--ca`.
+/// Loads the root CA's certificate and private key from the `--ca` directory.
 pub fn load_root(ca: &Path) -> Result<Root, Failure> {
     Root::load(ca).map_err(|error| {
         let is_missing = matches!(error, AdmissionError::Read { .. });
@@ -79,8 +79,8 @@ pub fn load_root(ca: &Path) -> Result<Root, Failure> {
     })
 }
 
-/// Checks that the root is the one of this cluster. With another root the node would become
-/// a member, and no client would trust its certificate.
+/// Checks that `root` has the same key as the root certificate in the file `trusted`. Otherwise no
+/// client would trust the node certificates that it signs.
 pub fn check_root(root: &Root, ca: &Path, trusted: &Path) -> Result<(), Failure> {
     let key = |pem: &str| spki_from_pem(pem).map_err(Failure::local);
     if key(root.certificate_pem())? == key(&read(trusted)?)? {

@@ -24,7 +24,7 @@ const WAIT: DurationArg = DurationArg(Duration::from_secs(120));
 
 /// The time until which a command waits, and the last reason for waiting that it reported.
 pub struct Deadline {
-    /// `None`: the command waits until it is done.
+    /// When the command gives up waiting, or `None` for no time limit.
     ends: Option<Instant>,
     reported: String,
     output: Output,
@@ -51,7 +51,7 @@ impl Deadline {
         }
     }
 
-    /// Whether there is a limit.
+    /// Whether the wait has a time limit.
     pub const fn is_bounded(&self) -> bool {
         self.ends.is_some()
     }

@@ -14,7 +14,7 @@ use chancery_client::{
 use super::{deadline::Deadline, forwarder, is_from_older_release};
 use crate::output::Output;
 
-/// Long enough for every client that follows the membership to poll and probe twice.
+/// How long a removal waits for clients to find another member: enough to poll and probe twice.
 const LEARNING_TIME: Duration = Duration::from_secs(25);
 const LEARNING_PAUSE: Duration = Duration::from_millis(500);
 /// The most clients that one message names for each cause.

@@ -46,7 +46,7 @@ pub struct Invitee {
     pub name: PrincipalName,
     pub api: String,
     pub peer: String,
-    /// The names in its server certificate.
+    /// The DNS names and IP addresses for the new node's server certificate.
     pub names: Vec<SubjectName>,
     valid_for: Duration,
 }
@@ -95,7 +95,7 @@ fn address(host: &SubjectName, port: u16) -> String {
 pub struct Invitation<'a> {
     token: JoinToken,
     root: &'a Root,
-    /// The cluster that relays; `None` for a cluster's first node, which is contacted directly.
+    /// The client through which a member relays messages to the new node. `None` for a first node.
     relay: Option<Client>,
 }
 
@@ -172,7 +172,7 @@ impl<'a> Invitation<'a> {
         }
     }
 
-    /// Signs an answer to the node's request.
+    /// Signs the operator's answer to the new node's join request with the root CA's key.
     pub fn sign(&self, request: &NodeRequest, answer: &JoinAnswer) -> Result<String, Failure> {
         Ok(self.token.answer_message(self.root, request, answer)?)
     }
@@ -201,7 +201,8 @@ impl<'a> Invitation<'a> {
         }
     }
 
-    /// The node's message, or why the node was not reached.
+    /// Contacts the new node, sending `answer` if given. Returns its reply, or as the inner error
+    /// why it was unreachable.
     async fn contact(&self, answer: Option<&str>) -> Result<Result<String, String>, Failure> {
         let Some(relay) = &self.relay else {
             let contacted = contact_joining_node(self.address(), answer).await;

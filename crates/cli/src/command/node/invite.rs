@@ -117,7 +117,7 @@ impl InviteArgs {
     }
 }
 
-/// The number of the learner that an interrupted run left, which this run then completes.
+/// The node number of the invitee, if an interrupted run already added it. Fails on a name clash.
 fn added_earlier(
     invitee: &Invitee,
     nodes: &[v1::Node],

@@ -35,7 +35,7 @@ struct NodeView {
     barred: bool,
     retiring: bool,
     check_only: bool,
-    /// Entries that the node lacks; only the leader reports this.
+    /// How many Raft log entries the node is behind. Only the leader reports this.
     lag: Option<u64>,
     /// Time since the leader last heard from the node; only the leader reports this.
     heard_ms: Option<u64>,

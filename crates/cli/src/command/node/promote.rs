@@ -75,7 +75,7 @@ pub(super) async fn promote(
     }
 }
 
-/// Tries once to promote a learner. Returns why that is not possible yet, if it is not.
+/// Tries once to promote a learner. Returns `None` on success, or the reason if it is still behind.
 pub(super) async fn promotion_problem(
     client: &Client,
     write: &WriteRequest,
@@ -88,7 +88,7 @@ pub(super) async fn promotion_problem(
     }
 }
 
-/// Why a learner does not serve requests yet, if it does not.
+/// Returns `None` if the node serves requests, or else whether it is catching up or unreachable.
 pub(super) async fn catch_up_problem(client: &Client, number: u64) -> Option<String> {
     let inspected = forwarder(client).inspect_node(v1::InspectNodeRequest { number });
     match inspected.await.map(|it| it.status.unwrap_or_default()) {
@@ -98,7 +98,7 @@ pub(super) async fn catch_up_problem(client: &Client, number: u64) -> Option<Str
     }
 }
 
-/// The second part of `the node was not promoted: node 4 is 1234 entries behind, …`.
+/// Extracts the reason from a refused promotion's message: the text after the first `: `.
 fn cause(failure: &Failure) -> String {
     let parts = failure.message.split_once(": ");
     parts.map_or(&*failure.message, |(_, why)| why).to_owned()

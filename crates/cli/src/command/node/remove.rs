@@ -55,7 +55,8 @@ pub struct RemovalModeArgs {
 }
 
 impl RemovalModeArgs {
-    /// Checks that a graceful removal strands no client. Nothing delays the other kinds.
+    /// Checks that the node's clients can reach another member. Skipped if it is lost or
+    /// compromised.
     pub(super) async fn check_clients(
         self,
         client: &Client,
@@ -162,7 +163,7 @@ pub(super) async fn remove(
             answer => answer?,
         };
         if answer.done && how == Departure::Compromised {
-            // Its tokens are revoked, so gateways have to cut their streams.
+            // The compromised node's tokens are revoked, so wait until gateways enforce that.
             return write.committed(answer.committed).await;
         }
         if answer.done {

@@ -155,7 +155,7 @@ async fn all(args: &RenewArgs, root: &Root, output: Output) -> Result<(), Failur
         .try_for_each(|(_, outcome)| outcome.map(drop))
 }
 
-/// The node's name, and what was done.
+/// One node's renewal result: its name, and `renewed` or `valid` (no renewal was needed).
 type Outcome = Result<(String, &'static str), Failure>;
 
 /// Renews the certificate of `member`, or else of the responding node, if it expires soon.

@@ -30,8 +30,7 @@ struct StatusView {
     #[serde(flatten)]
     status: Option<NodeStatus>,
     error: Option<String>,
-    /// The number of entries that the node lacks: as it reports itself, or else as the leader
-    /// reports.
+    /// How many Raft log entries the node is behind: the larger of its own and the leader's figure.
     behind: Option<u64>,
     /// The progress of the snapshot that the node receives.
     snapshot: Option<SnapshotView>,
@@ -165,7 +164,7 @@ fn upgrade_note(answers: &[Answer]) -> Option<String> {
 /// The answer of one node, or why there is none.
 struct Answer {
     view: StatusView,
-    /// The node's report about all nodes.
+    /// The cluster's node list, as the responding node reports it.
     nodes: Vec<v1::Node>,
     failure: Option<Failure>,
 }

@@ -84,7 +84,7 @@ pub fn removed_rules(present: &v1::Platform, new: &[v1::PlatformRule]) -> Vec<St
     removed.map(rule::text).collect()
 }
 
-/// Whether two rules allow the same, whatever their lifetimes and the order of their lists.
+/// Whether two rules are equal, ignoring instance lifetimes and the order of their lists.
 fn is_same(one: &v1::PlatformRule, other: &v1::PlatformRule) -> bool {
     let normal = |rule: &v1::PlatformRule| {
         let mut rule = rule.clone();
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn added_rules_keep_the_order_and_the_settings() {
+    fn adding_rules_keeps_existing_rules_and_settings_and_requires_the_same_issuer() {
         let reviewed = |rules| v1::Platform {
             review_url: "https://api.example".to_owned(),
             ..platform(rules)

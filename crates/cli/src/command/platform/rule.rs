@@ -66,7 +66,7 @@ fn words(text: &str) -> Result<Vec<String>, String> {
     Ok(words)
 }
 
-/// The agent with which a rule begins, and the other words.
+/// Starts parsing a rule: returns a `Rule` with only its name set, and the remaining words.
 pub(super) fn begin(text: &str) -> Result<(Rule, std::vec::IntoIter<String>), String> {
     let mut words = words(text)?.into_iter();
     let agent = words.next().ok_or(

@@ -113,7 +113,7 @@ fn inherited(directory: &Path, output: Output) -> Result<Vec<(InheritedLog, bool
         .collect())
 }
 
-/// The failure for damaged records. It names the first damage; the output shows all.
+/// Returns an error that names the first damaged place in the log, or `Ok` if `damage` is empty.
 pub fn damaged(directory: &Path, damage: &[Damage]) -> Result<(), Failure> {
     let Some(first) = damage.first() else {
         return Ok(());

@@ -80,7 +80,7 @@ struct ReportView {
     inherited: Vec<InheritedView>,
 }
 
-/// The log of a removed node.
+/// The verification report for an issuance log that was inherited from a removed node.
 #[derive(Serialize)]
 struct InheritedView {
     node: u64,
@@ -109,7 +109,7 @@ struct GapView {
     segment: u64,
     cause: &'static str,
     records: u64,
-    /// Whether `records` is the exact number, or the most that can be missing.
+    /// True if `records` is the exact number of missing records, false if it is an upper bound.
     exact: bool,
     from: Option<String>,
     from_ms: u64,

@@ -134,7 +134,7 @@ pub async fn run(args: &ReviewArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Seconds since the Unix epoch.
+/// The current time, in seconds since the Unix epoch.
 fn now() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.unwrap_or_default().as_secs()

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minted_grant_is_unused_only_if_calls_were_reported_throughout() {
+    fn a_grant_with_mints_but_no_calls_is_unused_only_if_reporting_covered_the_period() {
         let always = (1, NOW);
         assert_eq!(judge(always, None, always), (false, Calls));
         assert_eq!(judge(always, Some(SINCE - 1), always), (false, Calls));

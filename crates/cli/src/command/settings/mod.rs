@@ -258,7 +258,7 @@ impl From<v1::Rule> for RuleView {
     }
 }
 
-/// The names of the settings in the rules, each with the option that changes it.
+/// Each setting's name in the server's messages, and the command-line option that changes it.
 const OPTIONS: [(&str, &str); 18] = [
     ("issuer_url", "--issuer-url"),
     ("ttl_default_s", "--ttl"),
@@ -296,7 +296,7 @@ fn options_in(text: &str) -> String {
     options.join(", ")
 }
 
-/// Adds the options to a refusal, which names the settings only.
+/// If a settings change violates a constraint, adds the settings' option names to the remedy.
 fn with_options(failure: Failure) -> Failure {
     if failure.reason != reasons::SETTINGS_UNSOUND {
         return failure;

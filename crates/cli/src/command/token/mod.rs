@@ -1,4 +1,4 @@
-//! `chancery token`: mint, exchange, verify, inspect, revoke.
+//! `chancery token`: mint, exchange, proof, verify, redeem, inspect, tree and revoke.
 
 mod exchange;
 pub(crate) mod inspect;

@@ -30,7 +30,7 @@ pub struct RevokeArgs {
 #[derive(Serialize)]
 struct RevokeView {
     token_id: String,
-    /// The signing key of a token that was given by ID, which reveals nothing else about the token.
+    /// The signing key that the token's ID refers to. Set only if the token was revoked by `--id`.
     issuer: Option<IssuerView>,
     committed: CommittedView,
 }
@@ -42,7 +42,7 @@ struct IssuerView {
     node: u64,
     node_name: String,
     epoch: u64,
-    /// The time at which every token that it has signed so far has expired.
+    /// The time by which all tokens that this key has signed so far will have expired.
     expired_by: Option<String>,
 }
 

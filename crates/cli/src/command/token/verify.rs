@@ -63,7 +63,7 @@ struct ClaimsView {
     revision: u64,
     bound_to: Option<String>,
     key_id: String,
-    /// The key that the token is bound to, if it is not bound to a certificate.
+    /// The thumbprint of the `DPoP` key that the token is bound to, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     bound_to_key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
