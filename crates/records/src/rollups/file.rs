@@ -218,7 +218,7 @@ pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<u64> {
     let numbers = numbers(from)?;
     if !numbers.is_empty() {
         let within = to.join(ROLLUPS_DIRECTORY);
-        durable::create_private_directory(within)?;
+        durable::create_private_directory(&within)?;
     }
     let mut bytes = 0;
     for number in numbers {

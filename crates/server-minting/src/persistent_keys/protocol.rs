@@ -118,18 +118,14 @@ impl Issuers {
         request: &pb::ExchangeSealingKeysRequest,
     ) -> EscrowRequest {
         let leaving = request.leaving;
-        let kept = request
-            .kept
-            .iter()
-            .take(MAX_KEYS)
-            .filter_map(|message| {
-                let key = read(message)?;
-                let mut issuers = self.persistent.iter();
-                let issuer = issuers.find(|issuer| issuer.number == key.issuer)?;
-                let signed = parties.kept_message(&key, leaving);
-                let is_proved = issuer.keys.p256?.verify(&signed, &message.proof);
-                is_proved.then(|| (key, message.proof.to_vec()))
-            });
+        let kept = request.kept.iter().take(MAX_KEYS).filter_map(|message| {
+            let key = read(message)?;
+            let mut issuers = self.persistent.iter();
+            let issuer = issuers.find(|issuer| issuer.number == key.issuer)?;
+            let signed = parties.kept_message(&key, leaving);
+            let is_proved = issuer.keys.p256?.verify(&signed, &message.proof);
+            is_proved.then(|| (key, message.proof.to_vec()))
+        });
         let wanted: Vec<_> = request.wanted.iter().copied().map(IssuerNumber).collect();
         let signed = parties.wanted_message(&wanted);
         let is_proved = self
@@ -144,11 +140,7 @@ impl Issuers {
             kept: kept.collect(),
             leaving,
             wanted: match is_proved {
-                true => wanted
-                    .into_iter()
-                    .filter(is_own)
-                    .take(MAX_KEYS)
-                    .collect(),
+                true => wanted.into_iter().filter(is_own).take(MAX_KEYS).collect(),
                 false => Vec::new(),
             },
             proof: request.proof.to_vec(),

@@ -375,7 +375,11 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ("credential/src/token_id.rs", "TokenId", By("encoded_id")),
     ("files/src/text.rs", "decode", By("file_text")),
     ("keystore/src/uri.rs", "TokenUri", By("token_uri")),
-    ("backup/src/location.rs", "BackupLocation", By("backup_place")),
+    (
+        "backup/src/location.rs",
+        "BackupLocation",
+        By("backup_place"),
+    ),
     ("backup/src/s3/mod.rs", "Object", By("backup_place")),
     (
         "backup/src/encryption.rs",
