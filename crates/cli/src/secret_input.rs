@@ -130,7 +130,7 @@ fn bare(text: &str) -> Zeroizing<String> {
     Zeroizing::new(rest.split_ascii_whitespace().collect())
 }
 
-/// Whether a path is really a token: a JWS in compact form begins with the base64url of `{"`.
+/// Whether a token was given instead of a path: a join token, or a compact JWS.
 fn looks_like_a_token(path: &Path) -> bool {
     let text = path.to_string_lossy();
     let text = text.trim();

@@ -167,7 +167,8 @@ async fn a_caller_with_too_many_rejected_commands_is_refused_and_others_are_not(
         "{judged} judged, {refused} refused"
     );
 
-    // The log has no entries of these commands, only those that advance log time.
+    // Even the commands rejected with `AGENT_UNKNOWN` stay out of the Raft log, so only ticks
+    // advance the revision.
     let after = until("the operator was served again", || async {
         cluster.status(0).await.ok()
     })

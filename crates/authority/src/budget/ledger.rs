@@ -118,7 +118,7 @@ impl Slice {
 }
 
 impl BudgetLedger {
-    /// A ledger with nothing spent. Its first period starts with the first report.
+    /// A ledger with nothing spent. Its first period is the UTC period of the first report.
     #[must_use]
     pub const fn new(period: BudgetPeriod, limit: u64) -> Self {
         Self {

@@ -233,7 +233,9 @@ impl Tracker {
         }
     }
 
-    /// Keeps `list` if it is newer than the known one. Returns whether it is of the client's cluster.
+    /// Stores `list` unless it is empty or an older list of the same cluster. Returns `false` if it
+    /// rejects the list's cluster ID: a different ID, as after a restore, is adopted only if the
+    /// sender is serving and no known node is confirmed.
     fn learn(&mut self, list: MemberList, is_serving: bool) -> bool {
         match &self.list {
             Some(known) if known.cluster_id != list.cluster_id => {

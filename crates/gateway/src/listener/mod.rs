@@ -120,8 +120,8 @@ async fn connection(
     }
 
     connection.as_mut().shut_down();
-    // A client that ignores the shutdown must not keep the connection. In a drain, the end of its
-    // last response may still be in a buffer.
+    // If the client ignores the shutdown, close the connection once it is idle or expired. In a
+    // drain, wait for five idle seconds, because the last response may still be buffered.
     let (interval, grace) = match shared.draining.is_cancelled() {
         true => (Duration::from_secs(1), Duration::from_secs(5)),
         false => (Duration::from_millis(200), Duration::ZERO),

@@ -194,7 +194,7 @@ async fn rules_are_granted_shown_tested_and_minted_in_one_syntax() {
     );
     assert_eq!(grant["bearer"], false);
 
-    // Send the secret encoded as PowerShell would pipe it.
+    // UTF-16LE with a byte order mark and CRLF, as in a file saved by Windows PowerShell.
     let add = "connection add later --preset github --host api.test --output json";
     let mut add = d.command(&words(add));
     let mut add = add
