@@ -213,6 +213,7 @@ fn modes(directory: &Path) -> BTreeMap<PathBuf, u32> {
         "node/checkpoint.key",
         "ca/workload-root.key",
         "ca/workload-root.pem",
+        "dev.pid",
         "gateway.log",
         "profile/connections",
     ]
