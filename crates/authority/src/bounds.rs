@@ -2,8 +2,8 @@
 
 /// The newest cluster version that this build knows (`docs/operations/upgrade.md`). A new kind of
 /// command or row, and another outcome of an old command, needs a new one.
-pub const CLUSTER_VERSION: u32 = 14;
-/// Maximum length in bytes of the reason that a sender gives for a command.
+pub const CLUSTER_VERSION: u32 = 15;
+/// Longest reason of a command, in bytes.
 pub const MAX_REASON_BYTES: usize = 512;
 /// Longest description, in bytes.
 pub const MAX_DESCRIPTION_BYTES: usize = 256;
@@ -99,6 +99,9 @@ pub const EFFECTS_SINCE: u32 = 12;
 /// The first cluster version in which budgets, throttles and pending changes cannot be bypassed
 /// (`limits`), and a suspension reaches streams that outlive their tokens.
 pub const LIMITS_SINCE: u32 = 14;
+/// The first cluster version with prices and money budgets, and in which every node withholds a
+/// connection from gateways that lack a capability for it.
+pub const CAPABILITIES_SINCE: u32 = 15;
 /// How long a stream may outlive its token at a gateway that does not authorize it again, in
 /// milliseconds: the default of `--max-stream-age`.
 pub const LONGEST_STREAM_MS: u64 = 3_600_000;

@@ -94,6 +94,7 @@ pub use budget::{
     Slice, SliceLease, SliceReport,
 };
 pub use chancery_transparency::RecordsTree;
+pub use connection::capability::MONEY_BUDGETS;
 pub use cluster::restore::first_node_after;
 pub use cluster::{CalendarRecord, ClockRecord, MetaRecord, PreviousClockOffset, VersionRecord};
 pub use command::about_kind::AboutKind;

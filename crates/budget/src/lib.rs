@@ -11,12 +11,13 @@
 mod sizing;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 use std::{collections::BTreeMap, time::Duration};
 
 use chancery_wire::v1::{SliceLease, SliceReport};
 
-pub use self::sizing::Urgency;
+pub use self::{sizing::Urgency, usage::Usage};
 
 /// For this long after a slice was returned, the account may reuse its id. The cluster remembers
 /// the slice twice as long.

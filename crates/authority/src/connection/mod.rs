@@ -3,6 +3,7 @@
 //!
 //! `gateway` has the gateways' registrations, and `checks` validates a connection's fields.
 
+pub(crate) mod capability;
 mod checks;
 pub(crate) mod gateway;
 mod transitions;

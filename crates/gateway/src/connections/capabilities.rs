@@ -1,0 +1,8 @@
+//! What this gateway declares to nodes. A node withholds every connection that needs more.
+
+/// The names are those of `connection/capability` in `chancery-authority`.
+const CAPABILITIES: &[&str] = &["money-budgets"];
+
+pub(super) fn declared() -> Vec<String> {
+    CAPABILITIES.iter().map(|&it| it.to_owned()).collect()
+}
