@@ -27,6 +27,9 @@ pub(crate) struct Agents {
 
 pub(crate) struct Agent {
     max_streams: usize,
+    /// The most that one body takes of `own_buffers`. A model request may be larger than the
+    /// agent's whole limit, and this lets it have one such request at a time.
+    max_share: usize,
     streams: Arc<Semaphore>,
     own_buffers: Arc<Semaphore>,
     all_buffers: Arc<Semaphore>,
@@ -55,6 +58,7 @@ impl Agents {
         }
         let agent = Arc::new(Agent {
             max_streams: self.streams_each,
+            max_share: self.buffer_bytes_each / 4 * 3,
             streams: Arc::new(Semaphore::new(self.streams_each)),
             own_buffers: Arc::new(Semaphore::new(self.buffer_bytes_each)),
             all_buffers: self.buffers.clone(),
@@ -100,13 +104,20 @@ impl Agent {
         reservation: &mut Reservation,
         bytes: usize,
     ) -> Result<(), Refusal> {
-        let take = |from: &Arc<Semaphore>| {
+        let take = |from: &Arc<Semaphore>, bytes: usize| {
             let permit = from
                 .clone()
                 .try_acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX));
             permit.map_err(|_| BUFFERS_FULL.because("too many large requests are open: try again"))
         };
-        let more = [take(&self.own_buffers)?, take(&self.all_buffers)?];
+        let share = reservation
+            .0
+            .as_ref()
+            .map_or(0, |[own, _]| own.num_permits());
+        let more = [
+            take(&self.own_buffers, bytes.min(self.max_share - share))?,
+            take(&self.all_buffers, bytes)?,
+        ];
         match &mut reservation.0 {
             Some(held) => held
                 .iter_mut()
@@ -134,12 +145,17 @@ mod tests {
         });
         let agent = |name: &str| agents.get(&format!("spiffe://test/{name}").parse().unwrap());
         let stream = agent("a").open_stream().unwrap();
-        let mut buffered = Reservation::default();
-        for _ in 0..2 {
-            agent("a")
-                .reserve(&mut buffered, MIN_BUFFER_BYTES_PER_AGENT / 2)
-                .unwrap();
-        }
+        let buffered = [
+            MIN_BUFFER_BYTES_PER_AGENT * 2,
+            MIN_BUFFER_BYTES_PER_AGENT / 4,
+        ]
+        .map(|bytes| {
+            let mut reservation = Reservation::default();
+            for _ in 0..2 {
+                agent("a").reserve(&mut reservation, bytes / 2).unwrap();
+            }
+            reservation
+        });
         agents.sweep();
         assert!(agent("a").open_stream().is_err());
         assert!(agent("a").reserve(&mut Reservation::default(), 1).is_err());

@@ -34,8 +34,8 @@ pub struct Config {
 pub struct Limits {
     /// The largest total size of a request's header names and values.
     pub header_bytes: usize,
-    /// The largest request body that is buffered: for MCP, an AWS signature or a token budget.
-    /// Streamed bodies have no limit.
+    /// The largest request body that is buffered: for MCP or an AWS signature. A model request may
+    /// be eight times as large. Streamed bodies have no limit.
     pub buffered_body_bytes: usize,
     /// How many requests, streams and WebSockets one agent may have open.
     pub streams_per_agent: usize,
@@ -62,6 +62,11 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// The largest model request that is buffered. Images and documents make these large.
+    pub(crate) const fn model_request_bytes(&self) -> usize {
+        self.buffered_body_bytes.saturating_mul(8)
+    }
+
     /// Refuses limits that would let nothing through, or that arithmetic on them could overflow.
     pub(crate) fn check(&self) -> Result<(), Error> {
         const WEEK: Duration = Duration::from_secs(7 * 24 * 3_600);

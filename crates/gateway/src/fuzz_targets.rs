@@ -1,15 +1,24 @@
 //! A fuzz target for each parser of this crate (see `chancery-fuzzing`).
 
 use bytes::BytesMut;
+use futures::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::percent_decode_str;
 
 use crate::{
-    budgets::usage::UsageReader,
     hygiene::{self, CredentialNames},
+    metering::{
+        object::Object,
+        reader::Reader,
+        report::{Cost, Report},
+        stream_usage::Filter,
+    },
     providers::{self, aws},
     scrub::Scrubber,
-    websocket::frames::{Frames, messages},
+    websocket::{
+        frames::{Frames, messages},
+        messages::Messages,
+    },
 };
 
 /// The input is a query, followed by lines of `name: value`. Of an accepted request, no credential,
@@ -67,7 +76,10 @@ pub fn websocket_frames(input: &[u8]) -> bool {
             (Frames::default(), BytesMut::new(), Vec::new());
         for chunk in input.chunks(chunk_bytes) {
             pending.extend_from_slice(chunk);
-            if frames.scrub(&scrubber, &mut pending, &mut output).is_err() {
+            if frames
+                .scrub(&scrubber, &mut pending, &mut output, drop)
+                .is_err()
+            {
                 return false;
             }
         }
@@ -112,18 +124,72 @@ pub fn provider_answer(input: &[u8]) -> bool {
     !answers.is_empty()
 }
 
-/// What a response costs does not depend on how it is split. Accepted if it has a final `usage`.
+/// Neither a response's cost nor what the agent gets of it depends on how it is split. Accepted if
+/// it has a final usage.
 pub fn model_usage(input: &[u8]) -> bool {
-    let costs = [1, 5, usize::MAX].map(|chunk_bytes| {
-        let mut reader = UsageReader::new(input.starts_with(b"data:"));
-        input.chunks(chunk_bytes).for_each(|it| reader.read(it));
-        reader.usage().tokens(u64::MAX)
+    let content_type = match input.first() {
+        Some(b'd') => "text/event-stream",
+        Some(0) => "application/vnd.amazon.eventstream",
+        _ => "application/json",
+    };
+    let results = [1, 5, usize::MAX].map(|chunk_bytes| {
+        let mut reader = Reader::new(content_type.as_bytes());
+        let (mut report, mut filter, mut passed) =
+            (Report::default(), Filter::default(), Vec::new());
+        for chunk in input.chunks(chunk_bytes) {
+            reader.read(chunk, &mut report);
+            passed.extend_from_slice(&filter.apply(chunk, false));
+        }
+        passed.extend_from_slice(&filter.apply(b"", true));
+        report.complete();
+        (report.cost(), passed)
     });
-    assert_eq!(costs, [costs[0]; 3]);
-    costs[0] < u64::MAX
+    assert!(results.iter().all(|it| *it == results[0]));
+    matches!(results[0].0, Cost::Exactly(_))
+}
+
+/// A JSON object has the members that `serde_json` finds. A form, with the boundary `b`, contains
+/// the model that is found in it.
+pub fn model_request(input: &[u8]) -> bool {
+    type Members = serde_json::Map<String, serde_json::Value>;
+    if let Some(model) = crate::metering::form::model("boundary=b", input) {
+        assert!(String::from_utf8_lossy(input).contains(&model));
+        return true;
+    }
+    let Ok(object) = Object::parse(input) else {
+        return false;
+    };
+    if let Ok(expected) = serde_json::from_slice::<Members>(input) {
+        let members = object.members.iter().map(|it| {
+            (
+                it.key.to_string(),
+                serde_json::from_slice(it.value).unwrap(),
+            )
+        });
+        assert_eq!(members.collect::<Members>(), expected);
+    }
+    true
+}
+
+/// The server gets the message that the gateway has read from an agent's frames.
+pub fn websocket_messages(input: &[u8]) -> bool {
+    let read = |mut frames: &[u8]| {
+        Messages::default()
+            .read(&mut frames, |_, _, _| Ok(()))
+            .now_or_never()
+            .unwrap()
+    };
+    let Ok(message) = read(input) else {
+        return false;
+    };
+    let (expected, mut sent) = ((message.opcode, message.payload.clone()), Vec::new());
+    message.send(&mut sent).now_or_never().unwrap().unwrap();
+    let received = read(&sent).unwrap();
+    assert_eq!((received.opcode, received.payload), expected);
+    true
 }
 
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { aws_call, gateway_headers, model_usage, provider_answer, websocket_frames }
+    chancery_fuzzing::exercise! { aws_call, gateway_headers, model_request, model_usage, provider_answer, websocket_frames, websocket_messages }
 }

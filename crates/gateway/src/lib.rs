@@ -7,7 +7,7 @@
 //! ```
 //!
 //! For a connection with a provider, `providers` fetches a short-lived credential instead.
-//! `budgets` reserves a request's cost before it is sent, and settles it from the response.
+//! `budgets` reserves a request's cost before it is sent, and `metering` reads what it used.
 //!
 //! Each request is authorized by itself. Each upstream socket belongs to one token, and is reset
 //! before the gateway acknowledges that token's revocation (`dial::socket`). A node authorizes it
@@ -33,6 +33,7 @@ mod health;
 mod hygiene;
 mod listener;
 mod mcp;
+mod metering;
 mod peers;
 mod providers;
 mod refusals;

@@ -4,6 +4,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -15,22 +16,22 @@ use tokio::time::{Sleep, sleep_until};
 
 use crate::{
     body::{Cut, Stream},
-    budgets::Charge,
     hygiene,
+    metering::{BodyMeter, hang_up::LingeringBody},
     scrub::Held,
     upstream::Lease,
 };
 
 /// A body that the gateway generated, or an upstream server's body.
-pub(crate) type ResponseBody = Either<Full<Bytes>, Relayed>;
+pub(crate) type ResponseBody = Either<Full<Bytes>, LingeringBody>;
 
 pub(crate) struct Relayed {
     body: Received,
     lease: Lease,
     stream: Arc<Stream>,
     held: Held,
-    /// Set while a token budget waits for the response's `usage`.
-    charge: Option<Box<Charge>>,
+    /// Set until the response of a model call has ended.
+    meter: Option<Box<BodyMeter>>,
     /// Fires at the maximum stream age. Created only when the body first has to wait for data.
     timer: Option<Pin<Box<Sleep>>>,
     /// The trailers or the error to return after the last data frame.
@@ -47,17 +48,22 @@ impl Relayed {
         body: Received,
         lease: Lease,
         stream: Arc<Stream>,
-        charge: Option<Box<Charge>>,
+        meter: Option<Box<BodyMeter>>,
     ) -> Self {
         Self {
             body,
             lease,
             stream,
             held: Held::new(),
-            charge,
+            meter,
             timer: None,
             ending: None,
         }
+    }
+
+    /// How long to read on for the usage if the agent hangs up now.
+    pub(crate) fn read_on_for(&self) -> Option<Duration> {
+        self.meter.as_ref()?.meter.read_on_for()
     }
 
     /// Polls the next scrubbed chunk, which may be empty. Sets `ending` after the last chunk.
@@ -78,7 +84,7 @@ impl Relayed {
         };
         let scrubber = self.stream.scrubber();
         let frame = frame.transpose().map_err(|_| Cut::Failed)?;
-        let data = match frame.map(Frame::into_data) {
+        let mut data = match frame.map(Frame::into_data) {
             Some(Ok(data)) => {
                 self.ending = self.body.is_end_stream().then_some(Ending::Complete(None));
                 data
@@ -93,13 +99,13 @@ impl Relayed {
                 Bytes::new()
             }
         };
-        if let Some(charge) = &mut self.charge {
-            charge.read(&data);
+        if let Some(meter) = &mut self.meter {
+            data = meter.pass(data, self.ending.is_some());
         }
         // Settle the charge before the agent sees the end of the response, so that the unused part
         // of the reservation is available to its next call.
         if self.ending.is_some() {
-            self.charge = None;
+            self.meter = None;
         }
         Poll::Ready(Ok(scrubber.chunk(
             &mut self.held,
@@ -133,6 +139,7 @@ impl Body for Relayed {
                 Ok(data) => return Poll::Ready(Some(Ok(Frame::data(data)))),
                 Err(cut) => {
                     this.stream.count(&cut);
+                    this.meter = None;
                     this.ending = Some(Ending::Cut(cut));
                     // At an error hyper discards what it has buffered, so let it write first.
                     cx.waker().wake_by_ref();
@@ -150,6 +157,9 @@ impl Body for Relayed {
     }
 
     fn size_hint(&self) -> SizeHint {
+        if self.meter.as_ref().is_some_and(|it| it.changes_length()) {
+            return SizeHint::default();
+        }
         let rest = self.body.size_hint().exact();
         let exact = rest.map(|rest| rest.saturating_add(self.held.len() as u64));
         exact.map_or_else(SizeHint::default, SizeHint::with_exact)

@@ -1,5 +1,6 @@
 //! Prometheus metrics. Labels name only registered connections and fixed outcomes.
 
+use chancery_budget::Usage;
 use chancery_connection::{GatewayStatus, Refusal};
 use http::StatusCode;
 use metrics::{
@@ -22,6 +23,7 @@ const UPSTREAM_SECONDS: &str = "chancery_gateway_upstream_response_seconds";
 const FETCHES: &str = "chancery_gateway_credential_fetches_total";
 const BUDGET_SPENT: &str = "chancery_gateway_budget_spent_total";
 const BUDGET_LEASES: &str = "chancery_gateway_budget_leases_total";
+const MODEL_TOKENS: &str = "chancery_gateway_model_tokens_total";
 const READY: &str = "chancery_gateway_ready";
 const UNUSABLE: &str = "chancery_gateway_unusable_connections";
 const OPEN_STREAMS: &str = "chancery_gateway_open_streams";
@@ -56,6 +58,10 @@ impl Telemetry {
             describe_counter!(UPSTREAM_FAILURES, "Requests without an upstream response.");
             describe_counter!(RECORDS_LOST, "Calls that are missing from the call log.");
             describe_counter!(SCRUBBED, "Occurrences of a secret removed from responses.");
+            describe_counter!(
+                MODEL_TOKENS,
+                "Model tokens that responses reported, by kind."
+            );
             describe_counter!(FETCHES, "Fetches of short-lived credentials, by outcome.");
             describe_counter!(BUDGET_SPENT, "Calls and model tokens charged to budgets.");
             describe_counter!(BUDGET_LEASES, "Requests to lease slices of budgets.");
@@ -127,6 +133,7 @@ pub(crate) struct Meters {
     pub(crate) fetch_refused: Counter,
     pub(crate) fetch_unavailable: Counter,
     pub(crate) scrubbed: Counter,
+    model_tokens: [Counter; 4],
     pub(crate) upstream_seconds: Histogram,
 }
 
@@ -150,7 +157,16 @@ impl Meters {
             fetch_refused: outcome(FETCHES, "refused"),
             fetch_unavailable: outcome(FETCHES, "unavailable"),
             scrubbed: counter!(SCRUBBED, "connection" => name()),
+            model_tokens: ["input", "cached", "cache_write", "output"]
+                .map(|kind| counter!(MODEL_TOKENS, "connection" => name(), "kind" => kind)),
             upstream_seconds: histogram!(UPSTREAM_SECONDS, "connection" => name()),
+        }
+    }
+
+    pub(crate) fn count_usage(&self, usage: &Usage) {
+        let counts = [usage.input, usage.cached, usage.cache_write, usage.output];
+        for (counter, count) in self.model_tokens.iter().zip(counts) {
+            counter.increment(count);
         }
     }
 

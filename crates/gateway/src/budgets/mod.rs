@@ -3,9 +3,7 @@
 
 mod budget;
 mod charge;
-mod estimate;
 mod leasing;
-pub(crate) mod usage;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -16,10 +14,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use self::budget::Budget;
-pub(crate) use self::{
-    charge::{Charge, CoveringBudgets},
-    estimate::estimate,
-};
+pub(crate) use self::charge::{Charge, CoveringBudgets};
 use crate::telemetry::Telemetry;
 
 #[derive(Default)]

@@ -17,6 +17,7 @@ use hyper::body::Incoming;
 use self::record::Record;
 use crate::{
     connections::Connection,
+    metering::hang_up::{LingeringRequest, MustFinish},
     peers::Peer,
     providers::Caller,
     refusals::{self, GATEWAY_FULL},
@@ -24,7 +25,26 @@ use crate::{
     shared::Shared,
 };
 
-pub(crate) async fn handle(
+/// Serves a request. Dropping the future cancels it, unless a budget needs its usage.
+pub(crate) fn handle(
+    shared: Arc<Shared>,
+    peer: Arc<Peer>,
+    certificate: Option<CertificateThumbprint>,
+    mut request: Request<Incoming>,
+) -> LingeringRequest {
+    // Only a `POST` can be a model call.
+    let lingering = (request.method() == Method::POST).then(|| {
+        let must_finish = MustFinish::default();
+        request.extensions_mut().insert(must_finish.clone());
+        (must_finish, shared.clone())
+    });
+    LingeringRequest {
+        response: Some(Box::pin(respond(shared, peer, certificate, request))),
+        lingering,
+    }
+}
+
+async fn respond(
     shared: Arc<Shared>,
     peer: Arc<Peer>,
     certificate: Option<CertificateThumbprint>,

@@ -3,12 +3,16 @@
 //! Bytes that may begin the secret move into the message's next fragment. An intermediary may change
 //! the fragmentation if no extension is in use (§5.4).
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 use crate::scrub::{Held, Scrubber};
 
-const FINAL: u8 = 0x80;
-const CONTINUATION: u8 = 0;
+pub(super) const FINAL: u8 = 0x80;
+pub(super) const CONTINUATION: u8 = 0;
+pub(super) const TEXT: u8 = 1;
+pub(super) const CLOSE: u8 = 8;
+pub(super) const PING: u8 = 9;
+pub(super) const PONG: u8 = 10;
 const MAX_CONTROL_BYTES: u64 = 125;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,20 +28,34 @@ pub(crate) struct Frames {
     held: Held,
 }
 
-struct Header {
-    is_final: bool,
-    opcode: u8,
+/// What the server has sent, after scrubbing.
+pub(crate) enum Payload {
+    /// A part of a message.
+    Data { part: Bytes, is_last: bool },
+    /// A control frame, with its opcode.
+    Control(u8, Bytes),
+}
+
+pub(super) struct Header {
+    pub(super) is_final: bool,
+    pub(super) opcode: u8,
     /// The bytes of payload that are still to come.
-    length: u64,
+    pub(super) length: u64,
 }
 
 impl Frames {
+    /// Whether another message can be inserted into the output here.
+    pub(super) const fn is_between_messages(&self) -> bool {
+        self.current.is_none() && !self.is_within_message
+    }
+
     /// Consumes `input`, except for an incomplete header or control frame.
     pub(crate) fn scrub(
         &mut self,
         scrubber: &Scrubber,
         input: &mut BytesMut,
         output: &mut Vec<u8>,
+        mut observe: impl FnMut(Payload),
     ) -> Result<(), InvalidFrame> {
         loop {
             if let Some(frame) = &mut self.current {
@@ -53,6 +71,10 @@ impl Frames {
                     frame.opcode = CONTINUATION;
                 }
                 output.extend_from_slice(&payload);
+                observe(Payload::Data {
+                    part: payload,
+                    is_last,
+                });
                 if frame.length > 0 {
                     return Ok(());
                 }
@@ -68,7 +90,9 @@ impl Frames {
                 }
                 input.advance(header_bytes);
                 write_header(output, FINAL | frame.opcode, frame.length);
-                output.extend_from_slice(&scrubber.whole(input.split_to(length).freeze()));
+                let payload = scrubber.whole(input.split_to(length).freeze());
+                output.extend_from_slice(&payload);
+                observe(Payload::Control(frame.opcode, payload));
                 continue;
             }
             if (frame.opcode == CONTINUATION) != self.is_within_message {
@@ -88,12 +112,12 @@ impl Frames {
     }
 }
 
-const fn is_control(opcode: u8) -> bool {
+pub(super) const fn is_control(opcode: u8) -> bool {
     opcode >= 8
 }
 
 /// The header and its size, or `None` if it is incomplete.
-fn read_header(input: &[u8]) -> Result<Option<(Header, usize)>, InvalidFrame> {
+pub(super) fn read_header(input: &[u8]) -> Result<Option<(Header, usize)>, InvalidFrame> {
     let [first, second, rest @ ..] = input else {
         return Ok(None);
     };
@@ -125,7 +149,7 @@ fn read_header(input: &[u8]) -> Result<Option<(Header, usize)>, InvalidFrame> {
     is_valid.then_some(Some((header, size))).ok_or(InvalidFrame)
 }
 
-fn write_header(output: &mut Vec<u8>, first: u8, length: u64) {
+pub(super) fn write_header(output: &mut Vec<u8>, first: u8, length: u64) {
     output.push(first);
     match length {
         0..=125 => output.push(length as u8),
@@ -170,7 +194,7 @@ mod tests {
         let (mut input, mut output) = (BytesMut::new(), Vec::new());
         for chunk in frames.chunks(chunk_bytes) {
             input.extend_from_slice(chunk);
-            state.scrub(&scrubber, &mut input, &mut output)?;
+            state.scrub(&scrubber, &mut input, &mut output, drop)?;
         }
         Ok(output)
     }

@@ -1,6 +1,9 @@
-//! Relays a WebSocket (RFC 6455). The agent's frames pass unchanged, and the server's are scrubbed.
+//! Relays a WebSocket (RFC 6455). The agent's messages pass unchanged, and the server's are scrubbed.
 
 pub(crate) mod frames;
+pub(crate) mod messages;
+mod responses;
+mod session;
 
 use std::{io, pin::pin, sync::Arc, time::Duration};
 
@@ -15,6 +18,7 @@ use tokio::{
 };
 
 use self::frames::Frames;
+pub(crate) use self::session::Session;
 use crate::{
     body::{Cut, Stream},
     hygiene::{has_only, members},
@@ -70,30 +74,20 @@ fn is_websocket(headers: &HeaderMap) -> bool {
 
 /// Relays until either side closes. If the relay is cut, the agent's socket is reset without a
 /// close frame, which its client reports as an abnormal closure.
-pub(crate) async fn relay(agent: OnUpgrade, server: OnUpgrade, lease: Lease, stream: Arc<Stream>) {
+pub(crate) async fn relay(
+    agent: OnUpgrade,
+    server: OnUpgrade,
+    lease: Lease,
+    stream: Arc<Stream>,
+    session: Session,
+) {
     let copy = async {
         let (agent, server) = tokio::try_join!(agent, server).map_err(io::Error::other)?;
-        let (mut from_agent, mut to_agent) = tokio::io::split(TokioIo::new(agent));
-        let (mut from_server, mut to_server) = tokio::io::split(TokioIo::new(server));
-        {
-            let mut down = pin!(copy_frames(
-                &mut from_server,
-                &mut to_agent,
-                stream.scrubber()
-            ));
-            tokio::select! {
-                copied = &mut down => copied?,
-                // If the agent disconnects, even with an error, the stream is not counted as cut.
-                _ = tokio::io::copy(&mut from_agent, &mut to_server) => {
-                    let close = async { tokio::join!(to_server.shutdown(), down).1 };
-                    if !matches!(timeout(CLOSE_TIMEOUT, close).await, Ok(Ok(()))) {
-                        return Ok(());
-                    }
-                }
-            }
+        let (agent, server) = (TokioIo::new(agent), TokioIo::new(server));
+        match session.has_responses {
+            true => Box::pin(responses::relay(agent, server, stream.scrubber(), &session)).await,
+            false => relay_unmetered(agent, server, stream.scrubber(), &session).await,
         }
-        let _ = timeout(CLOSE_TIMEOUT, to_agent.shutdown()).await;
-        io::Result::Ok(())
     };
     let cut = tokio::select! {
         biased;
@@ -106,26 +100,81 @@ pub(crate) async fn relay(agent: OnUpgrade, server: OnUpgrade, lease: Lease, str
     }
 }
 
+/// Relays without reading the messages, until a token or money budget forbids that.
+async fn relay_unmetered(
+    agent: impl AsyncRead + AsyncWrite,
+    server: impl AsyncRead + AsyncWrite,
+    scrubber: &Scrubber,
+    session: &Session,
+) -> io::Result<()> {
+    let (mut from_agent, mut to_agent) = tokio::io::split(agent);
+    let (mut from_server, mut to_server) = tokio::io::split(server);
+    {
+        let mut down = pin!(copy_frames(
+            &mut from_server,
+            &mut to_agent,
+            scrubber,
+            session
+        ));
+        tokio::select! {
+            copied = &mut down => copied?,
+            // If the agent disconnects, even with an error, the stream is not counted as cut.
+            _ = copy_bytes(&mut from_agent, &mut to_server, session) => {
+                session.check_countable()?;
+                let close = async { tokio::join!(to_server.shutdown(), down).1 };
+                if !matches!(timeout(CLOSE_TIMEOUT, close).await, Ok(Ok(()))) {
+                    return Ok(());
+                }
+            }
+        }
+    }
+    let _ = timeout(CLOSE_TIMEOUT, to_agent.shutdown()).await;
+    Ok(())
+}
+
+async fn copy_bytes(
+    agent: &mut (impl AsyncRead + Unpin),
+    server: &mut (impl AsyncWrite + Unpin),
+    session: &Session,
+) -> io::Result<()> {
+    let mut input = BytesMut::with_capacity(BUFFER_BYTES);
+    while read_more(agent, &mut input).await? {
+        session.check_countable()?;
+        write_flushed(server, &input).await?;
+        input.clear();
+    }
+    Ok(())
+}
+
 async fn copy_frames(
     server: &mut (impl AsyncRead + Unpin),
     agent: &mut (impl AsyncWrite + Unpin),
     scrubber: &Scrubber,
+    session: &Session,
 ) -> io::Result<()> {
     let (mut frames, mut input) = (Frames::default(), BytesMut::new());
-    loop {
-        input.reserve(BUFFER_BYTES / 2);
-        match server.read_buf(&mut input).await {
-            Ok(1..) => {}
-            // Many servers omit TLS's `close_notify`. The close frame says whether all was sent.
-            Ok(0) => return Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
-            Err(error) => return Err(error),
-        }
+    while read_more(server, &mut input).await? {
+        session.check_countable()?;
         let mut output = Vec::with_capacity(input.len());
         frames
-            .scrub(scrubber, &mut input, &mut output)
+            .scrub(scrubber, &mut input, &mut output, drop)
             .map_err(io::Error::other)?;
-        agent.write_all(&output).await?;
-        agent.flush().await?;
+        write_flushed(agent, &output).await?;
     }
+    Ok(())
+}
+
+/// Appends to `input`. Returns `false` at the end of the stream.
+async fn read_more(from: &mut (impl AsyncRead + Unpin), input: &mut BytesMut) -> io::Result<bool> {
+    input.reserve(BUFFER_BYTES / 2);
+    match from.read_buf(input).await {
+        // Many peers omit TLS's `close_notify`. The close frame says whether all was sent.
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
+        read => Ok(read? > 0),
+    }
+}
+
+async fn write_flushed(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    to.write_all(bytes).await?;
+    to.flush().await
 }

@@ -2,7 +2,9 @@
 
 use std::sync::{Arc, OnceLock};
 
-use chancery_connection::{Received, Refusal, Route, WEBSOCKET, provider::AWS_SCOPE_HEADER};
+use chancery_connection::{
+    Protocol, Received, Refusal, Route, WEBSOCKET, provider::AWS_SCOPE_HEADER,
+};
 use http::{HeaderMap, Uri, header, request::Parts};
 use http_body::Body;
 use hyper::upgrade::OnUpgrade;
@@ -14,7 +16,8 @@ use crate::{
     body::{RequestBody, Stream},
     connections::{Secret, Upstream},
     hygiene,
-    refusals::{HEADERS_TOO_LARGE, HOST, INVALID_TARGET, NOT_METERED},
+    metering::Endpoint,
+    refusals::{HEADERS_TOO_LARGE, HOST, INVALID_TARGET},
     request::{authenticate, record::Summary},
     websocket,
 };
@@ -61,11 +64,17 @@ impl<'a> Admitted<'a> {
         let budgets = context
             .connections
             .budgets
-            .covering(route.connection, token);
-        if is_websocket && budgets.counts_tokens() {
-            let message = "a token budget cannot count what a WebSocket uses: use HTTP";
-            return Err(NOT_METERED.because(message));
-        }
+            .covering(route.connection, token)
+            .at_host(route.upstream.host());
+        let endpoint = match connection.protocol {
+            Protocol::Http => Endpoint::of(
+                &head.method,
+                route.upstream.host(),
+                route.target.path(),
+                is_websocket,
+            ),
+            Protocol::Mcp { .. } => Endpoint::Free,
+        };
 
         let upgrade = head.extensions.remove::<OnUpgrade>();
         let headers = &mut head.headers;
@@ -84,6 +93,9 @@ impl<'a> Admitted<'a> {
             upstream,
             provider,
             budgets,
+            endpoint,
+            is_unbounded: false,
+            hides_usage: false,
             head,
             body: RequestBody::Streamed(body, stream.clone()),
             memory: Reservation::default(),

@@ -33,7 +33,7 @@ use crate::{
 
 /// Takes an authenticated request through every stage, and returns the agent's response.
 pub(super) async fn forward(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     peer: &Arc<Peer>,
     connection: &Arc<Connection>,
     caller: &Caller<'_>,
@@ -56,5 +56,5 @@ pub(super) async fn forward(
     let reserved = permitted.reserve().await?;
     let credentialed = reserved.attach_credential(caller).await?;
     let sent = credentialed.send(shared, caller, record).await?;
-    sent.respond(shared)
+    sent.respond(shared, caller)
 }

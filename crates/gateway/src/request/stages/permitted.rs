@@ -6,7 +6,11 @@ use chancery_connection::{
 };
 use chancery_credential::SpiffeId;
 
-use super::{aws, inspected::Inspected, state::State};
+use super::{
+    aws,
+    inspected::Inspected,
+    state::{BodyNeed, State},
+};
 use crate::{
     mcp::Session,
     refusals::{NOT_GRANTED, TOOL_CALL, allow_command},
@@ -22,14 +26,14 @@ impl<'a> Inspected<'a> {
         check_rules(self.state(), &self.call(), summary)?;
         let mut state = self.into_state();
         let connection = state.context.connection;
+        if state.budgeted_operation().is_some() {
+            state.read_body(BodyNeed::ModelRequest).await?;
+        }
         match connection.protocol {
             Protocol::Mcp { .. } => state.session = Some(open_session(&mut state)?),
             // Boxed, so that other requests do not carry this large future.
             Protocol::Http if state.aws.is_some() => Box::pin(aws::check(&mut state)).await?,
-            Protocol::Http => {
-                let need = state.body_need_of_budgets();
-                state.read_body(need).await?;
-            }
+            Protocol::Http => state.read_body(BodyNeed::Nothing).await?,
         }
         Ok(Permitted(state))
     }

@@ -1,10 +1,14 @@
 //! Stage 4: reserves the call's estimated cost in every budget that covers it.
 
+use chancery_budget::Usage;
 use chancery_connection::Refusal;
-use http_body::Body;
 
 use super::{permitted::Permitted, state::State};
-use crate::budgets::{Charge, estimate};
+use crate::{
+    body::RequestBody,
+    budgets::Charge,
+    metering::{Endpoint, Estimate, uncountable},
+};
 
 /// A permitted request that its budgets can pay for. It costs nothing unless it is sent.
 pub(super) struct Reserved<'a> {
@@ -14,13 +18,9 @@ pub(super) struct Reserved<'a> {
 
 impl<'a> Permitted<'a> {
     pub(super) async fn reserve(self) -> Result<Reserved<'a>, Refusal> {
-        let state = self.into_state();
-        let tokens = if state.budgets.counts_tokens() {
-            estimate_tokens(&state)?
-        } else {
-            0
-        };
-        let charge = state.budgets.reserve(tokens).await?;
+        let mut state = self.into_state();
+        let estimate = prepare(&mut state)?;
+        let charge = state.budgets.reserve(estimate.as_ref()).await?;
         Ok(Reserved { state, charge })
     }
 }
@@ -31,10 +31,32 @@ impl<'a> Reserved<'a> {
     }
 }
 
-fn estimate_tokens(state: &State<'_>) -> Result<u64, Refusal> {
-    let (method, path, body) = (&state.head.method, state.route.target.path(), &state.body);
-    match state.is_upload() {
-        true => estimate(method, path, 0, &[]),
-        false => estimate(method, path, body.size_hint().lower(), body.buffered()),
+/// Estimates a model call that a budget covers, and makes sure that its response will have usage.
+fn prepare(state: &mut State<'_>) -> Result<Option<Usage>, Refusal> {
+    if state.endpoint == Endpoint::Uncountable && state.budgets.counts_tokens() {
+        return Err(uncountable(
+            "this endpoint is refused, because the gateway cannot count what it uses: call it \
+             through a connection without such a budget",
+        ));
     }
+    let Some(operation) = state.budgeted_operation() else {
+        return Ok(None);
+    };
+    let (route, headers) = (&state.route, &mut state.head.headers);
+    let estimate = Estimate::of_request(
+        operation,
+        route.upstream.host(),
+        route.target,
+        headers,
+        state.body.buffered(),
+    )?;
+    state.is_unbounded = !estimate.is_bounded;
+    if let Some(body) = estimate.replacement {
+        for checksum in ["content-digest", "content-md5", "x-amz-content-sha256"] {
+            headers.remove(checksum);
+        }
+        state.body = RequestBody::Buffered(body.into());
+        state.hides_usage = true;
+    }
+    Ok(Some(estimate.usage))
 }

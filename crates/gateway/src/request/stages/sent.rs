@@ -1,8 +1,10 @@
 //! Stage 6: sends the request, and turns the upstream server's response into the agent's.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use chancery_connection::{Received, Refusal};
-use http::{Response, StatusCode, header};
+use http::{Response, StatusCode};
 use http_body::Body;
 use http_body_util::{Either, Full};
 use hyper::{body::Incoming, upgrade::OnUpgrade};
@@ -13,6 +15,10 @@ use crate::{
     body::RequestBody,
     budgets::Charge,
     hygiene,
+    metering::{
+        BodyMeter, Endpoint, Meter,
+        hang_up::{LingeringBody, MustFinish},
+    },
     providers::Caller,
     refusals::{self, STREAM_TOO_OLD},
     request::record::Record,
@@ -58,9 +64,17 @@ impl<'a> Credentialed<'a> {
             upstream: state.upstream,
         };
         let (stream, sent_at) = (&state.stream, Instant::now());
+        let must_finish = state
+            .head
+            .extensions
+            .get::<MustFinish>()
+            .filter(|_| state.is_unbounded);
         let sending = upstream::send(&destination, head, body, || {
             record.accept();
             charge.sent();
+            if let Some(must_finish) = must_finish {
+                must_finish.set();
+            }
         });
         let sent = timeout_at(stream.deadline, sending).await.map_err(|_| {
             STREAM_TOO_OLD.because(format!(
@@ -86,9 +100,30 @@ impl<'a> Credentialed<'a> {
 impl Sent<'_> {
     /// Builds the agent's response from only the status, the cleaned headers and the scrubbed body.
     /// The body takes over the charge, and settles it with the usage that it has seen.
-    pub(super) fn respond(self, shared: &Shared) -> Result<Response<ResponseBody>, Refusal> {
+    pub(super) fn respond(
+        self,
+        shared: &Arc<Shared>,
+        caller: &Caller<'_>,
+    ) -> Result<Response<ResponseBody>, Refusal> {
         let (mut head, body) = self.response.into_parts();
         let state = self.state;
+        let connection = state.context.connection;
+        let meter = match state.endpoint {
+            Endpoint::Countable(operation) => {
+                let meter = Meter::new(
+                    operation,
+                    connection.clone(),
+                    self.charge,
+                    !state.is_unbounded,
+                );
+                Some(Box::new(BodyMeter::new(
+                    meter,
+                    &mut head,
+                    state.hides_usage,
+                )))
+            }
+            _ => None,
+        };
         let is_switching = head.status == StatusCode::SWITCHING_PROTOCOLS;
         // S3 returns an object in the encoding in which it was stored. An error may echo the
         // request, so it must be readable for the scrubber.
@@ -107,19 +142,32 @@ impl Sent<'_> {
             let both = state.upgrade.zip(head.extensions.remove::<OnUpgrade>());
             let (agent, server) = both.ok_or_else(websocket::unrequested)?;
             websocket::announce(&mut head.headers);
-            let relay = Box::pin(websocket::relay(agent, server, self.lease, state.stream));
+            let session = websocket::Session {
+                shared: shared.clone(),
+                connection: connection.clone(),
+                agent: state.agent.clone(),
+                token: caller.token.clone(),
+                host: state.route.upstream.host().to_owned(),
+                is_uncountable: state.endpoint == Endpoint::Uncountable,
+                has_responses: state.endpoint == Endpoint::ResponsesSocket,
+                responses: Default::default(),
+            };
+            let relay = Box::pin(websocket::relay(
+                agent,
+                server,
+                self.lease,
+                state.stream,
+                session,
+            ));
             let closing = shared.closing.child_token();
             shared.tasks.spawn(closing.run_until_cancelled_owned(relay));
             Either::Left(Full::default())
         } else {
-            let content_type = head.headers.get(header::CONTENT_TYPE);
-            let is_event_stream = content_type
-                .is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"));
-            let charge = self.charge.awaiting_usage(is_event_stream);
             let body = Received::new(body, head.version);
-            Either::Right(Relayed::new(body, self.lease, state.stream, charge))
+            let body = Relayed::new(body, self.lease, state.stream, meter);
+            Either::Right(LingeringBody::new(body, shared))
         };
-        state.context.connection.meters.forwarded.increment(1);
+        connection.meters.forwarded.increment(1);
         let mut response = Response::new(body);
         *response.status_mut() = head.status;
         *response.headers_mut() = head.headers;

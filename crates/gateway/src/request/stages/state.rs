@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chancery_connection::{Refusal, Route};
 use chancery_credential::Claims;
-use http::{HeaderValue, Method, header, request::Parts};
+use http::{HeaderValue, request::Parts};
 use http_body::Body;
 use hyper::upgrade::OnUpgrade;
 
@@ -16,6 +16,7 @@ use crate::{
     budgets::CoveringBudgets,
     connections::{Connection, Connections, Upstream},
     mcp::Session,
+    metering::{Endpoint, Operation},
     peers::Peer,
     providers::Provider,
     refusals::{BODY_TOO_LARGE, INVALID_MCP},
@@ -44,6 +45,11 @@ pub(super) struct State<'a> {
     pub(super) upstream: &'a Upstream,
     pub(super) provider: Option<&'a Arc<Provider>>,
     pub(super) budgets: CoveringBudgets<'a>,
+    pub(super) endpoint: Endpoint<'a>,
+    /// Whether the call has reserved tokens, and may use far more.
+    pub(super) is_unbounded: bool,
+    /// Whether the gateway has asked for usage that the agent does not expect.
+    pub(super) hides_usage: bool,
     /// The method, and the headers that will be sent.
     pub(super) head: Parts,
     pub(super) body: RequestBody,
@@ -75,9 +81,11 @@ pub(super) enum BodyNeed {
     Empty,
     /// The whole body must be in memory. The text describes it in the refusal if it is too large.
     Whole(&'static str),
+    /// The whole body of a model request must be in memory. It has a higher limit.
+    ModelRequest,
 }
 
-impl State<'_> {
+impl<'a> State<'a> {
     /// Buffers the body if `need` requires it. A body that is already in memory is not read again.
     pub(super) async fn read_body(&mut self, need: BodyNeed) -> Result<(), Refusal> {
         let RequestBody::Streamed(body, _) = &mut self.body else {
@@ -87,44 +95,40 @@ impl State<'_> {
             self.body = RequestBody::Buffered(Bytes::new());
             return Ok(());
         }
-        let (size, limit) = (body.size_hint(), self.context.limits.buffered_body_bytes);
-        match need {
+        let (size, limits) = (body.size_hint(), self.context.limits);
+        let limit = match need {
             BodyNeed::Nothing if !matches!(size.exact(), Some(..=SMALL_BYTES)) => return Ok(()),
-            BodyNeed::Whole(what) => check_size(what, size.lower(), limit)?,
-            BodyNeed::Nothing | BodyNeed::Empty => {}
+            BodyNeed::Whole(what) => Some((what, limits.buffered_body_bytes)),
+            BodyNeed::ModelRequest => Some((
+                "under a token or money budget, a model request",
+                limits.model_request_bytes(),
+            )),
+            BodyNeed::Nothing | BodyNeed::Empty => None,
+        };
+        if let Some((what, limit)) = limit {
+            check_size(what, size.lower(), limit)?;
         }
-        let admit_chunk = |read: usize, next: usize| match need {
-            BodyNeed::Whole(what) => {
+        let admit_chunk = |read: usize, next: usize| match limit {
+            Some((what, limit)) => {
                 check_size(what, (read + next) as u64, limit)?;
                 self.agent.reserve(&mut self.memory, next)
             }
-            BodyNeed::Empty if next > 0 => {
+            None if matches!(need, BodyNeed::Empty) && next > 0 => {
                 Err(INVALID_MCP.because("only a POST to an MCP server may have a body"))
             }
-            BodyNeed::Nothing | BodyNeed::Empty => Ok(()),
+            None => Ok(()),
         };
         let bytes = buffer(body, admit_chunk).await?;
         self.body = RequestBody::Buffered(bytes);
         Ok(())
     }
 
-    /// A token budget needs a JSON body, which states the maximum output. A body that is declared
-    /// too large to buffer is streamed, and estimated from its length.
-    pub(super) fn body_need_of_budgets(&self) -> BodyNeed {
-        let is_needed = self.budgets.counts_tokens()
-            && self.head.method == Method::POST
-            && !self.is_upload()
-            && self.body.size_hint().lower() <= self.context.limits.buffered_body_bytes as u64;
-        match is_needed {
-            true => BodyNeed::Whole("under a token budget, a request without `Content-Length`"),
-            false => BodyNeed::Nothing,
+    /// The model call that the request makes, if a token or money budget covers it.
+    pub(super) fn budgeted_operation(&self) -> Option<Operation<'a>> {
+        match self.endpoint {
+            Endpoint::Countable(operation) if self.budgets.counts_tokens() => Some(operation),
+            _ => None,
         }
-    }
-
-    /// Whether the body is a file upload, whose size says nothing about model tokens.
-    pub(super) fn is_upload(&self) -> bool {
-        let content_type = self.head.headers.get(header::CONTENT_TYPE);
-        content_type.is_some_and(|value| value.as_bytes().starts_with(b"multipart/form-data"))
     }
 }
 

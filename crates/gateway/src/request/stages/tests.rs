@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use chancery_budget::Usage;
 use chancery_client::{
     ToolLimit,
     v1::{self, BudgetUnit},
@@ -40,7 +41,6 @@ use crate::{
 const AGENT: &str = "spiffe://test/coder";
 /// A valid body for both protocols.
 const BODY: &str = r#"{"id":1,"method":"tools/call","params":{"name":"search"}}"#;
-const RESPONSE: &[u8] = br#"{"usage":{"input_tokens":30,"output_tokens":12}}"#;
 const MAX_BUFFERED_BYTES: usize = 256;
 const PLENTY: u64 = 100_000;
 
@@ -75,6 +75,8 @@ fn every_case(budgets: &[Budget]) -> Vec<Case> {
             cases.extend(budgets.iter().map(|budget| (api, source, *budget)));
         }
     }
+    // An MCP connection cannot have a token budget.
+    cases.retain(|case| !matches!(case, (Mcp, _, Tokens(_))));
     cases
 }
 
@@ -101,7 +103,7 @@ impl Fixture {
         let mut message = connections::tests::message(1, &key, "api.test", "unused");
         let connection = &mut message.connections[0];
         let spec = connection.spec.as_mut().unwrap();
-        spec.mcp_path = if api == Mcp { "/call" } else { "" }.to_owned();
+        spec.mcp_path = if api == Mcp { "/responses" } else { "" }.to_owned();
         spec.provider = provider(source);
         spec.upstreams[0].credential =
             Some(v1::upstream::Credential::Header(v1::HeaderCredential {
@@ -134,7 +136,7 @@ impl Fixture {
         }
     }
 
-    /// Posts `body` with a token that has `rules`. An allowed request is settled with [`RESPONSE`].
+    /// Posts `body` with a token that has `rules`. An allowed request is settled with 42 tokens.
     async fn post(&self, rules: &str, headers: &str, body: &str) -> Result<Outgoing, Refusal> {
         let (head, body) = chunked_post(headers, body).await.into_parts();
         let (uri, body) = (head.uri.clone(), Received::new(body, head.version));
@@ -156,11 +158,13 @@ impl Fixture {
         let inspected = admitted.inspect(&mut summary).await?;
         let reserved = inspected.permit(&mut summary).await?.reserve().await?;
         let (state, mut charge, target) = reserved.attach_credential(self).await?.into_parts();
-        assert_eq!(target.as_str(), "/call");
+        assert_eq!(target.as_str(), "/responses");
         charge.sent();
-        if let Some(mut charge) = charge.awaiting_usage(false) {
-            charge.read(RESPONSE);
-        }
+        charge.settle(&Usage {
+            input: 30,
+            output: 12,
+            ..Usage::default()
+        });
         let is_buffered = matches!(state.body, RequestBody::Buffered(_));
         Ok(Outgoing {
             authorization: state.head.headers["authorization"].to_str().unwrap().into(),
@@ -254,7 +258,7 @@ fn claims(rules: &str) -> Claims {
 /// buffered only if something needs it. Each line of `headers` ends in CRLF.
 async fn chunked_post(headers: &str, body: &str) -> Request<Incoming> {
     let text = format!(
-        "POST /api/api.test/call HTTP/1.1\r\nauthorization: Bearer agent\r\n\
+        "POST /api/api.test/responses HTTP/1.1\r\nauthorization: Bearer agent\r\n\
          chancery-aws-scope: us-east-1/bedrock\r\ncontent-type: application/json\r\n\
          transfer-encoding: chunked\r\n{headers}\r\n{:x}\r\n{body}\r\n0\r\n\r\n",
         body.len()
@@ -343,7 +347,7 @@ async fn a_failed_credential_fetch_releases_the_reservation() {
 
 #[tokio::test]
 async fn a_request_with_several_faults_is_refused_by_the_earliest_check() {
-    let large = &*" ".repeat(MAX_BUFFERED_BYTES + 1);
+    let large = &*" ".repeat(8 * MAX_BUFFERED_BYTES + 1);
     let (cookie, session) = ("cookie: a\r\n", "mcp-session-id: a\r\n");
     let assume_role = "x-amz-target: A.AssumeRole\r\n";
     for (api, source, rules, headers, body, expected) in [

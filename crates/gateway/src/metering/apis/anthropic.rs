@@ -1,0 +1,64 @@
+//! Anthropic's Messages API, also on Vertex AI.
+
+use chancery_budget::Usage;
+use chancery_connection::Refusal;
+use serde_json::Value;
+
+use super::{Api, Endpoint, Kind, Requested, count, list, text};
+use crate::metering::object::Object;
+
+/// Fast mode has its own prices, so it is treated as a service tier.
+const FAST: &str = "fast";
+
+pub(super) fn endpoint<'a>(path: &[&'a str]) -> Option<Endpoint<'a>> {
+    let model = match path {
+        [.., "v1", "messages"] | ["messages"] => "",
+        [.., "messages", "count_tokens"] => return Some(Endpoint::Free),
+        [.., "anthropic", "models", last] => match last.rsplit_once(':')? {
+            ("count-tokens", "rawPredict") => return Some(Endpoint::Free),
+            (model, "rawPredict" | "streamRawPredict") => model,
+            _ => return None,
+        },
+        _ => return None,
+    };
+    Some(Endpoint::countable(Api::Anthropic, Kind::Generation, model))
+}
+
+pub(in crate::metering) fn requested(body: &Object<'_>) -> Result<Requested, Refusal> {
+    Ok(Requested {
+        model: body.string("model")?,
+        service_tier: Some(body.string("speed")?)
+            .filter(|speed| speed == FAST)
+            .unwrap_or_default(),
+        max_output: body.largest(&["max_tokens"])?,
+        choices: None,
+    })
+}
+
+/// The input count excludes the cache. The top-level counts omit some iterations, such as
+/// compaction, which are billed too.
+pub(super) fn usage(object: &Value) -> Option<Usage> {
+    count(object, &["input_tokens", "output_tokens"])?;
+    let read = |path: &str| {
+        let iterations = list(object, "iterations")
+            .iter()
+            .filter_map(|it| count(it, &[path]));
+        iterations
+            .fold(0, u64::saturating_add)
+            .max(count(object, &[path]).unwrap_or(0))
+    };
+    let tier = match text(object, "speed") {
+        FAST => FAST,
+        _ => text(object, "service_tier"),
+    };
+    Some(Usage {
+        service_tier: tier.to_owned(),
+        input: read("input_tokens"),
+        cached: read("cache_read_input_tokens"),
+        cache_write: read("cache_creation_input_tokens"),
+        cache_write_1h: read("cache_creation.ephemeral_1h_input_tokens"),
+        output: read("output_tokens"),
+        web_searches: read("server_tool_use.web_search_requests"),
+        ..Usage::default()
+    })
+}

@@ -1,0 +1,161 @@
+//! The model APIs. An endpoint is recognized by the end of its path, because compatible servers
+//! mount the same API under many prefixes.
+
+pub(super) mod anthropic;
+pub(super) mod bedrock;
+pub(super) mod gemini;
+pub(super) mod openai;
+
+use chancery_budget::Usage;
+use http::Method;
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+
+use crate::hygiene::decoded;
+
+/// How a token or money budget treats a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Endpoint<'a> {
+    /// It runs a model, and its response reports the usage.
+    Countable(Operation<'a>),
+    /// The Responses API over a WebSocket, in which each response is counted.
+    ResponsesSocket,
+    /// It uses no model tokens.
+    Free,
+    /// It may use tokens that no response reports, so it is refused.
+    Uncountable,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Operation<'a> {
+    pub(super) api: Api,
+    pub(super) kind: Kind,
+    /// The percent-encoded model or deployment in the path, or empty.
+    pub(super) model: &'a str,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Api {
+    OpenAi,
+    Anthropic,
+    Gemini,
+    Bedrock,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Generation,
+    /// A generation whose stream reports usage only on request.
+    Completion,
+    /// A call without output tokens.
+    Embedding,
+    /// An image or a transcription, whose request may be a form.
+    Media,
+}
+
+/// The settings of a request that decide its cost.
+#[derive(Default)]
+pub(super) struct Requested {
+    pub(super) model: String,
+    pub(super) service_tier: String,
+    pub(super) max_output: Option<u64>,
+    pub(super) choices: Option<u64>,
+}
+
+impl<'a> Endpoint<'a> {
+    pub(crate) fn of(method: &Method, host: &str, path: &'a str, is_websocket: bool) -> Self {
+        if !is_websocket
+            && matches!(
+                *method,
+                Method::GET | Method::HEAD | Method::OPTIONS | Method::DELETE
+            )
+        {
+            return Self::Free;
+        }
+        let known = Self::by_path(host, path).and_then(|endpoint| match endpoint {
+            _ if is_websocket => path
+                .trim_end_matches('/')
+                .ends_with("/responses")
+                .then_some(Self::ResponsesSocket),
+            Self::Countable(_) if method != Method::POST => None,
+            _ => Some(endpoint),
+        });
+        known.unwrap_or_else(|| match bedrock::is_other_aws_service(host) {
+            true => Self::Free,
+            false => Self::Uncountable,
+        })
+    }
+
+    fn by_path(host: &str, path: &'a str) -> Option<Self> {
+        // Some servers end the path at one of these, and would serve another endpoint.
+        if path.contains([';', '%']) && decoded(path).contains([';', '?', '#', '\0']) {
+            return None;
+        }
+        let segments: Vec<_> = path.split('/').filter(|it| !it.is_empty()).collect();
+        bedrock::endpoint(&segments)
+            .or_else(|| gemini::endpoint(&segments))
+            .or_else(|| anthropic::endpoint(&segments))
+            .or_else(|| openai::endpoint(host, &segments))
+    }
+
+    const fn countable(api: Api, kind: Kind, model: &'a str) -> Self {
+        Self::Countable(Operation { api, kind, model })
+    }
+}
+
+impl Operation<'_> {
+    pub(crate) const RESPONSE: Self = Self {
+        api: Api::OpenAi,
+        kind: Kind::Generation,
+        model: "",
+    };
+
+    pub(super) fn model_in_path(&self) -> Option<String> {
+        (!self.model.is_empty()).then(|| {
+            percent_decode_str(self.model)
+                .decode_utf8_lossy()
+                .into_owned()
+        })
+    }
+}
+
+/// Reads a usage object in any API's format. Its names decide which, because servers that translate
+/// between APIs mix them. `None` if it has no count of tokens.
+pub(super) fn usage(object: &Value) -> Option<Usage> {
+    let total = count(object, &["total_tokens", "totalTokens", "totalTokenCount"]);
+    let mut usage = openai::usage(object)
+        .or_else(|| anthropic::usage(object))
+        .or_else(|| gemini::usage(object))
+        .or_else(|| bedrock::usage(object))
+        .or_else(|| {
+            total.map(|input| Usage {
+                input,
+                ..Usage::default()
+            })
+        })?;
+    // Some servers include reasoning only in the total.
+    usage.output += total.unwrap_or(0).saturating_sub(usage.tokens());
+    Some(usage)
+}
+
+/// The largest count at these dotted paths, which are names for the same thing.
+fn count(object: &Value, paths: &[&str]) -> Option<u64> {
+    let at = |path: &&str| {
+        path.split('.')
+            .try_fold(object, |value, key| value.get(key))?
+            .as_u64()
+    };
+    paths.iter().filter_map(at).max()
+}
+
+fn text<'a>(object: &'a Value, key: &str) -> &'a str {
+    object.get(key).and_then(Value::as_str).unwrap_or_default()
+}
+
+fn list<'a>(object: &'a Value, key: &str) -> &'a [Value] {
+    object
+        .get(key)
+        .and_then(Value::as_array)
+        .map(Vec::as_slice)
+        .unwrap_or_default()
+}

@@ -1,0 +1,114 @@
+//! OpenAI's API, which Azure OpenAI and many other servers also implement.
+
+use chancery_budget::Usage;
+use chancery_connection::Refusal;
+use serde_json::Value;
+
+use super::{Api, Endpoint, Kind, Requested, count};
+use crate::metering::object::Object;
+
+pub(super) fn endpoint<'a>(host: &str, path: &[&'a str]) -> Option<Endpoint<'a>> {
+    let kind = match path {
+        [.., "completions"] => Kind::Completion,
+        [.., "responses"] | [.., "responses", "compact"] => Kind::Generation,
+        [.., "embeddings" | "rerank"] => Kind::Embedding,
+        [.., "images", "generations" | "edits"] | [.., "audio", "transcriptions"] => Kind::Media,
+        // Mistral's conversations run a model, whereas OpenAI's only store messages.
+        [_, "conversations", ..] if is_mistral(host) => Kind::Generation,
+        [
+            ..,
+            "moderations" | "files" | "uploads" | "conversations" | "vector_stores" | "tokenize"
+            | "detokenize",
+        ]
+        | [.., "responses", "input_tokens"]
+        | [
+            ..,
+            "responses" | "batches" | "jobs" | "runs" | "uploads",
+            _,
+            "cancel",
+        ]
+        | [.., "uploads", _, "parts" | "complete"]
+        | [.., "v1", "conversations" | "vector_stores", _]
+        | [.., "conversations", _, "items"]
+        | [.., "vector_stores", _, "file_batches" | "search"]
+        | [.., "traces", "ingest"]
+        | ["api", "show"] => return Some(Endpoint::Free),
+        _ => return None,
+    };
+    let deployment = match path {
+        ["openai", "deployments", name, _, ..] => *name,
+        _ => "",
+    };
+    Some(Endpoint::countable(Api::OpenAi, kind, deployment))
+}
+
+/// Whether a server's streams have usage without `stream_options`, so that its clients expect it.
+pub(in crate::metering) fn always_streams_usage(host: &str) -> bool {
+    host == "openrouter.ai" || is_mistral(host)
+}
+
+fn is_mistral(host: &str) -> bool {
+    host.ends_with(".mistral.ai")
+}
+
+pub(in crate::metering) fn requested(kind: Kind, body: &Object<'_>) -> Result<Requested, Refusal> {
+    let max_output = match kind {
+        Kind::Completion => body.largest(&["max_tokens", "max_completion_tokens"])?,
+        // A WebSocket's warm-up request.
+        Kind::Generation if body.flag("generate")? == Some(false) => Some(0),
+        Kind::Generation => body.largest(&["max_output_tokens"])?,
+        Kind::Embedding | Kind::Media => None,
+    };
+    Ok(Requested {
+        model: body.string("model")?,
+        service_tier: body.string("service_tier")?,
+        max_output,
+        choices: body.largest(&["n", "best_of"])?,
+    })
+}
+
+/// The input count includes the cached tokens, even if Anthropic's names for those are added.
+pub(super) fn usage(object: &Value) -> Option<Usage> {
+    let markers = [
+        "prompt_tokens",
+        "input_tokens_details",
+        "input_token_details",
+    ];
+    markers.iter().find_map(|key| object.get(key))?;
+    let prompt = count(object, &["prompt_tokens", "input_tokens"])?;
+    let read = |paths: &[&str]| count(object, paths).unwrap_or(0);
+    let cached = read(&[
+        "prompt_tokens_details.cached_tokens",
+        "input_tokens_details.cached_tokens",
+        "cache_read_input_tokens",
+        "prompt_cache_hit_tokens",
+        "cached_tokens",
+    ]);
+    let cache_write = read(&[
+        "prompt_tokens_details.cache_write_tokens",
+        "input_tokens_details.cache_write_tokens",
+        "cache_creation_input_tokens",
+    ]);
+    // A count that is less than the cached tokens cannot include them.
+    let input = prompt
+        .checked_sub(cached.saturating_add(cache_write))
+        .unwrap_or(prompt);
+    Some(Usage {
+        input,
+        cached,
+        cache_write,
+        output: read(&["completion_tokens", "output_tokens"]),
+        input_audio: read(&[
+            "prompt_tokens_details.audio_tokens",
+            "input_token_details.audio_tokens",
+        ])
+        .min(input),
+        output_audio: read(&["completion_tokens_details.audio_tokens"]),
+        output_image: read(&[
+            "completion_tokens_details.image_tokens",
+            "output_tokens_details.image_tokens",
+        ]),
+        web_searches: read(&["server_tool_use.web_search_requests"]),
+        ..Usage::default()
+    })
+}

@@ -1,0 +1,177 @@
+//! Checks that a model request can be counted, and estimates what it will use.
+
+use chancery_budget::Usage;
+use chancery_connection::{Refusal, Target};
+use http::{HeaderMap, header};
+
+use super::{
+    Operation,
+    apis::{Api, Kind, Requested, anthropic, bedrock, gemini, openai},
+    form,
+    object::{Member, Object},
+    stream_usage,
+};
+use crate::{hygiene::has_only, refusals::NOT_METERED};
+
+/// English text has about four bytes in a token, and code about three.
+const BYTES_PER_TOKEN: u64 = 3;
+/// Reserved for the output of a request that sets no maximum.
+const DEFAULT_OUTPUT: u64 = 4_096;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Estimate {
+    /// What the call reserves.
+    pub(crate) usage: Usage,
+    /// Whether the request limits its output, and contains all of its input as text.
+    pub(crate) is_bounded: bool,
+    /// A body to send instead of the agent's, which asks for usage.
+    pub(crate) replacement: Option<Vec<u8>>,
+}
+
+/// The refusal of a request that a budget could not count.
+pub(crate) fn uncountable(why: &str) -> Refusal {
+    NOT_METERED.because(format!("under a token or money budget, {why}"))
+}
+
+impl Estimate {
+    pub(crate) fn of_request(
+        operation: Operation<'_>,
+        host: &str,
+        target: Target<'_>,
+        headers: &HeaderMap,
+        body: &[u8],
+    ) -> Result<Self, Refusal> {
+        let content_type = readable_content_type(headers)?;
+        if operation.api == Api::Gemini {
+            gemini::check_response_format(target.query(), headers)?;
+        }
+        if content_type.to_ascii_lowercase().starts_with("multipart/") {
+            if operation.kind != Kind::Media {
+                return Err(uncountable(
+                    "this endpoint takes JSON: send `Content-Type: application/json`",
+                ));
+            }
+            let model = form::model(content_type, body)
+                .ok_or_else(|| uncountable("a form must be well-formed, and name one model"))?;
+            // The size of a file says little about its tokens.
+            return Ok(Self::new(
+                operation,
+                Requested {
+                    model,
+                    ..Requested::default()
+                },
+                0,
+            ));
+        }
+        let body = Object::parse(if body.is_empty() { b"{}" } else { body })?;
+        let mut estimate = Self::of_object(operation, &body)?;
+        if operation.api == Api::Bedrock
+            && let Some(tier) = bedrock::service_tier(headers)
+        {
+            estimate.usage.service_tier = tier;
+        }
+        if operation.kind == Kind::Completion && !openai::always_streams_usage(host) {
+            estimate.replacement = stream_usage::request(&body)?;
+        }
+        Ok(estimate)
+    }
+
+    pub(crate) fn of_object(operation: Operation<'_>, body: &Object<'_>) -> Result<Self, Refusal> {
+        // In an image request, `background` describes the picture.
+        if operation.kind != Kind::Media && body.flag("background")? == Some(true) {
+            return Err(uncountable(
+                "a background response cannot be counted: make an ordinary call",
+            ));
+        }
+        let requested = match operation.api {
+            Api::OpenAi => openai::requested(operation.kind, body)?,
+            Api::Anthropic => anthropic::requested(body)?,
+            Api::Gemini => gemini::requested(body)?,
+            Api::Bedrock => bedrock::requested(operation.model, body)?,
+        };
+        let mut estimate = Self::new(operation, requested, body.text.len());
+        estimate.is_bounded &= body.members.iter().all(adds_no_hidden_cost);
+        Ok(estimate)
+    }
+
+    fn new(operation: Operation<'_>, requested: Requested, input_bytes: usize) -> Self {
+        let each = match operation.kind {
+            Kind::Embedding => 0,
+            _ => requested.max_output.unwrap_or(DEFAULT_OUTPUT),
+        };
+        Self {
+            usage: Usage {
+                model: operation.model_in_path().unwrap_or(requested.model),
+                service_tier: requested.service_tier,
+                input: (input_bytes as u64).div_ceil(BYTES_PER_TOKEN).max(1),
+                output: each.saturating_mul(requested.choices.unwrap_or(1).max(1)),
+                ..Usage::default()
+            },
+            // Some servers take a maximum of 0 for no limit.
+            is_bounded: requested.max_output.is_some() && each > 0,
+            replacement: None,
+        }
+    }
+}
+
+/// Refuses a body that the server would decode into other text than the gateway reads.
+fn readable_content_type(headers: &HeaderMap) -> Result<&str, Refusal> {
+    if !has_only(headers, &header::CONTENT_ENCODING, "identity") {
+        return Err(uncountable(
+            "a model request cannot be compressed: turn off request compression",
+        ));
+    }
+    let is_utf8 = |value: &&str| {
+        let value = value.to_ascii_lowercase();
+        !value.contains("charset")
+            || matches!(form::parameter(&value, "charset"), Some("utf-8" | "utf8"))
+    };
+    let mut values = headers.get_all(header::CONTENT_TYPE).iter();
+    let Some(first) = values.next() else {
+        return Ok("");
+    };
+    match first.to_str().ok().filter(is_utf8) {
+        Some(value) if values.all(|other| other == first) => Ok(value),
+        _ => Err(uncountable(
+            "a model request must have one content type, and be in UTF-8",
+        )),
+    }
+}
+
+/// Whether a member is known to bring in no files, stored conversations or server-side tools.
+fn adds_no_hidden_cost(member: &Member<'_>) -> bool {
+    match &*member.key {
+        "messages" | "input" | "contents" | "system" | "instructions" | "systemInstruction" => {
+            member.is_text
+        }
+        // Each prompt in a list gets an output of its own.
+        "prompt" => member.value.starts_with(b"\""),
+        "model"
+        | "type"
+        | "stream"
+        | "stream_options"
+        | "service_tier"
+        | "user"
+        | "metadata"
+        | "store"
+        | "max_tokens"
+        | "max_completion_tokens"
+        | "max_output_tokens"
+        | "n"
+        | "temperature"
+        | "top_p"
+        | "top_k"
+        | "seed"
+        | "stop"
+        | "stop_sequences"
+        | "frequency_penalty"
+        | "presence_penalty"
+        | "response_format"
+        | "reasoning_effort"
+        | "thinking"
+        | "anthropic_version"
+        | "generationConfig"
+        | "inferenceConfig" => true,
+        _ => member.value == b"null",
+    }
+}

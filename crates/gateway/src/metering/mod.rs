@@ -1,0 +1,28 @@
+//! Measures what model calls use.
+//!
+//! ```text
+//! request  ─► apis: which endpoint? ─► estimate ─► budgets: reserve
+//! response ─► reader: framing ─► scanner: JSON ─► report ─► meter: settle
+//! ```
+//!
+//! `apis` has one module for each provider's endpoints and formats. Without a token or money
+//! budget, requests are not examined, and usage goes only to the metrics.
+
+mod apis;
+mod estimate;
+pub(crate) mod form;
+pub(crate) mod hang_up;
+mod meter;
+pub(crate) mod object;
+pub(crate) mod reader;
+pub(crate) mod report;
+pub(crate) mod scanner;
+pub(crate) mod stream_usage;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use self::{
+    apis::{Endpoint, Operation},
+    estimate::{Estimate, uncountable},
+    meter::{BodyMeter, Meter},
+};

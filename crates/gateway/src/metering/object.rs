@@ -1,0 +1,187 @@
+//! Splits a request's JSON object into its members, without copying or decoding their values.
+//!
+//! A prompt is mostly long strings, which this skips with `memchr`. Nested values are checked only
+//! for what could make a lenient server split the object differently, such as comments.
+
+use std::{borrow::Cow, ops::Range};
+
+use chancery_connection::Refusal;
+use serde::de::DeserializeOwned;
+
+use super::uncountable;
+
+const MAX_MEMBERS: usize = 256;
+/// The longest key, name or number. A Bedrock ARN can have 2,048 characters.
+const MAX_SCALAR_BYTES: usize = 2_050;
+
+#[derive(Default)]
+pub(crate) struct Object<'a> {
+    pub(super) text: &'a [u8],
+    pub(crate) members: Vec<Member<'a>>,
+}
+
+pub(crate) struct Member<'a> {
+    pub(crate) key: Cow<'a, str>,
+    pub(crate) value: &'a [u8],
+    /// Where the value is in the object's text.
+    pub(super) range: Range<usize>,
+    /// Whether every key within the value is one that a plain text message has.
+    pub(super) is_text: bool,
+}
+
+impl<'a> Object<'a> {
+    pub(crate) fn parse(text: &'a [u8]) -> Result<Self, Refusal> {
+        let members = split(text).ok_or_else(|| {
+            uncountable("the request must be one JSON object, with at most 256 members")
+        })?;
+        Ok(Self { text, members })
+    }
+
+    /// Refuses a key that is repeated or differs in case, because servers disagree on its meaning.
+    pub(super) fn member(&self, key: &str) -> Result<Option<&Member<'a>>, Refusal> {
+        let mut similar = self.members.iter().filter(|it| {
+            it.key.eq_ignore_ascii_case(key)
+                || !it.key.is_ascii() && it.key.to_lowercase().to_uppercase() == key.to_uppercase()
+        });
+        match (similar.next(), similar.next()) {
+            (None, _) => Ok(None),
+            (Some(member), None) if member.key == key => Ok(Some(member)),
+            _ => Err(uncountable(&format!(
+                "`{key}` must be given once, in exactly this spelling"
+            ))),
+        }
+    }
+
+    /// The text of the value at a dotted path, unless it is absent or null.
+    pub(super) fn raw(&self, path: &str) -> Result<Option<&'a [u8]>, Refusal> {
+        let (key, rest) = path.split_once('.').unwrap_or((path, ""));
+        match self.member(key)?.map(|member| member.value) {
+            None | Some(b"null") => Ok(None),
+            Some(value) if rest.is_empty() => Ok(Some(value)),
+            Some(value) => Self::parse(value)
+                .map_err(|_| uncountable(&format!("`{key}` must be an object")))?
+                .raw(rest),
+        }
+    }
+
+    /// The string at a path, or else an empty one.
+    pub(crate) fn string(&self, path: &str) -> Result<String, Refusal> {
+        Ok(self.scalar(path, "a short string")?.unwrap_or_default())
+    }
+
+    pub(super) fn flag(&self, path: &str) -> Result<Option<bool>, Refusal> {
+        self.scalar(path, "true or false")
+    }
+
+    /// The largest of the numbers at these paths.
+    pub(super) fn largest(&self, paths: &[&str]) -> Result<Option<u64>, Refusal> {
+        let mut largest: Option<u64> = None;
+        for path in paths {
+            largest = largest.max(self.scalar(path, "a whole number")?);
+        }
+        Ok(largest)
+    }
+
+    fn scalar<T: DeserializeOwned>(&self, path: &str, kind: &str) -> Result<Option<T>, Refusal> {
+        let Some(text) = self.raw(path)? else {
+            return Ok(None);
+        };
+        // The parser's own error could quote the body.
+        match (text.len() <= MAX_SCALAR_BYTES).then(|| serde_json::from_slice(text)) {
+            Some(Ok(value)) => Ok(Some(value)),
+            _ => Err(uncountable(&format!("`{path}` must be {kind}"))),
+        }
+    }
+
+    /// The object's text, with one member replaced or added.
+    pub(super) fn with(&self, key: &str, value: &[u8]) -> Result<Vec<u8>, Refusal> {
+        let (range, label) = match (self.member(key)?, self.members.last()) {
+            (Some(member), _) => (member.range.clone(), String::new()),
+            (None, Some(last)) => (last.range.end..last.range.end, format!(",\"{key}\":")),
+            (None, None) => return Ok([format!("{{\"{key}\":").as_bytes(), value, b"}"].concat()),
+        };
+        let before = self.text.get(..range.start).unwrap_or_default();
+        let after = self.text.get(range.end..).unwrap_or_default();
+        Ok([before, label.as_bytes(), value, after].concat())
+    }
+}
+
+fn split(text: &[u8]) -> Option<Vec<Member<'_>>> {
+    let mut members = Vec::new();
+    let mut rest = after(text, b'{')?;
+    while rest.first() != Some(&b'}') {
+        if !members.is_empty() {
+            rest = after(rest, b',')?;
+        }
+        let (key, tail) = rest.split_at_checked(string_length(rest)?)?;
+        if members.len() == MAX_MEMBERS || key.len() > MAX_SCALAR_BYTES {
+            return None;
+        }
+        let borrowed = serde_json::from_slice::<&str>(key).map(Cow::Borrowed);
+        let key = borrowed
+            .or_else(|_| serde_json::from_slice::<String>(key).map(Cow::Owned))
+            .ok()?;
+        rest = after(tail, b':')?;
+        let (start, (length, is_text)) = (text.len() - rest.len(), measure_value(rest)?);
+        let (value, tail) = rest.split_at_checked(length)?;
+        let value = value.trim_ascii_end();
+        members.push(Member {
+            key,
+            value,
+            range: start..start + value.len(),
+            is_text,
+        });
+        rest = tail;
+    }
+    after(rest, b'}')?.is_empty().then_some(members)
+}
+
+/// Skips one expected byte, and the white space around it.
+fn after(text: &[u8], byte: u8) -> Option<&[u8]> {
+    Some(
+        text.trim_ascii_start()
+            .strip_prefix(&[byte])?
+            .trim_ascii_start(),
+    )
+}
+
+/// The length of the string that `text` begins with, including its quotes.
+fn string_length(text: &[u8]) -> Option<usize> {
+    let content = text.strip_prefix(b"\"")?;
+    let is_unescaped = |quote: &usize| {
+        let before = content.get(..*quote).unwrap_or_default().iter().rev();
+        before
+            .take_while(|byte| **byte == b'\\')
+            .count()
+            .is_multiple_of(2)
+    };
+    Some(memchr::memchr_iter(b'"', content).find(is_unescaped)? + 2)
+}
+
+/// The length of a member's value up to the next `,` or `}`, and [`Member::is_text`].
+fn measure_value(text: &[u8]) -> Option<(usize, bool)> {
+    let (mut at, mut depth, mut is_text) = (0, 0_usize, true);
+    let mut string: &[u8] = &[];
+    loop {
+        match *text.get(at)? {
+            b'"' => {
+                let end = at + string_length(text.get(at..)?)? - 1;
+                string = text.get(at + 1..end)?;
+                at = end;
+            }
+            b',' | b'}' if depth == 0 => return (at > 0).then_some((at, is_text)),
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' => depth = depth.checked_sub(1)?,
+            b':' if depth > 0 => {
+                is_text &= matches!(
+                    string,
+                    b"role" | b"content" | b"parts" | b"type" | b"text" | b"name"
+                );
+            }
+            b',' | b'+' | b'-' | b'.' => {}
+            byte if byte.is_ascii_alphanumeric() || byte.is_ascii_whitespace() => {}
+            _ => return None,
+        }
+        at += 1;
+    }
+}

@@ -1,0 +1,151 @@
+//! Collects what one response says about its usage, and decides what the call costs.
+
+use chancery_budget::Usage;
+use http::{HeaderMap, StatusCode};
+use serde_json::{Map, Value};
+
+use super::{
+    apis::{self, bedrock},
+    scanner::{Document, Field},
+};
+
+const MAX_USAGE_MEMBERS: usize = 64;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Cost {
+    Exactly(Usage),
+    /// The usage is incomplete. The call costs this or its reservation, whichever is more.
+    AtLeast(Usage),
+    /// The provider reported an error, and no usage.
+    Nothing,
+}
+
+#[derive(Default)]
+pub(crate) struct Report {
+    /// The latest value of each member of the usage. The counts in a stream are cumulative.
+    members: Map<String, Value>,
+    progress: Progress,
+    /// Bedrock's counts, for the models that report none themselves.
+    invocation: Option<Usage>,
+    model: Option<String>,
+    service_tier: Option<String>,
+    /// The tier in Bedrock's headers, which overrides the model's own.
+    billed_tier: Option<String>,
+    web_searches: u64,
+    /// The events that carry output. Nearly every one has at least one token.
+    output_events: u64,
+    status: StatusCode,
+    has_error_event: bool,
+    is_complete: bool,
+}
+
+/// How much of the call the latest usage covers.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Progress {
+    /// At most the input.
+    #[default]
+    Started,
+    /// Everything so far, which is everything once the response is complete.
+    Running,
+    Final,
+}
+
+impl Report {
+    pub(super) fn read_head(&mut self, status: StatusCode, headers: &HeaderMap) {
+        self.status = status;
+        self.invocation = bedrock::usage_in_headers(headers);
+        self.billed_tier = bedrock::service_tier(headers);
+    }
+
+    pub(crate) fn read(&mut self, document: &Document) {
+        let kind = document.kind();
+        if matches!(kind, b"error" | b"response.failed")
+            || document.raw(Field::Error).starts_with(b"{")
+        {
+            self.has_error_event = true;
+        } else if kind.is_empty() || kind.ends_with(b"delta") || kind.ends_with(b"item.added") {
+            self.output_events += 1;
+        }
+        let object = |field| {
+            let text = Some(document.raw(field)).filter(|it| it.starts_with(b"{"))?;
+            serde_json::from_slice::<Map<String, Value>>(text).ok()
+        };
+        if let Some(metrics) = object(Field::InvocationMetrics) {
+            self.invocation = apis::usage(&Value::Object(metrics));
+        }
+        let Some(usage) = object(Field::Usage).or_else(|| object(Field::UsageMetadata)) else {
+            return;
+        };
+        let has_tokens = usage.values().any(|count| count.as_u64() > Some(0));
+        self.progress = match kind {
+            b"message_start" | b"response.created" | b"response.in_progress" => Progress::Started,
+            _ if has_tokens && document.raw(Field::UsageMetadata).is_empty() => Progress::Final,
+            _ => Progress::Running,
+        };
+        for (key, value) in usage {
+            // Later events give null or 0 for the counts that they do not repeat.
+            let is_known = self.members.contains_key(&key);
+            let is_placeholder = value.is_null() || is_known && value.as_u64() == Some(0);
+            if !is_placeholder && (is_known || self.members.len() < MAX_USAGE_MEMBERS) {
+                self.members.insert(key, value);
+            }
+        }
+        let converse_tier = || {
+            Some(
+                object(Field::ServiceTier)?
+                    .get("type")?
+                    .as_str()?
+                    .to_owned(),
+            )
+        };
+        let tier = document.string(Field::ServiceTier).or_else(converse_tier);
+        self.service_tier = tier.or(self.service_tier.take());
+        self.model = document.string(Field::Model).or(self.model.take());
+        self.web_searches = self.web_searches.max(document.web_searches);
+    }
+
+    /// Notes that the response has ended without being cut.
+    pub(crate) const fn complete(&mut self) {
+        self.is_complete = true;
+    }
+
+    pub(super) fn is_final(&self) -> bool {
+        self.progress == Progress::Final || self.progress == Progress::Running && self.is_complete
+    }
+
+    /// Whether the provider has failed the call without running the model. After a timeout, or a
+    /// failure of a proxy in front of it, the model may have run.
+    fn is_rejected(&self) -> bool {
+        match self.status.as_u16() {
+            408 => false,
+            400..=500 | 503 | 529 => true,
+            200 => self.has_error_event && self.output_events == 0,
+            _ => false,
+        }
+    }
+
+    pub(crate) fn cost(self) -> Cost {
+        let (is_final, is_rejected) = (self.is_final(), self.is_rejected());
+        let (mut usage, is_exact) =
+            match (apis::usage(&Value::Object(self.members)), self.invocation) {
+                (Some(own), Some(billed)) if billed.tokens() <= own.tokens() => (own, true),
+                (_, Some(billed)) => (billed, true),
+                (Some(own), None) => (own, is_final || is_rejected),
+                (None, None) if is_rejected => return Cost::Nothing,
+                (None, None) => (Usage::default(), false),
+            };
+        usage.model = self.model.unwrap_or_default();
+        usage.web_searches = usage.web_searches.max(self.web_searches);
+        if let Some(tier) = self.billed_tier.or(self.service_tier) {
+            usage.service_tier = tier;
+        }
+        if is_exact {
+            return Cost::Exactly(usage);
+        }
+        // One document alone is not a stream.
+        if self.output_events > 1 {
+            usage.output = usage.output.max(self.output_events);
+        }
+        Cost::AtLeast(usage)
+    }
+}

@@ -1,0 +1,189 @@
+//! Picks a few members out of a response's JSON documents as they pass, in bounded memory.
+//!
+//! Only members of the top-level object, or of an envelope such as `response`, count. The model
+//! writes other parts, such as the input of a tool call, and could put a `usage` of its own there.
+
+/// A longer value is truncated, and so cannot be parsed.
+const MAX_VALUE_BYTES: usize = 32 << 10;
+/// More than the longest string that is compared, so that no truncated string matches.
+const MAX_KEY_BYTES: usize = 40;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Field {
+    Usage,
+    /// Gemini's usage, which is a running total.
+    UsageMetadata,
+    /// Bedrock's own counts, beside the model's.
+    InvocationMetrics,
+    Model,
+    ServiceTier,
+    Error,
+    Type,
+    Status,
+    StreamId,
+}
+
+impl Field {
+    fn named(key: &[u8], is_top_level: bool) -> Option<Self> {
+        Some(match key {
+            b"usage" => Self::Usage,
+            b"usageMetadata" => Self::UsageMetadata,
+            b"amazon-bedrock-invocationMetrics" => Self::InvocationMetrics,
+            b"model" | b"modelVersion" => Self::Model,
+            b"service_tier" | b"serviceTier" => Self::ServiceTier,
+            b"error" => Self::Error,
+            b"type" if is_top_level => Self::Type,
+            b"status" if is_top_level => Self::Status,
+            b"stream_id" if is_top_level => Self::StreamId,
+            _ => return None,
+        })
+    }
+}
+
+/// What was picked out of one document.
+#[derive(Default)]
+pub(crate) struct Document {
+    values: [Vec<u8>; Field::StreamId as usize + 1],
+    /// The items of a response's `output` that are web searches.
+    pub(super) web_searches: u64,
+}
+
+impl Document {
+    /// The JSON text of a field, or no bytes if it is absent.
+    pub(crate) fn raw(&self, field: Field) -> &[u8] {
+        self.values
+            .get(field as usize)
+            .map(|it| it.trim_ascii())
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn string(&self, field: Field) -> Option<String> {
+        let text = Some(self.raw(field)).filter(|it| it.starts_with(b"\""))?;
+        serde_json::from_slice(text).ok()
+    }
+
+    /// The event's `type`, or no bytes if it has none.
+    pub(crate) fn kind(&self) -> &[u8] {
+        match self.raw(Field::Type) {
+            [b'"', kind @ .., b'"'] => kind,
+            _ => &[],
+        }
+    }
+}
+
+/// Text between documents is ignored, so they may be in an array, or follow `data:`.
+#[derive(Default)]
+pub(crate) struct Scanner {
+    document: Document,
+    depth: usize,
+    in_string: bool,
+    is_escaped: bool,
+    /// The beginning of the latest string. At a colon, that is the key.
+    string: Vec<u8>,
+    in_envelope: bool,
+    /// Within `output`, the depth of its items' members.
+    item_depth: Option<usize>,
+    /// The field whose value is passing, and its depth.
+    capture: Option<(Field, usize)>,
+}
+
+impl Scanner {
+    /// Abandons an incomplete document.
+    pub(crate) fn reset(&mut self) {
+        if self.depth > 0 {
+            *self = Self::default();
+        }
+    }
+
+    /// Consumes `data` up to the end of the next document, or else all of it.
+    pub(crate) fn scan(&mut self, data: &mut &[u8]) -> Option<&Document> {
+        while let Some((&byte, rest)) = data.split_first() {
+            if self.in_string {
+                self.read_string(data);
+                continue;
+            }
+            *data = rest;
+            if self.depth == 0 {
+                if byte == b'{' {
+                    self.document.values.iter_mut().for_each(Vec::clear);
+                    self.document.web_searches = 0;
+                    self.depth = 1;
+                }
+                continue;
+            }
+            match self.capture {
+                Some((_, depth)) if depth == self.depth && matches!(byte, b',' | b'}' | b']') => {
+                    self.capture = None
+                }
+                Some(_) => self.keep(&[byte]),
+                None if byte == b':' => self.begin_member(),
+                None => {}
+            }
+            match byte {
+                b'"' => {
+                    self.in_string = true;
+                    self.string.clear();
+                }
+                b'{' | b'[' => self.depth += 1,
+                b'}' | b']' => self.depth -= 1,
+                _ => {}
+            }
+            if self.depth == 0 {
+                return Some(&self.document);
+            }
+        }
+        None
+    }
+
+    /// Consumes a string up to its next quote or backslash. `data` is not empty.
+    fn read_string(&mut self, data: &mut &[u8]) {
+        let was_escaped = std::mem::take(&mut self.is_escaped);
+        let length = match was_escaped {
+            true => 1,
+            false => memchr::memchr2(b'"', b'\\', data).map_or(data.len(), |at| at + 1),
+        };
+        let (mut part, rest) = data.split_at(length);
+        *data = rest;
+        self.keep(part);
+        match part {
+            _ if was_escaped => {}
+            [content @ .., b'"'] => (part, self.in_string) = (content, false),
+            _ => self.is_escaped = part.ends_with(b"\\"),
+        }
+        let is_in_item = self.item_depth == Some(self.depth);
+        if self.depth <= 2 || is_in_item {
+            append(&mut self.string, part, MAX_KEY_BYTES);
+        }
+        if is_in_item && !self.in_string && self.string == b"web_search_call" {
+            self.document.web_searches += 1;
+        }
+    }
+
+    fn begin_member(&mut self) {
+        let key = self.string.as_slice();
+        match self.depth {
+            1 => self.in_envelope = matches!(key, b"message" | b"response" | b"interaction"),
+            2 if self.in_envelope => {}
+            _ => return,
+        }
+        self.item_depth = (key == b"output").then_some(self.depth + 2);
+        self.capture = Field::named(key, self.depth == 1).map(|field| (field, self.depth));
+        if let Some(value) = self.captured() {
+            value.clear();
+        }
+    }
+
+    fn captured(&mut self) -> Option<&mut Vec<u8>> {
+        self.document.values.get_mut(self.capture?.0 as usize)
+    }
+
+    fn keep(&mut self, part: &[u8]) {
+        if let Some(value) = self.captured() {
+            append(value, part, MAX_VALUE_BYTES);
+        }
+    }
+}
+
+fn append(to: &mut Vec<u8>, part: &[u8], limit: usize) {
+    to.extend_from_slice(part.get(..limit - to.len()).unwrap_or(part));
+}

@@ -1,0 +1,510 @@
+//! Requests and responses in the shapes of the providers' SDKs.
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use chancery_budget::Usage;
+use chancery_connection::Target;
+use http::{HeaderMap, HeaderName, Method, StatusCode};
+
+use super::{
+    Endpoint, Estimate,
+    reader::Reader,
+    report::{Cost, Report},
+    stream_usage::Filter,
+};
+
+const CHAT: &str = "/v1/chat/completions";
+const GEMINI: &str = "/v1beta/models/pro:generateContent";
+const EVENTS: &str = "content-type: Text/Event-Stream; charset=utf-8";
+
+fn headers(lines: &str) -> HeaderMap {
+    let pairs = lines.lines().filter_map(|line| line.split_once(": "));
+    pairs
+        .map(|(name, value)| (name.parse::<HeaderName>().unwrap(), value.parse().unwrap()))
+        .collect()
+}
+
+fn estimate(target: &str, header_lines: &str, body: &str) -> Option<Estimate> {
+    let target = Target::parse(target).unwrap();
+    let Endpoint::Countable(operation) =
+        Endpoint::of(&Method::POST, "api.test", target.path(), false)
+    else {
+        panic!("{} is not countable", target.path());
+    };
+    Estimate::of_request(
+        operation,
+        "api.test",
+        target,
+        &headers(header_lines),
+        body.as_bytes(),
+    )
+    .ok()
+}
+
+/// The cost, which must not depend on how the body is split.
+fn cost(status: u16, header_lines: &str, body: &[u8], is_complete: bool) -> Cost {
+    let headers = headers(header_lines);
+    let [whole, split @ ..] = [usize::MAX, 1, 7].map(|size| {
+        let mut reader = Reader::new(
+            headers
+                .get("content-type")
+                .map(|it| it.as_bytes())
+                .unwrap_or_default(),
+        );
+        let mut report = Report::default();
+        report.read_head(StatusCode::from_u16(status).unwrap(), &headers);
+        body.chunks(size)
+            .for_each(|it| reader.read(it, &mut report));
+        if is_complete {
+            report.complete();
+        }
+        report.cost()
+    });
+    assert!(split.iter().all(|it| *it == whole), "{split:?} {whole:?}");
+    whole
+}
+
+fn exact(header_lines: &str, body: impl AsRef<[u8]>) -> Usage {
+    match cost(200, header_lines, body.as_ref(), true) {
+        Cost::Exactly(usage) => usage,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn counts(usage: &Usage) -> [u64; 4] {
+    [usage.input, usage.cached, usage.cache_write, usage.output]
+}
+
+fn events(documents: &[&str]) -> Vec<u8> {
+    documents
+        .iter()
+        .flat_map(|it| format!("data: {it}\r\n\r\n").into_bytes())
+        .collect()
+}
+
+fn aws_event(headers: &str, payload: &str) -> Vec<u8> {
+    let prelude =
+        [16 + headers.len() + payload.len(), headers.len(), 0].map(|it| (it as u32).to_be_bytes());
+    [
+        prelude.as_flattened(),
+        headers.as_bytes(),
+        payload.as_bytes(),
+        b"{\"{\"",
+    ]
+    .concat()
+}
+
+#[test]
+fn an_endpoint_that_is_neither_countable_nor_known_to_be_free_is_uncountable() {
+    let post = |path| Endpoint::of(&Method::POST, "api.test", path, false);
+    for path in [
+        "/v1/messages/count_tokens",
+        "/v1/responses/input_tokens",
+        "/v1/files",
+        "/v1/traces/ingest",
+        "/v1beta/models/pro:countTokens",
+        "/model/a/count-tokens",
+    ] {
+        assert_eq!(post(path), Endpoint::Free, "{path}");
+    }
+    for path in [
+        "/v1/batches",
+        "/v1/messages/%42atches/",
+        "/v1/fine_tuning/jobs",
+        "/v1/evals/e/runs",
+        "/v1/threads/t/runs",
+        "/v1/batches;/files",
+        "/v1/batches%3F/files",
+        "/v1beta/models/pro:batchGenerateContent",
+        "/async-invoke",
+        "/",
+    ] {
+        assert_eq!(post(path), Endpoint::Uncountable, "{path}");
+    }
+    for (method, host, path, is_websocket, expected) in [
+        (
+            Method::GET,
+            "api.test",
+            "/v1/responses/r",
+            false,
+            Endpoint::Free,
+        ),
+        (
+            Method::GET,
+            "api.test",
+            "/v1/responses",
+            true,
+            Endpoint::ResponsesSocket,
+        ),
+        (
+            Method::GET,
+            "api.test",
+            "/v1/realtime",
+            true,
+            Endpoint::Uncountable,
+        ),
+        (Method::PUT, "api.test", CHAT, false, Endpoint::Uncountable),
+        (
+            Method::PUT,
+            "s3.amazonaws.com",
+            "/a/b",
+            false,
+            Endpoint::Free,
+        ),
+    ] {
+        assert_eq!(
+            Endpoint::of(&method, host, path, is_websocket),
+            expected,
+            "{path}"
+        );
+    }
+}
+
+#[test]
+fn a_request_reserves_its_input_and_its_largest_output_for_its_model_and_tier() {
+    for (path, body, expected) in [
+        (
+            CHAT,
+            r#"{"model":"m","max_tokens":1,"max_completion_tokens":50,"n":3}"#,
+            ("m", "", 150),
+        ),
+        (
+            CHAT,
+            r#"{"max_output_tokens":1,"metadata":{"max_tokens":1}}"#,
+            ("", "", 4_096),
+        ),
+        (
+            CHAT,
+            r#"{"a":"\\","max_t\u006fkens":18446744073709551615,"n":2}"#,
+            ("", "", u64::MAX),
+        ),
+        (
+            "/v1/responses",
+            r#"{"max_output_tokens":7,"service_tier":"flex"}"#,
+            ("", "flex", 7),
+        ),
+        (
+            "/openai/deployments/d/embeddings",
+            r#"{"model":"m"}"#,
+            ("d", "", 0),
+        ),
+        (
+            "/v1/images/generations",
+            r#"{"background":"opaque"}"#,
+            ("", "", 4_096),
+        ),
+        (
+            "/v1/messages",
+            r#"{"max_tokens":9,"speed":"fast"}"#,
+            ("", "fast", 9),
+        ),
+        (
+            GEMINI,
+            r#"{"generation_config":{"maxOutputTokens":8,"candidate_count":2}}"#,
+            ("pro", "", 16),
+        ),
+        (
+            "/model/v1%3A0/converse",
+            r#"{"inferenceConfig":{"maxTokens":5},"serviceTier":{"type":"flex"}}"#,
+            ("v1:0", "flex", 5),
+        ),
+    ] {
+        let usage = estimate(path, "", body).unwrap().usage;
+        assert_eq!(
+            (&*usage.model, &*usage.service_tier, usage.output),
+            expected,
+            "{body}"
+        );
+        assert_eq!(usage.input, body.len().div_ceil(3) as u64);
+    }
+}
+
+#[test]
+fn a_form_must_name_one_model() {
+    let part = "--b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nm\r\n";
+    let model = |times| {
+        let body = part.repeat(times) + "--b--\r\n";
+        estimate(
+            "/v1/images/edits",
+            "content-type: multipart/form-data; boundary=b",
+            &body,
+        )
+        .map(|it| it.usage.model)
+    };
+    assert_eq!([model(1), model(2)], [Some("m".to_owned()), None]);
+}
+
+#[test]
+fn a_request_that_a_server_could_read_differently_is_refused() {
+    for body in [
+        r#"{"background":true}"#,
+        r#"{"background":"true"}"#,
+        r#"{"n":1,"n":128}"#,
+        r#"{"model":"a","MODEL":"b"}"#,
+        r#"{"ſtream":true}"#,
+        r#"{"stream":1}"#,
+        r#"{"max_tokens":64000.0}"#,
+        r#"{"a":['"'],"n":9,"b":['"']}"#,
+        "\u{feff}{}",
+        "{}{}",
+    ] {
+        assert!(estimate(CHAT, "", body).is_none(), "{body}");
+    }
+    for header in [
+        "content-encoding: gzip",
+        "content-type: Multipart/form-data",
+        "content-type: application/json; charset=utf-7",
+        "x-goog-fieldmask: candidates",
+    ] {
+        assert!(estimate(GEMINI, header, "{}").is_none(), "{header}");
+    }
+    for (query, is_accepted) in [
+        ("%24fields=candidates", false),
+        ("alt=proto", false),
+        ("alt=sse", true),
+    ] {
+        assert_eq!(
+            estimate(&format!("{GEMINI}?{query}"), "", "{}").is_some(),
+            is_accepted
+        );
+    }
+}
+
+#[test]
+fn only_text_with_a_maximum_output_is_bounded() {
+    for (member, is_bounded) in [
+        (r#""input":[{"role":"user","content":"\"url\":"}]"#, true),
+        (r#""input":[{"content":[{"file_id":"f"}]}]"#, false),
+        (r#""previous_response_id":"r""#, false),
+        (r#""tools":[{"type":"web_search"}]"#, false),
+    ] {
+        let body = format!(r#"{{"max_output_tokens":16,{member}}}"#);
+        assert_eq!(
+            estimate("/v1/responses", "", &body).unwrap().is_bounded,
+            is_bounded,
+            "{body}"
+        );
+    }
+    assert!(!estimate(CHAT, "", "{}").unwrap().is_bounded);
+}
+
+#[test]
+fn usage_is_requested_only_for_a_stream_that_would_omit_it() {
+    let sent = |body: &str| {
+        estimate(CHAT, "", body)
+            .unwrap()
+            .replacement
+            .map(|it| String::from_utf8(it).unwrap())
+    };
+    let asking = r#"{"stream":true,"stream_options":{"include_usage":true} }"#;
+    for options in [
+        "",
+        r#","stream_options":null"#,
+        r#","stream_options":{"include_usage":false}"#,
+    ] {
+        assert_eq!(
+            sent(&format!(r#"{{"stream":true{options} }}"#)).unwrap(),
+            asking
+        );
+    }
+    assert_eq!([sent(asking), sent("{}")], [None, None]);
+}
+
+#[test]
+fn requested_usage_is_removed_from_the_stream_and_nothing_else_is() {
+    let kept = [
+        r#"{"choices":[],"prompt_filter_results":[]}"#,
+        r#"{"choices":[{"text":",\"usage\":null"}],"usage":{}}"#,
+    ];
+    let sent = events(&[
+        kept[0],
+        r#"{"choices":[{}],"usage":null}"#,
+        kept[1],
+        r#"{"choices": [], "usage": {}}"#,
+        "[DONE]",
+    ]);
+    for size in 1..=sent.len() {
+        let mut filter = Filter::default();
+        let passed: Vec<u8> = sent
+            .chunks(size)
+            .flat_map(|it| filter.apply(it, false))
+            .collect();
+        assert_eq!(
+            passed,
+            events(&[kept[0], r#"{"choices":[{}]}"#, kept[1], "[DONE]"])
+        );
+    }
+}
+
+#[test]
+fn every_token_is_counted_once_whatever_names_a_server_uses() {
+    for (usage, expected) in [
+        (
+            r#""prompt_tokens":9,"completion_tokens":2,"prompt_tokens_details":{"cached_tokens":4}"#,
+            [5, 4, 0, 2],
+        ),
+        (
+            r#""input_tokens":9,"output_tokens":2,"input_tokens_details":{"cache_write_tokens":4}"#,
+            [5, 0, 4, 2],
+        ),
+        (
+            r#""prompt_tokens":9,"completion_tokens":2,"input_tokens":9,"output_tokens":2"#,
+            [9, 0, 0, 2],
+        ),
+        (
+            r#""prompt_tokens":9,"completion_tokens":2,"cache_read_input_tokens":4"#,
+            [5, 4, 0, 2],
+        ),
+        (
+            r#""prompt_tokens":9,"completion_tokens":2,"total_tokens":20"#,
+            [9, 0, 0, 11],
+        ),
+        (r#""total_tokens":9"#, [9, 0, 0, 0]),
+        (
+            r#""input_tokens":9,"output_tokens":2,"cache_read_input_tokens":4"#,
+            [9, 4, 0, 2],
+        ),
+        (
+            r#""input_tokens":9,"iterations":[{"input_tokens":90,"output_tokens":3},{"input_tokens":9}]"#,
+            [99, 0, 0, 3],
+        ),
+        (
+            r#""inputTokens":9,"outputTokens":2,"cacheReadInputTokens":4,"cacheReadInputTokenCount":4"#,
+            [9, 4, 0, 2],
+        ),
+    ] {
+        assert_eq!(
+            counts(&exact("", format!("{{\n \"usage\" : {{{usage}}}\n}}"))),
+            expected,
+            "{usage}"
+        );
+    }
+}
+
+#[test]
+fn a_streamed_response_has_its_model_tier_and_searches() {
+    let usage = exact(
+        EVENTS,
+        events(&[
+            r#"{"type":"response.created","response":{"service_tier":"auto","usage":null}}"#,
+            r#"{"type":"response.completed","response":{"output":[{"type":"web_search_call"}],"model":"m","error":null,"usage":{"input_tokens":5,"output_tokens":7},"service_tier":"flex"}}"#,
+        ]),
+    );
+    assert_eq!(
+        (
+            &*usage.model,
+            &*usage.service_tier,
+            usage.web_searches,
+            usage.tokens()
+        ),
+        ("m", "flex", 1, 12)
+    );
+}
+
+#[test]
+fn anthropic_usage_is_final_only_with_the_output() {
+    let start = r#"{"type":"message_start","message":{"type":"message","model":"m","usage":{"input_tokens":25,"cache_creation_input_tokens":100,"cache_creation":{"ephemeral_1h_input_tokens":60},"output_tokens":1}}}"#;
+    let delta = r#"{"type":"message_delta","usage":{"input_tokens":null,"output_tokens":15}}"#;
+    let usage = exact(EVENTS, events(&[start, delta]));
+    assert_eq!(
+        (counts(&usage), usage.cache_write_1h, &*usage.model),
+        ([25, 0, 100, 15], 60, "m")
+    );
+    assert!(
+        matches!(cost(200, EVENTS, &events(&[start]), true), Cost::AtLeast(it) if it.tokens() == 126)
+    );
+}
+
+#[test]
+fn gemini_usage_is_final_only_at_the_end_of_the_stream() {
+    let first = r#"{"usageMetadata":{"promptTokenCount":10,"totalTokenCount":10}}"#;
+    let last = r#"{"usageMetadata":{"promptTokenCount":10,"cachedContentTokenCount":6,"toolUsePromptTokenCount":1,"candidatesTokenCount":2,"thoughtsTokenCount":30,"totalTokenCount":43},"modelVersion":"m"}"#;
+    for usage in [
+        exact(EVENTS, events(&[first, last])),
+        exact("", format!("[{first},\n{last}]")),
+    ] {
+        assert_eq!((counts(&usage), &*usage.model), ([5, 6, 0, 32], "m"));
+    }
+    assert!(matches!(
+        cost(200, EVENTS, &events(&[first]), false),
+        Cost::AtLeast(_)
+    ));
+}
+
+#[test]
+fn bedrock_usage_is_read_from_event_streams_and_headers() {
+    let stream = "content-type: application/vnd.amazon.eventstream";
+    let metadata = r#"{"usage":{"inputTokens":3,"outputTokens":4},"serviceTier":{"type":"flex"}}"#;
+    let usage = exact(
+        stream,
+        [
+            aws_event("{", &"x".repeat(300_000)),
+            aws_event("{", metadata),
+        ]
+        .concat(),
+    );
+    assert_eq!(
+        (counts(&usage), &*usage.service_tier),
+        ([3, 0, 0, 4], "flex")
+    );
+    let chunk = STANDARD.encode(
+        r#"{"amazon-bedrock-invocationMetrics":{"inputTokenCount":5,"outputTokenCount":6}}"#,
+    );
+    assert_eq!(
+        counts(&exact(
+            stream,
+            aws_event("", &format!(r#"{{"bytes":"{chunk}"}}"#))
+        )),
+        [5, 0, 0, 6]
+    );
+    let counted = "x-amzn-bedrock-input-token-count: 7\nx-amzn-bedrock-output-token-count: 8";
+    assert_eq!(counts(&exact(counted, "{}")), [7, 0, 0, 8]);
+    assert_eq!(
+        cost(
+            200,
+            stream,
+            &aws_event(":exception-type throttlingException", "{}"),
+            true
+        ),
+        Cost::Nothing
+    );
+}
+
+#[test]
+fn an_error_is_free_unless_the_model_may_have_run() {
+    let error = r#"{"error":{"message":"overloaded"}}"#;
+    for status in [200, 400, 429, 500, 503, 529] {
+        assert_eq!(cost(status, "", error.as_bytes(), true), Cost::Nothing);
+    }
+    for status in [408, 502, 504] {
+        assert_eq!(
+            cost(status, "", error.as_bytes(), true),
+            Cost::AtLeast(Usage::default())
+        );
+    }
+    assert!(
+        matches!(cost(400, "", br#"{"usage":{"total_tokens":9}}"#, true), Cost::Exactly(it) if it.input == 9)
+    );
+    let late = events(&["{}", "{}", "{}", error]);
+    assert!(matches!(cost(200, EVENTS, &late, true), Cost::AtLeast(it) if it.output == 3));
+}
+
+#[test]
+fn usage_that_is_invalid_or_written_by_the_model_does_not_count() {
+    for body in [
+        "",
+        "<html>}}]{",
+        r#"{"usage":{"type":"duration","seconds":3}}"#,
+        r#"{"usage":{"total_tokens":-1}}"#,
+        r#"{"usage":{"total_tokens":1"#,
+        r#"{"text":"\\\",\"usage\":{\"total_tokens\":1}"}"#,
+        r#"{"content":[{"input":{"usage":{"total_tokens":1}}}]}"#,
+        r#"{"metadata":{"usage":{"total_tokens":1},"error":{}}}"#,
+        r#"["usage",{"total_tokens":1}]"#,
+    ] {
+        assert_eq!(
+            cost(200, "", body.as_bytes(), true),
+            Cost::AtLeast(Usage::default()),
+            "{body}"
+        );
+    }
+}
