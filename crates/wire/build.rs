@@ -26,6 +26,26 @@ const SECRET: [&str; 17] = [
     ".chancery.peer.v1.ProposeRequest",
 ];
 
+/// Types of `v1` that can gain fields or values without breaking Rust programs.
+const EXTENSIBLE: &[&str] = &[
+    "BudgetStatus",
+    "ConnectionRequirements",
+    "ExtendedBudgetUnit",
+    "GetPricesRequest",
+    "GetPricesResponse",
+    "ListBudgetStatusesRequest",
+    "ListBudgetStatusesResponse",
+    "ListRequirementsRequest",
+    "ListRequirementsResponse",
+    "ModelPrice",
+    "PriceList",
+    "PriceRate",
+    "PutPricesRequest",
+    "PutPricesResponse",
+    "WatchConfigurationRequest",
+    "WatchConfigurationResponse",
+];
+
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed={ROOT}");
     let mut files = Vec::new();
@@ -53,7 +73,11 @@ fn main() -> Result<(), Box<dyn Error>> {
         std::fs::write(out, prost::Message::encode_to_vec(&set))?;
     }
 
-    tonic_prost_build::configure()
+    let mut builder = tonic_prost_build::configure();
+    for name in EXTENSIBLE {
+        builder = builder.type_attribute(format!(".chancery.v1.{name}"), "#[non_exhaustive]");
+    }
+    builder
         .bytes(".chancery.peer.v1")
         .bytes(".chancery.log.v1")
         .skip_debug(SECRET)

@@ -341,6 +341,23 @@ tests:
                 `chancery calls --audience connection:NAME` shows who calls. Stop an agent that is in a loop, or raise
                 the limit with `chancery budget set`. At the limit, gateways refuse calls until the period ends.
 
+  - name: a budget refuses one large call, and later every call
+    interval: 30s
+    input_series:
+      - series: 'chancery_budget_blocked{job="c", instance="n1", connection="*", subject="owner:ops", unit="usd", period="day"}'
+        values: '1x2 0x6 1x10'
+    alert_rule_test:
+      - { eval_time: 1m, alertname: ChanceryBudgetBlocking }
+      - eval_time: 9m
+        alertname: ChanceryBudgetBlocking
+        exp_alerts:
+          - exp_labels: { severity: warning, job: c, connection: "*", subject: "owner:ops", unit: usd, period: day }
+            exp_annotations:
+              summary: The calls of owner:ops reserve more than is left of its budget of usd/day.
+              action: >-
+                `chancery budget list --exhausted` shows both amounts. Raise the limit, or lower the agent's maximum
+                output tokens.
+
   - name: one provider keeps refusing, and another fails once
     interval: 30s
     input_series:

@@ -231,6 +231,19 @@ groups:
             `chancery calls --audience connection:NAME` shows who calls. Stop an agent that is in a loop, or raise
             the limit with `chancery budget set`. At the limit, gateways refuse calls until the period ends.
 
+      - alert: ChanceryBudgetBlocking
+        expr: max by (job, connection, subject, unit, period) (chancery_budget_blocked) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The calls of {{ $labels.subject }} reserve more than is left of its budget of
+            {{ $labels.unit }}/{{ $labels.period }}.
+          action: >-
+            `chancery budget list --exhausted` shows both amounts. Raise the limit, or lower the agent's maximum
+            output tokens.
+
   - name: chancery-gateway
     rules:
       - alert: ChanceryGatewayNotReady

@@ -7,7 +7,6 @@ use chancery_backup::BackupError;
 use chancery_client::{Error, reasons};
 use chancery_keystore::KeyError;
 use serde::{Deserialize, Serialize};
-use tonic::Code;
 
 use crate::{plain::plain, redaction::redacted};
 
@@ -266,12 +265,9 @@ impl From<AdmissionError> for Failure {
     }
 }
 
-/// The reason with which a node refuses a method that its release lacks.
-const UNKNOWN_METHOD: &str = "METHOD_NOT_IN_TABLE";
-
 /// Whether the node runs a release without the method that was called.
 pub fn is_unsupported(error: &Error) -> bool {
-    matches!(error, Error::Refused(it) if it.code == Code::Unimplemented || it.reason == UNKNOWN_METHOD)
+    error.is_unknown_method()
 }
 
 impl From<BackupError> for Failure {
@@ -292,6 +288,8 @@ impl From<BackupError> for Failure {
 
 #[cfg(test)]
 mod tests {
+    use tonic::Code;
+
     use super::*;
 
     #[test]

@@ -29,7 +29,7 @@ macro_rules! list_request {
 }
 
 list_request!(ListRequest, list_agents, agents: Agent);
-list_request!(ListBudgetsRequest, list_budgets, budgets: Budget);
+list_request!(ListBudgetsRequest, budget_page, statuses: BudgetStatus);
 list_request!(ListGrantSetsRequest, list_grant_sets, grant_sets: GrantSet);
 list_request!(ListHistoryRequest, list_history, entries: HistoryEntry);
 list_request!(ListInstancesRequest, list_instances, instances: Instance);

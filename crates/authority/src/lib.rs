@@ -89,12 +89,11 @@ pub use approval::{
 pub use audience::{ALGORITHMS_SINCE, AudienceRecord, STATUS_LISTS_SINCE};
 pub use bounds::*;
 pub use budget::{
-    BUDGET_SIGNAL, BudgetKey, BudgetLedger, BudgetPeriod, BudgetRecord, BudgetSubject, BudgetUnit,
-    BudgetUsage, MAX_BUDGET_FINDINGS, MAX_BUDGET_LIMIT, MAX_BUDGETS, MAX_SLICE_REPORTS, MAX_SLICES,
-    Slice, SliceLease, SliceReport,
+    BUDGET_SIGNAL, BudgetKey, BudgetLedger, BudgetPeriod, BudgetRecord, BudgetScope, BudgetSubject,
+    BudgetUnit, BudgetUsage, MAX_BUDGET_FINDINGS, MAX_BUDGET_LIMIT, MAX_BUDGETS, MAX_SLICE_REPORTS,
+    MAX_SLICES, ModelPrice, PriceList, PriceRate, Requirements, Slice, SliceLease, SliceReport,
 };
 pub use chancery_transparency::RecordsTree;
-pub use connection::capability::MONEY_BUDGETS;
 pub use cluster::restore::first_node_after;
 pub use cluster::{CalendarRecord, ClockRecord, MetaRecord, PreviousClockOffset, VersionRecord};
 pub use command::about_kind::AboutKind;
@@ -105,6 +104,7 @@ pub use command::precheck::Prechecked;
 pub use command::rejection::{Kind, Reason, Rejection};
 pub use command::stamped::{Actor, Meta, RequestId, Stamp, Stamped};
 pub use command::{Bootstrap, Command, OpenIssuer, ProvedP256Key, Seat};
+pub use connection::capability::MONEY_BUDGETS;
 pub use connection::gateway::{
     GATEWAYS_SINCE, GatewaySpec, GatewayTerms, MAX_GATEWAY_ADDRESSES, MAX_GATEWAYS,
 };

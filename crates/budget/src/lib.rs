@@ -1,5 +1,6 @@
-//! A gateway's account of one budget. It uses no I/O, clock or randomness, so the simulator runs
-//! the same code as a gateway. Times are durations on one monotonic clock.
+//! A gateway's account of one budget, and the [`prices`] of calls. It uses no I/O, clock or
+//! randomness, so the simulator runs the same code as a gateway. An account's times
+//! are durations on one monotonic clock.
 //!
 //! The gateway spends only from a slice that the cluster has granted. Reports state totals and carry
 //! a sequence number, so one that is lost, repeated or late changes nothing that matters. The
@@ -8,16 +9,22 @@
 
 #![forbid(unsafe_code)]
 
+pub mod prices;
 mod sizing;
 #[cfg(test)]
 mod tests;
+mod unit;
 mod usage;
 
 use std::{collections::BTreeMap, time::Duration};
 
 use chancery_wire::v1::{SliceLease, SliceReport};
 
-pub use self::{sizing::Urgency, usage::Usage};
+pub use self::{
+    sizing::Urgency,
+    unit::{ALL_CONNECTIONS, DOLLAR, Unit},
+    usage::Usage,
+};
 
 /// For this long after a slice was returned, the account may reuse its id. The cluster remembers
 /// the slice twice as long.
@@ -51,6 +58,11 @@ struct Slice {
     sent: Option<Sent>,
     /// The cluster's last response to a report.
     lease: Option<Lease>,
+    /// What a call asked for that was refused although some of the budget is left, until the cluster
+    /// knows.
+    refused: Option<u64>,
+    /// When the cluster was last told of a refusal.
+    refusal_reported_at: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +70,7 @@ struct Sent {
     at: Duration,
     spent: u64,
     is_recall: bool,
+    has_refusal: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -139,6 +152,7 @@ impl Account {
         if amount <= left {
             return Err(Shortage::Slice);
         }
+        slice.refused = (left > 0).then_some(amount);
         Err(Shortage::Exhausted {
             left,
             resets_ms: lease.resets_ms,
@@ -201,7 +215,13 @@ impl Account {
     /// response to [`leased`](Self::leased), unless another report has been made since.
     pub fn report(&mut self, budget: u64, random: u64, now: Duration) -> SliceReport {
         self.expire(now);
-        let (wanted, needed) = self.sizes(now);
+        let (mut wanted, mut needed) = self.sizes(now);
+        let refused = self.refusal_to_report(now);
+        if let Some(amount) = refused {
+            // Such a report must not grow the slice, because the cluster grants what is needed in full.
+            wanted = wanted.min(self.slice.size);
+            needed = wanted.saturating_add(amount);
+        }
         let slice = &mut self.slice;
         if slice.sequence == 0 {
             slice.id = random;
@@ -212,6 +232,7 @@ impl Account {
             at: now,
             spent: slice.spent,
             is_recall: self.is_recalled,
+            has_refusal: refused.is_some(),
         });
         SliceReport {
             budget,
@@ -238,6 +259,9 @@ impl Account {
         // Ignore the granted size if the slice was recalled while the report was in flight.
         if !self.is_recalled {
             self.slice.size = size;
+        }
+        if report.has_refusal {
+            (self.slice.refused, self.slice.refusal_reported_at) = (None, Some(report.at));
         }
         self.is_recalled &= !report.is_recall;
         self.slice.lease = Some(Lease {

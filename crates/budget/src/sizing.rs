@@ -36,7 +36,7 @@ impl Account {
         if self.has_waiting_calls() {
             return Some(Urgency::Waiting);
         }
-        if self.is_recalled || slice.sent.is_some() {
+        if self.is_recalled || slice.sent.is_some() || self.refusal_to_report(now).is_some() {
             return Some(Urgency::Due);
         }
         let report = slice.lease?.report;
@@ -52,6 +52,17 @@ impl Account {
             false => (has_spent || free > 0 && now >= report.at + QUICK_RENEWAL)
                 .then_some(Urgency::Optional),
         }
+    }
+
+    /// The amount of a refused call, at most once in a renewal interval. Waiting calls go first.
+    pub(crate) fn refusal_to_report(&self, now: Duration) -> Option<u64> {
+        let is_due = self
+            .slice
+            .refusal_reported_at
+            .is_none_or(|at| now >= at + RENEWAL);
+        self.slice
+            .refused
+            .filter(|_| is_due && !self.has_waiting_calls())
     }
 
     /// The slice size to ask for, and the minimum size that lets waiting calls proceed.

@@ -151,3 +151,18 @@ fn a_slice_that_is_too_small_for_the_waiting_call_is_returned() {
     account.start_waiting(4_000);
     assert_eq!(account.report(7, 0, at(1)).wanted, 0);
 }
+
+#[test]
+fn a_refusal_is_reported_until_the_cluster_answers_and_then_rarely() {
+    let mut account = holding(9, 100);
+    assert!(account.reserve(150, at(1)).is_err());
+    for _ in 0..2 {
+        assert_eq!(account.urgency(at(1)), Some(Urgency::Due));
+        let report = account.report(7, 42, at(1));
+        assert_eq!((report.wanted, report.needed), (9, 159));
+    }
+    answer(&mut account, lease(9, 91, 100));
+    assert!(account.reserve(150, at(2)).is_err());
+    assert_eq!(account.refusal_to_report(at(2)), None);
+    assert_eq!(account.refusal_to_report(at(16)), Some(150));
+}

@@ -5,13 +5,14 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use chancery_admin::{
-    budget::syntax::{Measure, amount},
+    budget::syntax::Measure,
     grant::{Grant, audience},
     http_rule::{self, HttpRule},
     time::{DurationArg, Expiry, Moment, instant},
     tool_calls,
     write::RequestId,
 };
+use chancery_budget::prices::{Prices, import::Catalog};
 use chancery_client::{Profile, ToolLimit};
 
 use crate::command::{
@@ -55,11 +56,38 @@ fn fleet(input: &[u8]) -> bool {
 /// Fuzzes a budget's amount and measure, which must round-trip.
 fn budget_argument(input: &[u8]) -> bool {
     let (limit, measure) = text(input).split_once(' ').unwrap_or_default();
-    let (Ok(limit), Ok(measure)) = (amount(limit), measure.parse::<Measure>()) else {
+    let Ok(measure) = measure.parse::<Measure>() else {
         return false;
     };
-    assert_eq!(amount(&limit.to_string()), Ok(limit));
+    let Ok(limit) = measure.limit(limit) else {
+        return false;
+    };
+    assert_eq!(measure.limit(&measure.unit().amount(limit)), Ok(limit));
     assert_eq!(measure.to_string().parse(), Ok(measure));
+    true
+}
+
+/// Fuzzes `price import`: what it converts has valid patterns, and a rate for every call.
+fn price_catalog(input: &[u8]) -> bool {
+    let Ok(catalog) = Catalog::parse(text(input)) else {
+        return false;
+    };
+    for model in catalog
+        .providers()
+        .flat_map(|id| catalog.import(id, 0).unwrap().models)
+    {
+        let first = model.rates.first().unwrap();
+        assert_eq!(
+            (
+                &*first.service_tier,
+                first.starts_at,
+                first.from_second_of_day,
+                first.min_context
+            ),
+            ("", 0, 0, 0)
+        );
+        Prices::new(&[model]).unwrap();
+    }
     true
 }
 
@@ -156,6 +184,7 @@ fn request_id_argument(input: &[u8]) -> bool {
 mod tests {
     chancery_fuzzing::exercise! {
         budget_argument,
+        price_catalog,
         client_profile,
         inspected_token,
         fleet,

@@ -25,6 +25,7 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
             "connection",
             "gateway",
             "budget",
+            "price",
             "discovery",
             "audience",
             "platform",

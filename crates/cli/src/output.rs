@@ -175,7 +175,11 @@ fn cell(value: &Value) -> String {
         Value::Null => "-".to_owned(),
         Value::Bool(true) => "yes".to_owned(),
         Value::Bool(false) => "no".to_owned(),
-        Value::Number(number) => number.to_string(),
+        // JSON's own form of a small amount has an exponent.
+        Value::Number(number) => match number.as_f64() {
+            Some(fraction) if fraction.fract() != 0.0 => fraction.to_string(),
+            _ => number.to_string(),
+        },
         Value::String(text) if text.is_empty() => "-".to_owned(),
         Value::String(text) => plain(text).into_owned(),
         Value::Array(values) if values.is_empty() => "-".to_owned(),

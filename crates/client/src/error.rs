@@ -104,6 +104,12 @@ impl Error {
             _ => None,
         }
     }
+
+    /// Whether the node runs a release that does not have the method.
+    #[must_use]
+    pub fn is_unknown_method(&self) -> bool {
+        matches!(self, Self::Refused(it) if it.code == Code::Unimplemented || it.reason == "METHOD_NOT_IN_TABLE")
+    }
 }
 
 /// Turns a refusal that came over a stream into the status that a single call would have got.

@@ -32,6 +32,8 @@ pub struct GatewayStatus {
     /// The `changed_revision` of each connection whose secret it cannot open. Callers are not
     /// authenticated, so connections are not named.
     pub unusable_revisions: Vec<u64>,
+    /// What it declares to nodes. They withhold the connections that need anything else.
+    pub capabilities: Vec<String>,
 }
 
 /// What a gateway answers to `GET /NAME` with an agent's token: it has fetched a new credential from

@@ -148,8 +148,8 @@ impl Cluster {
     pub(crate) async fn budgets(
         &self,
         request: v1::ListBudgetsRequest,
-    ) -> Result<v1::ListBudgetsResponse, Problem> {
-        match self.reads.list_budgets(request).await {
+    ) -> Result<v1::ListBudgetStatusesResponse, Problem> {
+        match self.reads.budget_page(request).await {
             Err(error) if is_unknown_method(&error) => Err(Problem::new(
                 "The node that answered runs a release without budgets.",
                 "Upgrade all nodes to use them.",

@@ -25,6 +25,7 @@ pub(crate) const MALFORMED: Code = Code(StatusCode::UNAUTHORIZED, "MALFORMED");
 pub(crate) const TOKEN_TOO_OLD: Code = Code(StatusCode::UNAUTHORIZED, "TOKEN_PREDATES_CONNECTION");
 pub(crate) const NO_RULES: Code = Code(StatusCode::FORBIDDEN, "TOKEN_WITHOUT_RULES");
 pub(crate) const NOT_GRANTED: Code = Code(StatusCode::FORBIDDEN, "CALL_NOT_GRANTED");
+pub(crate) const NOT_PRICED: Code = Code(StatusCode::FORBIDDEN, "MODEL_NOT_PRICED");
 pub(crate) const TOOL_CALL: Code = Code(StatusCode::FORBIDDEN, "TOOL_CALL_NOT_ALLOWED");
 pub(crate) const HOST: Code = Code(StatusCode::FORBIDDEN, "HOST_NOT_IN_CONNECTION");
 pub(crate) const NOT_MCP_PATH: Code = Code(StatusCode::FORBIDDEN, "NOT_MCP_PATH");

@@ -63,7 +63,7 @@ impl Telemetry {
                 "Model tokens that responses reported, by kind."
             );
             describe_counter!(FETCHES, "Fetches of short-lived credentials, by outcome.");
-            describe_counter!(BUDGET_SPENT, "Calls and model tokens charged to budgets.");
+            describe_counter!(BUDGET_SPENT, "Calls, tokens and money charged to budgets.");
             describe_counter!(BUDGET_LEASES, "Requests to lease slices of budgets.");
             describe_histogram!(
                 UPSTREAM_SECONDS,

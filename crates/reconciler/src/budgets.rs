@@ -7,10 +7,11 @@ use chancery_admin::{
     Failure, Notes,
     budget::{
         list_budgets,
-        syntax::{Measure, amount, describe, subject_of},
+        syntax::{Measure, describe, subject_of},
     },
     connection::{Registry, delivery},
 };
+use chancery_budget::{ALL_CONNECTIONS, Unit};
 use chancery_client::{
     Client,
     v1::{self, budget_key::Subject},
@@ -33,14 +34,18 @@ pub struct DesiredBudget {
 pub fn parse(lines: &[String]) -> Result<Vec<DesiredBudget>, String> {
     let mut budgets: Vec<DesiredBudget> = Vec::new();
     for line in lines {
-        let [connection, limit, measure] = line.split_whitespace().collect::<Vec<_>>()[..] else {
-            return Err(format!(
-                "the budget `{line}` must have the form CONNECTION AMOUNT UNIT/PERIOD, such as \
-                 `openai 10k calls/day`"
-            ));
+        let (connection, limit, measure) = match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [connection, limit, measure] => (Some(connection), limit, measure),
+            [limit, measure] => (None, limit, measure),
+            _ => {
+                return Err(format!(
+                    "the budget `{line}` must have the form [CONNECTION] AMOUNT UNIT/PERIOD, such \
+                 as `openai 10k calls/day` or `20 usd/day`"
+                ));
+            }
         };
-        let connection = connection.trim_start_matches("connection:");
         let measure: Measure = measure.parse()?;
+        let connection = measure.connection(connection)?;
         if (budgets.iter()).any(|it| it.connection == connection && it.measure == measure) {
             return Err(format!(
                 "there are two budgets of {measure} at {connection}"
@@ -48,7 +53,7 @@ pub fn parse(lines: &[String]) -> Result<Vec<DesiredBudget>, String> {
         }
         budgets.push(DesiredBudget {
             connection: connection.to_owned(),
-            limit: amount(limit)?,
+            limit: measure.limit(limit)?,
             measure,
         });
     }
@@ -81,11 +86,12 @@ pub async fn extend(
     });
     let added: BTreeSet<_> = added.collect();
     for budget in lists(desired).flat_map(|(_, list)| list) {
-        if !added.contains(&budget.connection) {
+        if budget.connection != ALL_CONNECTIONS && !added.contains(&budget.connection) {
             registry.get(&budget.connection)?;
         }
     }
     let found = list_budgets(client, v1::ListBudgetsRequest::default()).await?;
+    let found: Vec<_> = found.into_iter().filter_map(|it| it.budget).collect();
     insert(desired, &found, planned);
     Ok(())
 }
@@ -96,7 +102,8 @@ pub async fn extend(
 pub fn insert(desired: &DesiredState, found: &[v1::Budget], planned: &mut Vec<Planned>) {
     let found = found
         .iter()
-        .filter_map(|it| Some((it.key.as_ref()?, it.limit)));
+        .filter_map(|it| Some((it.key.as_ref()?, it.limit)))
+        .filter(|(key, _)| Unit::of(key) != Unit::Unknown);
     let mut found: BTreeMap<_, _> = found.map(|it| (describe(it.0), it)).collect();
     let (mut tighter, mut looser, mut listed) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (subject, list) in lists(desired) {
@@ -111,8 +118,9 @@ pub fn insert(desired: &DesiredState, found: &[v1::Budget], planned: &mut Vec<Pl
                 key,
                 limit: Some(limit),
             };
+            let text = |amount| budget.measure.unit().amount(amount);
             let (steps, action, difference) = match found.remove(&name) {
-                None => (&mut tighter, "add", format!("limit {limit}")),
+                None => (&mut tighter, "add", format!("limit {}", text(limit))),
                 Some((_, old)) if old == limit => continue,
                 Some((_, old)) => {
                     let steps = if limit < old {
@@ -120,7 +128,11 @@ pub fn insert(desired: &DesiredState, found: &[v1::Budget], planned: &mut Vec<Pl
                     } else {
                         &mut looser
                     };
-                    (steps, "change", format!("limit: {old} → {limit}"))
+                    (
+                        steps,
+                        "change",
+                        format!("limit: {} → {}", text(old), text(limit)),
+                    )
                 }
             };
             steps.push(Planned::new(action, "budget", &name, difference, change));
@@ -128,6 +140,7 @@ pub fn insert(desired: &DesiredState, found: &[v1::Budget], planned: &mut Vec<Pl
     }
     for (name, (key, old)) in found {
         if listed.contains(&subject_of(key)) {
+            let old = Unit::of(key).amount(old);
             let (key, difference) = (key.clone(), format!("limit: {old} → none"));
             let change = Change::Budget { key, limit: None };
             looser.push(Planned::new("remove", "budget", &name, difference, change));
@@ -153,6 +166,6 @@ pub async fn confirm(client: &Client, last: Option<String>, notes: Notes) -> Res
     let Some(token) = last else {
         return Ok(());
     };
-    let gateways = Registry::read(client, String::new()).await?.gateways;
-    delivery::report(&delivery::wait_for_budget(&gateways, &token).await, notes)
+    let gateways = delivery::wait_for_budget(client, ALL_CONNECTIONS, &token).await?;
+    delivery::report(&gateways, notes)
 }

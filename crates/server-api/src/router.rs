@@ -15,7 +15,7 @@ use chancery_wire::v1::{
     gateway_service_server::GatewayServiceServer, grant_set_service_server::GrantSetServiceServer,
     history_service_server::HistoryServiceServer, instance_service_server::InstanceServiceServer,
     key_service_server::KeyServiceServer, membership_service_server::MembershipServiceServer,
-    platform_service_server::PlatformServiceServer,
+    platform_service_server::PlatformServiceServer, price_service_server::PriceServiceServer,
     principal_service_server::PrincipalServiceServer, proof_service_server::ProofServiceServer,
     registry_service_server::RegistryServiceServer,
     revocation_service_server::RevocationServiceServer,
@@ -29,7 +29,7 @@ use tonic_health::server::HealthReporter;
 use crate::{
     Components,
     audit::{activity::Activities, findings::Findings, history::Histories, proofs::Proofs},
-    budgets::{Budgets, LEASE_REQUEST_BYTES},
+    budgets::{Budgets, LEASE_REQUEST_BYTES, PRICES_REQUEST_BYTES},
     cluster::{
         Clusters, backups::Backups, clients::Members, jwks, keys::Keys, membership::Membership,
         settings::SettingsHandler, this_node::ThisNode,
@@ -204,6 +204,8 @@ fn add_gateways(grpc: &mut GrpcServices, node: &Components, tokens: Tokens) {
         scheduler: scheduler.clone(),
     };
     add_services!(grpc, BudgetServiceServer(budgets.clone()));
+    let prices = PriceServiceServer::new(budgets.clone());
+    grpc.add_service(prices.max_decoding_message_size(PRICES_REQUEST_BYTES));
     let leases = BudgetServiceServer::new(budgets).max_decoding_message_size(LEASE_REQUEST_BYTES);
     grpc.add_at(LEASE_BUDGETS, leases);
 }

@@ -121,6 +121,7 @@ const fn changes_existing(command: &Command) -> bool {
         | Command::RemoveConnection(_)
         | Command::PutBudget { .. }
         | Command::RemoveBudget(_)
+        | Command::PutPrices(_)
         | Command::SetSettings(_)
         | Command::Approve(_) => true,
         Command::Bootstrap(_)

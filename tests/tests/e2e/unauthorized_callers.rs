@@ -63,11 +63,13 @@ async fn every_protected_grpc_method_refuses_unauthorized_callers() {
     )
     .await;
     let may = [
+        "BudgetService/ListBudgetStatuses",
         "BudgetService/ListBudgets",
         "CertificateService/Authorities",
         "CertificateService/Issue",
         "GatewayService/AwaitGateways",
         "GatewayService/ListConnections",
+        "GatewayService/ListRequirements",
         "TokenService/Exchange",
         "TokenService/Nonce",
         "TokenService/Mint",
@@ -269,7 +271,12 @@ async fn a_mint_stream_ends_when_its_agent_is_suspended() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_ends_when_its_service_is_removed() {
     let cluster = Cluster::of(1).await;
-    let of_others = ["MintStream", "BackupService/Create", "WatchConnections"];
+    let of_others = [
+        "MintStream",
+        "BackupService/Create",
+        "WatchConnections",
+        "WatchConfiguration",
+    ];
     let streams: Vec<Method> = method::public()
         .into_iter()
         .filter(|method| method.streams && !of_others.iter().any(|it| method.path.ends_with(it)))

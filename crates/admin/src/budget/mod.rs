@@ -12,7 +12,7 @@ const PAGE: u32 = 1_000;
 pub async fn list_budgets(
     client: &Client,
     mut request: v1::ListBudgetsRequest,
-) -> Result<Vec<v1::Budget>, Failure> {
+) -> Result<Vec<v1::BudgetStatus>, Failure> {
     request.page_size = PAGE;
     let mut budgets = Vec::new();
     match pages::for_each(client, request, |budget| budgets.push(budget)).await {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use chancery_client::v1;
+use chancery_budget::ALL_CONNECTIONS;
+use chancery_client::{Client, v1};
 use chancery_connection::GatewayStatus;
 use chancery_credential::ConsistencyToken;
 use futures::future::join_all;
@@ -87,6 +88,9 @@ pub enum State {
     Unreachable,
     #[serde(rename = "cannot open")]
     CannotOpen,
+    /// It lacks a capability, so nodes withhold the connection from it.
+    #[serde(rename = "too old")]
+    TooOld,
 }
 
 impl Probe<'_> {
@@ -124,34 +128,57 @@ pub struct Delivery {
 pub async fn wait(registry: &Registry, names: &[&str]) -> Vec<Delivery> {
     let changed = names.iter().filter_map(|name| registry.find(name));
     let revisions: Vec<u64> = changed.map(|it| it.changed_revision).collect();
-    wait_until(&registry.gateways, |status| state(status, &revisions)).await
+    let latest = revisions.iter().copied().max().unwrap_or(0);
+    wait_until(registry, names, latest, |status| state(status, &revisions)).await
 }
 
-/// Waits until the reachable gateways have the change of a budget that has this consistency token.
-/// With an empty token, it waits only until they are ready.
-pub async fn wait_for_budget(gateways: &[v1::Gateway], consistency_token: &str) -> Vec<Delivery> {
+/// Waits until the reachable gateways have the change of a budget or a price at `connection`
+/// that has this consistency token. With an empty token, it waits only until they are ready.
+pub async fn wait_for_budget(
+    client: &Client,
+    connection: &str,
+    consistency_token: &str,
+) -> Result<Vec<Delivery>, Failure> {
+    let registry = Registry::read(client, consistency_token.to_owned()).await?;
+    let names = registry.specs().map(|it| it.name.as_str());
+    let names: Vec<_> = names
+        .filter(|&name| connection == name || connection == ALL_CONNECTIONS)
+        .collect();
     let revision = consistency_token.parse::<ConsistencyToken>();
     let revision = revision.map_or(0, |token| token.revision.0);
     let state_of = |status: &GatewayStatus| match state(status, &[]) {
         State::Ready if status.state_revision < revision => State::Behind,
         state => state,
     };
-    wait_until(gateways, state_of).await
+    Ok(wait_until(&registry, &names, revision, state_of).await)
 }
 
 async fn wait_until(
-    gateways: &[v1::Gateway],
+    registry: &Registry,
+    names: &[&str],
+    revision: u64,
     state_of: impl Fn(&GatewayStatus) -> State,
 ) -> Vec<Delivery> {
-    let is_final =
-        |status: &GatewayStatus| matches!(state_of(status), State::Ready | State::CannotOpen);
+    // Until a gateway has received the change, it still serves a connection that is withheld.
+    let state_of = |status: &GatewayStatus| match registry.withheld(names, status) {
+        Some(_) if status.state_revision >= revision => State::TooOld,
+        _ => state_of(status),
+    };
+    let is_final = |status: &GatewayStatus| {
+        matches!(
+            state_of(status),
+            State::Ready | State::CannotOpen | State::TooOld
+        )
+    };
     let delivery = |probe: Probe<'_>| Delivery {
         name: probe.gateway.name.clone(),
         address: probe.address.to_owned(),
-        state: probe.status.as_ref().map_or(State::Unreachable, &state_of),
-        error: probe.status.err(),
+        state: probe.status.as_ref().map_or(State::Unreachable, state_of),
+        error: probe
+            .status
+            .map_or_else(Some, |status| registry.withheld(names, &status)),
     };
-    let probes = probe_until(gateways, is_final).await;
+    let probes = probe_until(&registry.gateways, is_final).await;
     probes.into_iter().map(delivery).collect()
 }
 
@@ -183,6 +210,10 @@ pub fn report(deliveries: &[Delivery], notes: Notes) -> Result<(), Failure> {
             (State::CannotOpen, _) => {
                 "cannot open the secret, or cannot use the provider".to_owned()
             }
+            (State::TooOld, why) => format!(
+                "{}, and refuses those calls until you upgrade it",
+                why.as_deref().unwrap_or_default()
+            ),
             (State::Behind, _) => "has not received the change yet".to_owned(),
             (State::NotReady, _) => "is not ready, and may not have the change yet".to_owned(),
             (State::Unreachable, error) => format!(
@@ -217,6 +248,7 @@ mod tests {
             state_revision: 9,
             key_ids: Vec::new(),
             unusable_revisions: vec![4],
+            capabilities: Vec::new(),
         };
         assert_eq!(state(&status(true), &[3, 9]), State::Ready);
         assert_eq!(state(&status(true), &[3, 10]), State::Behind);

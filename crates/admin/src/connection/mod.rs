@@ -7,6 +7,7 @@ pub mod grants;
 use std::{net::IpAddr, num::NonZeroU16};
 
 use chancery_client::{Client, v1};
+use chancery_connection::GatewayStatus;
 
 use crate::{Failure, is_unsupported};
 
@@ -16,6 +17,7 @@ pub struct Registry {
     pub connections: Vec<v1::Connection>,
     pub gateways: Vec<v1::Gateway>,
     pub trust_domain: String,
+    pub requirements: Vec<v1::ConnectionRequirements>,
 }
 
 impl Registry {
@@ -36,6 +38,7 @@ impl Registry {
         let request = v1::ListConnectionsRequest { min_revision };
         match client.list_connections(request).await {
             Ok(listed) => Ok(Some(Self {
+                requirements: requirements(client, &listed).await?,
                 connections: listed.connections,
                 gateways: listed.gateways,
                 trust_domain: listed.trust_domain,
@@ -56,6 +59,35 @@ impl Registry {
         })
     }
 
+    /// The connections that budgets across all connections cover.
+    pub fn model_apis(&self) -> impl Iterator<Item = &str> {
+        self.requirements
+            .iter()
+            .filter(|it| it.is_model_api)
+            .map(|it| it.connection.as_str())
+    }
+
+    pub fn is_model_api(&self, name: &str) -> bool {
+        self.model_apis().any(|it| it == name)
+    }
+
+    /// Says which of these connections nodes withhold from a gateway, and why.
+    pub fn withheld(&self, names: &[&str], gateway: &GatewayStatus) -> Option<String> {
+        let named = self
+            .requirements
+            .iter()
+            .filter(|it| names.contains(&it.connection.as_str()));
+        let withheld = named.filter_map(|it| {
+            let missing = it
+                .capabilities
+                .iter()
+                .find(|it| !gateway.capabilities.contains(it))?;
+            Some(format!("{} (needs {missing})", it.connection))
+        });
+        let withheld = withheld.collect::<Vec<_>>().join(", ");
+        (!withheld.is_empty()).then(|| format!("is too old to serve {withheld}"))
+    }
+
     /// The connections that have a secret.
     pub fn sealed(&self) -> impl Iterator<Item = &v1::Connection> {
         self.connections.iter().filter(|it| it.secret.is_some())
@@ -63,6 +95,22 @@ impl Registry {
 
     pub fn specs(&self) -> impl Iterator<Item = &v1::ConnectionSpec> {
         self.connections.iter().filter_map(|it| it.spec.as_ref())
+    }
+}
+
+/// A cluster with a node of an earlier release has no requirements.
+async fn requirements(
+    client: &Client,
+    listed: &v1::ListConnectionsResponse,
+) -> Result<Vec<v1::ConnectionRequirements>, Failure> {
+    if listed.connections.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut request = v1::ListRequirementsRequest::default();
+    request.min_revision.clone_from(&listed.consistency_token);
+    match client.list_requirements(request).await {
+        Err(error) if is_unsupported(&error) => Ok(Vec::new()),
+        response => Ok(response?.requirements),
     }
 }
 

@@ -74,6 +74,8 @@ pub enum Grantee {
     Connection(ConnectionName),
     /// The subject of a budget, at the budget's connection.
     Budget(BudgetKey),
+    /// Everyone who has a money budget that covers this connection.
+    Prices(ConnectionName),
     /// A node, by its name or number. A node is trusted to say who called it.
     Node(String),
     /// The cluster's settings or its workload root.
@@ -182,6 +184,13 @@ impl State {
             } => Some(self.of_connection(connection, replaces.is_none())),
             Command::PutBudget { key, limit } => Some(self.of_budget(key, Some(*limit))),
             Command::RemoveBudget(key) => Some(self.of_budget(key, None)),
+            Command::PutPrices(list) => {
+                let reductions = list.reductions(self.prices(&list.connection).map(|it| &**it));
+                Some(Effect {
+                    grantee: Grantee::Prices(list.connection.clone()),
+                    gains: reductions.iter().map(|it| setting("price", it)).collect(),
+                })
+            }
             Command::AdmitNode(NodeSpec {
                 name,
                 peer_key,
@@ -393,7 +402,8 @@ impl State {
         let before = self.budget(key).map(|budget| budget.ledger.limit);
         let raised = before.filter(|before| limit.is_none_or(|limit| limit > *before));
         let gain = raised.map(|before| {
-            let after = limit.map_or_else(|| "unlimited".to_owned(), |it| it.to_string());
+            let after = limit.map_or_else(|| "unlimited".to_owned(), |it| key.unit.amount(it));
+            let before = key.unit.amount(before);
             setting("budget", format_args!("{after} {key} (was {before})"))
         });
         let (grantee, gains) = (Grantee::Budget(key.clone()), Vec::from_iter(gain));
@@ -565,7 +575,7 @@ impl fmt::Display for Grantee {
             Self::Platform(name) => write!(f, "platform:{name}"),
             Self::TrustDomain(name) => write!(f, "trust-domain:{name}"),
             Self::Gateway(name) => write!(f, "gateway:{name}"),
-            Self::Connection(name) => write!(f, "connection:{name}"),
+            Self::Connection(name) | Self::Prices(name) => write!(f, "connection:{name}"),
             Self::Budget(key) => write!(f, "{}", key.subject),
             Self::Node(name) => write!(f, "node:{name}"),
             Self::Cluster => f.write_str("cluster"),

@@ -84,7 +84,9 @@ impl Command {
             | Self::RemoveGateway(_)
             | Self::PutConnection { .. }
             | Self::RemoveConnection(_) => Operation::ManageGateways,
-            Self::PutBudget { .. } | Self::RemoveBudget(_) => Operation::ManageBudgets,
+            Self::PutBudget { .. } | Self::RemoveBudget(_) | Self::PutPrices(_) => {
+                Operation::ManageBudgets
+            }
             Self::LeaseBudgets(_) => Operation::LeaseBudgets,
             Self::SetSettings(_) => Operation::ChangeSettings,
             Self::RaiseVersion(_) => Operation::RaiseVersion,

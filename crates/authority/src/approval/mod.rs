@@ -120,7 +120,8 @@ impl State {
             Grantee::Agent { .. }
             | Grantee::GrantSet(_)
             | Grantee::Service { .. }
-            | Grantee::Budget(_) => {
+            | Grantee::Budget(_)
+            | Grantee::Prices(_) => {
                 (gains.iter()).any(|gain| sensitivity.is_sensitive(grantee, gain))
             }
             Grantee::Operator(_) => !gains.is_empty(),
@@ -366,6 +367,7 @@ fn changed_by(command: &Command) -> Vec<String> {
         Command::PutGateway(_) | Command::RemoveGateway(_) => about("gateway:"),
         Command::PutConnection { .. } | Command::RemoveConnection(_) => about("connection:"),
         Command::PutBudget { key, .. } | Command::RemoveBudget(key) => vec![key.to_string()],
+        Command::PutPrices(list) => vec![format!("prices:{}", list.connection)],
         Command::AdmitNode(_)
         | Command::ReadmitNode { .. }
         | Command::RetireNode(_)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chancery_credential::{AudiencePattern, Grant, GrantSetName, SpiffeId};
+use chancery_credential::{AudiencePattern, ConnectionName, Grant, GrantSetName, SpiffeId};
 
 use crate::access::gains::{Gain, Grantee};
 use crate::agent::AgentTerms;
@@ -53,12 +53,28 @@ impl<'a> Sensitivity<'a> {
         let overlaps = |audience: &AudiencePattern| {
             (self.sensitive.iter()).any(|sensitive| sensitive.may_overlap(audience))
         };
+        let is_at = |connection: &ConnectionName| {
+            let audience = format!("connection:{connection}").parse();
+            audience.ok().is_none_or(|it| overlaps(&it))
+        };
         match (grantee, gain) {
             (_, Gain::Audience(audience)) => overlaps(&audience.clone().into()),
-            (Grantee::Budget(key), _) => {
-                let audience = format!("connection:{}", key.connection).parse();
-                audience.ok().is_none_or(|it| overlaps(&it))
-            }
+            (Grantee::Budget(key), _) => match key.connection.name() {
+                Some(name) => is_at(name),
+                None => {
+                    self.state
+                        .connections()
+                        .any(|it| self.state.is_model_api(&it.name) && is_at(&it.name))
+                        || self.pending.iter().any(|command| match command {
+                            Command::PutConnection { connection, .. } => {
+                                connection.is_model_api() && is_at(&connection.spec.name)
+                            }
+                            Command::PutPrices(list) => is_at(&list.connection),
+                            _ => false,
+                        })
+                }
+            },
+            (Grantee::Prices(name), _) => is_at(name),
             (Grantee::Service { audiences, .. }, _) => {
                 audiences.iter().any(|it| overlaps(&it.clone().into()))
             }

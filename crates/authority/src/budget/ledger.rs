@@ -60,7 +60,8 @@ pub struct SliceReport {
     pub spent: u64,
     /// The slice size that the gateway requests. A smaller size gives the rest back to the budget.
     pub wanted: u64,
-    /// The smallest size that lets a waiting call proceed, or 0.
+    /// The smallest size that lets a waiting call proceed, or 0. A number above `wanted` reports a
+    /// refused call, which tried to reserve the difference.
     pub needed: u64,
     /// Whether to create the slice if the ledger does not have it.
     pub is_new: bool,

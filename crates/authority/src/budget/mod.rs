@@ -1,16 +1,18 @@
-//! Budgets: limits on the calls or model tokens of an agent or an owner at one connection. Gateways
+//! Budgets: limits on the calls, model tokens or spending of an agent or an owner. Gateways
 //! lease slices of a budget through the log and spend them locally. [`BudgetLedger`] does the
 //! accounting. All times are by the cluster wall clock, in milliseconds since the Unix epoch.
 
 mod ledger;
 mod period;
+mod price;
+mod scope;
 mod transitions;
 
 use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use chancery_credential::{ConnectionName, OwnerName, Revision, SpiffeId, Subject};
+use chancery_credential::{OwnerName, Revision, SpiffeId, Subject};
 
 use crate::state::State;
 use crate::state::encoding::Canonical;
@@ -18,14 +20,16 @@ use crate::state::validate::{Broken, ensure};
 
 pub use ledger::{BudgetLedger, BudgetUsage, MAX_SLICES, Slice, SliceLease, SliceReport};
 pub use period::BudgetPeriod;
+pub use price::{ModelPrice, PriceList, PriceRate};
+pub use scope::{BudgetScope, Requirements};
 
 /// Maximum number of budgets in a cluster.
 pub const MAX_BUDGETS: usize = 50_000;
-/// The highest limit of a budget.
+/// The highest limit of a budget of calls or tokens.
 pub const MAX_BUDGET_LIMIT: u64 = 1_000_000_000_000_000;
 /// Maximum number of reports in one command.
 pub const MAX_SLICE_REPORTS: usize = 4_096;
-/// The signal of the finding that a budget is 80 % spent.
+/// The signal of the finding that a budget is 80 % spent, or blocks calls.
 pub const BUDGET_SIGNAL: &str = "budget";
 /// Maximum number of findings about budgets that are kept, so that they cannot displace those of
 /// anomaly detection.
@@ -34,8 +38,8 @@ pub const MAX_BUDGET_FINDINGS: usize = 128;
 /// Identifies a budget. The budgets of a connection are adjacent in the order of keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BudgetKey {
-    /// The connection whose calls are counted.
-    pub connection: ConnectionName,
+    /// The connections whose calls are counted.
+    pub connection: BudgetScope,
     /// Whose calls count.
     pub subject: BudgetSubject,
     /// What is counted.
@@ -60,6 +64,37 @@ pub enum BudgetUnit {
     Calls = 1,
     /// Model tokens, input and output together.
     Tokens = 2,
+    /// Billionths of a US dollar.
+    Nanodollars = 3,
+}
+
+/// Formats nanodollars as dollars, exactly.
+struct Dollars(u64);
+
+impl fmt::Display for Dollars {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = format!("{}.{:09}", self.0 / 1_000_000_000, self.0 % 1_000_000_000);
+        f.write_str(text.trim_end_matches('0').trim_end_matches('.'))
+    }
+}
+
+impl BudgetUnit {
+    /// An amount as a number of calls, tokens or dollars.
+    #[must_use]
+    pub fn amount(self, amount: u64) -> String {
+        match self {
+            Self::Calls | Self::Tokens => amount.to_string(),
+            Self::Nanodollars => Dollars(amount).to_string(),
+        }
+    }
+
+    /// The highest limit, and its description.
+    const fn max_limit(self) -> (u64, &'static str) {
+        match self {
+            Self::Calls | Self::Tokens => (MAX_BUDGET_LIMIT, "10^15"),
+            Self::Nanodollars => (1_000 * MAX_BUDGET_LIMIT, "a billion dollars"),
+        }
+    }
 }
 
 /// A budget.
@@ -74,6 +109,9 @@ pub struct BudgetRecord {
     pub asked_ms: u64,
     /// Whether the finding at 80 % was raised in the ledger's period.
     pub warned: bool,
+    /// Set once a call has been refused under this limit in the ledger's period: what the last such
+    /// call tried to reserve, or 0 if calls have been charged since.
+    pub refused: Option<u64>,
     /// The limit and its usage. The ledger's period equals that of `key`.
     pub ledger: BudgetLedger,
 }
@@ -93,6 +131,7 @@ impl fmt::Display for BudgetUnit {
         f.write_str(match self {
             Self::Calls => "calls",
             Self::Tokens => "tokens",
+            Self::Nanodollars => "usd",
         })
     }
 }
@@ -111,6 +150,14 @@ impl fmt::Display for BudgetKey {
 }
 
 impl BudgetRecord {
+    /// What the last refused call tried to reserve, if the budget still blocks such calls.
+    #[must_use]
+    pub fn blocked_amount(&self, now_ms: u64) -> Option<u64> {
+        let ledger = &self.ledger;
+        self.refused
+            .filter(|amount| now_ms < ledger.resets_ms && *amount > ledger.usage(now_ms).left)
+    }
+
     /// Writes the record's canonical bytes, for the digest of the state.
     pub(crate) fn encode(&self, out: &mut Canonical) {
         let Self {
@@ -118,6 +165,7 @@ impl BudgetRecord {
             key,
             asked_ms,
             warned,
+            refused,
             ledger:
                 BudgetLedger {
                     period: _,
@@ -144,16 +192,20 @@ impl BudgetRecord {
                 out.u64(number);
             }
         });
+        // Rows of cluster versions before 15 keep their digest.
+        if let Some(amount) = refused {
+            out.u64(*amount);
+        }
     }
 
     pub(crate) fn validate(&self, state: &State) -> Result<(), Broken> {
-        let connection = state.connection(self.key.connection.as_str());
+        let connection = self.key.connection.name();
         ensure(
             self.id <= state.revision()
-                && connection.is_some_and(|connection| connection.current.is_some())
+                && connection.is_none_or(|name| state.current_connection(name).is_some())
                 && state.tables.budget_ids.get(&self.key) == Some(&self.id)
                 && self.ledger.period == self.key.period
-                && self.ledger.limit <= MAX_BUDGET_LIMIT
+                && self.ledger.limit <= self.key.unit.max_limit().0
                 && self.ledger.slices.len() <= MAX_SLICES,
             format_args!("the stored record of budget {} is invalid", self.id),
         )
@@ -192,8 +244,11 @@ impl State {
     /// Whether an owner has any budget at a connection.
     pub(crate) fn has_owner_budget(&self, owner: &OwnerName, connection: &str) -> bool {
         let owner = BudgetSubject::Owner(owner.clone());
-        (self.connection(connection))
-            .is_some_and(|connection| self.has_budget_at(&owner, &connection.name))
+        (self.connection(connection)).is_some_and(|connection| {
+            self.has_budget_at(&owner, &BudgetScope::Connection(connection.name.clone()))
+                || self.is_model_api(&connection.name)
+                    && self.has_budget_at(&owner, &BudgetScope::All)
+        })
     }
 
     /// Whether an agent or an owner has a budget of its own at any connection.
@@ -204,10 +259,15 @@ impl State {
             Subject::Owner(name) => BudgetSubject::Owner(name.clone()),
             Subject::GrantSet(_) | Subject::Everything => return false,
         };
-        (self.connections()).any(|connection| self.has_budget_at(&subject, &connection.name))
+        let scopes = self
+            .connections()
+            .map(|it| BudgetScope::Connection(it.name.clone()));
+        scopes
+            .chain([BudgetScope::All])
+            .any(|scope| self.has_budget_at(&subject, &scope))
     }
 
-    fn has_budget_at(&self, subject: &BudgetSubject, connection: &ConnectionName) -> bool {
+    fn has_budget_at(&self, subject: &BudgetSubject, connection: &BudgetScope) -> bool {
         let key = |unit, period| BudgetKey {
             connection: connection.clone(),
             subject: subject.clone(),
@@ -215,7 +275,7 @@ impl State {
             period,
         };
         let first = key(BudgetUnit::Calls, BudgetPeriod::Hour);
-        let last = key(BudgetUnit::Tokens, BudgetPeriod::Month);
+        let last = key(BudgetUnit::Nanodollars, BudgetPeriod::Month);
         self.tables.budget_ids.range(first..=last).next().is_some()
     }
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use chancery_credential::{ConnectionName, Subject};
 
+use crate::bounds::CAPABILITIES_SINCE;
 use crate::budget::{
     BUDGET_SIGNAL, BudgetKey, BudgetLedger, BudgetRecord, BudgetSubject, BudgetUnit,
-    MAX_BUDGET_FINDINGS, MAX_BUDGET_LIMIT, MAX_BUDGETS, MAX_SLICE_REPORTS, SliceReport,
+    MAX_BUDGET_FINDINGS, MAX_BUDGETS, MAX_SLICE_REPORTS, SliceReport,
 };
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
@@ -23,16 +24,26 @@ const MAX_LEASED_BYTES: usize = 3 << 20;
 
 impl Transition<'_> {
     pub(crate) fn put_budget(&mut self, key: &BudgetKey, limit: u64) -> Result<Answer, Rejection> {
-        if limit > MAX_BUDGET_LIMIT {
-            return refuse(Reason::BudgetInvalid, "its limit is above 10^15");
+        let (max_limit, in_words) = key.unit.max_limit();
+        if limit > max_limit {
+            return refuse(
+                Reason::BudgetInvalid,
+                format_args!("its limit is above {in_words}"),
+            );
         }
-        let connection = self.state.connection(key.connection.as_str());
-        let Some(connection) = connection.and_then(|connection| connection.current.as_ref()) else {
-            return refuse(Reason::ConnectionUnknown, &key.connection);
-        };
-        if key.unit == BudgetUnit::Tokens && !connection.spec.mcp_path.is_empty() {
-            let why = "an MCP server reports no model tokens";
-            return refuse(Reason::BudgetInvalid, why);
+        if let Some(name) = key.connection.name() {
+            let Some(connection) = self.state.current_connection(name) else {
+                return refuse(Reason::ConnectionUnknown, name);
+            };
+            if key.unit != BudgetUnit::Calls && !connection.spec.mcp_path.is_empty() {
+                let why = "an MCP server reports no model tokens";
+                return refuse(Reason::BudgetInvalid, why);
+            }
+        } else if key.unit != BudgetUnit::Nanodollars {
+            return refuse(
+                Reason::BudgetInvalid,
+                "only a money budget can cover all connections",
+            );
         }
         let mut record = match self.state.budget(key) {
             Some(former) => BudgetRecord::clone(former),
@@ -44,11 +55,15 @@ impl Transition<'_> {
                 key: key.clone(),
                 asked_ms: 0,
                 warned: false,
+                refused: None,
                 ledger: BudgetLedger::new(key.period, limit),
             },
         };
         self.check_not_outdated(record.asked_ms, format_args!("the budget for {key}"))?;
         record.asked_ms = record.asked_ms.max(self.asked_ms_to_record());
+        if limit > record.ledger.limit {
+            record.refused = None;
+        }
         record.ledger.limit = limit;
         // Clear the warning if usage is below 80 % of the new limit, so that it can be raised
         // again.
@@ -78,7 +93,7 @@ impl Transition<'_> {
     /// command.
     pub(crate) fn remove_budgets_at(&mut self, connection: &ConnectionName) {
         let all = self.state.tables.budget_ids.iter();
-        let own = all.filter(|(key, _)| key.connection == *connection);
+        let own = all.filter(|(key, _)| key.connection.name() == Some(connection));
         for id in own.map(|(_, id)| *id).collect::<Vec<_>>() {
             self.erase(RowKey::Budget(id));
         }
@@ -92,7 +107,7 @@ impl Transition<'_> {
             return refuse(Reason::SliceReportsCount, reports.len());
         }
         let (gateways, now_ms) = (self.state.tables.gateways.len(), self.now.calendar_ms());
-        let (mut bytes, mut nearly_spent) = (0, Vec::new());
+        let (mut bytes, mut reported) = (0, Vec::new());
         for report in reports {
             let Some(former) = self.state.budget_by_id(report.budget) else {
                 continue;
@@ -101,6 +116,8 @@ impl Transition<'_> {
             record.ledger.report(report, gateways, now_ms);
             let was_warned = former.warned && former.ledger.resets_ms == record.ledger.resets_ms;
             record.warned = was_warned || is_nearly_spent(&record.ledger, now_ms);
+            let is_newly_blocking = self.state.version() >= CAPABILITIES_SINCE
+                && track_refusals(&mut record, former, report, now_ms);
             if record == **former {
                 continue;
             }
@@ -109,13 +126,13 @@ impl Transition<'_> {
                 break;
             }
             let record = Arc::new(record);
-            if record.warned && !was_warned {
-                nearly_spent.push(Arc::clone(&record));
+            if record.warned && !was_warned || is_newly_blocking {
+                reported.push(Arc::clone(&record));
             }
             self.put(Row::Budget(record));
         }
-        if !nearly_spent.is_empty() {
-            self.raise_budget_finding(&nearly_spent);
+        if !reported.is_empty() {
+            self.raise_budget_finding(&reported);
         }
         Ok(Answer::Nothing)
     }
@@ -158,6 +175,28 @@ impl Transition<'_> {
     }
 }
 
+/// Updates [`BudgetRecord::refused`] after a report. Returns whether that needs a finding: the first
+/// refusal does, unless the budget has already had the finding at 80 %.
+fn track_refusals(
+    record: &mut BudgetRecord,
+    previous: &BudgetRecord,
+    report: &SliceReport,
+    now_ms: u64,
+) -> bool {
+    if record.ledger.resets_ms != previous.ledger.resets_ms {
+        record.refused = None;
+    }
+    let usage = record.ledger.usage(now_ms);
+    let amount = report.needed.saturating_sub(report.wanted);
+    if usage.left > 0 && amount > usage.left {
+        return record.refused.replace(amount).is_none() && !record.warned;
+    }
+    if usage.spent > previous.ledger.usage(now_ms).spent {
+        record.refused = record.refused.and(Some(0));
+    }
+    false
+}
+
 fn is_nearly_spent(ledger: &BudgetLedger, now_ms: u64) -> bool {
     let spent = ledger.usage(now_ms).spent;
     spent > 0 && spent.saturating_mul(5) >= ledger.limit.saturating_mul(4)
@@ -174,7 +213,10 @@ fn stored_bytes(record: &BudgetRecord) -> usize {
 
 /// The text of a finding about budgets that are 80 % spent: their count, and as many as fit.
 fn describe(budgets: &[Arc<BudgetRecord>], with_subjects: bool, now_ms: u64) -> String {
+    let is_blocking = budgets.iter().any(|budget| !budget.warned);
     let mut text = match budgets.len() {
+        1 if is_blocking => "is blocked by a budget".to_owned(),
+        count if is_blocking => format!("is blocked by, or reached 80 % of, {count} budgets"),
         1 => "reached 80 % of a budget".to_owned(),
         count => format!("reached 80 % of {count} budgets"),
     };
@@ -186,12 +228,19 @@ fn describe(budgets: &[Arc<BudgetRecord>], with_subjects: bool, now_ms: u64) -> 
             unit,
             period,
         } = &budget.key;
-        let (spent, limit) = (budget.ledger.usage(now_ms).spent, budget.ledger.limit);
-        let mut part =
-            format!("{separator} {spent} of {limit} {unit}/{period} at connection {connection}");
+        let [spent, limit] =
+            [budget.ledger.usage(now_ms).spent, budget.ledger.limit].map(|it| unit.amount(it));
+        let scope = connection.name().map_or_else(
+            || "all connections".to_owned(),
+            |name| format!("connection {name}"),
+        );
+        let mut part = format!("{separator} {spent} of {limit} {unit}/{period} at {scope}");
         if with_subjects {
             // Writing to a string does not fail.
             let _ = write!(part, " for {subject}");
+        }
+        if let Some(amount) = budget.blocked_amount(now_ms) {
+            let _ = write!(part, ", and a call needs {}", unit.amount(amount));
         }
         if text.len() + part.len() > MAX_FINDING_BYTES - " ...".len() {
             return text + " ...";

@@ -12,8 +12,8 @@ use crate::command::details::Details;
 use crate::node::issuance_log_head::RecordsHead;
 
 impl Command {
-    /// The audit log names of all commands, as [`name`](Self::name) returns them.
-    pub const NAMES: [&str; 70] = [
+    /// Every [`name`](Self::name).
+    pub const NAMES: [&str; 71] = [
         "SIGN_IN",
         "SIGN_OUT",
         "SHARE_GRANT_SET",
@@ -84,6 +84,7 @@ impl Command {
         "PUT_BUDGET",
         "REMOVE_BUDGET",
         "LEASE_BUDGETS",
+        "PUT_PRICES",
     ];
 
     /// The command's stable `UPPER_SNAKE` name in the audit log.
@@ -160,6 +161,7 @@ impl Command {
             Self::PutBudget { .. } => "PUT_BUDGET",
             Self::RemoveBudget(_) => "REMOVE_BUDGET",
             Self::LeaseBudgets(_) => "LEASE_BUDGETS",
+            Self::PutPrices(_) => "PUT_PRICES",
         }
     }
 
@@ -247,9 +249,10 @@ impl Command {
             Self::PutConnection { connection, .. } => one(AboutKind::Connection, &connection.spec.name),
             Self::RemoveConnection(name) => one(AboutKind::Connection, name),
             Self::PutBudget { key, .. } | Self::RemoveBudget(key) => {
-                let connection = AboutKind::Connection.subject(&key.connection);
-                vec![key.subject.to_string(), connection]
+                let connection = key.connection.name().map(|it| AboutKind::Connection.subject(it));
+                [key.subject.to_string()].into_iter().chain(connection).collect()
             }
+            Self::PutPrices(list) => one(AboutKind::Connection, &list.connection),
             Self::KeepPublicKey(spki) => vec![AboutKind::Key.subject(KeyThumbprint::of_spki(spki))],
             Self::Bootstrap(_)
             | Self::Tick
@@ -369,8 +372,9 @@ impl Command {
             }
             Self::PutBudget { key, limit } => {
                 details.field("budget", format_args!("{}/{}", key.unit, key.period));
-                details.field("limit", limit);
+                details.field("limit", key.unit.amount(*limit));
             }
+            Self::PutPrices(list) => list.describe(&mut details),
             Self::RemoveBudget(key) => {
                 details.field("budget", format_args!("{}/{}", key.unit, key.period));
             }

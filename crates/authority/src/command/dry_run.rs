@@ -53,6 +53,7 @@ impl DryRun {
             connections: from.connections.clone(),
             budgets: from.budgets.clone(),
             budget_ids: from.budget_ids.clone(),
+            prices: from.prices.clone(),
             gateways: from.gateways.clone(),
             connection_holders: from.connection_holders.clone(),
             derived_from: from.derived_from.clone(),

@@ -29,7 +29,7 @@ pub enum Event {
     OperatorChanged(PrincipalName),
     /// A service or a gateway was added, changed or removed.
     ServiceChanged(PrincipalName),
-    /// A connection or a budget was created, changed or removed. Not emitted for budget leases.
+    /// A connection, a budget or a price was created, changed or removed. Leases do not count.
     ConnectionsChanged,
     /// A key was registered or removed, or its holder's record changed.
     KeyChanged(KeyThumbprint),

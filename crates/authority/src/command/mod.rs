@@ -28,8 +28,8 @@ use chancery_credential::{
 use crate::agent::{AgentSpec, CONDITIONS_SINCE, have_conditions};
 use crate::approval::APPROVALS_SINCE;
 use crate::audience::{ALGORITHMS_SINCE, STATUS_LISTS_SINCE};
-use crate::bounds::PERSISTENT_KEYS_SINCE;
-use crate::budget::{BudgetKey, SliceReport};
+use crate::bounds::{CAPABILITIES_SINCE, PERSISTENT_KEYS_SINCE};
+use crate::budget::{BudgetKey, BudgetScope, BudgetUnit, PriceList, SliceReport};
 use crate::connection::Connection;
 use crate::connection::gateway::{GATEWAYS_SINCE, GatewaySpec};
 use crate::finding::{FINDINGS_SINCE, FindingSpec, IDLE_SUSPENSIONS_SINCE, Slowing};
@@ -336,6 +336,8 @@ pub enum Command {
     /// Reports what a gateway has spent, and leases or returns slices of budgets. The gateway's
     /// response is read from the state afterwards.
     LeaseBudgets(Vec<SliceReport>),
+    /// Replaces the prices at a connection.
+    PutPrices(Arc<PriceList>),
 }
 
 impl Command {
@@ -368,6 +370,17 @@ impl Command {
     #[must_use]
     pub fn needs_version(&self) -> u32 {
         match self {
+            Self::PutPrices(_) => CAPABILITIES_SINCE,
+            Self::PutBudget { key, .. } | Self::RemoveBudget(key)
+                if key.unit == BudgetUnit::Nanodollars || key.connection == BudgetScope::All =>
+            {
+                CAPABILITIES_SINCE
+            }
+            Self::PutConnection { connection, .. }
+                if !connection.required_capabilities().is_empty() =>
+            {
+                CAPABILITIES_SINCE
+            }
             Self::AddEnrolment(_)
             | Self::Enrol { .. }
             | Self::RenewInstances(_)

@@ -352,6 +352,12 @@ reasons! {
     BudgetsFull "BUDGETS_FULL" ResourceExhausted
         "the cluster already has {} budgets, which is the limit"
         "remove a budget first, or set one budget for an owner instead of one for each of its agents"
+    PricesInvalid "PRICES_INVALID" InvalidArgument
+        "the prices are invalid, because {}"
+        "correct the prices, or remove those of models that you do not use"
+    PricesChanged "PRICES_CHANGED" FailedPrecondition
+        "the prices of connection {} have changed since they were read"
+        "check them with `chancery price list`, and run the command again"
     SliceReportsCount "SLICE_REPORTS_COUNT" InvalidArgument
         "a command can report on at most 4096 slices of budgets, not {}"
         "split the reports across several commands"

@@ -164,6 +164,7 @@ impl Transition<'_> {
         let created_at = record.created_at;
         self.put_connection_record(name, None, created_at);
         self.remove_budgets_at(name);
+        self.remove_prices_at(name);
         self.revoke_tokens_of(Subject::GrantSet(name.set_name()));
         Ok(Answer::Nothing)
     }

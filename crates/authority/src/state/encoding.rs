@@ -104,6 +104,7 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
         Row::Pending(pending) => pending.encode(&mut out),
         Row::Connection(connection) => connection.encode(&mut out),
         Row::Budget(budget) => budget.encode(&mut out),
+        Row::Prices(list) => list.encode(&mut out),
     }
     out.0
 }

@@ -12,7 +12,7 @@ use chancery_credential::{
 use crate::agent::AgentRecord;
 use crate::approval::PendingRecord;
 use crate::audience::AudienceRecord;
-use crate::budget::BudgetRecord;
+use crate::budget::{BudgetRecord, PriceList};
 use crate::cluster::{CalendarRecord, ClockRecord, MetaRecord, VersionRecord};
 use crate::command::idempotency::{RequestKey, RequestRecord};
 use crate::connection::ConnectionRecord;
@@ -99,11 +99,13 @@ pub enum Table {
     Connection = 31,
     /// Budgets, from cluster version 13 on.
     Budget = 32,
+    /// Price lists, from cluster version 15 on.
+    Prices = 33,
 }
 
 impl Table {
     /// All of them, in order.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 33] = [
         Self::Clock,
         Self::Meta,
         Self::Settings,
@@ -136,6 +138,7 @@ impl Table {
         Self::FormerPlatform,
         Self::Connection,
         Self::Budget,
+        Self::Prices,
     ];
 
     /// Whether builds of cluster version 1 know the table. The others are empty until the version
@@ -212,6 +215,8 @@ pub enum RowKey {
     Connection(ConnectionName),
     /// A row of [`Table::Budget`]: the budget's id.
     Budget(Revision),
+    /// A row of [`Table::Prices`].
+    Prices(ConnectionName),
 }
 
 impl RowKey {
@@ -251,6 +256,7 @@ impl RowKey {
             Self::FormerPlatform(_) => Table::FormerPlatform,
             Self::Connection(_) => Table::Connection,
             Self::Budget(_) => Table::Budget,
+            Self::Prices(_) => Table::Prices,
         }
     }
 }
@@ -322,6 +328,8 @@ pub enum Row {
     Connection(Arc<ConnectionRecord>),
     /// A row of [`Table::Budget`].
     Budget(Arc<BudgetRecord>),
+    /// A row of [`Table::Prices`].
+    Prices(Arc<PriceList>),
 }
 
 impl Row {
@@ -361,6 +369,7 @@ impl Row {
             Self::FormerPlatform(record) => RowKey::FormerPlatform(record.changed_at),
             Self::Connection(record) => RowKey::Connection(record.name.clone()),
             Self::Budget(record) => RowKey::Budget(record.id),
+            Self::Prices(list) => RowKey::Prices(list.connection.clone()),
         }
     }
 }

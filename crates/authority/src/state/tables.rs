@@ -15,7 +15,7 @@ use chancery_credential::{
 use crate::agent::{AgentRecord, AgentTerms};
 use crate::approval::PendingRecord;
 use crate::audience::AudienceRecord;
-use crate::budget::{BudgetKey, BudgetRecord};
+use crate::budget::{BudgetKey, BudgetRecord, PriceList};
 use crate::cluster::{CalendarRecord, ClockRecord, MetaRecord, VersionRecord};
 use crate::command::idempotency::{RequestKey, RequestRecord};
 use crate::connection::ConnectionRecord;
@@ -73,6 +73,7 @@ pub(crate) struct Tables {
     pub(crate) former_platforms: BTreeMap<Revision, Arc<PlatformRecord>>,
     pub(crate) connections: BTreeMap<ConnectionName, Arc<ConnectionRecord>>,
     pub(crate) budgets: BTreeMap<Revision, Arc<BudgetRecord>>,
+    pub(crate) prices: BTreeMap<ConnectionName, Arc<PriceList>>,
     /// Index: the id of each budget.
     pub(crate) budget_ids: BTreeMap<BudgetKey, Revision>,
     /// Index: the rows of `services` that are gateways.
@@ -107,7 +108,17 @@ pub(crate) struct Tables {
     /// Index: how many agents have the same terms. Never 0.
     pub(crate) agents_with_terms: BTreeMap<Arc<AgentTerms>, u64>,
     /// The hash of each table except the clock, for the state digest.
-    pub(crate) sums: [RowSetHash; Table::ALL.len()],
+    pub(crate) sums: TableHashes,
+}
+
+/// One hash for each table. Arrays of this length do not implement `Default`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TableHashes([RowSetHash; Table::ALL.len()]);
+
+impl Default for TableHashes {
+    fn default() -> Self {
+        Self([RowSetHash::default(); Table::ALL.len()])
+    }
 }
 
 impl Tables {
@@ -196,6 +207,7 @@ impl Tables {
             }
             RowKey::Connection(name) => self.connections.get(name).cloned().map(Row::Connection),
             RowKey::Budget(id) => self.budgets.get(id).cloned().map(Row::Budget),
+            RowKey::Prices(name) => self.prices.get(name).cloned().map(Row::Prices),
             RowKey::WorkloadRoot => self.workload_root.clone().map(Row::WorkloadRoot),
             RowKey::PublicKey(key) => self.public_keys.get(key).cloned().map(Row::PublicKey),
             RowKey::TrustDomain(name) => {
@@ -253,6 +265,7 @@ impl Tables {
             .chain((self.former_platforms.values().cloned()).map(Row::FormerPlatform))
             .chain(self.connections.values().cloned().map(Row::Connection))
             .chain(self.budgets.values().cloned().map(Row::Budget))
+            .chain(self.prices.values().cloned().map(Row::Prices))
     }
 
     pub(crate) fn row_count(&self) -> usize {
@@ -292,6 +305,7 @@ impl Tables {
             + self.former_platforms.len()
             + self.connections.len()
             + self.budgets.len()
+            + self.prices.len()
     }
 
     pub(crate) fn is_revoked(&self, token: &TokenId) -> bool {
@@ -337,7 +351,7 @@ impl Tables {
 
     /// The hashes of the tables, in the order of [`Table::ALL`].
     pub(crate) fn sums(&self) -> [RowSetHash; Table::ALL.len()] {
-        let mut sums = self.sums;
+        let mut sums = self.sums.0;
         if let (Some(sum), Some(clock)) = (sums.get_mut(sum_index(Table::Clock)), self.clock) {
             sum.add(&Row::Clock(clock));
         }
@@ -425,6 +439,9 @@ impl Tables {
             Row::FormerPlatform(record) => {
                 self.former_platforms.insert(record.changed_at, record);
             }
+            Row::Prices(list) => {
+                self.prices.insert(list.connection.clone(), list);
+            }
             Row::Budget(record) => {
                 // A budget's key never changes.
                 self.budget_ids.insert(record.key.clone(), record.id);
@@ -511,6 +528,9 @@ impl Tables {
             }
             RowKey::FormerPlatform(at) => {
                 self.former_platforms.remove(at);
+            }
+            RowKey::Prices(name) => {
+                self.prices.remove(name);
             }
             RowKey::Budget(id) => {
                 if let Some(record) = self.budgets.remove(id) {
@@ -619,7 +639,7 @@ impl Tables {
         if table == Table::Clock {
             return;
         }
-        if let Some(sum) = self.sums.get_mut(sum_index(table)) {
+        if let Some(sum) = self.sums.0.get_mut(sum_index(table)) {
             change(sum);
         }
     }

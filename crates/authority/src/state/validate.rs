@@ -113,6 +113,9 @@ impl State {
         for budget in tables.budgets.values() {
             budget.validate(self)?;
         }
+        for list in tables.prices.values() {
+            list.validate(self)?;
+        }
         self.validate_links()?;
         self.validate_principals()?;
         self.validate_keys()?;

@@ -242,6 +242,7 @@ impl<'a> Transition<'a> {
             Command::PutBudget { key, limit } => self.put_budget(key, *limit),
             Command::RemoveBudget(key) => self.remove_budget(key),
             Command::LeaseBudgets(reports) => self.lease_budgets(reports),
+            Command::PutPrices(list) => self.put_prices(list),
         }
     }
 

@@ -19,6 +19,7 @@ mod narrator;
 mod nodes;
 mod permissions;
 mod persistent_keys;
+mod prices;
 mod principals;
 mod providers;
 mod public_keys;

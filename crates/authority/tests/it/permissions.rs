@@ -245,6 +245,7 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (gateway::remove("pay"), admins),
         (budget::put("a", "pay", 100), registrars),
         (budget::remove("a", "pay"), registrars),
+        (budget::prices("pay", 0, &[]), registrars),
         // From cluster version 13 on, `apply` refuses services that are not gateways.
         (Command::LeaseBudgets(Vec::new()), &["service:s"]),
         // Only an identity provider may send this, and `ACTORS` has none.

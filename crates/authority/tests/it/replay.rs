@@ -121,6 +121,7 @@ fn world_with_all_tables() -> World {
     world.must("root", Command::PutGateway(gateway::gateway_spec("g")));
     world.must("root", gateway::create("github"));
     world.must("rita", budget::put("a", "github", 100));
+    world.must("rita", budget::prices("github", 0, &[("m", 1)]));
     world.must("node:1", Command::RaiseFinding(finding("b", 100)));
     world.must("root", Command::OpenEpoch { emergency: true });
     world.open_issuer(1, 100);

@@ -17,7 +17,7 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
 
   [owner.payments]
   description = "the payments team"
-  budgets = ["openai 5M tokens/month"]
+  budgets = ["openai 5M tokens/month", "500 usd/month"]
 
   [grant-set.reader]
   grants = ["https://ledger.example/* ledger:read"]

@@ -55,6 +55,7 @@ Terms in `gains`:
   setting NAME=VALUE      A setting, or a trusted issuer, key or root certificate, changes;
                           or a gateway's address, or a connection's host, provider or secret
   budget LIMIT            A budget rises to this limit, or is removed (`unlimited`)
+  price MODEL             A model's price is lowered, added or removed (USD per million)
   (drops AUDIENCE)        This audience is no longer sensitive";
 
 /// Arguments of `approve`.

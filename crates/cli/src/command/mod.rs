@@ -33,6 +33,7 @@ mod node;
 mod operator;
 mod owner;
 pub(crate) mod platform;
+mod price;
 mod principal;
 mod probe;
 mod profile;
@@ -139,9 +140,12 @@ pub enum Command {
     /// Set up and run gateways, which add those keys to agents' requests
     #[command(subcommand)]
     Gateway(gateway::GatewayCommand),
-    /// Limit the calls or model tokens of an agent or an owner at a connection
+    /// Limit the calls, model tokens or spending of an agent or an owner
     #[command(subcommand)]
     Budget(budget::BudgetCommand),
+    /// Import, set and list the model prices that money budgets use
+    #[command(subcommand)]
+    Price(price::PriceCommand),
     /// Publish the OIDC discovery document and JWKS for AWS, OpenAI and Anthropic
     #[command(subcommand)]
     Discovery(discovery::DiscoveryCommand),
@@ -282,6 +286,7 @@ impl Command {
             Self::Service(command) => command.run(output).await,
             Self::Connection(command) => command.run(output).await,
             Self::Gateway(command) => command.run(output).await,
+            Self::Price(command) => command.run(output).await,
             Self::Budget(command) => command.run(output).await,
             Self::Discovery(command) => command.run(output).await,
             Self::Audience(command) => command.run(output).await,

@@ -1,4 +1,6 @@
-//! Budgets, which limit the calls or model tokens of an agent or an owner at a connection.
+//! Budgets, which limit the calls, model tokens or spending of an agent or an owner, and prices.
+
+use crate::{Client, Error, v1};
 
 methods! {
     /// Creates a budget, or changes its limit.
@@ -8,10 +10,48 @@ methods! {
     fn remove_budget(RemoveBudgetRequest) -> Command<RemoveBudgetResponse>
         = "BudgetService/RemoveBudget";
 
-    /// Lists one page of budgets, with what is spent and what is left.
+    /// Lists one page of the budgets of calls and tokens, with what is spent and what is left.
     fn list_budgets(ListBudgetsRequest) -> Call<ListBudgetsResponse> = "BudgetService/ListBudgets";
+
+    /// Lists one page of the budgets in every unit, including money.
+    fn list_budget_statuses(ListBudgetStatusesRequest) -> Call<ListBudgetStatusesResponse>
+        = "BudgetService/ListBudgetStatuses";
+
+    /// Replaces the prices of a connection.
+    fn put_prices(PutPricesRequest) -> Command<PutPricesResponse> = "PriceService/PutPrices";
+
+    /// Returns the prices of a connection.
+    fn get_prices(GetPricesRequest) -> Call<GetPricesResponse> = "PriceService/GetPrices";
 
     /// Reports what a gateway has spent, and leases or returns slices. Only a gateway may call it.
     fn lease_budgets(LeaseBudgetsRequest) -> Call<LeaseBudgetsResponse>
         = "BudgetService/LeaseBudgets";
+}
+
+impl Client {
+    /// As [`Self::list_budget_statuses`], but also works with nodes of releases before money budgets.
+    ///
+    /// # Errors
+    /// As [`Self::call`].
+    pub async fn budget_page(
+        &self,
+        query: v1::ListBudgetsRequest,
+    ) -> Result<v1::ListBudgetStatusesResponse, Error> {
+        let mut request = v1::ListBudgetStatusesRequest::default();
+        request.query = Some(query.clone());
+        let listed = match self.list_budget_statuses(request).await {
+            Err(error) if error.is_unknown_method() => self.list_budgets(query).await?,
+            response => return response,
+        };
+        let status = |budget| {
+            let mut status = v1::BudgetStatus::default();
+            status.budget = Some(budget);
+            status
+        };
+        let mut page = v1::ListBudgetStatusesResponse::default();
+        page.consistency_token = listed.consistency_token;
+        page.statuses = listed.budgets.into_iter().map(status).collect();
+        page.next_page_token = listed.next_page_token;
+        Ok(page)
+    }
 }

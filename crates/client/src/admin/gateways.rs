@@ -20,6 +20,10 @@ methods! {
     fn list_connections(ListConnectionsRequest) -> Call<ListConnectionsResponse>
         = "GatewayService/ListConnections";
 
+    /// Lists the capabilities that gateways need for each connection.
+    fn list_requirements(ListRequirementsRequest) -> Call<ListRequirementsResponse>
+        = "GatewayService/ListRequirements";
+
     /// Waits until a change is enforced on every node and at every gateway.
     fn await_gateways(AwaitGatewaysRequest) -> Call<AwaitGatewaysResponse>
         = "GatewayService/AwaitGateways";

@@ -13,6 +13,8 @@ const BACKUP_PART_BYTES: usize = 32 << 20;
 /// The largest message of `WatchConnections`: 256 connections of the largest size, and 50,000 budgets
 /// of agents with the longest SPIFFE IDs.
 const CONNECTIONS_BYTES: usize = 128 << 20;
+/// The same with all prices.
+const CONFIGURATION_BYTES: usize = CONNECTIONS_BYTES + (17 << 20);
 
 impl Client {
     /// Streams a backup of one revision, which has every change that was acknowledged before.
@@ -50,6 +52,28 @@ impl Client {
                 .max_decoding_message_size(CONNECTIONS_BYTES)
                 .watch_connections(request)
                 .await
+        })
+        .await
+    }
+
+    /// As [`Self::watch_connections`], with prices, for a gateway that declares its capabilities.
+    ///
+    /// RPC: `GatewayService/WatchConfiguration`.
+    ///
+    /// # Errors
+    /// As [`Self::call`]. If the stream breaks off, open a new one.
+    pub async fn watch_configuration(
+        &self,
+        request: v1::WatchConfigurationRequest,
+    ) -> Result<Streaming<v1::WatchConfigurationResponse>, Error> {
+        self.call(Idempotence::Repeatable, |attempt| {
+            let request = request.clone();
+            async move {
+                GatewayServiceClient::new(attempt)
+                    .max_decoding_message_size(CONFIGURATION_BYTES)
+                    .watch_configuration(request)
+                    .await
+            }
         })
         .await
     }

@@ -16,11 +16,15 @@ use super::{agents, audit, cluster, gateways, principals, tokens};
 use crate::{Client, Error, Idempotence, RetryPolicy, draw_request_id, fake_node::FakeNode};
 
 /// The RPCs that `methods!` does not declare, and the part of the SDK that calls each.
-const CALLED_ELSEWHERE: [(&str, &str); 15] = [
+const CALLED_ELSEWHERE: [(&str, &str); 16] = [
     ("BackupService/Create", "Client::create_backup"),
     ("CallService/ReportCalls", "Verifier::admit"),
     ("CallService/WatchCallPolicy", "Verifier::admit"),
     ("CertificateService/Issue", "Client::certify"),
+    (
+        "GatewayService/WatchConfiguration",
+        "Client::watch_configuration",
+    ),
     (
         "GatewayService/WatchConnections",
         "Client::watch_connections",

@@ -43,6 +43,7 @@ pub(super) fn read_key(key: Option<&pb::BudgetKey>) -> Result<BudgetKey, Undecod
         unit: match key.unit {
             1 => BudgetUnit::Calls,
             2 => BudgetUnit::Tokens,
+            3 => BudgetUnit::Nanodollars,
             _ => return Err(Undecodable::Unknown("a budget's unit")),
         },
         period: match key.period {
@@ -95,6 +96,7 @@ pub(super) fn row(record: &BudgetRecord) -> pb::Budget {
         key: Some(key(&record.key)),
         asked_ms: record.asked_ms,
         warned: record.warned,
+        refused: record.refused,
         limit: record.ledger.limit,
         resets_ms: record.ledger.resets_ms,
         settled: record.ledger.settled,
@@ -115,6 +117,7 @@ pub(super) fn read_row(row: &pb::Budget) -> Result<BudgetRecord, Undecodable> {
         id: Revision(row.id),
         asked_ms: row.asked_ms,
         warned: row.warned,
+        refused: row.refused,
         ledger: BudgetLedger {
             period: key.period,
             limit: row.limit,
@@ -128,6 +131,7 @@ pub(super) fn read_row(row: &pb::Budget) -> Result<BudgetRecord, Undecodable> {
 
 #[cfg(test)]
 pub(super) mod samples {
+    use chancery_authority::BudgetScope;
     use proptest::{collection::vec, prelude::*, sample::select};
 
     use super::*;
@@ -142,16 +146,22 @@ pub(super) mod samples {
             agent_id().prop_map(BudgetSubject::Agent),
             owner_name().prop_map(BudgetSubject::Owner),
         ];
-        let unit = select(vec![BudgetUnit::Calls, BudgetUnit::Tokens]);
+        let unit = select(vec![
+            BudgetUnit::Calls,
+            BudgetUnit::Tokens,
+            BudgetUnit::Nanodollars,
+        ]);
         let period = select(vec![Hour, Day, Month]);
-        (connection_name(), subject, unit, period).prop_map(
-            |(connection, subject, unit, period)| BudgetKey {
-                connection,
-                subject,
-                unit,
-                period,
-            },
-        )
+        let scope = prop_oneof![
+            Just(BudgetScope::All),
+            connection_name().prop_map(BudgetScope::Connection)
+        ];
+        (scope, subject, unit, period).prop_map(|(connection, subject, unit, period)| BudgetKey {
+            connection,
+            subject,
+            unit,
+            period,
+        })
     }
 
     pub(in crate::codec) fn slice_report() -> impl Strategy<Value = SliceReport> {
@@ -176,20 +186,23 @@ pub(super) mod samples {
             spent,
             updated_ms,
         });
-        let numbers = any::<([u64; 4], bool)>();
+        let numbers = any::<([u64; 4], bool, Option<u64>)>();
         (revision(), budget_key(), numbers, vec(slice, 0..3)).prop_map(
-            |(id, key, ([asked_ms, limit, resets_ms, settled], warned), slices)| BudgetRecord {
-                id,
-                asked_ms,
-                warned,
-                ledger: BudgetLedger {
-                    period: key.period,
-                    limit,
-                    resets_ms,
-                    settled,
-                    slices,
-                },
-                key,
+            |(id, key, ([asked_ms, limit, resets_ms, settled], warned, refused), slices)| {
+                BudgetRecord {
+                    id,
+                    asked_ms,
+                    warned,
+                    refused,
+                    ledger: BudgetLedger {
+                        period: key.period,
+                        limit,
+                        resets_ms,
+                        settled,
+                        slices,
+                    },
+                    key,
+                }
             },
         )
     }

@@ -19,6 +19,7 @@ use super::{
         platform_enrolment, platform_spec, read_platform_enrolment, read_platform_spec,
         read_sign_in, sign_in,
     },
+    price,
     principal::{
         operator_change, operator_spec, read_operator_change, read_operator_spec,
         read_service_change, read_service_spec, service_change, service_spec,
@@ -215,6 +216,7 @@ pub(super) fn command(command: &Command) -> pb::Command {
         }),
         Command::RemoveBudget(key) => Kind::RemoveBudget(budget::key(key)),
         Command::LeaseBudgets(reports) => Kind::LeaseBudgets(budget::reports(reports)),
+        Command::PutPrices(list) => Kind::PutPrices(price::list(list)),
     };
     pb::Command { kind: Some(kind) }
 }
@@ -378,6 +380,7 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             },
             Kind::RemoveBudget(key) => Command::RemoveBudget(budget::read_key(Some(key))?),
             Kind::LeaseBudgets(it) => Command::LeaseBudgets(budget::read_reports(it)),
+            Kind::PutPrices(it) => Command::PutPrices(price::read_list(it)?),
         },
     )
 }

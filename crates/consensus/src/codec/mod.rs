@@ -23,6 +23,7 @@ mod outcome;
 pub(crate) mod peer;
 mod pending;
 mod platform;
+mod price;
 mod principal;
 pub(crate) mod raft;
 mod record;

@@ -11,7 +11,7 @@ use prost::Message;
 use super::{
     Undecodable, VERSION, agent, audience, budget, check_version, finding, gateway,
     grant::{read_subject, subject},
-    instance, pending, platform, principal,
+    instance, pending, platform, price, principal,
     raft::required,
     record,
     scalar::{bytes, read_token_id},
@@ -42,7 +42,7 @@ pub(crate) fn encode_key(key: &RowKey) -> Bytes {
         RowKey::Audience(audience) => bytes(audience.as_str().as_bytes()),
         RowKey::Platform(name) => bytes(name.as_str().as_bytes()),
         RowKey::TrustDomain(name) => bytes(name.as_str().as_bytes()),
-        RowKey::Connection(name) => bytes(name.as_str().as_bytes()),
+        RowKey::Connection(name) | RowKey::Prices(name) => bytes(name.as_str().as_bytes()),
         RowKey::Finding(number)
         | RowKey::Pending(number)
         | RowKey::FormerPlatform(number)
@@ -105,6 +105,7 @@ pub(crate) fn encode_row(row: &Row) -> Bytes {
         Row::FormerPlatform(it) => Kind::FormerPlatform(platform::platform(it)),
         Row::Connection(it) => Kind::Connection(gateway::connection_row(it)),
         Row::Budget(it) => Kind::Budget(budget::row(it)),
+        Row::Prices(it) => Kind::Prices(price::list(it)),
     };
     pb::Row {
         version: VERSION,
@@ -170,6 +171,7 @@ pub(crate) fn decode_row(encoded: Bytes) -> Result<Row, Undecodable> {
             }
             Kind::Connection(it) => Row::Connection(Arc::new(gateway::read_connection_row(&it)?)),
             Kind::Budget(it) => Row::Budget(Arc::new(budget::read_row(&it)?)),
+            Kind::Prices(it) => Row::Prices(price::read_list(&it)?),
             Kind::PlatformToken(it) => {
                 Row::PlatformToken(Arc::new(platform::read_platform_token(&it)?))
             }

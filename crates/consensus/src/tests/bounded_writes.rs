@@ -4,13 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{
     Actor, AgentSpec, AgentTerms, Answer, Bootstrap, BudgetKey, BudgetLedger, BudgetPeriod,
-    BudgetRecord, BudgetSubject, BudgetUnit, CLUSTER_VERSION, Command, Connection, ConnectionSpec,
-    Event, GatewaySpec, IssuerRecord, Limits, MAX_AGENT_GRANT_SETS, MAX_AGENT_OWNERS, MAX_BUDGETS,
-    MAX_CIPHERTEXT_BYTES, MAX_DESCRIPTION_BYTES, MAX_KEYS, MAX_NODE_ISSUERS, MAX_NODES,
-    MAX_SLICE_REPORTS, MAX_SLICES, MAX_UPSTREAMS, Meta, NodeRecord, NodeSpec, OperatorSpec, Reason,
-    Rejection, RequestId, RequestKey, RequestRecord, Role, Roles, Row, SWEPT_ROWS, SealedSecret,
-    Settings, SigningKeyStatus, Slice, SliceReport, Stamp, Stamped, State, Upstream,
-    UpstreamCredential,
+    BudgetRecord, BudgetScope, BudgetSubject, BudgetUnit, CLUSTER_VERSION, Command, Connection,
+    ConnectionSpec, Event, GatewaySpec, IssuerRecord, Limits, MAX_AGENT_GRANT_SETS,
+    MAX_AGENT_OWNERS, MAX_BUDGETS, MAX_CIPHERTEXT_BYTES, MAX_DESCRIPTION_BYTES, MAX_KEYS,
+    MAX_NODE_ISSUERS, MAX_NODES, MAX_SLICE_REPORTS, MAX_SLICES, MAX_UPSTREAMS, Meta, NodeRecord,
+    NodeSpec, OperatorSpec, Reason, Rejection, RequestId, RequestKey, RequestRecord, Role, Roles,
+    Row, SWEPT_ROWS, SealedSecret, Settings, SigningKeyStatus, Slice, SliceReport, Stamp, Stamped,
+    State, Upstream, UpstreamCredential,
 };
 use chancery_credential::{
     ConnectionName, EpochNumber, Grant, IssuerNumber, KeyThumbprint, NodeNumber, Revision,
@@ -380,7 +380,7 @@ fn check_budgets_are_bounded(world: &mut World, connection: &ConnectionName) {
             ledger.resets_ms = u64::MAX;
         }
         let key = BudgetKey {
-            connection: connection.clone(),
+            connection: BudgetScope::Connection(connection.clone()),
             subject,
             unit: BudgetUnit::Calls,
             period: ledger.period,
@@ -390,6 +390,7 @@ fn check_budgets_are_bounded(world: &mut World, connection: &ConnectionName) {
             key,
             asked_ms: NOW_MS,
             warned: false,
+            refused: None,
             ledger,
         };
         world.state.load_row(Row::Budget(Arc::new(record)));

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::{extract::State, response::Response};
-use chancery_client::v1::{self, BudgetPeriod, BudgetUnit, budget_key::Subject};
+use chancery_budget::{ALL_CONNECTIONS, DOLLAR, Unit};
+use chancery_client::v1::{self, BudgetPeriod, budget_key::Subject};
 use futures::future::try_join_all;
 use http::StatusCode;
 
@@ -55,7 +56,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         Ok(listed) => {
             let next = &listed.next_page_token;
             let next = (!next.is_empty()).then(|| fields.with(&[("after", next)]));
-            table(&listed.budgets, frame.now)
+            table(&listed.statuses, frame.now)
                 .if_empty("No budgets match. Set one with “chancery budget set”.")
                 .next(next, "More budgets")
         }
@@ -119,48 +120,75 @@ impl Context {
         };
         let mut lists = pages.iter().zip(addresses);
         let cut = lists.find(|(page, _)| !page.next_page_token.is_empty());
-        table(pages.iter().flat_map(|page| &page.budgets), now)
+        table(pages.iter().flat_map(|page| &page.statuses), now)
             .next(cut.map(|(_, address)| address), "More budgets")
     }
 }
 
-fn table<'a>(budgets: impl IntoIterator<Item = &'a v1::Budget>, now: u64) -> Table {
+fn table<'a>(budgets: impl IntoIterator<Item = &'a v1::BudgetStatus>, now: u64) -> Table {
     let rows = budgets.into_iter().filter_map(|budget| row(budget, now));
     Table::new("Budgets", &HEADINGS, rows)
 }
 
-fn row(budget: &v1::Budget, now: u64) -> Option<Vec<Cell>> {
+fn row(status: &v1::BudgetStatus, now: u64) -> Option<Vec<Cell>> {
+    let budget = status.budget.as_ref()?;
     let (key, usage) = (budget.key.as_ref()?, budget.usage.as_ref()?);
     let subject = match &key.subject {
         Some(Subject::Agent(id)) => Cell::principal(id),
         Some(Subject::Owner(name)) => Cell::text("owner").and(Cell::owner(name)),
         None => Cell::faint("unknown"),
     };
-    let unit = match key.unit() {
-        BudgetUnit::Calls => "calls",
-        BudgetUnit::Tokens => "tokens",
-        BudgetUnit::Unspecified => "units",
+    let unit = Unit::of(key);
+    let number = |amount| Cell::quantity(amount, text(unit, amount));
+    let connection = match key.connection.as_str() {
+        ALL_CONNECTIONS => Cell::text("all model APIs"),
+        name => Cell::connection(name),
     };
+    let mut state = used(usage.spent, budget.limit);
+    if status.refused > 0 && usage.left > 0 {
+        state = state
+            .and(Cell::badge(Level::Fault, "blocking"))
+            .line(format!("a call needs {}", text(unit, status.refused)));
+    }
     let period = match key.period() {
         BudgetPeriod::Hour => "hour",
         BudgetPeriod::Day => "day",
         BudgetPeriod::Month => "month",
         BudgetPeriod::Unspecified => "period",
     };
-    let leased = (usage.leased > 0).then(|| format!("{} leased", grouped(usage.leased)));
+    // The page of a connection has no column for it.
+    let scope = if key.connection == ALL_CONNECTIONS {
+        " in total"
+    } else {
+        ""
+    };
+    let leased = (usage.leased > 0).then(|| format!("{} leased", text(unit, usage.leased)));
     Some(vec![
         subject,
-        Cell::connection(&key.connection),
-        Cell::number(budget.limit).and(Cell::faint(format!("{unit}/{period}"))),
-        Cell::number(usage.spent),
-        Cell::number(usage.left).line(leased.unwrap_or_default()),
-        used(usage.spent, budget.limit),
+        connection,
+        number(budget.limit).and(Cell::faint(format!("{}/{period}{scope}", unit.name()))),
+        number(usage.spent),
+        number(usage.left).line(leased.unwrap_or_default()),
+        state,
         Cell::time(usage.resets_ms / 1_000, now),
     ])
 }
 
+/// Dollars are shown in whole cents, unless the amount is less than one.
+fn text(unit: Unit, amount: u64) -> String {
+    const CENT: u64 = DOLLAR / 100;
+    match (unit, amount) {
+        (Unit::Nanodollars, 1..CENT) => unit.amount(amount),
+        (Unit::Nanodollars, _) => {
+            format!("{}.{:02}", grouped(amount / DOLLAR), amount % DOLLAR / CENT)
+        }
+        _ => grouped(amount),
+    }
+}
+
 fn used(spent: u64, limit: u64) -> Cell {
-    let percent = spent.saturating_mul(100).checked_div(limit).unwrap_or(100);
+    let percent = (u128::from(spent) * 100).checked_div(limit.into());
+    let percent = percent.and_then(|it| u64::try_from(it).ok()).unwrap_or(100);
     let meter = Cell::meter(percent);
     match percent {
         100.. => meter.and(Cell::badge(Level::Fault, "exhausted")),
@@ -172,6 +200,36 @@ fn used(spent: u64, limit: u64) -> Cell {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_money_budget_shows_dollars_and_the_call_that_it_blocks() {
+        let mut status = v1::BudgetStatus::default();
+        status.refused = 2_000 * DOLLAR;
+        status.budget = Some(v1::Budget {
+            key: Some(v1::BudgetKey {
+                connection: ALL_CONNECTIONS.to_owned(),
+                unit: Unit::Nanodollars.number(),
+                ..v1::BudgetKey::default()
+            }),
+            limit: 1_500 * DOLLAR,
+            id: 1,
+            usage: Some(v1::BudgetUsage {
+                spent: 4_200,
+                left: 1_500 * DOLLAR - 4_200,
+                ..v1::BudgetUsage::default()
+            }),
+        });
+        let html = table([&status], 0).to_string();
+        for text in [
+            "all model APIs",
+            "1,500.00",
+            "0.0000042",
+            "1,499.99",
+            "a call needs 2,000.00",
+        ] {
+            assert!(html.contains(text), "{text}: {html}");
+        }
+    }
 
     #[test]
     fn a_budget_is_low_from_80_percent_and_exhausted_only_when_nothing_is_left() {

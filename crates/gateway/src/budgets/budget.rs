@@ -7,8 +7,8 @@ use std::{
     time::Duration,
 };
 
-use chancery_budget::{Account, Reservation, Shortage};
-use chancery_client::v1::{self, BudgetPeriod, BudgetUnit, budget_key::Subject};
+use chancery_budget::{ALL_CONNECTIONS, Account, Reservation, Shortage, Unit};
+use chancery_client::v1::{self, BudgetPeriod, budget_key::Subject};
 use chancery_connection::Refusal;
 use metrics::Counter;
 use parking_lot::Mutex;
@@ -29,6 +29,7 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 pub(super) struct Budget {
     pub(super) id: u64,
     key: v1::BudgetKey,
+    pub(super) unit: Unit,
     limit: AtomicU64,
     pub(super) account: Mutex<Account>,
     /// Notified when a waiting call may be able to proceed.
@@ -47,9 +48,15 @@ impl Drop for Waiting<'_> {
 
 impl Budget {
     pub(super) fn new(id: u64, key: v1::BudgetKey, telemetry: &Telemetry) -> Self {
+        let unit = Unit::of(&key);
         Self {
             id,
-            spent: telemetry.budget_spent(&key.connection, unit(&key)),
+            unit,
+            spent: match unit {
+                // Money is counted at the connection of each call.
+                Unit::Nanodollars => Counter::noop(),
+                _ => telemetry.budget_spent(&key.connection, unit.name()),
+            },
             key,
             limit: AtomicU64::new(0),
             account: Mutex::default(),
@@ -57,8 +64,8 @@ impl Budget {
         }
     }
 
-    pub(super) fn counts_tokens(&self) -> bool {
-        self.key.unit() == BudgetUnit::Tokens
+    pub(super) fn is_across_connections(&self) -> bool {
+        self.key.connection == ALL_CONNECTIONS
     }
 
     pub(super) fn set_limit(&self, limit: u64) {
@@ -131,20 +138,15 @@ impl Budget {
     fn exhaustion(&self, amount: u64, left: u64, resets_ms: u64) -> String {
         let resets = jiff::Timestamp::from_millisecond(resets_ms.cast_signed());
         let resets = resets.unwrap_or(jiff::Timestamp::MAX);
-        match left {
-            0 => format!("{self} is exhausted. It resets at {resets}"),
-            _ => format!(
+        let is_spent = left == 0;
+        let [left, amount] = [left, amount].map(|it| self.unit.amount(it));
+        match is_spent {
+            true => format!("{self} is exhausted. It resets at {resets}"),
+            false => format!(
                 "{self} has {left} left, and this call reserves {amount}: shorten the request, or \
                  lower its maximum output tokens. The budget resets at {resets}"
             ),
         }
-    }
-}
-
-fn unit(key: &v1::BudgetKey) -> &'static str {
-    match key.unit() {
-        BudgetUnit::Tokens => "tokens",
-        BudgetUnit::Calls | BudgetUnit::Unspecified => "calls",
     }
 }
 
@@ -161,8 +163,11 @@ impl fmt::Display for Budget {
             BudgetPeriod::Day => "day",
             BudgetPeriod::Month | BudgetPeriod::Unspecified => "month",
         };
-        let (limit, unit) = (self.limit.load(Relaxed), unit(&self.key));
-        let connection = &self.key.connection;
+        let (limit, unit) = (self.unit.amount(self.limit.load(Relaxed)), self.unit.name());
+        let connection = match self.is_across_connections() {
+            true => "all connections",
+            false => &self.key.connection,
+        };
         write!(
             f,
             "the budget of {kind} {name} ({limit} {unit}/{period} at {connection})"

@@ -7,14 +7,15 @@ mod leasing;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use chancery_budget::{ALL_CONNECTIONS, prices::Prices};
 use chancery_client::{SystemClock, v1, v1::budget_key::Subject};
 use chancery_credential::{Claims, ConsistencyToken, GrantSetName};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use self::budget::Budget;
 pub(crate) use self::charge::{Charge, CoveringBudgets};
+use self::{budget::Budget, charge::Pricing};
 use crate::telemetry::Telemetry;
 
 #[derive(Default)]
@@ -30,9 +31,11 @@ struct Table {
     state: Option<ConsistencyToken>,
     by_id: HashMap<u64, Arc<Budget>>,
     by_connection: HashMap<String, Subjects>,
+    /// The connections that budgets across all connections cover.
+    model_apis: HashMap<String, Arc<Pricing>>,
 }
 
-/// The budgets at one connection.
+/// The budgets at one connection, or across all.
 #[derive(Default)]
 struct Subjects {
     /// Keyed by the agent's SPIFFE ID, and also by its template grant set's name, which appears in
@@ -46,10 +49,55 @@ fn now() -> Duration {
     Duration::from_nanos(SystemClock::boot().0)
 }
 
+/// Unchanged prices are not compiled again. Prices that cannot be read leave every model unpriced.
+fn pricing(
+    connection: &str,
+    configuration: &v1::WatchConfigurationResponse,
+    previous: Option<&Arc<Pricing>>,
+    telemetry: &Telemetry,
+) -> Pricing {
+    let list = configuration
+        .prices
+        .iter()
+        .find(|it| it.connection == connection);
+    let prices = match (list, previous) {
+        (None, _) => Arc::default(),
+        (Some(list), Some(previous)) if list.revision == previous.revision => {
+            previous.prices.clone()
+        }
+        (Some(list), _) => Arc::new(Prices::new(&list.models).unwrap_or_else(|problem| {
+            tracing::error!(connection, problem, "cannot use the prices");
+            Prices::default()
+        })),
+    };
+    let specs = configuration
+        .registry
+        .iter()
+        .flat_map(|it| &it.connections)
+        .flat_map(|it| &it.spec);
+    let mut upstreams = specs
+        .filter(|it| it.name == connection)
+        .flat_map(|it| &it.upstreams);
+    Pricing {
+        connection: connection.to_owned(),
+        revision: list.map_or(0, |it| it.revision),
+        has_bedrock: upstreams.any(|it| it.host.contains("bedrock")),
+        prices,
+        spent: telemetry.budget_spent(connection, "nanodollars"),
+    }
+}
+
 impl Budgets {
     /// Replaces the budgets with those in a node's message. A budget that still exists keeps its
     /// slice, unless the cluster was restored.
-    pub(crate) fn update(&self, message: &v1::WatchConnectionsResponse, telemetry: &Telemetry) {
+    pub(crate) fn update(
+        &self,
+        configuration: &v1::WatchConfigurationResponse,
+        telemetry: &Telemetry,
+    ) {
+        let Some(message) = &configuration.registry else {
+            return;
+        };
         let previous = self.table.read().clone();
         let mut next = Table {
             state: message.consistency_token.parse().ok(),
@@ -57,6 +105,19 @@ impl Budgets {
         };
         let is_same_cluster =
             previous.state.map(|it| it.lineage) == next.state.map(|it| it.lineage);
+        for api in configuration
+            .requirements
+            .iter()
+            .filter(|it| it.is_model_api)
+        {
+            let previous = previous
+                .model_apis
+                .get(&api.connection)
+                .filter(|_| is_same_cluster);
+            let pricing = pricing(&api.connection, configuration, previous, telemetry);
+            next.model_apis
+                .insert(api.connection.clone(), Arc::new(pricing));
+        }
         for listed in &message.budgets {
             let Some(key) = &listed.key else { continue };
             let budget = match previous.by_id.get(&listed.id).filter(|_| is_same_cluster) {
@@ -93,7 +154,12 @@ impl Budgets {
     /// budget.
     pub(crate) fn covering(&self, connection: &str, token: &Claims) -> CoveringBudgets<'_> {
         let mut budgets: Vec<Arc<Budget>> = Vec::new();
-        if let Some(subjects) = self.table.read().by_connection.get(connection) {
+        let table = self.table.read();
+        let pricing = table.model_apis.get(connection);
+        let scopes = [connection]
+            .into_iter()
+            .chain(pricing.map(|_| ALL_CONNECTIONS));
+        for subjects in scopes.filter_map(|scope| table.by_connection.get(scope)) {
             let agents = [&token.sub]
                 .into_iter()
                 .chain(&token.act)
@@ -109,6 +175,7 @@ impl Budgets {
             }
         }
         CoveringBudgets {
+            pricing: pricing.filter(|_| !budgets.is_empty()).cloned(),
             budgets,
             demand: &self.demand,
         }

@@ -1,5 +1,7 @@
 //! The cluster's connections, with their decrypted secrets and their budgets.
 
+mod capabilities;
+mod source;
 mod table;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -7,6 +9,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use chancery_client::{Client, PolicyGate, v1};
 use chancery_connection::{GatewayStatus, Refusal, SealingKey};
 use chancery_credential::Revision;
+use futures::TryStreamExt as _;
 use tokio::{
     sync::{Mutex, watch},
     time::{Instant, sleep, sleep_until, timeout},
@@ -25,7 +28,7 @@ use crate::{
 
 /// How long a request waits for a connection that is newer than the table.
 const CATCH_UP: Duration = Duration::from_secs(2);
-/// How long the verifier may wait for an announced change to arrive before the `WatchConnections`
+/// How long the verifier may wait for an announced change to arrive before the node's
 /// stream is reopened. A node delays a change by up to 250 ms.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -126,22 +129,19 @@ impl Connections {
         loop {
             // The first message is a full, current snapshot and may be large, so it gets more time.
             let mut stalled_after = FIRST_MESSAGE_TIMEOUT;
-            let problem = match client
-                .watch_connections(v1::WatchConnectionsRequest {})
-                .await
-            {
+            let problem = match source::open(client).await {
                 Ok(mut stream) => loop {
                     let message = tokio::select! {
                         biased;
-                        message = stream.message() => message,
+                        message = stream.try_next() => message,
                         () = gate.overdue(stalled_after) => {
                             break "the node did not send the latest change".to_owned();
                         }
                     };
                     match message {
-                        Ok(Some(message)) => self.update(message).await,
+                        Ok(Some(message)) => self.configure(message).await,
                         Ok(None) => break "the node ended the stream".to_owned(),
-                        Err(status) => break status.message().to_owned(),
+                        Err(problem) => break problem,
                     }
                     gate.set_applied(self.table.borrow().state);
                     (pause, stalled_after) = (MIN_PAUSE, STALLED_AFTER);
@@ -161,9 +161,12 @@ impl Connections {
         }
     }
 
-    pub(crate) async fn update(&self, mut message: v1::WatchConnectionsResponse) {
+    async fn configure(&self, configuration: v1::WatchConfigurationResponse) {
+        let Some(message) = &configuration.registry else {
+            return;
+        };
         let mut sources = self.sources.lock().await;
-        if !self.table.borrow().is_superseded_by(&message) {
+        if !self.table.borrow().is_superseded_by(message) {
             return;
         }
         let ids: Vec<String> = sources.keys.iter().map(|key| key.public().id()).collect();
@@ -174,9 +177,13 @@ impl Connections {
         let (count, budgets) = (message.connections.len(), message.budgets.len());
         tracing::info!(count, budgets, "received the connections");
         // Update the budgets first, so that no request finds a connection without its budgets.
-        self.budgets.update(&message, &self.telemetry);
-        message.budgets = Vec::new();
-        sources.latest = Some(message);
+        self.budgets.update(&configuration, &self.telemetry);
+        sources.latest = configuration
+            .registry
+            .map(|message| v1::WatchConnectionsResponse {
+                budgets: Vec::new(),
+                ..message
+            });
         self.publish(&sources);
     }
 
@@ -225,6 +232,13 @@ impl Connections {
         let next =
             (self.table.borrow()).next(sources.latest.as_ref(), &sources.keys, &self.telemetry);
         self.table.send_replace(next);
+    }
+}
+
+#[cfg(test)]
+impl Connections {
+    pub(crate) async fn update(&self, message: v1::WatchConnectionsResponse) {
+        self.configure(source::without_prices(message)).await;
     }
 }
 

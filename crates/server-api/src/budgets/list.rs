@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use chancery_authority::{BudgetKey, BudgetPeriod, BudgetRecord, BudgetSubject, BudgetUnit, State};
-use chancery_credential::{ConnectionName, SpiffeId};
+use chancery_authority::{
+    BudgetKey, BudgetPeriod, BudgetRecord, BudgetScope, BudgetSubject, BudgetUnit, State,
+};
+use chancery_credential::SpiffeId;
 use chancery_server_listener::caller::{Caller, QuotaKey};
 use chancery_server_replica::parse;
 use chancery_wire::v1;
@@ -24,14 +26,16 @@ impl Budgets {
         &self,
         caller: &Caller,
         request: &v1::ListBudgetsRequest,
-    ) -> Result<v1::ListBudgetsResponse, Status> {
+        has_unit: fn(BudgetUnit) -> bool,
+    ) -> Result<v1::ListBudgetStatusesResponse, Status> {
         let size = parse::page_size(request.page_size)?;
         let (after, filter) = (read_page_token(&request.page_token)?, Filter::of(request)?);
         let replica = &self.replica;
         replica.wait_for_min_revision(&request.min_revision).await?;
-        let is_matching = |record: &Arc<BudgetRecord>| filter.matches(&record.key);
         let name = |record: &Arc<BudgetRecord>| page_token(&record.key);
         let find = |state: &State| {
+            let is_matching =
+                |it: &Arc<BudgetRecord>| has_unit(it.key.unit) && filter.matches(&it.key, state);
             let found = match caller.identity.agent() {
                 // Examine only the agent's own budgets, because the page token reveals the last
                 // budget examined.
@@ -49,18 +53,21 @@ impl Budgets {
         };
         let ((found, now_ms), revision) = replica.read_state(find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
-        let entry = |it: &Arc<BudgetRecord>| budget_message(it, Some(it.ledger.usage(now_ms)));
-        let (budgets, next_page_token) = found.page(PAGE_BYTES, name, entry);
-        Ok(v1::ListBudgetsResponse {
-            consistency_token: replica.token_for(revision),
-            budgets,
-            next_page_token,
-        })
+        let entry = |record: &Arc<BudgetRecord>| {
+            let mut status = v1::BudgetStatus::default();
+            status.budget = Some(budget_message(record, Some(record.ledger.usage(now_ms))));
+            status.refused = record.blocked_amount(now_ms).unwrap_or(0);
+            status
+        };
+        let mut response = v1::ListBudgetStatusesResponse::default();
+        (response.statuses, response.next_page_token) = found.page(PAGE_BYTES, name, entry);
+        response.consistency_token = replica.token_for(revision);
+        Ok(response)
     }
 }
 
 struct Filter {
-    connection: Option<ConnectionName>,
+    connection: Option<BudgetScope>,
     subject: Option<BudgetSubject>,
 }
 
@@ -85,8 +92,12 @@ impl Filter {
         })
     }
 
-    fn matches(&self, key: &BudgetKey) -> bool {
-        (self.connection.as_ref()).is_none_or(|it| *it == key.connection)
+    fn matches(&self, key: &BudgetKey, state: &State) -> bool {
+        let is_covered = |scope: &BudgetScope| {
+            key.connection == BudgetScope::All
+                && scope.name().is_some_and(|it| state.is_model_api(it))
+        };
+        (self.connection.as_ref()).is_none_or(|it| *it == key.connection || is_covered(it))
             && (self.subject.as_ref()).is_none_or(|it| *it == key.subject)
     }
 }
@@ -101,11 +112,13 @@ fn limiting(state: &State, id: &SpiffeId) -> Vec<Arc<BudgetRecord>> {
     let owners = agent.terms.owners.iter().cloned().map(BudgetSubject::Owner);
     let subjects: Vec<_> = agents.map(BudgetSubject::Agent).chain(owners).collect();
     let mut found = Vec::new();
-    for connection in named_by_grants(state, id) {
+    let named = named_by_grants(state, id).into_iter();
+    let scopes = named.map(|it| BudgetScope::Connection(it.name.clone()));
+    for scope in scopes.chain([BudgetScope::All]) {
         for subject in &subjects {
             // The lowest key that the subject can have at the connection.
             let first = BudgetKey {
-                connection: connection.name.clone(),
+                connection: scope.clone(),
                 subject: subject.clone(),
                 unit: BudgetUnit::Calls,
                 period: BudgetPeriod::Hour,

@@ -3,16 +3,21 @@
 use chancery_authority::{
     BudgetKey, BudgetPeriod, BudgetRecord, BudgetSubject, BudgetUnit, BudgetUsage,
 };
+use chancery_budget::Unit;
 use chancery_server_replica::parse;
 use chancery_wire::v1::{self, budget_key::Subject};
 use tonic::Status;
 
 pub(crate) fn read_key(key: v1::BudgetKey) -> Result<BudgetKey, Status> {
-    let unit = match key.unit() {
-        v1::BudgetUnit::Calls => BudgetUnit::Calls,
-        v1::BudgetUnit::Tokens => BudgetUnit::Tokens,
-        v1::BudgetUnit::Unspecified => {
-            return Err(parse::invalid("key.unit", "expected calls or tokens"));
+    let unit = match Unit::of(&key) {
+        Unit::Calls => BudgetUnit::Calls,
+        Unit::Tokens => BudgetUnit::Tokens,
+        Unit::Nanodollars => BudgetUnit::Nanodollars,
+        Unit::Unknown => {
+            return Err(parse::invalid(
+                "key.unit",
+                "expected calls, tokens or nanodollars",
+            ));
         }
     };
     let period = match key.period() {
@@ -36,8 +41,9 @@ pub(crate) fn read_key(key: v1::BudgetKey) -> Result<BudgetKey, Status> {
 
 pub(super) fn key_message(key: &BudgetKey) -> v1::BudgetKey {
     let unit = match key.unit {
-        BudgetUnit::Calls => v1::BudgetUnit::Calls,
-        BudgetUnit::Tokens => v1::BudgetUnit::Tokens,
+        BudgetUnit::Calls => Unit::Calls,
+        BudgetUnit::Tokens => Unit::Tokens,
+        BudgetUnit::Nanodollars => Unit::Nanodollars,
     };
     let period = match key.period {
         BudgetPeriod::Hour => v1::BudgetPeriod::Hour,
@@ -50,7 +56,7 @@ pub(super) fn key_message(key: &BudgetKey) -> v1::BudgetKey {
             BudgetSubject::Agent(id) => Subject::Agent(id.to_string()),
             BudgetSubject::Owner(name) => Subject::Owner(name.to_string()),
         }),
-        unit: unit.into(),
+        unit: unit.number(),
         period: period.into(),
     }
 }

@@ -3,18 +3,23 @@
 mod lease;
 mod list;
 pub(crate) mod messages;
+mod prices;
 
-use chancery_authority::Command;
+use chancery_authority::{BudgetUnit, Command};
 use chancery_server_listener::scheduler::FairScheduler;
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::v1::{self, budget_service_server::BudgetService};
 use tonic::{Request, Response, Status};
 
 use self::messages::read_key;
-pub(crate) use self::{lease::LEASE_REQUEST_BYTES, messages::budget_message};
+pub(crate) use self::{
+    lease::LEASE_REQUEST_BYTES,
+    messages::budget_message,
+    prices::{PRICES_REQUEST_BYTES, price_list_message},
+};
 use crate::split;
 
-/// The `BudgetService` of a node.
+/// The `BudgetService` and `PriceService` of a node.
 #[derive(Clone)]
 pub(crate) struct Budgets {
     pub replica: Replica,
@@ -53,7 +58,29 @@ impl BudgetService for Budgets {
         request: Request<v1::ListBudgetsRequest>,
     ) -> Result<Response<v1::ListBudgetsResponse>, Status> {
         let (caller, message) = split(request)?;
-        self.list(&caller, &message).await.map(Response::new)
+        // A client of this method would misread a money budget, or remove it as unlisted.
+        let is_known = |unit| matches!(unit, BudgetUnit::Calls | BudgetUnit::Tokens);
+        let listed = self.list(&caller, &message, is_known).await?;
+        Ok(Response::new(v1::ListBudgetsResponse {
+            consistency_token: listed.consistency_token,
+            budgets: listed
+                .statuses
+                .into_iter()
+                .filter_map(|it| it.budget)
+                .collect(),
+            next_page_token: listed.next_page_token,
+        }))
+    }
+
+    async fn list_budget_statuses(
+        &self,
+        request: Request<v1::ListBudgetStatusesRequest>,
+    ) -> Result<Response<v1::ListBudgetStatusesResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let query = message.query.unwrap_or_default();
+        self.list(&caller, &query, |_| true)
+            .await
+            .map(Response::new)
     }
 
     async fn lease_budgets(

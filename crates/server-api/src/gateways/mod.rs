@@ -3,6 +3,7 @@
 mod enforcement;
 mod list;
 pub(crate) mod messages;
+mod requirements;
 mod streams;
 mod watch;
 
@@ -16,7 +17,7 @@ use chancery_server_listener::{
 };
 use chancery_server_replica::{Replica, feed::recent::Recent, parse};
 use chancery_wire::v1::{self, gateway_service_server::GatewayService};
-use futures::Stream;
+use futures::{Stream, TryStreamExt as _};
 use tonic::{Code, Request, Response, Status};
 
 pub(crate) use self::list::named_by_grants;
@@ -70,6 +71,8 @@ impl Gateways {
 
 #[tonic::async_trait]
 impl GatewayService for Gateways {
+    type WatchConfigurationStream =
+        Pin<Box<dyn Stream<Item = Result<v1::WatchConfigurationResponse, Status>> + Send>>;
     type WatchConnectionsStream =
         Pin<Box<dyn Stream<Item = Result<v1::WatchConnectionsResponse, Status>> + Send>>;
 
@@ -133,8 +136,28 @@ impl GatewayService for Gateways {
         request: Request<v1::WatchConnectionsRequest>,
     ) -> Result<Response<Self::WatchConnectionsStream>, Status> {
         let (caller, _) = split(request)?;
-        let stream = watch::connections(self, caller).await?;
+        let stream = watch::configuration(self, caller, Vec::new()).await?;
+        let stream = stream.map_ok(|message| message.registry.unwrap_or_default());
         Ok(Response::new(Box::pin(stream)))
+    }
+
+    async fn watch_configuration(
+        &self,
+        request: Request<v1::WatchConfigurationRequest>,
+    ) -> Result<Response<Self::WatchConfigurationStream>, Status> {
+        let (caller, message) = split(request)?;
+        let stream = watch::configuration(self, caller, message.capabilities).await?;
+        Ok(Response::new(Box::pin(stream)))
+    }
+
+    async fn list_requirements(
+        &self,
+        request: Request<v1::ListRequirementsRequest>,
+    ) -> Result<Response<v1::ListRequirementsResponse>, Status> {
+        let (caller, message) = split(request)?;
+        self.requirements(&caller, &message)
+            .await
+            .map(Response::new)
     }
 
     async fn mint_assertion(

@@ -1,8 +1,8 @@
-//! `WatchConnections`: the only call that returns sealed secrets.
+//! `WatchConfiguration` and `WatchConnections`: the only calls that return sealed secrets.
 
 use std::{sync::Arc, time::Duration};
 
-use chancery_authority::{Connections, Holder, State};
+use chancery_authority::{CAPABILITIES_SINCE, Connections, Holder, State};
 use chancery_server_listener::{caller::Caller, spawn_abort_on_drop::spawn_abort_on_drop};
 use chancery_server_replica::Replica;
 use chancery_wire::v1;
@@ -14,8 +14,9 @@ use super::{
     Gateways,
     messages::{connection_with_ciphertext, trust_domain},
     not_a_gateway,
+    requirements::{requirements_message, withhold},
 };
-use crate::budgets::budget_message;
+use crate::budgets::{budget_message, price_list_message};
 
 /// How often the read lease is checked while the state does not change.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -32,13 +33,17 @@ struct Snapshot {
     /// connection or a budget's definition changes, and the state is never behind the directory.
     seen: Arc<Connections>,
     taken_at: Instant,
-    message: v1::WatchConnectionsResponse,
+    cluster_version: u32,
+    message: v1::WatchConfigurationResponse,
 }
 
 struct Watcher {
     replica: Replica,
     latest: Arc<Latest>,
     caller: Caller,
+    capabilities: Vec<String>,
+    /// The cluster version of the first snapshot that was sent.
+    first_version: Option<u32>,
     /// The connections of the last snapshot that was sent.
     seen: Option<Arc<Connections>>,
 }
@@ -46,16 +51,19 @@ struct Watcher {
 /// All connections and budgets, and again after each change. The stream ends with an error when the
 /// caller is no longer a gateway, and when this node's state may be stale, which sends the gateway to
 /// another node.
-pub(super) async fn connections(
+pub(super) async fn configuration(
     service: &Gateways,
     caller: Caller,
-) -> Result<impl Stream<Item = Result<v1::WatchConnectionsResponse, Status>> + use<>, Status> {
+    capabilities: Vec<String>,
+) -> Result<impl Stream<Item = Result<v1::WatchConfigurationResponse, Status>> + use<>, Status> {
     // A gateway that comes from another node must not go back to an older secret.
     service.replica.next_read_lease().await?;
     let mut watcher = Watcher {
         replica: service.replica.clone(),
         latest: service.latest.clone(),
         caller,
+        capabilities,
+        first_version: None,
         seen: None,
     };
     // Authorize first, so that a service that is not a gateway cannot trigger a snapshot.
@@ -95,10 +103,16 @@ impl Snapshot {
         let read = |state: &State| {
             let connections: Vec<_> = state.connections().cloned().collect();
             let budgets: Vec<_> = state.budgets_after(None).cloned().collect();
-            (connections, budgets, trust_domain(state))
+            let prices = connections.iter().filter_map(|it| state.prices(&it.name));
+            let prices: Vec<_> = prices.cloned().collect();
+            let cluster = (trust_domain(state), state.version());
+            (connections, budgets, prices, state.requirements(), cluster)
         };
-        let ((connections, budgets, trust_domain), revision) = replica.read_state(read).await?;
-        let message = v1::WatchConnectionsResponse {
+        let (
+            (connections, budgets, prices, requirements, (trust_domain, cluster_version)),
+            revision,
+        ) = replica.read_state(read).await?;
+        let registry = v1::WatchConnectionsResponse {
             consistency_token: replica.token_for(revision),
             connections: (connections.iter())
                 .filter_map(|record| connection_with_ciphertext(record))
@@ -106,7 +120,12 @@ impl Snapshot {
             trust_domain,
             budgets: budgets.iter().map(|it| budget_message(it, None)).collect(),
         };
+        let mut message = v1::WatchConfigurationResponse::default();
+        message.registry = Some(registry);
+        message.prices = prices.iter().map(|it| price_list_message(it)).collect();
+        message.requirements = requirements.iter().map(requirements_message).collect();
         Ok(Self {
+            cluster_version,
             seen,
             taken_at: Instant::now(),
             message,
@@ -115,7 +134,7 @@ impl Snapshot {
 }
 
 impl Watcher {
-    async fn read(&mut self) -> Result<v1::WatchConnectionsResponse, Status> {
+    async fn read(&mut self) -> Result<v1::WatchConfigurationResponse, Status> {
         // A stream is polled only while its gateway reads, so it must not hold the lock itself.
         let (replica, latest) = (self.replica.clone(), self.latest.clone());
         let seen = self.seen.take();
@@ -125,7 +144,19 @@ impl Watcher {
         // Authorize the caller against a state at least as new as the one that the secrets came
         // from.
         self.check_caller().await?;
-        Ok(snapshot.message.clone())
+        // While some nodes were older, a gateway may have fallen back to `WatchConnections`.
+        let first_version = *self.first_version.get_or_insert(snapshot.cluster_version);
+        if self.capabilities.is_empty()
+            && first_version < CAPABILITIES_SINCE
+            && snapshot.cluster_version >= CAPABILITIES_SINCE
+        {
+            return Err(Status::unavailable(
+                "the cluster version was raised: open a new stream",
+            ));
+        }
+        let mut message = snapshot.message.clone();
+        withhold(&mut message, &self.capabilities);
+        Ok(message)
     }
 
     async fn changed(&self) -> Result<(), Status> {

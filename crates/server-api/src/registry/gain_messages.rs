@@ -67,7 +67,8 @@ fn is_sensitive(sensitivity: &Sensitivity<'_>, grantee: &Grantee, gain: &Gain) -
             Grantee::Agent { .. }
             | Grantee::GrantSet(_)
             | Grantee::Service { .. }
-            | Grantee::Budget(_),
+            | Grantee::Budget(_)
+            | Grantee::Prices(_),
             _,
         )
         | (_, Gain::Rule(_)) => sensitivity.is_sensitive(grantee, gain),
@@ -108,9 +109,9 @@ fn kind_and_value(gain: &Gain) -> (&'static str, String) {
         Gain::Audience(audience) => ("audience", audience.to_string()),
         Gain::Rule(_) => ("rule", String::new()),
         Gain::Setting {
-            name: "budget",
+            name: name @ ("budget" | "price"),
             value,
-        } => ("budget", value.clone()),
+        } => (*name, value.clone()),
         Gain::Setting { name, value } => ("setting", format!("{name}={value}")),
     }
 }

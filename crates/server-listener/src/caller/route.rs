@@ -217,6 +217,11 @@ pub const ROUTES: &[Route] = &[
         Unary,
     ),
     route(
+        "/chancery.v1.BudgetService/ListBudgetStatuses",
+        &[ListConnections],
+        Pages,
+    ),
+    route(
         "/chancery.v1.BudgetService/ListBudgets",
         &[ListConnections],
         Pages,
@@ -320,6 +325,11 @@ pub const ROUTES: &[Route] = &[
         Pages,
     ),
     route(
+        "/chancery.v1.GatewayService/ListRequirements",
+        &[ListConnections],
+        Pages,
+    ),
+    route(
         "/chancery.v1.GatewayService/MintAssertion",
         &[WatchConnections],
         Unary,
@@ -343,6 +353,11 @@ pub const ROUTES: &[Route] = &[
         "/chancery.v1.GatewayService/RemoveGateway",
         &[ManageGateways],
         Urgent,
+    ),
+    route(
+        "/chancery.v1.GatewayService/WatchConfiguration",
+        &[WatchConnections],
+        Connections,
     ),
     route(
         "/chancery.v1.GatewayService/WatchConnections",
@@ -407,6 +422,16 @@ pub const ROUTES: &[Route] = &[
         "/chancery.v1.PlatformService/Remove",
         &[RegisterAgents, RegisterOperators],
         Urgent,
+    ),
+    route(
+        "/chancery.v1.PriceService/GetPrices",
+        &[ReadRegistry],
+        Pages,
+    ),
+    route(
+        "/chancery.v1.PriceService/PutPrices",
+        &[ManageBudgets],
+        Unary,
     ),
     route(
         "/chancery.v1.PrincipalService/AddOperator",

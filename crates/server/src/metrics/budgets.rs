@@ -15,22 +15,26 @@ pub(super) const LABELS: &str = "connection,subject,unit,period";
 /// The name and help text of the gauge of budget limits.
 pub(super) const LIMIT: (&str, &str) = (
     "chancery_budget_limit",
-    "The limit of a budget, in calls or model tokens per period. Only the 1,000 budgets that are \
-     closest to their limits are shown.",
+    "The limit of a budget, in calls, model tokens or US dollars per period. Only the 1,000 \
+     budgets that are closest to their limits are shown.",
 );
 pub(super) const SPENT: (&str, &str) = (
     "chancery_budget_spent",
     "What has been spent of a budget in the current period, for the same budgets as \
      `chancery_budget_limit`.",
 );
+pub(super) const BLOCKED: (&str, &str) = (
+    "chancery_budget_blocked",
+    "1 while a budget refuses calls because they reserve more than it has left, and otherwise 0.",
+);
 
-/// Renders the budgets' limit and spent gauges for Prometheus; empty without budgets.
+/// The gauges in Prometheus's text format; empty without budgets.
 pub(crate) fn render(consensus: &Consensus) -> String {
     let (budgets, now_ms) = consensus.read_state(|state| {
         let budgets: Vec<_> = state.budgets_after(None).cloned().collect();
         (budgets, state.calendar_ms())
     });
-    exposition(&closest_to_limit(&budgets, now_ms))
+    exposition(&closest_to_limit(&budgets, now_ms), now_ms)
 }
 
 /// The budgets of which the largest share is spent, each with what is spent.
@@ -40,8 +44,9 @@ fn closest_to_limit(budgets: &[Arc<BudgetRecord>], now_ms: u64) -> Vec<(&BudgetR
         .map(|budget| (&**budget, budget.ledger.usage(now_ms).spent));
     let mut all: Vec<_> = all.collect();
     if all.len() > MAX_SHOWN {
-        let share = |(budget, spent): &(&BudgetRecord, u64)| {
-            float(*spent) / float(budget.ledger.limit.max(1))
+        let share = |(budget, spent): &(&BudgetRecord, u64)| match budget.blocked_amount(now_ms) {
+            Some(_) => 1.0,
+            None => float(*spent) / float(budget.ledger.limit.max(1)),
         };
         // Ties go to the older budget, so that series do not come and go between scrapes.
         all.select_nth_unstable_by(MAX_SHOWN, |one, other| {
@@ -52,14 +57,13 @@ fn closest_to_limit(budgets: &[Arc<BudgetRecord>], now_ms: u64) -> Vec<(&BudgetR
     all
 }
 
-/// Renders the budgets' gauges in Prometheus's text format. Names and SPIFFE IDs need no escaping
-/// in labels.
-fn exposition(budgets: &[(&BudgetRecord, u64)]) -> String {
+/// No name or SPIFFE ID has a character that a label would have to escape.
+fn exposition(budgets: &[(&BudgetRecord, u64)], now_ms: u64) -> String {
     let mut text = String::new();
     if budgets.is_empty() {
         return text;
     }
-    for ((name, help), is_limit) in [(LIMIT, true), (SPENT, false)] {
+    for gauge @ (name, help) in [LIMIT, SPENT, BLOCKED] {
         // Writing to a string does not fail.
         let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge");
         for (budget, spent) in budgets {
@@ -69,10 +73,10 @@ fn exposition(budgets: &[(&BudgetRecord, u64)]) -> String {
                 unit,
                 period,
             } = &budget.key;
-            let value = if is_limit {
-                budget.ledger.limit
-            } else {
-                *spent
+            let value = match gauge {
+                LIMIT => unit.amount(budget.ledger.limit),
+                SPENT => unit.amount(*spent),
+                _ => u8::from(budget.blocked_amount(now_ms).is_some()).to_string(),
             };
             let _ = writeln!(
                 text,
@@ -102,6 +106,7 @@ mod tests {
             },
             asked_ms: 0,
             warned: false,
+            refused: None,
             ledger: BudgetLedger {
                 resets_ms: 1,
                 settled,
@@ -114,12 +119,12 @@ mod tests {
     fn only_the_budgets_closest_to_their_limits_have_series() {
         let mut budgets: Vec<_> = (0..1_500).map(|id| budget(id, 1_000, 500)).collect();
         budgets.push(budget(1_500, 10, 9));
-        let text = exposition(&closest_to_limit(&budgets, 0));
-        assert_eq!(text.lines().count(), 2 * (MAX_SHOWN + 2));
+        let text = exposition(&closest_to_limit(&budgets, 0), 0);
+        assert_eq!(text.lines().count(), 3 * (MAX_SHOWN + 2));
         let labels = r#"{connection="api",subject="owner:o1500",unit="calls",period="day"}"#;
         assert!(text.contains(&format!("chancery_budget_limit{labels} 10\n")));
         assert!(text.contains(&format!("chancery_budget_spent{labels} 9\n")));
         assert!(text.contains("owner:o998\"") && !text.contains("owner:o999\""));
-        assert_eq!(exposition(&[]), "");
+        assert_eq!(exposition(&[], 0), "");
     }
 }

@@ -435,6 +435,7 @@ const KEYS: &[Metric] = &[
 const BUDGETS: &[Metric] = &[
     metric(Gauge, budgets::LIMIT.0, budgets::LIMIT.1).by(budgets::LABELS, &[]),
     metric(Gauge, budgets::SPENT.0, budgets::SPENT.1).by(budgets::LABELS, &[]),
+    metric(Gauge, budgets::BLOCKED.0, budgets::BLOCKED.1).by(budgets::LABELS, &[]),
 ];
 
 const TRACES: &[Metric] = &[

@@ -122,6 +122,7 @@ fn opened_by(command: &Command) -> Option<Way> {
         | RemoveAgent(_)
         | RemoveAudience(_)
         | RemoveBudget(_)
+        | PutPrices(_)
         | RemoveConnection(_)
         | RemoveGateway(_)
         | RemoveGrantSet(_)

@@ -125,6 +125,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "activity",
             "admission",
             "authority",
+            "budget",
             "calls",
             "consensus",
             "credential",
@@ -180,7 +181,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("budget", &["wire"]),
     ("proxy", &["client", "connection", "credential", "outbound"]),
-    ("console", &["client", "connection"]),
+    ("console", &["budget", "client", "connection"]),
     ("load", &[]),
     (
         "backup",
@@ -191,6 +192,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &[
             "admission",
             "backup",
+            "budget",
             "client",
             "connection",
             "credential",
@@ -215,7 +217,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "kubernetes",
         &["admin", "admission", "client", "credential"],
     ),
-    ("reconciler", &["admin", "client", "credential", "files"]),
+    (
+        "reconciler",
+        &["admin", "budget", "client", "credential", "files"],
+    ),
     (
         "loadtest",
         &["admin", "client", "credential", "load", "machine"],
@@ -226,6 +231,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "admin",
             "admission",
             "backup",
+            "budget",
             "calls",
             "client",
             "connection",

@@ -95,6 +95,13 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "parse",
         Not("splits a line into what `budget_argument` reads"),
     ),
+    ("budget/src/prices/import.rs", "parse", By("price_catalog")),
+    ("budget/src/prices/pattern.rs", "parse", By("price_catalog")),
+    (
+        "authority/src/budget/scope.rs",
+        "BudgetScope",
+        Not("reads `*` or a connection's name"),
+    ),
     (
         "admin/src/budget/syntax.rs",
         "Measure",

@@ -30,7 +30,7 @@ const BACKOFF: Duration = Duration::from_millis(200);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Runs a test, and runs it again if it failed across midnight UTC, when a month may have ended.
-async fn within_one_period(test: impl AsyncFn()) {
+pub(super) async fn within_one_period(test: impl AsyncFn()) {
     let day = now() / DAY_S;
     match AssertUnwindSafe(test()).catch_unwind().await {
         Ok(()) => {}

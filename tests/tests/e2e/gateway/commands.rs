@@ -3,6 +3,7 @@
 
 mod apply;
 mod budgets;
+mod prices;
 mod providers;
 mod safeguards;
 

@@ -4,6 +4,7 @@
 mod files;
 mod gateways;
 mod handover;
+mod money;
 mod rollback;
 
 use std::{cell::RefCell, fs, sync::atomic::Ordering, time::Instant};

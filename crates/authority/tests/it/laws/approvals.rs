@@ -119,6 +119,12 @@ fn sensitive_access(cluster: &Cluster) -> BTreeSet<String> {
             connection.secret.as_ref().map(|it| &it.ciphertext)
         ));
     }
+    if let Some(list) = state.prices(&"pay".parse().unwrap()) {
+        let enough = BUDGET_LIMITS
+            .into_iter()
+            .filter(|it| *it >= list.models[0].rates[0].prices[0]);
+        access.extend(enough.map(|it| format!("tokens for {it} nanodollars")));
+    }
     for subject in BUDGET_SUBJECTS {
         let limit = state
             .budget(&calls(subject, "pay"))

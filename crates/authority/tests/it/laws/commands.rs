@@ -92,6 +92,7 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::RemoveConnection(_)
         | Command::PutBudget { .. }
         | Command::RemoveBudget(_)
+        | Command::PutPrices(_)
         | Command::SignOut => true,
         Command::Bootstrap(_)
         | Command::Tick
@@ -623,6 +624,12 @@ impl<'a> Generator<'a> {
             self.pick(&BUDGET_SUBJECTS),
             self.pick(&["pay", "pay", "chat"]),
         );
+        if self.cluster.state.version() >= chancery_authority::CAPABILITIES_SINCE && self.one_in(4)
+        {
+            let current = self.cluster.state.prices(&connection.parse().unwrap());
+            let replaces = current.map_or(0, |it| it.revision.0);
+            return budget::prices(connection, replaces, &[("m", self.pick(&BUDGET_LIMITS))]);
+        }
         match self.one_in(3) {
             true => budget::remove(subject, connection),
             false => budget::put(subject, connection, self.pick(&BUDGET_LIMITS)),

@@ -1,6 +1,9 @@
 //! Budgets.
 
-use chancery_authority::{BudgetKey, BudgetPeriod, BudgetSubject, BudgetUnit, Command};
+use chancery_authority::{
+    BudgetKey, BudgetPeriod, BudgetSubject, BudgetUnit, Command, ModelPrice, PriceList, PriceRate,
+};
+use chancery_credential::Revision;
 
 /// The key of a daily call budget. `subject` is an agent's name or `owner:NAME`.
 pub fn calls(subject: &str, connection: &str) -> BudgetKey {
@@ -22,4 +25,23 @@ pub fn put(subject: &str, connection: &str, limit: u64) -> Command {
 
 pub fn remove(subject: &str, connection: &str) -> Command {
     Command::RemoveBudget(calls(subject, connection))
+}
+
+/// Gives each model one price for all items.
+pub fn prices(connection: &str, replaces: u64, models: &[(&str, u64)]) -> Command {
+    let model = |&(name, price): &(&str, u64)| ModelPrice {
+        name: name.to_owned(),
+        patterns: vec![name.to_owned()],
+        rates: vec![PriceRate {
+            prices: [price; 10],
+            ..PriceRate::default()
+        }],
+        is_manual: true,
+    };
+    let list = PriceList {
+        connection: connection.parse().unwrap(),
+        models: models.iter().map(model).collect(),
+        revision: Revision(replaces),
+    };
+    Command::PutPrices(list.into())
 }

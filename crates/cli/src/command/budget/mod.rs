@@ -1,4 +1,4 @@
-//! `chancery budget`: limits the calls or model tokens of an agent or an owner at a connection.
+//! `chancery budget`: limits the calls, model tokens or spending of an agent or an owner.
 
 pub(super) mod read;
 
@@ -7,7 +7,7 @@ use chancery_admin::{
     agent::get_agent,
     budget::{
         list_budgets, send_budget,
-        syntax::{Measure, amount, describe, subject_of},
+        syntax::{Measure, describe, subject_of},
     },
     caller::agent_id,
     connection::{
@@ -16,13 +16,16 @@ use chancery_admin::{
     },
     write::CommittedView,
 };
+use chancery_budget::{ALL_CONNECTIONS, Unit};
 use chancery_client::{
     Client, reasons,
     v1::{self, budget_key::Subject},
 };
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use serde_json::Value;
 
+use super::price::get_prices;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
@@ -34,14 +37,17 @@ use crate::{
 pub enum BudgetCommand {
     /// Create a budget, or change its limit
     ///
-    /// AMOUNT is a number such as 10000, 10,000, 10k or 5M. UNIT is `calls` or `tokens` (model
-    /// tokens, input and output together). PERIOD is `hour`, `day` or `month`, by the calendar in
-    /// UTC. What was spent in the current period stays spent.
+    /// AMOUNT is a number such as 10000, 10,000, 10k or 5M. UNIT is `calls`, `tokens` (model
+    /// tokens, input and output together) or `usd`. PERIOD is `hour`, `day` or `month`, by the
+    /// calendar in UTC. What was spent in the current period stays spent.
+    ///
+    /// A budget in `usd` needs prices: see `chancery price`. Without CONNECTION it covers all model
+    /// APIs together.
     ///
     /// The command gives each reachable gateway 5 seconds to confirm that it has the budget.
     /// Raising a budget may need two-person approval.
     #[command(
-        override_usage = "chancery budget set [OPTIONS] <AGENT|--owner NAME> <CONNECTION> <AMOUNT> <UNIT/PERIOD>"
+        override_usage = "chancery budget set [OPTIONS] <AGENT|--owner NAME> [CONNECTION] <AMOUNT> <UNIT/PERIOD>"
     )]
     Set(ChangeArgs),
     /// List budgets, with what is spent and what is left
@@ -50,7 +56,7 @@ pub enum BudgetCommand {
     List(read::ListArgs),
     /// Remove a budget, and with it the limit
     #[command(
-        override_usage = "chancery budget remove [OPTIONS] <AGENT|--owner NAME> <CONNECTION> <UNIT/PERIOD>"
+        override_usage = "chancery budget remove [OPTIONS] <AGENT|--owner NAME> [CONNECTION] <UNIT/PERIOD>"
     )]
     Remove(ChangeArgs),
 }
@@ -73,9 +79,9 @@ pub struct ChangeArgs {
 #[derive(Serialize)]
 struct ChangeView {
     budget: String,
-    /// The new limit, or `None` if the budget was removed.
-    limit: Option<u64>,
-    previous_limit: Option<u64>,
+    /// `None` after a removal.
+    limit: Option<Value>,
+    previous_limit: Option<Value>,
     committed: CommittedView,
     gateways: Vec<Delivery>,
 }
@@ -93,26 +99,23 @@ impl BudgetCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
             Self::Set(args) => {
-                let form = "CONNECTION AMOUNT UNIT/PERIOD";
-                let (subject, [connection, limit, measure]) = args.split::<3>(form)?;
-                let limit = amount(limit).map_err(Failure::usage)?;
-                let measure: Measure = measure.parse().map_err(Failure::usage)?;
-                change(args, measure.key(subject, connection), Some(limit), output).await
+                let (key, [limit]) = args.split::<1>("[CONNECTION] AMOUNT UNIT/PERIOD")?;
+                let limit = Measure::of(&key).limit(limit).map_err(Failure::usage)?;
+                change(args, key, Some(limit), output).await
             }
             Self::List(args) => read::list(args, output).await,
             Self::Remove(args) => {
-                let (subject, [connection, measure]) = args.split::<2>("CONNECTION UNIT/PERIOD")?;
-                let measure: Measure = measure.parse().map_err(Failure::usage)?;
-                change(args, measure.key(subject, connection), None, output).await
+                let (key, _) = args.split::<0>("[CONNECTION] UNIT/PERIOD")?;
+                change(args, key, None, output).await
             }
         }
     }
 }
 
 impl ChangeArgs {
-    /// Splits the arguments into the budget's subject and `N` more words. `form` is the usage text
-    /// for errors.
-    fn split<const N: usize>(&self, form: &str) -> Result<(Subject, &[String; N]), Failure> {
+    /// Splits the arguments into the budget's key and the `N` words before UNIT/PERIOD. `form` is the
+    /// usage text for errors.
+    fn split<const N: usize>(&self, form: &str) -> Result<(v1::BudgetKey, &[String; N]), Failure> {
         let split = match (&self.owner, self.words.as_slice()) {
             (Some(owner), rest) => Some((Subject::Owner(owner.clone()), rest)),
             // Accept the `owner:` and `agent:` prefixes that `budget list` prints.
@@ -123,13 +126,19 @@ impl ChangeArgs {
             }),
             (None, []) => None,
         };
-        let split = split.and_then(|(subject, rest)| Some((subject, rest.try_into().ok()?)));
-        split.ok_or_else(|| {
-            Failure::usage(format_args!(
-                "expected AGENT {form}, or --owner NAME {form}"
-            ))
-            .next("see `chancery budget --help` for examples")
-        })
+        let expected = format!("expected AGENT {form}, or --owner NAME {form}");
+        let malformed =
+            || Failure::usage(&expected).next("see `chancery budget --help` for examples");
+        let Some((subject, [rest @ .., measure])) = split else {
+            return Err(malformed());
+        };
+        let Some((connection @ ([] | [_]), words)) = rest.split_last_chunk::<N>() else {
+            return Err(malformed());
+        };
+        let measure: Measure = measure.parse().map_err(Failure::usage)?;
+        let connection = measure.connection(connection.first().map(String::as_str));
+        let connection = connection.map_err(|why| Failure::usage(why).next(&expected))?;
+        Ok((measure.key(subject, connection), words))
     }
 }
 
@@ -142,13 +151,11 @@ async fn change(
 ) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let registry = Registry::read(&client, String::new()).await?;
-    let spec = registry.get(&key.connection)?.spec.as_ref();
-    let is_model_api = spec.is_some_and(|it| ["openai", "anthropic"].contains(&&*it.error_format));
-    if limit.is_some() && key.unit() == v1::BudgetUnit::Tokens && !is_model_api {
-        output.note_always(
-            "warning: this connection is not known as a model API. Unless its responses have \
-             `usage`, each POST costs over 4,096 tokens",
-        );
+    if key.connection != ALL_CONNECTIONS {
+        registry.get(&key.connection)?;
+    }
+    if limit.is_some() {
+        warn(&client, &registry, &key, output).await?;
     }
     let mut same = v1::ListBudgetsRequest {
         connection: key.connection.clone(),
@@ -170,26 +177,67 @@ async fn change(
         ));
     }
     let same = list_budgets(&client, same).await?;
-    let previous = same.iter().find(|it| it.key.as_ref() == Some(&key));
+    let previous = same
+        .iter()
+        .flat_map(|it| &it.budget)
+        .find(|it| it.key.as_ref() == Some(&key));
     let (budget, previous_limit) = (describe(&key), previous.map(|it| it.limit));
     let write = args.write.request()?;
-    let committed = send_budget(&client, &write, key, limit).await?;
+    let committed = send_budget(&client, &write, key.clone(), limit).await?;
     let committed = write.committed(Some(committed)).await?;
     // Gateways are sent nothing if nothing has changed.
     let awaited = match previous_limit == limit {
         true => "",
         false => committed.consistency_token.as_str(),
     };
-    let gateways = delivery::wait_for_budget(&registry.gateways, awaited).await;
+    let gateways = delivery::wait_for_budget(&client, &key.connection, awaited).await?;
     let view = ChangeView {
         budget,
-        limit,
-        previous_limit,
+        limit: limit.map(|it| read::number(Unit::of(&key), it)),
+        previous_limit: previous_limit.map(|it| read::number(Unit::of(&key), it)),
         committed: delivery::qualify(committed, &gateways),
         gateways,
     };
     output.record(&view, &COLUMNS)?;
     delivery::report(&view.gateways, output.notes())
+}
+
+/// Warns if a budget will refuse calls whatever is left of it, or covers less than it may seem to.
+async fn warn(
+    client: &Client,
+    registry: &Registry,
+    key: &v1::BudgetKey,
+    output: Output,
+) -> Result<(), Failure> {
+    let mut covered = vec![key.connection.as_str()];
+    if key.connection == ALL_CONNECTIONS {
+        let names = registry
+            .specs()
+            .filter(|it| it.mcp_path.is_empty())
+            .map(|it| it.name.as_str());
+        let others: Vec<_>;
+        (covered, others) = names.partition(|name| registry.is_model_api(name));
+        if !others.is_empty() {
+            output.note_always(&format!(
+                "not covered, because they are not known as model APIs and have no prices: {}",
+                others.join(", ")
+            ));
+        }
+    }
+    for name in covered {
+        match Unit::of(key) {
+            Unit::Tokens if !registry.requirements.is_empty() && !registry.is_model_api(name) => output.note_always(
+                "warning: this connection is not known as a model API. Calls whose usage cannot \
+                 be counted are refused",
+            ),
+            Unit::Nanodollars if get_prices(client, name, String::new()).await?.models.is_empty() => output.note_always(&format!(
+                "warning: {name} has no prices, so this budget refuses model calls there: run \
+                 `chancery price import` or `chancery price set`"
+            )),
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 async fn has_known_subject(client: &Client, key: &v1::BudgetKey) -> Result<bool, Failure> {

@@ -9,9 +9,11 @@ use chancery_admin::{
     caller::agent_id,
     time::instant,
 };
+use chancery_budget::Unit;
 use chancery_client::{Client, v1};
 use clap::Args;
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::{
     cluster_args::ClusterArgs,
@@ -28,10 +30,10 @@ pub struct ListArgs {
     /// List only this owner's budgets
     #[arg(long, value_name = "NAME")]
     owner: Option<String>,
-    /// List only the budgets at this connection
+    /// List only the budgets that cover this connection
     #[arg(long, value_name = "NAME")]
     connection: Option<String>,
-    /// List only the budgets that have nothing left
+    /// List only the budgets that have nothing left, or too little for the calls that are made
     #[arg(long)]
     exhausted: bool,
     #[command(flatten)]
@@ -45,13 +47,16 @@ pub struct ListArgs {
 pub struct BudgetView {
     subject: String,
     connection: String,
-    limit: u64,
+    limit: Value,
     unit: &'static str,
     period: &'static str,
-    spent: u64,
+    spent: Value,
     /// The part of the remaining budget that gateways have leased.
-    leased: u64,
-    left: u64,
+    leased: Value,
+    left: Value,
+    /// What a refused call tried to reserve, while the budget blocks such calls.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refused: Option<Value>,
     resets_at: Option<String>,
 }
 
@@ -66,19 +71,27 @@ pub const COLUMNS: [Column; 8] = [
     ("resets", "/resets_at"),
 ];
 
-impl From<&v1::Budget> for BudgetView {
-    fn from(budget: &v1::Budget) -> Self {
-        let key = budget.key.clone().unwrap_or_default();
+/// An amount as a JSON number of calls, tokens or dollars.
+pub fn number(unit: Unit, amount: u64) -> Value {
+    unit.amount(amount).parse().unwrap_or_default()
+}
+
+impl From<&v1::BudgetStatus> for BudgetView {
+    fn from(status: &v1::BudgetStatus) -> Self {
+        let budget = status.budget.clone().unwrap_or_default();
+        let key = budget.key.unwrap_or_default();
         let (measure, usage) = (Measure::of(&key), budget.usage.unwrap_or_default());
+        let number = |amount| number(measure.unit(), amount);
         Self {
             subject: subject_of(&key),
             connection: key.connection,
-            limit: budget.limit,
-            unit: measure.unit(),
+            limit: number(budget.limit),
+            unit: measure.unit().name(),
             period: measure.period(),
-            spent: usage.spent,
-            leased: usage.leased,
-            left: usage.left,
+            spent: number(usage.spent),
+            leased: number(usage.leased),
+            left: number(usage.left),
+            refused: (status.refused > 0).then(|| number(status.refused)),
             resets_at: instant(usage.resets_ms / 1_000),
         }
     }
@@ -98,12 +111,17 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     };
     let budgets = list_budgets(&client, request).await?;
     let mut views: Vec<_> = budgets.iter().map(BudgetView::from).collect();
-    views.retain(|view| !args.exhausted || view.left == 0);
-    output.list(&views, &COLUMNS)
+    views.retain(|view| !args.exhausted || view.left == 0 || view.refused.is_some());
+    let is_blocking = views.iter().any(|view| view.refused.is_some());
+    let refused = is_blocking.then_some(("refused call", "/refused"));
+    output.list(&views, &Vec::from_iter(COLUMNS.into_iter().chain(refused)))
 }
 
 /// The budgets that limit an agent: its own, and those of its templates and owners.
-pub async fn of_agent(client: &Client, agent: &v1::Agent) -> Result<Vec<v1::Budget>, Failure> {
+pub async fn of_agent(
+    client: &Client,
+    agent: &v1::Agent,
+) -> Result<Vec<v1::BudgetStatus>, Failure> {
     let Some(spec) = &agent.spec else {
         return Ok(Vec::new());
     };

@@ -1,9 +1,10 @@
-//! Reports exhausted budgets.
+//! Reports budgets that are exhausted, or too small for the calls that are made.
 
 use chancery_admin::{
     budget::{list_budgets, syntax::describe},
     time::instant,
 };
+use chancery_budget::Unit;
 use chancery_client::{Client, v1};
 
 use super::finding::Finding;
@@ -20,15 +21,22 @@ pub(super) async fn check(client: &Client) -> Vec<Finding> {
             return vec![Finding::warning(None, what, failure.next)];
         }
     };
-    let mut exhausted = budgets.iter().filter_map(|budget| {
+    let mut exhausted = budgets.iter().filter_map(|status| {
+        let budget = status.budget.as_ref()?;
         let (key, usage) = (budget.key.as_ref()?, budget.usage.as_ref()?);
-        (budget.limit > 0 && usage.left == 0).then_some((key, usage.resets_ms))
+        let [left, refused] = [usage.left, status.refused].map(|it| Unit::of(key).amount(it));
+        let state = match (budget.limit, usage.left, status.refused) {
+            (0, ..) | (_, 1.., 0) => return None,
+            (_, 0, _) => "is exhausted".to_owned(),
+            _ => format!("has {left} left, and refuses calls that reserve {refused}"),
+        };
+        Some((key, state, usage.resets_ms))
     });
-    let named = exhausted.by_ref().take(MAX_NAMED).map(|(key, resets_ms)| {
+    let named = exhausted.by_ref().take(MAX_NAMED).map(|(key, state, resets_ms)| {
         let until = instant(resets_ms / 1_000).unwrap_or_default();
         Finding::warning(
             None,
-            format!("the budget `{}` is exhausted until {until}", describe(key)),
+            format!("the budget `{}` {state} until {until}", describe(key)),
             "see who made the calls with `chancery calls`, and raise it with `chancery budget set` if \
              that was intended",
         )

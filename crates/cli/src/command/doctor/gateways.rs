@@ -68,6 +68,10 @@ fn findings(registry: &Registry, probes: &[Probe<'_>]) -> Vec<Finding> {
             let next = "read the gateway's log, and check that it can reach the nodes";
             add(is_needed, "is not ready, and refuses requests", next);
         }
+        let names: Vec<_> = registry.connections.iter().map(name_of).collect();
+        if let Some(what) = registry.withheld(&names, status) {
+            add(true, &what, "upgrade the gateway");
+        }
         for connection in &registry.connections {
             let (name, key_id) = (name_of(connection), key_id_of(connection));
             let is_unusable = (status.unusable_revisions).contains(&connection.changed_revision);
@@ -133,6 +137,7 @@ mod tests {
                     state_revision: 7,
                     key_ids: vec![key.to_owned()],
                     unusable_revisions: vec![unusable],
+                    capabilities: Vec::new(),
                 }),
         });
         let found = findings(&registry, &probes.collect::<Vec<_>>());

@@ -14,6 +14,7 @@ use crate::codec::{
     gateway::samples::{connection, connection_name, gateway_spec},
     instance::samples::{address, enrolment_spec, secret},
     platform::samples::{platform_enrolment, platform_spec, sign_in},
+    price::samples::price_list,
     trust_domain::samples::{renewal, trust_domain_spec},
     workload_ca::samples::certification,
 };
@@ -226,6 +227,7 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
         vec(slice_report(), 0..3)
             .prop_map(Command::LeaseBudgets)
             .boxed(),
+        price_list().prop_map(Command::PutPrices).boxed(),
     ]
 }
 
@@ -311,5 +313,6 @@ pub(in crate::codec) fn command_kind(command: &Command) -> usize {
         Command::PutBudget { .. } => 67,
         Command::RemoveBudget(_) => 68,
         Command::LeaseBudgets(_) => 69,
+        Command::PutPrices(_) => 70,
     }
 }

@@ -18,6 +18,7 @@ use crate::codec::{
     gateway::samples::{connection_record, gateway_spec},
     instance::samples::{enrolment_record, instance_record},
     platform::samples::{claims, platform_record, platform_token_record},
+    price::samples::price_list,
     suspension::samples::{link_row, suspension_row},
     trust_domain::samples::trust_domain_record,
     workload_ca::samples::{issuing_ca, workload_root},
@@ -322,6 +323,7 @@ pub(crate) fn rows() -> Vec<BoxedStrategy<Row>> {
         budget_record()
             .prop_map(|record| Row::Budget(Arc::new(record)))
             .boxed(),
+        price_list().prop_map(Row::Prices).boxed(),
     ]);
     rows
 }

@@ -1,0 +1,187 @@
+//! Prices and money budgets: who may change them, and what they demand of gateways.
+
+use chancery_authority::{
+    Answer, BudgetKey, BudgetUnit, CAPABILITIES_SINCE, Command, OperatorSpec, Reason, Role,
+    SettingsChange, SliceReport,
+};
+
+use crate::support::{
+    World, agent_spec,
+    budget::{self, calls, prices},
+    gateway, operator_spec, owner,
+};
+
+/// Connections pay and chat, which are not known as model APIs, and agent a of alice and bob.
+fn world(version: u32) -> World {
+    let mut world = World::with_owners_and_set();
+    world.must("root", Command::RaiseVersion(version));
+    world.must("root", Command::PutGateway(gateway::gateway_spec("g")));
+    world.must("root", gateway::create("pay"));
+    world.must("root", gateway::create("chat"));
+    world.must("rita", Command::RegisterAgent(agent_spec("a")));
+    world.must("rita", owned_by(&["alice", "bob"]));
+    world
+}
+
+fn owned_by(owners: &[&str]) -> Command {
+    let mut spec = agent_spec("a");
+    spec.terms_mut().owners = owners.iter().map(|it| owner(it)).collect();
+    spec.terms_mut().grants = [gateway::grant_with_rules("connection:pay", &["/*"])].into();
+    Command::UpdateAgent {
+        spec,
+        keep_tokens: false,
+        changed_at: None,
+    }
+}
+
+fn money(subject: &str, connection: &str, limit: u64) -> Command {
+    let key = BudgetKey {
+        unit: BudgetUnit::Nanodollars,
+        ..calls(subject, connection)
+    };
+    Command::PutBudget { key, limit }
+}
+
+fn set_prices(world: &mut World, connection: &str, models: &[(&str, u64)]) -> Answer {
+    let current = world.state.prices(&connection.parse().unwrap());
+    let replaces = current.map_or(0, |it| it.revision.0);
+    world.must("rita", prices(connection, replaces, models))
+}
+
+#[test]
+fn money_needs_cluster_version_15() {
+    let mut world = world(CAPABILITIES_SINCE - 1);
+    for command in [
+        money("a", "pay", 1),
+        budget::put("a", "*", 1),
+        prices("pay", 0, &[]),
+    ] {
+        assert_eq!(world.refused("rita", command), Reason::VersionTooLow);
+    }
+}
+
+#[test]
+fn a_budget_across_connections_covers_those_with_prices_and_outlives_them() {
+    let mut world = world(CAPABILITIES_SINCE);
+    let demanding = |world: &World| {
+        let all = world.state.requirements().into_iter();
+        Vec::from_iter(
+            all.filter(|it| !it.capabilities.is_empty())
+                .map(|it| it.connection.to_string()),
+        )
+    };
+    set_prices(&mut world, "pay", &[("m", 5)]);
+    assert!(demanding(&world).is_empty());
+    world.must("rita", money("a", "*", 1));
+    assert_eq!(demanding(&world), ["pay"]);
+    world.must("rita", money("a", "chat", 1));
+    assert_eq!(demanding(&world), ["chat", "pay"]);
+    for (command, reason) in [
+        (budget::put("a", "*", 1), Reason::BudgetInvalid),
+        (prices("pay", 0, &[("m", 6)]), Reason::PricesChanged),
+        (
+            prices("chat", 0, &[("m", 1), ("m", 2)]),
+            Reason::PricesInvalid,
+        ),
+        (prices("none", 0, &[]), Reason::ConnectionUnknown),
+    ] {
+        assert_eq!(world.refused("rita", command), reason);
+    }
+    world.must("root", gateway::remove("pay"));
+    assert!(world.state.prices(&"pay".parse().unwrap()).is_none());
+    assert_eq!(world.state.budget_count(), 2);
+}
+
+#[test]
+fn a_team_cannot_change_prices_or_leave_a_budget_across_connections() {
+    let mut world = world(CAPABILITIES_SINCE);
+    let tina = OperatorSpec {
+        owners: vec![owner("alice"), owner("bob")],
+        ..operator_spec("tina", &[Role::Registrar])
+    };
+    world.must("root", Command::AddOperator(tina));
+    world.must("tina", money("owner:bob", "*", 5));
+    for command in [money("owner:bob", "*", 6), prices("pay", 0, &[("m", 1)])] {
+        assert_eq!(world.refused("tina", command), Reason::OutsideTeam);
+    }
+    assert_eq!(
+        world.refused("tina", owned_by(&["alice"])),
+        Reason::LimitBypassed
+    );
+}
+
+#[test]
+fn whatever_buys_more_at_a_sensitive_connection_needs_approval() {
+    let mut world = world(CAPABILITIES_SINCE);
+    set_prices(&mut world, "pay", &[("m", 5), ("*", 1)]);
+    for name in ["anna", "ben"] {
+        world.must(
+            "root",
+            Command::AddOperator(operator_spec(name, &Role::ALL)),
+        );
+    }
+    let settings = SettingsChange {
+        second_person: Some(true),
+        sensitive: Some(vec!["connection:pay".parse().unwrap()]),
+        ..SettingsChange::default()
+    };
+    world.must("root", Command::SetSettings(settings));
+    assert_eq!(set_prices(&mut world, "chat", &[("m", 0)]), Answer::Nothing);
+    for models in [
+        &[("m", 4), ("*", 1)][..],
+        &[("*", 1), ("m", 5)],
+        &[("*", 1)],
+        &[("n", 0), ("m", 5), ("*", 1)],
+        &[],
+    ] {
+        assert!(
+            set_prices(&mut world, "pay", models).pending().is_some(),
+            "{models:?}"
+        );
+    }
+    assert_eq!(
+        set_prices(&mut world, "pay", &[("m", 6), ("*", 1)]),
+        Answer::Nothing
+    );
+    assert_eq!(world.state.all_pending().count(), 0);
+    assert_eq!(
+        world.must("rita", money("owner:bob", "*", 5)),
+        Answer::Nothing
+    );
+    for command in [money("owner:bob", "*", 6), owned_by(&["alice"])] {
+        assert!(world.must("rita", command).pending().is_some());
+    }
+}
+
+#[test]
+fn a_budget_is_blocking_from_a_refusal_until_it_is_used_again() {
+    for version in [CAPABILITIES_SINCE - 1, CAPABILITIES_SINCE] {
+        let (mut world, key) = (world(version), calls("a", "pay"));
+        let is_tracked = version == CAPABILITIES_SINCE;
+        world.must("rita", budget::put("a", "pay", 100));
+        for (spent, refused, expected) in [
+            (40, 64, Some(64)),
+            (40, 0, Some(64)),
+            (41, 0, None),
+            (41, 70, Some(70)),
+        ] {
+            let report = SliceReport {
+                budget: world.state.budget(&key).unwrap().id,
+                slice: 1,
+                sequence: world.state.revision().0,
+                spent,
+                wanted: spent,
+                needed: spent + refused,
+                is_new: true,
+            };
+            world.must("service:g", Command::LeaseBudgets(vec![report]));
+            let budget = world.state.budget(&key).unwrap();
+            assert_eq!(
+                budget.blocked_amount(world.now_ms),
+                expected.filter(|_| is_tracked)
+            );
+            assert_eq!(budget.blocked_amount(budget.ledger.resets_ms), None);
+            assert_eq!(world.state.findings().len(), usize::from(is_tracked));
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! `PriceService`.
+
+use std::sync::Arc;
+
+use chancery_authority::{Command, ModelPrice, PriceList, PriceRate, State};
+use chancery_budget::prices::{Prices, amounts, set_amounts};
+use chancery_credential::{ConnectionName, Revision};
+use chancery_server_listener::caller::QuotaKey;
+use chancery_server_replica::parse;
+use chancery_wire::v1::{self, price_service_server::PriceService};
+use tonic::{Request, Response, Status};
+
+use super::Budgets;
+use crate::split;
+
+/// The longest request.
+pub(crate) const PRICES_REQUEST_BYTES: usize = 1 << 20;
+
+#[tonic::async_trait]
+impl PriceService for Budgets {
+    async fn put_prices(
+        &self,
+        request: Request<v1::PutPricesRequest>,
+    ) -> Result<Response<v1::PutPricesResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let list = read_list(parse::required("prices", message.prices)?)?;
+        let command = Command::PutPrices(Arc::new(list));
+        let done = self.replica.command(&caller, message.meta, command).await?;
+        let mut response = v1::PutPricesResponse::default();
+        response.committed = Some(self.replica.committed(&done));
+        Ok(Response::new(response))
+    }
+
+    async fn get_prices(
+        &self,
+        request: Request<v1::GetPricesRequest>,
+    ) -> Result<Response<v1::GetPricesResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let name: ConnectionName = parse::field("connection", &message.connection)?;
+        let replica = &self.replica;
+        replica.wait_for_min_revision(&message.min_revision).await?;
+        let (list, revision) = replica
+            .read_state(|state: &State| state.prices(&name).cloned())
+            .await?;
+        let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let mut prices = list.as_deref().map(price_list_message).unwrap_or_default();
+        prices.connection = message.connection;
+        let mut response = v1::GetPricesResponse::default();
+        response.consistency_token = replica.token_for(revision);
+        response.prices = Some(prices);
+        Ok(Response::new(response))
+    }
+}
+
+fn read_list(list: v1::PriceList) -> Result<PriceList, Status> {
+    Prices::new(&list.models).map_err(|why| parse::invalid("prices.models", why))?;
+    let rate = |it: v1::PriceRate| PriceRate {
+        prices: amounts(&it),
+        service_tier: it.service_tier,
+        starts_at: it.starts_at,
+        from_second_of_day: it.from_second_of_day,
+        min_context: it.min_context,
+    };
+    let model = |it: v1::ModelPrice| ModelPrice {
+        name: it.name,
+        patterns: it.patterns,
+        rates: it.rates.into_iter().map(rate).collect(),
+        is_manual: it.is_manual,
+    };
+    Ok(PriceList {
+        connection: parse::field("prices.connection", &list.connection)?,
+        models: list.models.into_iter().map(model).collect(),
+        revision: Revision(list.revision),
+    })
+}
+
+pub(crate) fn price_list_message(list: &PriceList) -> v1::PriceList {
+    let rate = |rate: &PriceRate| {
+        let mut message = v1::PriceRate::default();
+        message.service_tier.clone_from(&rate.service_tier);
+        message.starts_at = rate.starts_at;
+        message.from_second_of_day = rate.from_second_of_day;
+        message.min_context = rate.min_context;
+        set_amounts(&mut message, rate.prices);
+        message
+    };
+    let model = |model: &ModelPrice| {
+        let mut message = v1::ModelPrice::default();
+        message.name.clone_from(&model.name);
+        message.patterns.clone_from(&model.patterns);
+        message.rates = model.rates.iter().map(rate).collect();
+        message.is_manual = model.is_manual;
+        message
+    };
+    let mut message = v1::PriceList::default();
+    message.connection = list.connection.to_string();
+    message.models = list.models.iter().map(model).collect();
+    message.revision = list.revision.0;
+    message
+}

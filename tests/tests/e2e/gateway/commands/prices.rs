@@ -1,0 +1,102 @@
+//! The `price` commands, and money budgets from the command line to the gateway.
+
+use std::fs;
+
+use axum::{Router, routing::post};
+use chancery_client::v1;
+use chancery_tests::{
+    agent::OWNER,
+    cluster::Cluster,
+    gateway::{Answer, Caller, Deployment, SECRET, Upstream, text_body},
+    until::until,
+};
+use http::header::CONTENT_TYPE;
+
+use super::{super::budgets::within_one_period, REFUSED, UNWELL, USAGE, expect, json};
+
+const CHAT: &str = "/v1/chat/completions";
+const CATALOG: &str = r#"[{"id": "acme", "api_pattern": "https://api\\.openai\\.com", "models": [{
+    "id": "big", "match": {"starts_with": "big"},
+    "prices": {"input_mtok": 2, "cache_read_mtok": 0.5, "output_mtok": 10}}]}]"#;
+/// $0.0064 at the prices of [`CATALOG`].
+const RESPONSE: &str = r#"{"model": "big-1", "usage": {"prompt_tokens": 1000,
+    "prompt_tokens_details": {"cached_tokens": 400}, "completion_tokens": 500}}"#;
+
+async fn ask(caller: &Caller, model: &str, max_tokens: u64) -> Answer {
+    let body = json!({"model": model, "max_tokens": max_tokens}).to_string();
+    let request = caller
+        .request("POST", CHAT)
+        .header(CONTENT_TYPE, "application/json");
+    caller.fetch(request.body(text_body(&body)).unwrap()).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_money_budget_covers_all_model_apis_and_reports_a_blocked_agent() {
+    within_one_period(async || {
+        let respond = || async { ([(CONTENT_TYPE, "application/json")], RESPONSE) };
+        let upstream = Upstream::serving(Router::new().route(CHAT, post(respond)));
+        let d = Deployment::with_upstream(Cluster::of(1).await, upstream, 1, &[]).await;
+        d.add_connection("openai", SECRET, &["--preset", "openai"])
+            .await;
+        let agent = d
+            .agent("a", &["connection:openai POST /", "connection:api POST /"])
+            .await;
+        fs::write(d.cluster.path().join("prices.json"), CATALOG).unwrap();
+        let owner = format!("[owner.{OWNER}]\nbudgets = ['openai 1.5 usd/month', '2 usd/month']");
+        fs::write(d.cluster.path().join("owner.toml"), owner).unwrap();
+        for (line, code, expected) in [
+            ("budget set a 0,5 usd/day", USAGE, "amount of dollars"),
+            ("budget set a 5 tokens/day", USAGE, "needs a connection"),
+            ("price import owner.toml", USAGE, "not in the format"),
+            ("price set openai a*b 1 1", USAGE, "only at its start"),
+            ("price set openai m 1 1 --above 1k", REFUSED, "standard"),
+            ("budget set a 0.05 usd/month", 0, "openai has no prices"),
+            ("apply -f owner.toml", 0, "limit 1.5"),
+            ("apply -f owner.toml", 0, "no changes"),
+        ] {
+            expect(&d, line, code, expected);
+        }
+        let openai = d
+            .caller(0, &agent, "openai")
+            .await
+            .with_prefix("/openai/api.openai.com");
+        let other = d.caller(0, &agent, "api").await;
+        ask(&openai, "big", 500)
+            .await
+            .assert_refused(403, "MODEL_NOT_PRICED");
+        ask(&other, "big", 500).await.assert_ok();
+
+        expect(&d, "price import prices.json", 0, "acme");
+        expect(&d, "price import prices.json", 0, "unchanged");
+        expect(&d, "price set api big 1 2", 0, "enforced");
+        assert_eq!(json(&d, "price list --model big-2")[0]["cached"], 0.5);
+        for caller in [&openai, &other] {
+            ask(caller, "small", 1)
+                .await
+                .assert_refused(403, "MODEL_NOT_PRICED");
+            ask(caller, "big", 500).await.assert_ok();
+        }
+        ask(&openai, "big", 4_500)
+            .await
+            .assert_refused(429, "BUDGET_EXHAUSTED");
+        until("the charges and the refusal were reported", || async {
+            let all = json(&d, "budget list");
+            let spent = [0, 1, 2].map(|index| &all[index]["spent"]);
+            (json!(spent) == json!([0.0084, 0.0084, 0.0064]) && all[0]["refused"].is_number())
+                .then_some(())
+        })
+        .await;
+        expect(&d, "budget list --exhausted", 0, "0.0416");
+        expect(&d, "doctor", UNWELL, "has 0.0416 left");
+        expect(&d, "findings", 0, "0.0084 of 0.05 usd/month");
+        expect(&d, "budget remove a usd/month", 0, "0.05");
+        ask(&openai, "big", 4_500).await.assert_ok();
+
+        let released = d
+            .cluster
+            .operator()
+            .list_budgets(v1::ListBudgetsRequest::default());
+        assert_eq!(released.await.unwrap().budgets, []);
+    })
+    .await;
+}

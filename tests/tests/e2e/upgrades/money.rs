@@ -1,0 +1,50 @@
+//! Released gateways and CLIs in a cluster that has money budgets.
+
+use chancery_tests::{
+    agent::OWNER, chancery::Build, cluster::Cluster, gateway::Deployment, released::Release,
+};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
+async fn a_released_gateway_or_cli_cannot_bypass_a_money_budget() {
+    let Some(released) = Release::LATEST.build() else {
+        return;
+    };
+    let mut d = Deployment::on(Cluster::of(1).await, 2, &[]).await;
+    let flags = d.flags();
+    assert_eq!(d.gateways[0].stop().await, Some(0));
+    d.gateways[0].build = released.clone();
+    d.gateways[0].start(&flags).await;
+    let agent = d.agent("a", &["connection:api ANY /"]).await;
+    let (old, new) = (
+        d.caller(0, &agent, "api").await,
+        d.caller(1, &agent, "api").await,
+    );
+    d.succeed(&["price", "set", "api", "big", "1", "2"]);
+    old.get("/probe").await.assert_ok();
+
+    let set = d.json(&["budget", "set", "--owner", OWNER, "20", "usd/day"]);
+    assert_eq!(
+        [0, 1].map(|index| &set["gateways"][index]["state"]),
+        ["too old", "ready"]
+    );
+    old.get("/probe")
+        .await
+        .assert_refused(404, "UNKNOWN_CONNECTION");
+    new.get("/probe").await.assert_ok();
+    assert!(String::from_utf8_lossy(&d.run(&["doctor"]).stdout).contains("too old to serve api"));
+
+    d.cluster.build = released;
+    std::fs::write(
+        d.cluster.path().join("owner.toml"),
+        format!("[owner.{OWNER}]\nbudgets = []"),
+    )
+    .unwrap();
+    d.succeed(&["apply", "-f", "owner.toml"]);
+    assert_eq!(d.json(&["budget", "list"]), serde_json::json!([]));
+    d.cluster.build = Build::this();
+    assert_eq!(d.json(&["budget", "list"])[0]["limit"], 20);
+
+    d.succeed(&["budget", "remove", "--owner", OWNER, "usd/day"]);
+    old.get("/probe").await.assert_ok();
+}
