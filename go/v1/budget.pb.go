@@ -75,6 +75,56 @@ func (BudgetUnit) EnumDescriptor() ([]byte, []int) {
 	return file_chancery_v1_budget_proto_rawDescGZIP(), []int{0}
 }
 
+// Further numbers for `BudgetKey.unit`. They are not in `BudgetUnit`, so that programs which match
+// that enum exhaustively still compile. `ListBudgets` and `WatchConnections` never return them.
+type ExtendedBudgetUnit int32
+
+const (
+	// Invalid.
+	ExtendedBudgetUnit_EXTENDED_BUDGET_UNIT_UNSPECIFIED ExtendedBudgetUnit = 0
+	// Billionths of a US dollar, by the prices of `PriceService`.
+	ExtendedBudgetUnit_EXTENDED_BUDGET_UNIT_NANODOLLARS ExtendedBudgetUnit = 3
+)
+
+// Enum value maps for ExtendedBudgetUnit.
+var (
+	ExtendedBudgetUnit_name = map[int32]string{
+		0: "EXTENDED_BUDGET_UNIT_UNSPECIFIED",
+		3: "EXTENDED_BUDGET_UNIT_NANODOLLARS",
+	}
+	ExtendedBudgetUnit_value = map[string]int32{
+		"EXTENDED_BUDGET_UNIT_UNSPECIFIED": 0,
+		"EXTENDED_BUDGET_UNIT_NANODOLLARS": 3,
+	}
+)
+
+func (x ExtendedBudgetUnit) Enum() *ExtendedBudgetUnit {
+	p := new(ExtendedBudgetUnit)
+	*p = x
+	return p
+}
+
+func (x ExtendedBudgetUnit) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ExtendedBudgetUnit) Descriptor() protoreflect.EnumDescriptor {
+	return file_chancery_v1_budget_proto_enumTypes[1].Descriptor()
+}
+
+func (ExtendedBudgetUnit) Type() protoreflect.EnumType {
+	return &file_chancery_v1_budget_proto_enumTypes[1]
+}
+
+func (x ExtendedBudgetUnit) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ExtendedBudgetUnit.Descriptor instead.
+func (ExtendedBudgetUnit) EnumDescriptor() ([]byte, []int) {
+	return file_chancery_v1_budget_proto_rawDescGZIP(), []int{1}
+}
+
 // How often a budget starts again. Periods follow the calendar in UTC.
 type BudgetPeriod int32
 
@@ -116,11 +166,11 @@ func (x BudgetPeriod) String() string {
 }
 
 func (BudgetPeriod) Descriptor() protoreflect.EnumDescriptor {
-	return file_chancery_v1_budget_proto_enumTypes[1].Descriptor()
+	return file_chancery_v1_budget_proto_enumTypes[2].Descriptor()
 }
 
 func (BudgetPeriod) Type() protoreflect.EnumType {
-	return &file_chancery_v1_budget_proto_enumTypes[1]
+	return &file_chancery_v1_budget_proto_enumTypes[2]
 }
 
 func (x BudgetPeriod) Number() protoreflect.EnumNumber {
@@ -129,13 +179,13 @@ func (x BudgetPeriod) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use BudgetPeriod.Descriptor instead.
 func (BudgetPeriod) EnumDescriptor() ([]byte, []int) {
-	return file_chancery_v1_budget_proto_rawDescGZIP(), []int{1}
+	return file_chancery_v1_budget_proto_rawDescGZIP(), []int{2}
 }
 
 // Identifies a budget. A subject can have one budget for each connection, unit and period.
 type BudgetKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The connection's name.
+	// The connection's name. A money budget may have `*`, which covers all model APIs together.
 	Connection string `protobuf:"bytes,1,opt,name=connection,proto3" json:"connection,omitempty"`
 	// Whose calls count.
 	//
@@ -144,7 +194,7 @@ type BudgetKey struct {
 	//	*BudgetKey_Agent
 	//	*BudgetKey_Owner
 	Subject isBudgetKey_Subject `protobuf_oneof:"subject"`
-	// What is counted.
+	// What is counted: a `BudgetUnit`, or the number of an `ExtendedBudgetUnit`.
 	Unit BudgetUnit `protobuf:"varint,4,opt,name=unit,proto3,enum=chancery.v1.BudgetUnit" json:"unit,omitempty"`
 	// How often the budget starts again.
 	Period        BudgetPeriod `protobuf:"varint,5,opt,name=period,proto3,enum=chancery.v1.BudgetPeriod" json:"period,omitempty"`
@@ -324,8 +374,8 @@ func (x *Budget) GetUsage() *BudgetUsage {
 // What has become of a budget in the current period. Gateways report every few seconds.
 type BudgetUsage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What is spent, including the slices of gateways that are gone. A token budget can exceed its
-	// limit.
+	// What is spent, including the slices of gateways that are gone. A token or money budget can
+	// exceed its limit.
 	Spent uint64 `protobuf:"varint,1,opt,name=spent,proto3" json:"spent,omitempty"`
 	// What gateways have leased, and not yet reported as spent.
 	Leased uint64 `protobuf:"varint,2,opt,name=leased,proto3" json:"leased,omitempty"`
@@ -402,7 +452,7 @@ type PutBudgetRequest struct {
 	Meta *CommandMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
 	// The budget. Its connection must exist. A cluster has at most 50,000 budgets.
 	Key *BudgetKey `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// How much may be spent in one period: 0 to 10^15.
+	// How much may be spent in one period: 0 to 10^15, or to 10^18 nanodollars.
 	Limit         uint64 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -835,6 +885,7 @@ type SliceReport struct {
 	Wanted uint64 `protobuf:"varint,5,opt,name=wanted,proto3" json:"wanted,omitempty"`
 	// The size that covers the calls in flight and those that wait. The slice grows only if the budget
 	// has that much, and beyond it by at most the remainder divided by twice the number of gateways.
+	// A number above `wanted` reports that a call was refused, and had tried to reserve the difference.
 	Needed uint64 `protobuf:"varint,6,opt,name=needed,proto3" json:"needed,omitempty"`
 	// Whether no response has confirmed this slice yet. Only such a report starts a slice.
 	IsNew         bool `protobuf:"varint,7,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
@@ -1060,6 +1111,173 @@ func (x *SliceLease) GetSequence() uint64 {
 	return 0
 }
 
+// The request of `BudgetService.ListBudgetStatuses`.
+type ListBudgetStatusesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The filters and the page. A filter by connection also finds the budgets across all connections
+	// that cover it.
+	Query         *ListBudgetsRequest `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListBudgetStatusesRequest) Reset() {
+	*x = ListBudgetStatusesRequest{}
+	mi := &file_chancery_v1_budget_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListBudgetStatusesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListBudgetStatusesRequest) ProtoMessage() {}
+
+func (x *ListBudgetStatusesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_budget_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListBudgetStatusesRequest.ProtoReflect.Descriptor instead.
+func (*ListBudgetStatusesRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_budget_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ListBudgetStatusesRequest) GetQuery() *ListBudgetsRequest {
+	if x != nil {
+		return x.Query
+	}
+	return nil
+}
+
+// The response of `BudgetService.ListBudgetStatuses`.
+type ListBudgetStatusesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The consistency token of the state that this response reflects.
+	ConsistencyToken string `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	// The budgets on this page.
+	Statuses []*BudgetStatus `protobuf:"bytes,2,rep,name=statuses,proto3" json:"statuses,omitempty"`
+	// The `page_token` for the next page. Empty on the last page.
+	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListBudgetStatusesResponse) Reset() {
+	*x = ListBudgetStatusesResponse{}
+	mi := &file_chancery_v1_budget_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListBudgetStatusesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListBudgetStatusesResponse) ProtoMessage() {}
+
+func (x *ListBudgetStatusesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_budget_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListBudgetStatusesResponse.ProtoReflect.Descriptor instead.
+func (*ListBudgetStatusesResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_budget_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ListBudgetStatusesResponse) GetConsistencyToken() string {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return ""
+}
+
+func (x *ListBudgetStatusesResponse) GetStatuses() []*BudgetStatus {
+	if x != nil {
+		return x.Statuses
+	}
+	return nil
+}
+
+func (x *ListBudgetStatusesResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+// A budget in any unit, and whether it blocks calls.
+type BudgetStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The budget, with its usage. Do not change a budget whose unit you do not know.
+	Budget *Budget `protobuf:"bytes,1,opt,name=budget,proto3" json:"budget,omitempty"`
+	// What the last refused call tried to reserve. 0 if that would fit now, or if calls have been
+	// charged since.
+	Refused       uint64 `protobuf:"varint,2,opt,name=refused,proto3" json:"refused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BudgetStatus) Reset() {
+	*x = BudgetStatus{}
+	mi := &file_chancery_v1_budget_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BudgetStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BudgetStatus) ProtoMessage() {}
+
+func (x *BudgetStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_budget_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BudgetStatus.ProtoReflect.Descriptor instead.
+func (*BudgetStatus) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_budget_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *BudgetStatus) GetBudget() *Budget {
+	if x != nil {
+		return x.Budget
+	}
+	return nil
+}
+
+func (x *BudgetStatus) GetRefused() uint64 {
+	if x != nil {
+		return x.Refused
+	}
+	return 0
+}
+
 var File_chancery_v1_budget_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_budget_proto_rawDesc = "" +
@@ -1130,21 +1348,34 @@ const file_chancery_v1_budget_proto_rawDesc = "" +
 	"\tresets_ms\x18\x04 \x01(\x04R\bresetsMs\x126\n" +
 	"\tresets_in\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\bresetsIn\x12\x1a\n" +
 	"\bsequence\x18\x06 \x01(\x04R\bsequenceB\a\n" +
-	"\x05_size*X\n" +
+	"\x05_size\"R\n" +
+	"\x19ListBudgetStatusesRequest\x125\n" +
+	"\x05query\x18\x01 \x01(\v2\x1f.chancery.v1.ListBudgetsRequestR\x05query\"\xa8\x01\n" +
+	"\x1aListBudgetStatusesResponse\x12+\n" +
+	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x125\n" +
+	"\bstatuses\x18\x02 \x03(\v2\x19.chancery.v1.BudgetStatusR\bstatuses\x12&\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"U\n" +
+	"\fBudgetStatus\x12+\n" +
+	"\x06budget\x18\x01 \x01(\v2\x13.chancery.v1.BudgetR\x06budget\x12\x18\n" +
+	"\arefused\x18\x02 \x01(\x04R\arefused*X\n" +
 	"\n" +
 	"BudgetUnit\x12\x1b\n" +
 	"\x17BUDGET_UNIT_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11BUDGET_UNIT_CALLS\x10\x01\x12\x16\n" +
-	"\x12BUDGET_UNIT_TOKENS\x10\x02*u\n" +
+	"\x12BUDGET_UNIT_TOKENS\x10\x02*`\n" +
+	"\x12ExtendedBudgetUnit\x12$\n" +
+	" EXTENDED_BUDGET_UNIT_UNSPECIFIED\x10\x00\x12$\n" +
+	" EXTENDED_BUDGET_UNIT_NANODOLLARS\x10\x03*u\n" +
 	"\fBudgetPeriod\x12\x1d\n" +
 	"\x19BUDGET_PERIOD_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12BUDGET_PERIOD_HOUR\x10\x01\x12\x15\n" +
 	"\x11BUDGET_PERIOD_DAY\x10\x02\x12\x17\n" +
-	"\x13BUDGET_PERIOD_MONTH\x10\x032\xd7\x02\n" +
+	"\x13BUDGET_PERIOD_MONTH\x10\x032\xbe\x03\n" +
 	"\rBudgetService\x12J\n" +
 	"\tPutBudget\x12\x1d.chancery.v1.PutBudgetRequest\x1a\x1e.chancery.v1.PutBudgetResponse\x12S\n" +
 	"\fRemoveBudget\x12 .chancery.v1.RemoveBudgetRequest\x1a!.chancery.v1.RemoveBudgetResponse\x12P\n" +
-	"\vListBudgets\x12\x1f.chancery.v1.ListBudgetsRequest\x1a .chancery.v1.ListBudgetsResponse\x12S\n" +
+	"\vListBudgets\x12\x1f.chancery.v1.ListBudgetsRequest\x1a .chancery.v1.ListBudgetsResponse\x12e\n" +
+	"\x12ListBudgetStatuses\x12&.chancery.v1.ListBudgetStatusesRequest\x1a'.chancery.v1.ListBudgetStatusesResponse\x12S\n" +
 	"\fLeaseBudgets\x12 .chancery.v1.LeaseBudgetsRequest\x1a!.chancery.v1.LeaseBudgetsResponseB7\n" +
 	"\vchancery.v1B\x10BudgetOuterClassZ\x16chancery/v1;chanceryv1b\x06proto3"
 
@@ -1160,56 +1391,65 @@ func file_chancery_v1_budget_proto_rawDescGZIP() []byte {
 	return file_chancery_v1_budget_proto_rawDescData
 }
 
-var file_chancery_v1_budget_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_chancery_v1_budget_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_chancery_v1_budget_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_chancery_v1_budget_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_chancery_v1_budget_proto_goTypes = []any{
-	(BudgetUnit)(0),              // 0: chancery.v1.BudgetUnit
-	(BudgetPeriod)(0),            // 1: chancery.v1.BudgetPeriod
-	(*BudgetKey)(nil),            // 2: chancery.v1.BudgetKey
-	(*Budget)(nil),               // 3: chancery.v1.Budget
-	(*BudgetUsage)(nil),          // 4: chancery.v1.BudgetUsage
-	(*PutBudgetRequest)(nil),     // 5: chancery.v1.PutBudgetRequest
-	(*PutBudgetResponse)(nil),    // 6: chancery.v1.PutBudgetResponse
-	(*RemoveBudgetRequest)(nil),  // 7: chancery.v1.RemoveBudgetRequest
-	(*RemoveBudgetResponse)(nil), // 8: chancery.v1.RemoveBudgetResponse
-	(*ListBudgetsRequest)(nil),   // 9: chancery.v1.ListBudgetsRequest
-	(*ListBudgetsResponse)(nil),  // 10: chancery.v1.ListBudgetsResponse
-	(*LeaseBudgetsRequest)(nil),  // 11: chancery.v1.LeaseBudgetsRequest
-	(*SliceReport)(nil),          // 12: chancery.v1.SliceReport
-	(*LeaseBudgetsResponse)(nil), // 13: chancery.v1.LeaseBudgetsResponse
-	(*SliceLease)(nil),           // 14: chancery.v1.SliceLease
-	(*CommandMeta)(nil),          // 15: chancery.v1.CommandMeta
-	(*Committed)(nil),            // 16: chancery.v1.Committed
-	(*durationpb.Duration)(nil),  // 17: google.protobuf.Duration
+	(BudgetUnit)(0),                    // 0: chancery.v1.BudgetUnit
+	(ExtendedBudgetUnit)(0),            // 1: chancery.v1.ExtendedBudgetUnit
+	(BudgetPeriod)(0),                  // 2: chancery.v1.BudgetPeriod
+	(*BudgetKey)(nil),                  // 3: chancery.v1.BudgetKey
+	(*Budget)(nil),                     // 4: chancery.v1.Budget
+	(*BudgetUsage)(nil),                // 5: chancery.v1.BudgetUsage
+	(*PutBudgetRequest)(nil),           // 6: chancery.v1.PutBudgetRequest
+	(*PutBudgetResponse)(nil),          // 7: chancery.v1.PutBudgetResponse
+	(*RemoveBudgetRequest)(nil),        // 8: chancery.v1.RemoveBudgetRequest
+	(*RemoveBudgetResponse)(nil),       // 9: chancery.v1.RemoveBudgetResponse
+	(*ListBudgetsRequest)(nil),         // 10: chancery.v1.ListBudgetsRequest
+	(*ListBudgetsResponse)(nil),        // 11: chancery.v1.ListBudgetsResponse
+	(*LeaseBudgetsRequest)(nil),        // 12: chancery.v1.LeaseBudgetsRequest
+	(*SliceReport)(nil),                // 13: chancery.v1.SliceReport
+	(*LeaseBudgetsResponse)(nil),       // 14: chancery.v1.LeaseBudgetsResponse
+	(*SliceLease)(nil),                 // 15: chancery.v1.SliceLease
+	(*ListBudgetStatusesRequest)(nil),  // 16: chancery.v1.ListBudgetStatusesRequest
+	(*ListBudgetStatusesResponse)(nil), // 17: chancery.v1.ListBudgetStatusesResponse
+	(*BudgetStatus)(nil),               // 18: chancery.v1.BudgetStatus
+	(*CommandMeta)(nil),                // 19: chancery.v1.CommandMeta
+	(*Committed)(nil),                  // 20: chancery.v1.Committed
+	(*durationpb.Duration)(nil),        // 21: google.protobuf.Duration
 }
 var file_chancery_v1_budget_proto_depIdxs = []int32{
 	0,  // 0: chancery.v1.BudgetKey.unit:type_name -> chancery.v1.BudgetUnit
-	1,  // 1: chancery.v1.BudgetKey.period:type_name -> chancery.v1.BudgetPeriod
-	2,  // 2: chancery.v1.Budget.key:type_name -> chancery.v1.BudgetKey
-	4,  // 3: chancery.v1.Budget.usage:type_name -> chancery.v1.BudgetUsage
-	15, // 4: chancery.v1.PutBudgetRequest.meta:type_name -> chancery.v1.CommandMeta
-	2,  // 5: chancery.v1.PutBudgetRequest.key:type_name -> chancery.v1.BudgetKey
-	16, // 6: chancery.v1.PutBudgetResponse.committed:type_name -> chancery.v1.Committed
-	15, // 7: chancery.v1.RemoveBudgetRequest.meta:type_name -> chancery.v1.CommandMeta
-	2,  // 8: chancery.v1.RemoveBudgetRequest.key:type_name -> chancery.v1.BudgetKey
-	16, // 9: chancery.v1.RemoveBudgetResponse.committed:type_name -> chancery.v1.Committed
-	3,  // 10: chancery.v1.ListBudgetsResponse.budgets:type_name -> chancery.v1.Budget
-	12, // 11: chancery.v1.LeaseBudgetsRequest.reports:type_name -> chancery.v1.SliceReport
-	14, // 12: chancery.v1.LeaseBudgetsResponse.leases:type_name -> chancery.v1.SliceLease
-	17, // 13: chancery.v1.SliceLease.resets_in:type_name -> google.protobuf.Duration
-	5,  // 14: chancery.v1.BudgetService.PutBudget:input_type -> chancery.v1.PutBudgetRequest
-	7,  // 15: chancery.v1.BudgetService.RemoveBudget:input_type -> chancery.v1.RemoveBudgetRequest
-	9,  // 16: chancery.v1.BudgetService.ListBudgets:input_type -> chancery.v1.ListBudgetsRequest
-	11, // 17: chancery.v1.BudgetService.LeaseBudgets:input_type -> chancery.v1.LeaseBudgetsRequest
-	6,  // 18: chancery.v1.BudgetService.PutBudget:output_type -> chancery.v1.PutBudgetResponse
-	8,  // 19: chancery.v1.BudgetService.RemoveBudget:output_type -> chancery.v1.RemoveBudgetResponse
-	10, // 20: chancery.v1.BudgetService.ListBudgets:output_type -> chancery.v1.ListBudgetsResponse
-	13, // 21: chancery.v1.BudgetService.LeaseBudgets:output_type -> chancery.v1.LeaseBudgetsResponse
-	18, // [18:22] is the sub-list for method output_type
-	14, // [14:18] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	2,  // 1: chancery.v1.BudgetKey.period:type_name -> chancery.v1.BudgetPeriod
+	3,  // 2: chancery.v1.Budget.key:type_name -> chancery.v1.BudgetKey
+	5,  // 3: chancery.v1.Budget.usage:type_name -> chancery.v1.BudgetUsage
+	19, // 4: chancery.v1.PutBudgetRequest.meta:type_name -> chancery.v1.CommandMeta
+	3,  // 5: chancery.v1.PutBudgetRequest.key:type_name -> chancery.v1.BudgetKey
+	20, // 6: chancery.v1.PutBudgetResponse.committed:type_name -> chancery.v1.Committed
+	19, // 7: chancery.v1.RemoveBudgetRequest.meta:type_name -> chancery.v1.CommandMeta
+	3,  // 8: chancery.v1.RemoveBudgetRequest.key:type_name -> chancery.v1.BudgetKey
+	20, // 9: chancery.v1.RemoveBudgetResponse.committed:type_name -> chancery.v1.Committed
+	4,  // 10: chancery.v1.ListBudgetsResponse.budgets:type_name -> chancery.v1.Budget
+	13, // 11: chancery.v1.LeaseBudgetsRequest.reports:type_name -> chancery.v1.SliceReport
+	15, // 12: chancery.v1.LeaseBudgetsResponse.leases:type_name -> chancery.v1.SliceLease
+	21, // 13: chancery.v1.SliceLease.resets_in:type_name -> google.protobuf.Duration
+	10, // 14: chancery.v1.ListBudgetStatusesRequest.query:type_name -> chancery.v1.ListBudgetsRequest
+	18, // 15: chancery.v1.ListBudgetStatusesResponse.statuses:type_name -> chancery.v1.BudgetStatus
+	4,  // 16: chancery.v1.BudgetStatus.budget:type_name -> chancery.v1.Budget
+	6,  // 17: chancery.v1.BudgetService.PutBudget:input_type -> chancery.v1.PutBudgetRequest
+	8,  // 18: chancery.v1.BudgetService.RemoveBudget:input_type -> chancery.v1.RemoveBudgetRequest
+	10, // 19: chancery.v1.BudgetService.ListBudgets:input_type -> chancery.v1.ListBudgetsRequest
+	16, // 20: chancery.v1.BudgetService.ListBudgetStatuses:input_type -> chancery.v1.ListBudgetStatusesRequest
+	12, // 21: chancery.v1.BudgetService.LeaseBudgets:input_type -> chancery.v1.LeaseBudgetsRequest
+	7,  // 22: chancery.v1.BudgetService.PutBudget:output_type -> chancery.v1.PutBudgetResponse
+	9,  // 23: chancery.v1.BudgetService.RemoveBudget:output_type -> chancery.v1.RemoveBudgetResponse
+	11, // 24: chancery.v1.BudgetService.ListBudgets:output_type -> chancery.v1.ListBudgetsResponse
+	17, // 25: chancery.v1.BudgetService.ListBudgetStatuses:output_type -> chancery.v1.ListBudgetStatusesResponse
+	14, // 26: chancery.v1.BudgetService.LeaseBudgets:output_type -> chancery.v1.LeaseBudgetsResponse
+	22, // [22:27] is the sub-list for method output_type
+	17, // [17:22] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_budget_proto_init() }
@@ -1228,8 +1468,8 @@ func file_chancery_v1_budget_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_budget_proto_rawDesc), len(file_chancery_v1_budget_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   13,
+			NumEnums:      3,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,25 +19,28 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	BudgetService_PutBudget_FullMethodName    = "/chancery.v1.BudgetService/PutBudget"
-	BudgetService_RemoveBudget_FullMethodName = "/chancery.v1.BudgetService/RemoveBudget"
-	BudgetService_ListBudgets_FullMethodName  = "/chancery.v1.BudgetService/ListBudgets"
-	BudgetService_LeaseBudgets_FullMethodName = "/chancery.v1.BudgetService/LeaseBudgets"
+	BudgetService_PutBudget_FullMethodName          = "/chancery.v1.BudgetService/PutBudget"
+	BudgetService_RemoveBudget_FullMethodName       = "/chancery.v1.BudgetService/RemoveBudget"
+	BudgetService_ListBudgets_FullMethodName        = "/chancery.v1.BudgetService/ListBudgets"
+	BudgetService_ListBudgetStatuses_FullMethodName = "/chancery.v1.BudgetService/ListBudgetStatuses"
+	BudgetService_LeaseBudgets_FullMethodName       = "/chancery.v1.BudgetService/LeaseBudgets"
 )
 
 // BudgetServiceClient is the client API for BudgetService service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Manages budgets. A budget limits the calls or the model tokens of an agent or an owner at one
-// connection. Gateways enforce it. Changes need cluster version 13.
+// Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
+// Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
 type BudgetServiceClient interface {
 	// Creates a budget, or changes its limit. What has been spent in the current period stays spent.
 	PutBudget(ctx context.Context, in *PutBudgetRequest, opts ...grpc.CallOption) (*PutBudgetResponse, error)
 	// Removes a budget.
 	RemoveBudget(ctx context.Context, in *RemoveBudgetRequest, opts ...grpc.CallOption) (*RemoveBudgetResponse, error)
-	// Lists budgets, with what is spent and what is left.
+	// Lists the budgets of calls and tokens, with what is spent and what is left.
 	ListBudgets(ctx context.Context, in *ListBudgetsRequest, opts ...grpc.CallOption) (*ListBudgetsResponse, error)
+	// Lists the budgets in every unit, including money, and says whether they block calls.
+	ListBudgetStatuses(ctx context.Context, in *ListBudgetStatusesRequest, opts ...grpc.CallOption) (*ListBudgetStatusesResponse, error)
 	// Reports what a gateway has spent, and leases or returns slices of budgets. Only gateways may
 	// call it. Repeating or reordering requests is safe.
 	LeaseBudgets(ctx context.Context, in *LeaseBudgetsRequest, opts ...grpc.CallOption) (*LeaseBudgetsResponse, error)
@@ -81,6 +84,16 @@ func (c *budgetServiceClient) ListBudgets(ctx context.Context, in *ListBudgetsRe
 	return out, nil
 }
 
+func (c *budgetServiceClient) ListBudgetStatuses(ctx context.Context, in *ListBudgetStatusesRequest, opts ...grpc.CallOption) (*ListBudgetStatusesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListBudgetStatusesResponse)
+	err := c.cc.Invoke(ctx, BudgetService_ListBudgetStatuses_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *budgetServiceClient) LeaseBudgets(ctx context.Context, in *LeaseBudgetsRequest, opts ...grpc.CallOption) (*LeaseBudgetsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(LeaseBudgetsResponse)
@@ -95,15 +108,17 @@ func (c *budgetServiceClient) LeaseBudgets(ctx context.Context, in *LeaseBudgets
 // All implementations must embed UnimplementedBudgetServiceServer
 // for forward compatibility.
 //
-// Manages budgets. A budget limits the calls or the model tokens of an agent or an owner at one
-// connection. Gateways enforce it. Changes need cluster version 13.
+// Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
+// Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
 type BudgetServiceServer interface {
 	// Creates a budget, or changes its limit. What has been spent in the current period stays spent.
 	PutBudget(context.Context, *PutBudgetRequest) (*PutBudgetResponse, error)
 	// Removes a budget.
 	RemoveBudget(context.Context, *RemoveBudgetRequest) (*RemoveBudgetResponse, error)
-	// Lists budgets, with what is spent and what is left.
+	// Lists the budgets of calls and tokens, with what is spent and what is left.
 	ListBudgets(context.Context, *ListBudgetsRequest) (*ListBudgetsResponse, error)
+	// Lists the budgets in every unit, including money, and says whether they block calls.
+	ListBudgetStatuses(context.Context, *ListBudgetStatusesRequest) (*ListBudgetStatusesResponse, error)
 	// Reports what a gateway has spent, and leases or returns slices of budgets. Only gateways may
 	// call it. Repeating or reordering requests is safe.
 	LeaseBudgets(context.Context, *LeaseBudgetsRequest) (*LeaseBudgetsResponse, error)
@@ -125,6 +140,9 @@ func (UnimplementedBudgetServiceServer) RemoveBudget(context.Context, *RemoveBud
 }
 func (UnimplementedBudgetServiceServer) ListBudgets(context.Context, *ListBudgetsRequest) (*ListBudgetsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListBudgets not implemented")
+}
+func (UnimplementedBudgetServiceServer) ListBudgetStatuses(context.Context, *ListBudgetStatusesRequest) (*ListBudgetStatusesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListBudgetStatuses not implemented")
 }
 func (UnimplementedBudgetServiceServer) LeaseBudgets(context.Context, *LeaseBudgetsRequest) (*LeaseBudgetsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method LeaseBudgets not implemented")
@@ -204,6 +222,24 @@ func _BudgetService_ListBudgets_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _BudgetService_ListBudgetStatuses_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListBudgetStatusesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BudgetServiceServer).ListBudgetStatuses(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: BudgetService_ListBudgetStatuses_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BudgetServiceServer).ListBudgetStatuses(ctx, req.(*ListBudgetStatusesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _BudgetService_LeaseBudgets_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(LeaseBudgetsRequest)
 	if err := dec(in); err != nil {
@@ -240,6 +276,10 @@ var BudgetService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListBudgets",
 			Handler:    _BudgetService_ListBudgets_Handler,
+		},
+		{
+			MethodName: "ListBudgetStatuses",
+			Handler:    _BudgetService_ListBudgetStatuses_Handler,
 		},
 		{
 			MethodName: "LeaseBudgets",

@@ -143,7 +143,7 @@ type Finding struct {
 	// `new-network`, `new-delegator`, `probing`, `woke`, `two-places`, `former-key` or `idle`.
 	// `call-pace` (call rate) and `refused-calls` rest on the calls that services report.
 	// `slowed` means that an operator throttled the agent.
-	// `budget` means that 80 % of a budget is spent.
+	// `budget` means that 80 % of a budget is spent, or that its remainder is too small for a call.
 	Signal string `protobuf:"bytes,3,opt,name=signal,proto3" json:"signal,omitempty"`
 	// Whether the finding is an alert, which needs immediate attention.
 	Alert bool `protobuf:"varint,4,opt,name=alert,proto3" json:"alert,omitempty"`

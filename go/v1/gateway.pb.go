@@ -93,21 +93,24 @@ type ConnectionSpec struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The connection's name: 1 to 48 lower-case letters, digits and hyphens, beginning with a letter.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The 1 to 16 servers that receive the secret.
+	// The 1 to 16 servers that receive the secret. From cluster version 15, a server that takes several
+	// secret headers has an entry for each, and its nth entry gets the nth line of the secret.
 	Upstreams []*Upstream `protobuf:"bytes,2,rep,name=upstreams,proto3" json:"upstreams,omitempty"`
 	// The path of the MCP endpoint, if the upstream is an MCP server. Grants then name tools, and no
-	// other path is forwarded. If empty, grants name HTTP methods and paths.
+	// other path is forwarded. If empty, grants name HTTP methods and paths. From cluster version 15,
+	// it may have a query.
 	McpPath string `protobuf:"bytes,3,opt,name=mcp_path,json=mcpPath,proto3" json:"mcp_path,omitempty"`
 	// The format of refusals: `openai`, `anthropic`, `github`, `slack` or `aws`. Empty for plain JSON.
+	// From cluster version 15, also `gemini`.
 	ErrorFormat string `protobuf:"bytes,4,opt,name=error_format,json=errorFormat,proto3" json:"error_format,omitempty"`
 	// The environment variables that `agent run` sets to a placeholder key, at most 8. Each name
-	// ends in `_KEY`, `_TOKEN`, `_SECRET` or `_PASSWORD`.
+	// ends in `_KEY`, `_TOKEN`, `_SECRET` or `_PASSWORD`, or is `AWS_BEARER_TOKEN_BEDROCK`.
 	KeyVariables []string `protobuf:"bytes,5,rep,name=key_variables,json=keyVariables,proto3" json:"key_variables,omitempty"`
 	// How a placeholder key begins, such as `sk-`, for clients that check the shape of keys. At most
 	// 32 letters, digits, hyphens and underscores.
 	PlaceholderPrefix string `protobuf:"bytes,6,opt,name=placeholder_prefix,json=placeholderPrefix,proto3" json:"placeholder_prefix,omitempty"`
 	// An environment variable that `agent run` sets to a local base URL for the first upstream, for
-	// clients that ignore proxies. Its name ends in `_URL`. May be empty.
+	// clients that ignore proxies. Its name ends in `_URL` or `_ENDPOINT`. May be empty.
 	BaseUrlVariable string `protobuf:"bytes,7,opt,name=base_url_variable,json=baseUrlVariable,proto3" json:"base_url_variable,omitempty"`
 	// The path that the base URL ends in, such as `/v1`. May be empty.
 	BaseUrlPath string `protobuf:"bytes,8,opt,name=base_url_path,json=baseUrlPath,proto3" json:"base_url_path,omitempty"`
@@ -320,14 +323,16 @@ func (x *ProviderSetting) GetValue() string {
 	return ""
 }
 
-// A server of a connection. It is always reached over TLS.
+// A server of a connection.
 type Upstream struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A DNS name in lower case without a trailing dot, or an IPv4 address. No wildcards.
+	// A DNS name in lower case without a trailing dot, or an IPv4 address. No wildcards. From cluster
+	// version 15, the prefix `http://` selects plain HTTP instead of TLS.
 	Host string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
 	// The TCP port.
 	Port uint32 `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"`
-	// Where the secret goes in a request.
+	// Where the secret goes in a request. Unset if the connection has neither a secret nor a provider,
+	// which needs cluster version 15.
 	//
 	// Types that are valid to be assigned to Credential:
 	//
@@ -559,8 +564,8 @@ type Connection struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The API that it describes.
 	Spec *ConnectionSpec `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
-	// The sealed secret. Its `ciphertext` is sent only to gateways. Unset if the connection's provider
-	// needs no secret.
+	// The sealed secret. Its `ciphertext` is sent only to gateways. Unset if the connection has no
+	// secret.
 	Secret *SealedSecret `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
 	// The SHA-256 of the ciphertext, for comparing the connection with a file.
 	CiphertextSha256 []byte `protobuf:"bytes,3,opt,name=ciphertext_sha256,json=ciphertextSha256,proto3" json:"ciphertext_sha256,omitempty"`
@@ -865,7 +870,7 @@ type PutConnectionRequest struct {
 	// The API. A cluster has at most 256 connections.
 	Spec *ConnectionSpec `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
 	// The secret, sealed for `spec` and the cluster's trust domain. Unset if the provider is `aws`,
-	// `openai` or `anthropic`.
+	// `openai` or `anthropic`, or if the upstreams have no `credential`.
 	Secret *SealedSecret `protobuf:"bytes,3,opt,name=secret,proto3" json:"secret,omitempty"`
 	// The `changed_revision` of the connection to replace, or 0 to create one. Refused with
 	// `CONNECTION_CHANGED` if it does not match.
@@ -1782,11 +1787,286 @@ func (x *StreamAuthorization) GetGrantSets() []string {
 	return nil
 }
 
+// What a connection demands of gateways, given its description and its budgets.
+type ConnectionRequirements struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The connection's name.
+	Connection string `protobuf:"bytes,1,opt,name=connection,proto3" json:"connection,omitempty"`
+	// Nodes withhold the connection from a gateway that lacks one of these, such as `money-budgets`.
+	Capabilities []string `protobuf:"bytes,2,rep,name=capabilities,proto3" json:"capabilities,omitempty"`
+	// Whether budgets across all connections cover it: it is a known model API, or has prices.
+	IsModelApi    bool `protobuf:"varint,3,opt,name=is_model_api,json=isModelApi,proto3" json:"is_model_api,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConnectionRequirements) Reset() {
+	*x = ConnectionRequirements{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConnectionRequirements) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConnectionRequirements) ProtoMessage() {}
+
+func (x *ConnectionRequirements) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConnectionRequirements.ProtoReflect.Descriptor instead.
+func (*ConnectionRequirements) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *ConnectionRequirements) GetConnection() string {
+	if x != nil {
+		return x.Connection
+	}
+	return ""
+}
+
+func (x *ConnectionRequirements) GetCapabilities() []string {
+	if x != nil {
+		return x.Capabilities
+	}
+	return nil
+}
+
+func (x *ConnectionRequirements) GetIsModelApi() bool {
+	if x != nil {
+		return x.IsModelApi
+	}
+	return false
+}
+
+// The request of `GatewayService.ListRequirements`.
+type ListRequirementsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Optional consistency token. The response reflects that revision or a later one.
+	MinRevision   string `protobuf:"bytes,1,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRequirementsRequest) Reset() {
+	*x = ListRequirementsRequest{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRequirementsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRequirementsRequest) ProtoMessage() {}
+
+func (x *ListRequirementsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRequirementsRequest.ProtoReflect.Descriptor instead.
+func (*ListRequirementsRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *ListRequirementsRequest) GetMinRevision() string {
+	if x != nil {
+		return x.MinRevision
+	}
+	return ""
+}
+
+// The response of `GatewayService.ListRequirements`.
+type ListRequirementsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The consistency token of the state that this response reflects.
+	ConsistencyToken string `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	// One entry for each connection that `ListConnections` returns to the caller.
+	Requirements  []*ConnectionRequirements `protobuf:"bytes,2,rep,name=requirements,proto3" json:"requirements,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRequirementsResponse) Reset() {
+	*x = ListRequirementsResponse{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRequirementsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRequirementsResponse) ProtoMessage() {}
+
+func (x *ListRequirementsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRequirementsResponse.ProtoReflect.Descriptor instead.
+func (*ListRequirementsResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *ListRequirementsResponse) GetConsistencyToken() string {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return ""
+}
+
+func (x *ListRequirementsResponse) GetRequirements() []*ConnectionRequirements {
+	if x != nil {
+		return x.Requirements
+	}
+	return nil
+}
+
+// The request of `GatewayService.WatchConfiguration`.
+type WatchConfigurationRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What the gateway can do. Nodes ignore names that they do not know.
+	Capabilities  []string `protobuf:"bytes,1,rep,name=capabilities,proto3" json:"capabilities,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchConfigurationRequest) Reset() {
+	*x = WatchConfigurationRequest{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchConfigurationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchConfigurationRequest) ProtoMessage() {}
+
+func (x *WatchConfigurationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchConfigurationRequest.ProtoReflect.Descriptor instead.
+func (*WatchConfigurationRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *WatchConfigurationRequest) GetCapabilities() []string {
+	if x != nil {
+		return x.Capabilities
+	}
+	return nil
+}
+
+// Everything that a gateway enforces. Each message replaces the previous one.
+type WatchConfigurationResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The connections and budgets for which the gateway has the capabilities.
+	Registry *WatchConnectionsResponse `protobuf:"bytes,1,opt,name=registry,proto3" json:"registry,omitempty"`
+	// The prices of each connection that has any.
+	Prices []*PriceList `protobuf:"bytes,2,rep,name=prices,proto3" json:"prices,omitempty"`
+	// The requirements of all connections, including the withheld ones.
+	Requirements  []*ConnectionRequirements `protobuf:"bytes,3,rep,name=requirements,proto3" json:"requirements,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchConfigurationResponse) Reset() {
+	*x = WatchConfigurationResponse{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchConfigurationResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchConfigurationResponse) ProtoMessage() {}
+
+func (x *WatchConfigurationResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchConfigurationResponse.ProtoReflect.Descriptor instead.
+func (*WatchConfigurationResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *WatchConfigurationResponse) GetRegistry() *WatchConnectionsResponse {
+	if x != nil {
+		return x.Registry
+	}
+	return nil
+}
+
+func (x *WatchConfigurationResponse) GetPrices() []*PriceList {
+	if x != nil {
+		return x.Prices
+	}
+	return nil
+}
+
+func (x *WatchConfigurationResponse) GetRequirements() []*ConnectionRequirements {
+	if x != nil {
+		return x.Requirements
+	}
+	return nil
+}
+
 var File_chancery_v1_gateway_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\n" +
-	"\x19chancery/v1/gateway.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x18chancery/v1/budget.proto\x1a\x1dchancery/v1/consistency.proto\"d\n" +
+	"\x19chancery/v1/gateway.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x18chancery/v1/budget.proto\x1a\x1dchancery/v1/consistency.proto\x1a\x17chancery/v1/price.proto\"d\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12'\n" +
 	"\x0fkey_thumbprints\x18\x02 \x03(\tR\x0ekeyThumbprints\x12\x1c\n" +
@@ -1900,7 +2180,25 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\arefusal\x18\x02 \x01(\tR\arefusal\x12\x16\n" +
 	"\x06owners\x18\x03 \x03(\tR\x06owners\x12\x1d\n" +
 	"\n" +
-	"grant_sets\x18\x04 \x03(\tR\tgrantSets2\xc2\x06\n" +
+	"grant_sets\x18\x04 \x03(\tR\tgrantSets\"~\n" +
+	"\x16ConnectionRequirements\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x01 \x01(\tR\n" +
+	"connection\x12\"\n" +
+	"\fcapabilities\x18\x02 \x03(\tR\fcapabilities\x12 \n" +
+	"\fis_model_api\x18\x03 \x01(\bR\n" +
+	"isModelApi\"<\n" +
+	"\x17ListRequirementsRequest\x12!\n" +
+	"\fmin_revision\x18\x01 \x01(\tR\vminRevision\"\x90\x01\n" +
+	"\x18ListRequirementsResponse\x12+\n" +
+	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x12G\n" +
+	"\frequirements\x18\x02 \x03(\v2#.chancery.v1.ConnectionRequirementsR\frequirements\"?\n" +
+	"\x19WatchConfigurationRequest\x12\"\n" +
+	"\fcapabilities\x18\x01 \x03(\tR\fcapabilities\"\xd8\x01\n" +
+	"\x1aWatchConfigurationResponse\x12A\n" +
+	"\bregistry\x18\x01 \x01(\v2%.chancery.v1.WatchConnectionsResponseR\bregistry\x12.\n" +
+	"\x06prices\x18\x02 \x03(\v2\x16.chancery.v1.PriceListR\x06prices\x12G\n" +
+	"\frequirements\x18\x03 \x03(\v2#.chancery.v1.ConnectionRequirementsR\frequirements2\x8c\b\n" +
 	"\x0eGatewayService\x12M\n" +
 	"\n" +
 	"PutGateway\x12\x1e.chancery.v1.PutGatewayRequest\x1a\x1f.chancery.v1.PutGatewayResponse\x12V\n" +
@@ -1908,7 +2206,9 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\rPutConnection\x12!.chancery.v1.PutConnectionRequest\x1a\".chancery.v1.PutConnectionResponse\x12_\n" +
 	"\x10RemoveConnection\x12$.chancery.v1.RemoveConnectionRequest\x1a%.chancery.v1.RemoveConnectionResponse\x12\\\n" +
 	"\x0fListConnections\x12#.chancery.v1.ListConnectionsRequest\x1a$.chancery.v1.ListConnectionsResponse\x12a\n" +
-	"\x10WatchConnections\x12$.chancery.v1.WatchConnectionsRequest\x1a%.chancery.v1.WatchConnectionsResponse0\x01\x12V\n" +
+	"\x10WatchConnections\x12$.chancery.v1.WatchConnectionsRequest\x1a%.chancery.v1.WatchConnectionsResponse0\x01\x12g\n" +
+	"\x12WatchConfiguration\x12&.chancery.v1.WatchConfigurationRequest\x1a'.chancery.v1.WatchConfigurationResponse0\x01\x12_\n" +
+	"\x10ListRequirements\x12$.chancery.v1.ListRequirementsRequest\x1a%.chancery.v1.ListRequirementsResponse\x12V\n" +
 	"\rAwaitGateways\x12!.chancery.v1.AwaitGatewaysRequest\x1a\".chancery.v1.AwaitGatewaysResponse\x12V\n" +
 	"\rMintAssertion\x12!.chancery.v1.MintAssertionRequest\x1a\".chancery.v1.MintAssertionResponse\x12_\n" +
 	"\x10AuthorizeStreams\x12$.chancery.v1.AuthorizeStreamsRequest\x1a%.chancery.v1.AuthorizeStreamsResponseB8\n" +
@@ -1926,40 +2226,46 @@ func file_chancery_v1_gateway_proto_rawDescGZIP() []byte {
 	return file_chancery_v1_gateway_proto_rawDescData
 }
 
-var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_chancery_v1_gateway_proto_goTypes = []any{
-	(*Gateway)(nil),                  // 0: chancery.v1.Gateway
-	(*ConnectionSpec)(nil),           // 1: chancery.v1.ConnectionSpec
-	(*Provider)(nil),                 // 2: chancery.v1.Provider
-	(*ProviderSetting)(nil),          // 3: chancery.v1.ProviderSetting
-	(*Upstream)(nil),                 // 4: chancery.v1.Upstream
-	(*HeaderCredential)(nil),         // 5: chancery.v1.HeaderCredential
-	(*SealedSecret)(nil),             // 6: chancery.v1.SealedSecret
-	(*Connection)(nil),               // 7: chancery.v1.Connection
-	(*PutGatewayRequest)(nil),        // 8: chancery.v1.PutGatewayRequest
-	(*PutGatewayResponse)(nil),       // 9: chancery.v1.PutGatewayResponse
-	(*RemoveGatewayRequest)(nil),     // 10: chancery.v1.RemoveGatewayRequest
-	(*RemoveGatewayResponse)(nil),    // 11: chancery.v1.RemoveGatewayResponse
-	(*PutConnectionRequest)(nil),     // 12: chancery.v1.PutConnectionRequest
-	(*PutConnectionResponse)(nil),    // 13: chancery.v1.PutConnectionResponse
-	(*RemoveConnectionRequest)(nil),  // 14: chancery.v1.RemoveConnectionRequest
-	(*RemoveConnectionResponse)(nil), // 15: chancery.v1.RemoveConnectionResponse
-	(*ListConnectionsRequest)(nil),   // 16: chancery.v1.ListConnectionsRequest
-	(*ListConnectionsResponse)(nil),  // 17: chancery.v1.ListConnectionsResponse
-	(*WatchConnectionsRequest)(nil),  // 18: chancery.v1.WatchConnectionsRequest
-	(*WatchConnectionsResponse)(nil), // 19: chancery.v1.WatchConnectionsResponse
-	(*MintAssertionRequest)(nil),     // 20: chancery.v1.MintAssertionRequest
-	(*MintAssertionResponse)(nil),    // 21: chancery.v1.MintAssertionResponse
-	(*AwaitGatewaysRequest)(nil),     // 22: chancery.v1.AwaitGatewaysRequest
-	(*AwaitGatewaysResponse)(nil),    // 23: chancery.v1.AwaitGatewaysResponse
-	(*AuthorizeStreamsRequest)(nil),  // 24: chancery.v1.AuthorizeStreamsRequest
-	(*OpenStream)(nil),               // 25: chancery.v1.OpenStream
-	(*AuthorizeStreamsResponse)(nil), // 26: chancery.v1.AuthorizeStreamsResponse
-	(*StreamAuthorization)(nil),      // 27: chancery.v1.StreamAuthorization
-	(*CommandMeta)(nil),              // 28: chancery.v1.CommandMeta
-	(*Committed)(nil),                // 29: chancery.v1.Committed
-	(*Budget)(nil),                   // 30: chancery.v1.Budget
-	(*durationpb.Duration)(nil),      // 31: google.protobuf.Duration
+	(*Gateway)(nil),                    // 0: chancery.v1.Gateway
+	(*ConnectionSpec)(nil),             // 1: chancery.v1.ConnectionSpec
+	(*Provider)(nil),                   // 2: chancery.v1.Provider
+	(*ProviderSetting)(nil),            // 3: chancery.v1.ProviderSetting
+	(*Upstream)(nil),                   // 4: chancery.v1.Upstream
+	(*HeaderCredential)(nil),           // 5: chancery.v1.HeaderCredential
+	(*SealedSecret)(nil),               // 6: chancery.v1.SealedSecret
+	(*Connection)(nil),                 // 7: chancery.v1.Connection
+	(*PutGatewayRequest)(nil),          // 8: chancery.v1.PutGatewayRequest
+	(*PutGatewayResponse)(nil),         // 9: chancery.v1.PutGatewayResponse
+	(*RemoveGatewayRequest)(nil),       // 10: chancery.v1.RemoveGatewayRequest
+	(*RemoveGatewayResponse)(nil),      // 11: chancery.v1.RemoveGatewayResponse
+	(*PutConnectionRequest)(nil),       // 12: chancery.v1.PutConnectionRequest
+	(*PutConnectionResponse)(nil),      // 13: chancery.v1.PutConnectionResponse
+	(*RemoveConnectionRequest)(nil),    // 14: chancery.v1.RemoveConnectionRequest
+	(*RemoveConnectionResponse)(nil),   // 15: chancery.v1.RemoveConnectionResponse
+	(*ListConnectionsRequest)(nil),     // 16: chancery.v1.ListConnectionsRequest
+	(*ListConnectionsResponse)(nil),    // 17: chancery.v1.ListConnectionsResponse
+	(*WatchConnectionsRequest)(nil),    // 18: chancery.v1.WatchConnectionsRequest
+	(*WatchConnectionsResponse)(nil),   // 19: chancery.v1.WatchConnectionsResponse
+	(*MintAssertionRequest)(nil),       // 20: chancery.v1.MintAssertionRequest
+	(*MintAssertionResponse)(nil),      // 21: chancery.v1.MintAssertionResponse
+	(*AwaitGatewaysRequest)(nil),       // 22: chancery.v1.AwaitGatewaysRequest
+	(*AwaitGatewaysResponse)(nil),      // 23: chancery.v1.AwaitGatewaysResponse
+	(*AuthorizeStreamsRequest)(nil),    // 24: chancery.v1.AuthorizeStreamsRequest
+	(*OpenStream)(nil),                 // 25: chancery.v1.OpenStream
+	(*AuthorizeStreamsResponse)(nil),   // 26: chancery.v1.AuthorizeStreamsResponse
+	(*StreamAuthorization)(nil),        // 27: chancery.v1.StreamAuthorization
+	(*ConnectionRequirements)(nil),     // 28: chancery.v1.ConnectionRequirements
+	(*ListRequirementsRequest)(nil),    // 29: chancery.v1.ListRequirementsRequest
+	(*ListRequirementsResponse)(nil),   // 30: chancery.v1.ListRequirementsResponse
+	(*WatchConfigurationRequest)(nil),  // 31: chancery.v1.WatchConfigurationRequest
+	(*WatchConfigurationResponse)(nil), // 32: chancery.v1.WatchConfigurationResponse
+	(*CommandMeta)(nil),                // 33: chancery.v1.CommandMeta
+	(*Committed)(nil),                  // 34: chancery.v1.Committed
+	(*Budget)(nil),                     // 35: chancery.v1.Budget
+	(*durationpb.Duration)(nil),        // 36: google.protobuf.Duration
+	(*PriceList)(nil),                  // 37: chancery.v1.PriceList
 }
 var file_chancery_v1_gateway_proto_depIdxs = []int32{
 	4,  // 0: chancery.v1.ConnectionSpec.upstreams:type_name -> chancery.v1.Upstream
@@ -1968,47 +2274,55 @@ var file_chancery_v1_gateway_proto_depIdxs = []int32{
 	5,  // 3: chancery.v1.Upstream.header:type_name -> chancery.v1.HeaderCredential
 	1,  // 4: chancery.v1.Connection.spec:type_name -> chancery.v1.ConnectionSpec
 	6,  // 5: chancery.v1.Connection.secret:type_name -> chancery.v1.SealedSecret
-	28, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	29, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
-	28, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	29, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
-	28, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	33, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	34, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
+	33, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	34, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
+	33, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
 	1,  // 11: chancery.v1.PutConnectionRequest.spec:type_name -> chancery.v1.ConnectionSpec
 	6,  // 12: chancery.v1.PutConnectionRequest.secret:type_name -> chancery.v1.SealedSecret
-	29, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
-	28, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
-	29, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
+	34, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
+	33, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	34, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
 	7,  // 16: chancery.v1.ListConnectionsResponse.connections:type_name -> chancery.v1.Connection
 	0,  // 17: chancery.v1.ListConnectionsResponse.gateways:type_name -> chancery.v1.Gateway
 	7,  // 18: chancery.v1.WatchConnectionsResponse.connections:type_name -> chancery.v1.Connection
-	30, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
-	31, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
-	31, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
+	35, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
+	36, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
+	36, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
 	25, // 22: chancery.v1.AuthorizeStreamsRequest.streams:type_name -> chancery.v1.OpenStream
 	27, // 23: chancery.v1.AuthorizeStreamsResponse.authorizations:type_name -> chancery.v1.StreamAuthorization
-	8,  // 24: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
-	10, // 25: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
-	12, // 26: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
-	14, // 27: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
-	16, // 28: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
-	18, // 29: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
-	22, // 30: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
-	20, // 31: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
-	24, // 32: chancery.v1.GatewayService.AuthorizeStreams:input_type -> chancery.v1.AuthorizeStreamsRequest
-	9,  // 33: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
-	11, // 34: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
-	13, // 35: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
-	15, // 36: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
-	17, // 37: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
-	19, // 38: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
-	23, // 39: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
-	21, // 40: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
-	26, // 41: chancery.v1.GatewayService.AuthorizeStreams:output_type -> chancery.v1.AuthorizeStreamsResponse
-	33, // [33:42] is the sub-list for method output_type
-	24, // [24:33] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	28, // 24: chancery.v1.ListRequirementsResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
+	19, // 25: chancery.v1.WatchConfigurationResponse.registry:type_name -> chancery.v1.WatchConnectionsResponse
+	37, // 26: chancery.v1.WatchConfigurationResponse.prices:type_name -> chancery.v1.PriceList
+	28, // 27: chancery.v1.WatchConfigurationResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
+	8,  // 28: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
+	10, // 29: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
+	12, // 30: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
+	14, // 31: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
+	16, // 32: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
+	18, // 33: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
+	31, // 34: chancery.v1.GatewayService.WatchConfiguration:input_type -> chancery.v1.WatchConfigurationRequest
+	29, // 35: chancery.v1.GatewayService.ListRequirements:input_type -> chancery.v1.ListRequirementsRequest
+	22, // 36: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
+	20, // 37: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
+	24, // 38: chancery.v1.GatewayService.AuthorizeStreams:input_type -> chancery.v1.AuthorizeStreamsRequest
+	9,  // 39: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
+	11, // 40: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
+	13, // 41: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
+	15, // 42: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
+	17, // 43: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
+	19, // 44: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
+	32, // 45: chancery.v1.GatewayService.WatchConfiguration:output_type -> chancery.v1.WatchConfigurationResponse
+	30, // 46: chancery.v1.GatewayService.ListRequirements:output_type -> chancery.v1.ListRequirementsResponse
+	23, // 47: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
+	21, // 48: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
+	26, // 49: chancery.v1.GatewayService.AuthorizeStreams:output_type -> chancery.v1.AuthorizeStreamsResponse
+	39, // [39:50] is the sub-list for method output_type
+	28, // [28:39] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_gateway_proto_init() }
@@ -2018,6 +2332,7 @@ func file_chancery_v1_gateway_proto_init() {
 	}
 	file_chancery_v1_budget_proto_init()
 	file_chancery_v1_consistency_proto_init()
+	file_chancery_v1_price_proto_init()
 	file_chancery_v1_gateway_proto_msgTypes[4].OneofWrappers = []any{
 		(*Upstream_Header)(nil),
 		(*Upstream_BasicUser)(nil),
@@ -2029,7 +2344,7 @@ func file_chancery_v1_gateway_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_gateway_proto_rawDesc), len(file_chancery_v1_gateway_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   28,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

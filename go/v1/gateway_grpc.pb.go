@@ -19,15 +19,17 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	GatewayService_PutGateway_FullMethodName       = "/chancery.v1.GatewayService/PutGateway"
-	GatewayService_RemoveGateway_FullMethodName    = "/chancery.v1.GatewayService/RemoveGateway"
-	GatewayService_PutConnection_FullMethodName    = "/chancery.v1.GatewayService/PutConnection"
-	GatewayService_RemoveConnection_FullMethodName = "/chancery.v1.GatewayService/RemoveConnection"
-	GatewayService_ListConnections_FullMethodName  = "/chancery.v1.GatewayService/ListConnections"
-	GatewayService_WatchConnections_FullMethodName = "/chancery.v1.GatewayService/WatchConnections"
-	GatewayService_AwaitGateways_FullMethodName    = "/chancery.v1.GatewayService/AwaitGateways"
-	GatewayService_MintAssertion_FullMethodName    = "/chancery.v1.GatewayService/MintAssertion"
-	GatewayService_AuthorizeStreams_FullMethodName = "/chancery.v1.GatewayService/AuthorizeStreams"
+	GatewayService_PutGateway_FullMethodName         = "/chancery.v1.GatewayService/PutGateway"
+	GatewayService_RemoveGateway_FullMethodName      = "/chancery.v1.GatewayService/RemoveGateway"
+	GatewayService_PutConnection_FullMethodName      = "/chancery.v1.GatewayService/PutConnection"
+	GatewayService_RemoveConnection_FullMethodName   = "/chancery.v1.GatewayService/RemoveConnection"
+	GatewayService_ListConnections_FullMethodName    = "/chancery.v1.GatewayService/ListConnections"
+	GatewayService_WatchConnections_FullMethodName   = "/chancery.v1.GatewayService/WatchConnections"
+	GatewayService_WatchConfiguration_FullMethodName = "/chancery.v1.GatewayService/WatchConfiguration"
+	GatewayService_ListRequirements_FullMethodName   = "/chancery.v1.GatewayService/ListRequirements"
+	GatewayService_AwaitGateways_FullMethodName      = "/chancery.v1.GatewayService/AwaitGateways"
+	GatewayService_MintAssertion_FullMethodName      = "/chancery.v1.GatewayService/MintAssertion"
+	GatewayService_AuthorizeStreams_FullMethodName   = "/chancery.v1.GatewayService/AuthorizeStreams"
 )
 
 // GatewayServiceClient is the client API for GatewayService service.
@@ -51,8 +53,12 @@ type GatewayServiceClient interface {
 	// agent those that its grants name.
 	ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (*ListConnectionsResponse, error)
 	// Streams all connections with their sealed secrets, and all budgets: once at the start, and again
-	// whenever one changes. Only gateways may call it.
+	// whenever one changes. Only gateways may call it. Connections that need a capability are withheld.
 	WatchConnections(ctx context.Context, in *WatchConnectionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchConnectionsResponse], error)
+	// As `WatchConnections`, with prices, for a gateway that declares its capabilities.
+	WatchConfiguration(ctx context.Context, in *WatchConfigurationRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchConfigurationResponse], error)
+	// Lists the capabilities that gateways need for each connection.
+	ListRequirements(ctx context.Context, in *ListRequirementsRequest, opts ...grpc.CallOption) (*ListRequirementsResponse, error)
 	// Waits until a change is enforced on every node and at every gateway. Any principal may call it.
 	AwaitGateways(ctx context.Context, in *AwaitGatewaysRequest, opts ...grpc.CallOption) (*AwaitGatewaysResponse, error)
 	// Trades an agent's token for a connection for an assertion, which the connection's provider
@@ -140,6 +146,35 @@ func (c *gatewayServiceClient) WatchConnections(ctx context.Context, in *WatchCo
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type GatewayService_WatchConnectionsClient = grpc.ServerStreamingClient[WatchConnectionsResponse]
 
+func (c *gatewayServiceClient) WatchConfiguration(ctx context.Context, in *WatchConfigurationRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchConfigurationResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &GatewayService_ServiceDesc.Streams[1], GatewayService_WatchConfiguration_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[WatchConfigurationRequest, WatchConfigurationResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type GatewayService_WatchConfigurationClient = grpc.ServerStreamingClient[WatchConfigurationResponse]
+
+func (c *gatewayServiceClient) ListRequirements(ctx context.Context, in *ListRequirementsRequest, opts ...grpc.CallOption) (*ListRequirementsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListRequirementsResponse)
+	err := c.cc.Invoke(ctx, GatewayService_ListRequirements_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *gatewayServiceClient) AwaitGateways(ctx context.Context, in *AwaitGatewaysRequest, opts ...grpc.CallOption) (*AwaitGatewaysResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(AwaitGatewaysResponse)
@@ -191,8 +226,12 @@ type GatewayServiceServer interface {
 	// agent those that its grants name.
 	ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error)
 	// Streams all connections with their sealed secrets, and all budgets: once at the start, and again
-	// whenever one changes. Only gateways may call it.
+	// whenever one changes. Only gateways may call it. Connections that need a capability are withheld.
 	WatchConnections(*WatchConnectionsRequest, grpc.ServerStreamingServer[WatchConnectionsResponse]) error
+	// As `WatchConnections`, with prices, for a gateway that declares its capabilities.
+	WatchConfiguration(*WatchConfigurationRequest, grpc.ServerStreamingServer[WatchConfigurationResponse]) error
+	// Lists the capabilities that gateways need for each connection.
+	ListRequirements(context.Context, *ListRequirementsRequest) (*ListRequirementsResponse, error)
 	// Waits until a change is enforced on every node and at every gateway. Any principal may call it.
 	AwaitGateways(context.Context, *AwaitGatewaysRequest) (*AwaitGatewaysResponse, error)
 	// Trades an agent's token for a connection for an assertion, which the connection's provider
@@ -228,6 +267,12 @@ func (UnimplementedGatewayServiceServer) ListConnections(context.Context, *ListC
 }
 func (UnimplementedGatewayServiceServer) WatchConnections(*WatchConnectionsRequest, grpc.ServerStreamingServer[WatchConnectionsResponse]) error {
 	return status.Error(codes.Unimplemented, "method WatchConnections not implemented")
+}
+func (UnimplementedGatewayServiceServer) WatchConfiguration(*WatchConfigurationRequest, grpc.ServerStreamingServer[WatchConfigurationResponse]) error {
+	return status.Error(codes.Unimplemented, "method WatchConfiguration not implemented")
+}
+func (UnimplementedGatewayServiceServer) ListRequirements(context.Context, *ListRequirementsRequest) (*ListRequirementsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListRequirements not implemented")
 }
 func (UnimplementedGatewayServiceServer) AwaitGateways(context.Context, *AwaitGatewaysRequest) (*AwaitGatewaysResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AwaitGateways not implemented")
@@ -360,6 +405,35 @@ func _GatewayService_WatchConnections_Handler(srv interface{}, stream grpc.Serve
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type GatewayService_WatchConnectionsServer = grpc.ServerStreamingServer[WatchConnectionsResponse]
 
+func _GatewayService_WatchConfiguration_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(WatchConfigurationRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(GatewayServiceServer).WatchConfiguration(m, &grpc.GenericServerStream[WatchConfigurationRequest, WatchConfigurationResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type GatewayService_WatchConfigurationServer = grpc.ServerStreamingServer[WatchConfigurationResponse]
+
+func _GatewayService_ListRequirements_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListRequirementsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GatewayServiceServer).ListRequirements(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: GatewayService_ListRequirements_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GatewayServiceServer).ListRequirements(ctx, req.(*ListRequirementsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _GatewayService_AwaitGateways_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(AwaitGatewaysRequest)
 	if err := dec(in); err != nil {
@@ -442,6 +516,10 @@ var GatewayService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _GatewayService_ListConnections_Handler,
 		},
 		{
+			MethodName: "ListRequirements",
+			Handler:    _GatewayService_ListRequirements_Handler,
+		},
+		{
 			MethodName: "AwaitGateways",
 			Handler:    _GatewayService_AwaitGateways_Handler,
 		},
@@ -458,6 +536,11 @@ var GatewayService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "WatchConnections",
 			Handler:       _GatewayService_WatchConnections_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "WatchConfiguration",
+			Handler:       _GatewayService_WatchConfiguration_Handler,
 			ServerStreams: true,
 		},
 	},

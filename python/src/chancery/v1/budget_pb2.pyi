@@ -45,6 +45,28 @@ BUDGET_UNIT_TOKENS: BudgetUnit.ValueType  # 2
 """Model tokens, input and output together."""
 Global___BudgetUnit: _TypeAlias = BudgetUnit  # noqa: Y015
 
+class _ExtendedBudgetUnit:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _ExtendedBudgetUnitEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ExtendedBudgetUnit.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    EXTENDED_BUDGET_UNIT_UNSPECIFIED: _ExtendedBudgetUnit.ValueType  # 0
+    """Invalid."""
+    EXTENDED_BUDGET_UNIT_NANODOLLARS: _ExtendedBudgetUnit.ValueType  # 3
+    """Billionths of a US dollar, by the prices of `PriceService`."""
+
+class ExtendedBudgetUnit(_ExtendedBudgetUnit, metaclass=_ExtendedBudgetUnitEnumTypeWrapper):
+    """Further numbers for `BudgetKey.unit`. They are not in `BudgetUnit`, so that programs which match
+    that enum exhaustively still compile. `ListBudgets` and `WatchConnections` never return them.
+    """
+
+EXTENDED_BUDGET_UNIT_UNSPECIFIED: ExtendedBudgetUnit.ValueType  # 0
+"""Invalid."""
+EXTENDED_BUDGET_UNIT_NANODOLLARS: ExtendedBudgetUnit.ValueType  # 3
+"""Billionths of a US dollar, by the prices of `PriceService`."""
+Global___ExtendedBudgetUnit: _TypeAlias = ExtendedBudgetUnit  # noqa: Y015
+
 class _BudgetPeriod:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -85,7 +107,7 @@ class BudgetKey(_message.Message):
     UNIT_FIELD_NUMBER: _builtins.int
     PERIOD_FIELD_NUMBER: _builtins.int
     connection: _builtins.str
-    """The connection's name."""
+    """The connection's name. A money budget may have `*`, which covers all model APIs together."""
     agent: _builtins.str
     """An agent's SPIFFE ID. The budget covers every token that names the agent: its own, those of
     its instances, and those that it has delegated.
@@ -93,7 +115,7 @@ class BudgetKey(_message.Message):
     owner: _builtins.str
     """An owner's name. The budget covers every token that names the owner."""
     unit: Global___BudgetUnit.ValueType
-    """What is counted."""
+    """What is counted: a `BudgetUnit`, or the number of an `ExtendedBudgetUnit`."""
     period: Global___BudgetPeriod.ValueType
     """How often the budget starts again."""
     def __init__(
@@ -166,8 +188,8 @@ class BudgetUsage(_message.Message):
     LEFT_FIELD_NUMBER: _builtins.int
     RESETS_MS_FIELD_NUMBER: _builtins.int
     spent: _builtins.int
-    """What is spent, including the slices of gateways that are gone. A token budget can exceed its
-    limit.
+    """What is spent, including the slices of gateways that are gone. A token or money budget can
+    exceed its limit.
     """
     leased: _builtins.int
     """What gateways have leased, and not yet reported as spent."""
@@ -201,7 +223,7 @@ class PutBudgetRequest(_message.Message):
     KEY_FIELD_NUMBER: _builtins.int
     LIMIT_FIELD_NUMBER: _builtins.int
     limit: _builtins.int
-    """How much may be spent in one period: 0 to 10^15."""
+    """How much may be spent in one period: 0 to 10^15, or to 10^18 nanodollars."""
     @_builtins.property
     def meta(self) -> _consistency_pb2.CommandMeta:
         """The request id, the reason and how long to wait."""
@@ -439,6 +461,7 @@ class SliceReport(_message.Message):
     needed: _builtins.int
     """The size that covers the calls in flight and those that wait. The slice grows only if the budget
     has that much, and beyond it by at most the remainder divided by twice the number of gateways.
+    A number above `wanted` reports that a call was refused, and had tried to reserve the difference.
     """
     is_new: _builtins.bool
     """Whether no response has confirmed this slice yet. Only such a report starts a slice."""
@@ -534,3 +557,91 @@ class SliceLease(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__size) -> _WhichOneofReturnType__size | None: ...
 
 Global___SliceLease: _TypeAlias = SliceLease  # noqa: Y015
+
+@_typing.final
+class ListBudgetStatusesRequest(_message.Message):
+    """The request of `BudgetService.ListBudgetStatuses`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    QUERY_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def query(self) -> Global___ListBudgetsRequest:
+        """The filters and the page. A filter by connection also finds the budgets across all connections
+        that cover it.
+        """
+
+    def __init__(
+        self,
+        *,
+        query: Global___ListBudgetsRequest | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["query", b"query"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["query", b"query"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListBudgetStatusesRequest: _TypeAlias = ListBudgetStatusesRequest  # noqa: Y015
+
+@_typing.final
+class ListBudgetStatusesResponse(_message.Message):
+    """The response of `BudgetService.ListBudgetStatuses`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONSISTENCY_TOKEN_FIELD_NUMBER: _builtins.int
+    STATUSES_FIELD_NUMBER: _builtins.int
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    consistency_token: _builtins.str
+    """The consistency token of the state that this response reflects."""
+    next_page_token: _builtins.str
+    """The `page_token` for the next page. Empty on the last page."""
+    @_builtins.property
+    def statuses(self) -> _containers.RepeatedCompositeFieldContainer[Global___BudgetStatus]:
+        """The budgets on this page."""
+
+    def __init__(
+        self,
+        *,
+        consistency_token: _builtins.str = ...,
+        statuses: _abc.Iterable[Global___BudgetStatus] | None = ...,
+        next_page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consistency_token", b"consistency_token", "next_page_token", b"next_page_token", "statuses", b"statuses"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListBudgetStatusesResponse: _TypeAlias = ListBudgetStatusesResponse  # noqa: Y015
+
+@_typing.final
+class BudgetStatus(_message.Message):
+    """A budget in any unit, and whether it blocks calls."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BUDGET_FIELD_NUMBER: _builtins.int
+    REFUSED_FIELD_NUMBER: _builtins.int
+    refused: _builtins.int
+    """What the last refused call tried to reserve. 0 if that would fit now, or if calls have been
+    charged since.
+    """
+    @_builtins.property
+    def budget(self) -> Global___Budget:
+        """The budget, with its usage. Do not change a budget whose unit you do not know."""
+
+    def __init__(
+        self,
+        *,
+        budget: Global___Budget | None = ...,
+        refused: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["budget", b"budget"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["budget", b"budget", "refused", b"refused"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BudgetStatus: _TypeAlias = BudgetStatus  # noqa: Y015

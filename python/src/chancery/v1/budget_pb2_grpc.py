@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class BudgetServiceStub(object):
-    """Manages budgets. A budget limits the calls or the model tokens of an agent or an owner at one
-    connection. Gateways enforce it. Changes need cluster version 13.
+    """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
+    Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
     """
 
     def __init__(self, channel):
@@ -51,6 +51,11 @@ class BudgetServiceStub(object):
                 request_serializer=chancery_dot_v1_dot_budget__pb2.ListBudgetsRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_budget__pb2.ListBudgetsResponse.FromString,
                 _registered_method=True)
+        self.ListBudgetStatuses = channel.unary_unary(
+                '/chancery.v1.BudgetService/ListBudgetStatuses',
+                request_serializer=chancery_dot_v1_dot_budget__pb2.ListBudgetStatusesRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_budget__pb2.ListBudgetStatusesResponse.FromString,
+                _registered_method=True)
         self.LeaseBudgets = channel.unary_unary(
                 '/chancery.v1.BudgetService/LeaseBudgets',
                 request_serializer=chancery_dot_v1_dot_budget__pb2.LeaseBudgetsRequest.SerializeToString,
@@ -59,8 +64,8 @@ class BudgetServiceStub(object):
 
 
 class BudgetServiceServicer(object):
-    """Manages budgets. A budget limits the calls or the model tokens of an agent or an owner at one
-    connection. Gateways enforce it. Changes need cluster version 13.
+    """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
+    Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
     """
 
     def PutBudget(self, request, context):
@@ -78,7 +83,14 @@ class BudgetServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListBudgets(self, request, context):
-        """Lists budgets, with what is spent and what is left.
+        """Lists the budgets of calls and tokens, with what is spent and what is left.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListBudgetStatuses(self, request, context):
+        """Lists the budgets in every unit, including money, and says whether they block calls.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -110,6 +122,11 @@ def add_BudgetServiceServicer_to_server(servicer, server):
                     request_deserializer=chancery_dot_v1_dot_budget__pb2.ListBudgetsRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_budget__pb2.ListBudgetsResponse.SerializeToString,
             ),
+            'ListBudgetStatuses': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListBudgetStatuses,
+                    request_deserializer=chancery_dot_v1_dot_budget__pb2.ListBudgetStatusesRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_budget__pb2.ListBudgetStatusesResponse.SerializeToString,
+            ),
             'LeaseBudgets': grpc.unary_unary_rpc_method_handler(
                     servicer.LeaseBudgets,
                     request_deserializer=chancery_dot_v1_dot_budget__pb2.LeaseBudgetsRequest.FromString,
@@ -124,8 +141,8 @@ def add_BudgetServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class BudgetService(object):
-    """Manages budgets. A budget limits the calls or the model tokens of an agent or an owner at one
-    connection. Gateways enforce it. Changes need cluster version 13.
+    """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
+    Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
     """
 
     @staticmethod
@@ -199,6 +216,33 @@ class BudgetService(object):
             '/chancery.v1.BudgetService/ListBudgets',
             chancery_dot_v1_dot_budget__pb2.ListBudgetsRequest.SerializeToString,
             chancery_dot_v1_dot_budget__pb2.ListBudgetsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListBudgetStatuses(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.BudgetService/ListBudgetStatuses',
+            chancery_dot_v1_dot_budget__pb2.ListBudgetStatusesRequest.SerializeToString,
+            chancery_dot_v1_dot_budget__pb2.ListBudgetStatusesResponse.FromString,
             options,
             channel_credentials,
             insecure,

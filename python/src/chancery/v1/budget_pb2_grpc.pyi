@@ -27,8 +27,8 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class BudgetServiceStub:
-    """Manages budgets. A budget limits the calls or the model tokens of an agent or an owner at one
-    connection. Gateways enforce it. Changes need cluster version 13.
+    """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
+    Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
     """
 
     @_typing.overload
@@ -40,7 +40,9 @@ class BudgetServiceStub:
     RemoveBudget: _grpc.UnaryUnaryMultiCallable[_budget_pb2.RemoveBudgetRequest, _budget_pb2.RemoveBudgetResponse]
     """Removes a budget."""
     ListBudgets: _grpc.UnaryUnaryMultiCallable[_budget_pb2.ListBudgetsRequest, _budget_pb2.ListBudgetsResponse]
-    """Lists budgets, with what is spent and what is left."""
+    """Lists the budgets of calls and tokens, with what is spent and what is left."""
+    ListBudgetStatuses: _grpc.UnaryUnaryMultiCallable[_budget_pb2.ListBudgetStatusesRequest, _budget_pb2.ListBudgetStatusesResponse]
+    """Lists the budgets in every unit, including money, and says whether they block calls."""
     LeaseBudgets: _grpc.UnaryUnaryMultiCallable[_budget_pb2.LeaseBudgetsRequest, _budget_pb2.LeaseBudgetsResponse]
     """Reports what a gateway has spent, and leases or returns slices of budgets. Only gateways may
     call it. Repeating or reordering requests is safe.
@@ -48,8 +50,8 @@ class BudgetServiceStub:
 
 @_typing.type_check_only
 class BudgetServiceAsyncStub(BudgetServiceStub):
-    """Manages budgets. A budget limits the calls or the model tokens of an agent or an owner at one
-    connection. Gateways enforce it. Changes need cluster version 13.
+    """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
+    Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -58,15 +60,17 @@ class BudgetServiceAsyncStub(BudgetServiceStub):
     RemoveBudget: _aio.UnaryUnaryMultiCallable[_budget_pb2.RemoveBudgetRequest, _budget_pb2.RemoveBudgetResponse]  # type: ignore[assignment]
     """Removes a budget."""
     ListBudgets: _aio.UnaryUnaryMultiCallable[_budget_pb2.ListBudgetsRequest, _budget_pb2.ListBudgetsResponse]  # type: ignore[assignment]
-    """Lists budgets, with what is spent and what is left."""
+    """Lists the budgets of calls and tokens, with what is spent and what is left."""
+    ListBudgetStatuses: _aio.UnaryUnaryMultiCallable[_budget_pb2.ListBudgetStatusesRequest, _budget_pb2.ListBudgetStatusesResponse]  # type: ignore[assignment]
+    """Lists the budgets in every unit, including money, and says whether they block calls."""
     LeaseBudgets: _aio.UnaryUnaryMultiCallable[_budget_pb2.LeaseBudgetsRequest, _budget_pb2.LeaseBudgetsResponse]  # type: ignore[assignment]
     """Reports what a gateway has spent, and leases or returns slices of budgets. Only gateways may
     call it. Repeating or reordering requests is safe.
     """
 
 class BudgetServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Manages budgets. A budget limits the calls or the model tokens of an agent or an owner at one
-    connection. Gateways enforce it. Changes need cluster version 13.
+    """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
+    Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
     """
 
     @_abc_1.abstractmethod
@@ -91,7 +95,15 @@ class BudgetServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _budget_pb2.ListBudgetsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_budget_pb2.ListBudgetsResponse, _abc.Awaitable[_budget_pb2.ListBudgetsResponse]]:
-        """Lists budgets, with what is spent and what is left."""
+        """Lists the budgets of calls and tokens, with what is spent and what is left."""
+
+    @_abc_1.abstractmethod
+    def ListBudgetStatuses(
+        self,
+        request: _budget_pb2.ListBudgetStatusesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_budget_pb2.ListBudgetStatusesResponse, _abc.Awaitable[_budget_pb2.ListBudgetStatusesResponse]]:
+        """Lists the budgets in every unit, including money, and says whether they block calls."""
 
     @_abc_1.abstractmethod
     def LeaseBudgets(

@@ -99,7 +99,7 @@ class Finding(_message.Message):
     `new-network`, `new-delegator`, `probing`, `woke`, `two-places`, `former-key` or `idle`.
     `call-pace` (call rate) and `refused-calls` rest on the calls that services report.
     `slowed` means that an operator throttled the agent.
-    `budget` means that 80 % of a budget is spent.
+    `budget` means that 80 % of a budget is spent, or that its remainder is too small for a call.
     """
     alert: _builtins.bool
     """Whether the finding is an alert, which needs immediate attention."""

@@ -5,6 +5,7 @@ isort:skip_file
 
 from chancery.v1 import budget_pb2 as _budget_pb2
 from chancery.v1 import consistency_pb2 as _consistency_pb2
+from chancery.v1 import price_pb2 as _price_pb2
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import duration_pb2 as _duration_pb2
@@ -78,28 +79,33 @@ class ConnectionSpec(_message.Message):
     """The connection's name: 1 to 48 lower-case letters, digits and hyphens, beginning with a letter."""
     mcp_path: _builtins.str
     """The path of the MCP endpoint, if the upstream is an MCP server. Grants then name tools, and no
-    other path is forwarded. If empty, grants name HTTP methods and paths.
+    other path is forwarded. If empty, grants name HTTP methods and paths. From cluster version 15,
+    it may have a query.
     """
     error_format: _builtins.str
-    """The format of refusals: `openai`, `anthropic`, `github`, `slack` or `aws`. Empty for plain JSON."""
+    """The format of refusals: `openai`, `anthropic`, `github`, `slack` or `aws`. Empty for plain JSON.
+    From cluster version 15, also `gemini`.
+    """
     placeholder_prefix: _builtins.str
     """How a placeholder key begins, such as `sk-`, for clients that check the shape of keys. At most
     32 letters, digits, hyphens and underscores.
     """
     base_url_variable: _builtins.str
     """An environment variable that `agent run` sets to a local base URL for the first upstream, for
-    clients that ignore proxies. Its name ends in `_URL`. May be empty.
+    clients that ignore proxies. Its name ends in `_URL` or `_ENDPOINT`. May be empty.
     """
     base_url_path: _builtins.str
     """The path that the base URL ends in, such as `/v1`. May be empty."""
     @_builtins.property
     def upstreams(self) -> _containers.RepeatedCompositeFieldContainer[Global___Upstream]:
-        """The 1 to 16 servers that receive the secret."""
+        """The 1 to 16 servers that receive the secret. From cluster version 15, a server that takes several
+        secret headers has an entry for each, and its nth entry gets the nth line of the secret.
+        """
 
     @_builtins.property
     def key_variables(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The environment variables that `agent run` sets to a placeholder key, at most 8. Each name
-        ends in `_KEY`, `_TOKEN`, `_SECRET` or `_PASSWORD`.
+        ends in `_KEY`, `_TOKEN`, `_SECRET` or `_PASSWORD`, or is `AWS_BEARER_TOKEN_BEDROCK`.
         """
 
     @_builtins.property
@@ -183,7 +189,7 @@ Global___ProviderSetting: _TypeAlias = ProviderSetting  # noqa: Y015
 
 @_typing.final
 class Upstream(_message.Message):
-    """A server of a connection. It is always reached over TLS."""
+    """A server of a connection."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -193,7 +199,9 @@ class Upstream(_message.Message):
     BASIC_USER_FIELD_NUMBER: _builtins.int
     QUERY_PARAMETER_FIELD_NUMBER: _builtins.int
     host: _builtins.str
-    """A DNS name in lower case without a trailing dot, or an IPv4 address. No wildcards."""
+    """A DNS name in lower case without a trailing dot, or an IPv4 address. No wildcards. From cluster
+    version 15, the prefix `http://` selects plain HTTP instead of TLS.
+    """
     port: _builtins.int
     """The TCP port."""
     basic_user: _builtins.str
@@ -302,8 +310,8 @@ class Connection(_message.Message):
 
     @_builtins.property
     def secret(self) -> Global___SealedSecret:
-        """The sealed secret. Its `ciphertext` is sent only to gateways. Unset if the connection's provider
-        needs no secret.
+        """The sealed secret. Its `ciphertext` is sent only to gateways. Unset if the connection has no
+        secret.
         """
 
     def __init__(
@@ -464,7 +472,7 @@ class PutConnectionRequest(_message.Message):
     @_builtins.property
     def secret(self) -> Global___SealedSecret:
         """The secret, sealed for `spec` and the cluster's trust domain. Unset if the provider is `aws`,
-        `openai` or `anthropic`.
+        `openai` or `anthropic`, or if the upstreams have no `credential`.
         """
 
     def __init__(
@@ -922,3 +930,145 @@ class StreamAuthorization(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___StreamAuthorization: _TypeAlias = StreamAuthorization  # noqa: Y015
+
+@_typing.final
+class ConnectionRequirements(_message.Message):
+    """What a connection demands of gateways, given its description and its budgets."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONNECTION_FIELD_NUMBER: _builtins.int
+    CAPABILITIES_FIELD_NUMBER: _builtins.int
+    IS_MODEL_API_FIELD_NUMBER: _builtins.int
+    connection: _builtins.str
+    """The connection's name."""
+    is_model_api: _builtins.bool
+    """Whether budgets across all connections cover it: it is a known model API, or has prices."""
+    @_builtins.property
+    def capabilities(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Nodes withhold the connection from a gateway that lacks one of these, such as `money-budgets`."""
+
+    def __init__(
+        self,
+        *,
+        connection: _builtins.str = ...,
+        capabilities: _abc.Iterable[_builtins.str] | None = ...,
+        is_model_api: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "connection", b"connection", "is_model_api", b"is_model_api"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ConnectionRequirements: _TypeAlias = ConnectionRequirements  # noqa: Y015
+
+@_typing.final
+class ListRequirementsRequest(_message.Message):
+    """The request of `GatewayService.ListRequirements`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MIN_REVISION_FIELD_NUMBER: _builtins.int
+    min_revision: _builtins.str
+    """Optional consistency token. The response reflects that revision or a later one."""
+    def __init__(
+        self,
+        *,
+        min_revision: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["min_revision", b"min_revision"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListRequirementsRequest: _TypeAlias = ListRequirementsRequest  # noqa: Y015
+
+@_typing.final
+class ListRequirementsResponse(_message.Message):
+    """The response of `GatewayService.ListRequirements`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONSISTENCY_TOKEN_FIELD_NUMBER: _builtins.int
+    REQUIREMENTS_FIELD_NUMBER: _builtins.int
+    consistency_token: _builtins.str
+    """The consistency token of the state that this response reflects."""
+    @_builtins.property
+    def requirements(self) -> _containers.RepeatedCompositeFieldContainer[Global___ConnectionRequirements]:
+        """One entry for each connection that `ListConnections` returns to the caller."""
+
+    def __init__(
+        self,
+        *,
+        consistency_token: _builtins.str = ...,
+        requirements: _abc.Iterable[Global___ConnectionRequirements] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consistency_token", b"consistency_token", "requirements", b"requirements"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListRequirementsResponse: _TypeAlias = ListRequirementsResponse  # noqa: Y015
+
+@_typing.final
+class WatchConfigurationRequest(_message.Message):
+    """The request of `GatewayService.WatchConfiguration`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CAPABILITIES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def capabilities(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """What the gateway can do. Nodes ignore names that they do not know."""
+
+    def __init__(
+        self,
+        *,
+        capabilities: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WatchConfigurationRequest: _TypeAlias = WatchConfigurationRequest  # noqa: Y015
+
+@_typing.final
+class WatchConfigurationResponse(_message.Message):
+    """Everything that a gateway enforces. Each message replaces the previous one."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REGISTRY_FIELD_NUMBER: _builtins.int
+    PRICES_FIELD_NUMBER: _builtins.int
+    REQUIREMENTS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def registry(self) -> Global___WatchConnectionsResponse:
+        """The connections and budgets for which the gateway has the capabilities."""
+
+    @_builtins.property
+    def prices(self) -> _containers.RepeatedCompositeFieldContainer[_price_pb2.PriceList]:
+        """The prices of each connection that has any."""
+
+    @_builtins.property
+    def requirements(self) -> _containers.RepeatedCompositeFieldContainer[Global___ConnectionRequirements]:
+        """The requirements of all connections, including the withheld ones."""
+
+    def __init__(
+        self,
+        *,
+        registry: Global___WatchConnectionsResponse | None = ...,
+        prices: _abc.Iterable[_price_pb2.PriceList] | None = ...,
+        requirements: _abc.Iterable[Global___ConnectionRequirements] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["registry", b"registry"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["prices", b"prices", "registry", b"registry", "requirements", b"requirements"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WatchConfigurationResponse: _TypeAlias = WatchConfigurationResponse  # noqa: Y015

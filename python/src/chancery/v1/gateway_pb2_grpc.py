@@ -67,6 +67,16 @@ class GatewayServiceStub(object):
                 request_serializer=chancery_dot_v1_dot_gateway__pb2.WatchConnectionsRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_gateway__pb2.WatchConnectionsResponse.FromString,
                 _registered_method=True)
+        self.WatchConfiguration = channel.unary_stream(
+                '/chancery.v1.GatewayService/WatchConfiguration',
+                request_serializer=chancery_dot_v1_dot_gateway__pb2.WatchConfigurationRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_gateway__pb2.WatchConfigurationResponse.FromString,
+                _registered_method=True)
+        self.ListRequirements = channel.unary_unary(
+                '/chancery.v1.GatewayService/ListRequirements',
+                request_serializer=chancery_dot_v1_dot_gateway__pb2.ListRequirementsRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_gateway__pb2.ListRequirementsResponse.FromString,
+                _registered_method=True)
         self.AwaitGateways = channel.unary_unary(
                 '/chancery.v1.GatewayService/AwaitGateways',
                 request_serializer=chancery_dot_v1_dot_gateway__pb2.AwaitGatewaysRequest.SerializeToString,
@@ -129,7 +139,21 @@ class GatewayServiceServicer(object):
 
     def WatchConnections(self, request, context):
         """Streams all connections with their sealed secrets, and all budgets: once at the start, and again
-        whenever one changes. Only gateways may call it.
+        whenever one changes. Only gateways may call it. Connections that need a capability are withheld.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def WatchConfiguration(self, request, context):
+        """As `WatchConnections`, with prices, for a gateway that declares its capabilities.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListRequirements(self, request, context):
+        """Lists the capabilities that gateways need for each connection.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -190,6 +214,16 @@ def add_GatewayServiceServicer_to_server(servicer, server):
                     servicer.WatchConnections,
                     request_deserializer=chancery_dot_v1_dot_gateway__pb2.WatchConnectionsRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_gateway__pb2.WatchConnectionsResponse.SerializeToString,
+            ),
+            'WatchConfiguration': grpc.unary_stream_rpc_method_handler(
+                    servicer.WatchConfiguration,
+                    request_deserializer=chancery_dot_v1_dot_gateway__pb2.WatchConfigurationRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_gateway__pb2.WatchConfigurationResponse.SerializeToString,
+            ),
+            'ListRequirements': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListRequirements,
+                    request_deserializer=chancery_dot_v1_dot_gateway__pb2.ListRequirementsRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_gateway__pb2.ListRequirementsResponse.SerializeToString,
             ),
             'AwaitGateways': grpc.unary_unary_rpc_method_handler(
                     servicer.AwaitGateways,
@@ -372,6 +406,60 @@ class GatewayService(object):
             '/chancery.v1.GatewayService/WatchConnections',
             chancery_dot_v1_dot_gateway__pb2.WatchConnectionsRequest.SerializeToString,
             chancery_dot_v1_dot_gateway__pb2.WatchConnectionsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def WatchConfiguration(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/chancery.v1.GatewayService/WatchConfiguration',
+            chancery_dot_v1_dot_gateway__pb2.WatchConfigurationRequest.SerializeToString,
+            chancery_dot_v1_dot_gateway__pb2.WatchConfigurationResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListRequirements(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.GatewayService/ListRequirements',
+            chancery_dot_v1_dot_gateway__pb2.ListRequirementsRequest.SerializeToString,
+            chancery_dot_v1_dot_gateway__pb2.ListRequirementsResponse.FromString,
             options,
             channel_credentials,
             insecure,

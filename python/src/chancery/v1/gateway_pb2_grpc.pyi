@@ -52,8 +52,12 @@ class GatewayServiceStub:
     """
     WatchConnections: _grpc.UnaryStreamMultiCallable[_gateway_pb2.WatchConnectionsRequest, _gateway_pb2.WatchConnectionsResponse]
     """Streams all connections with their sealed secrets, and all budgets: once at the start, and again
-    whenever one changes. Only gateways may call it.
+    whenever one changes. Only gateways may call it. Connections that need a capability are withheld.
     """
+    WatchConfiguration: _grpc.UnaryStreamMultiCallable[_gateway_pb2.WatchConfigurationRequest, _gateway_pb2.WatchConfigurationResponse]
+    """As `WatchConnections`, with prices, for a gateway that declares its capabilities."""
+    ListRequirements: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.ListRequirementsRequest, _gateway_pb2.ListRequirementsResponse]
+    """Lists the capabilities that gateways need for each connection."""
     AwaitGateways: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.AwaitGatewaysRequest, _gateway_pb2.AwaitGatewaysResponse]
     """Waits until a change is enforced on every node and at every gateway. Any principal may call it."""
     MintAssertion: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.MintAssertionRequest, _gateway_pb2.MintAssertionResponse]
@@ -89,8 +93,12 @@ class GatewayServiceAsyncStub(GatewayServiceStub):
     """
     WatchConnections: _aio.UnaryStreamMultiCallable[_gateway_pb2.WatchConnectionsRequest, _gateway_pb2.WatchConnectionsResponse]  # type: ignore[assignment]
     """Streams all connections with their sealed secrets, and all budgets: once at the start, and again
-    whenever one changes. Only gateways may call it.
+    whenever one changes. Only gateways may call it. Connections that need a capability are withheld.
     """
+    WatchConfiguration: _aio.UnaryStreamMultiCallable[_gateway_pb2.WatchConfigurationRequest, _gateway_pb2.WatchConfigurationResponse]  # type: ignore[assignment]
+    """As `WatchConnections`, with prices, for a gateway that declares its capabilities."""
+    ListRequirements: _aio.UnaryUnaryMultiCallable[_gateway_pb2.ListRequirementsRequest, _gateway_pb2.ListRequirementsResponse]  # type: ignore[assignment]
+    """Lists the capabilities that gateways need for each connection."""
     AwaitGateways: _aio.UnaryUnaryMultiCallable[_gateway_pb2.AwaitGatewaysRequest, _gateway_pb2.AwaitGatewaysResponse]  # type: ignore[assignment]
     """Waits until a change is enforced on every node and at every gateway. Any principal may call it."""
     MintAssertion: _aio.UnaryUnaryMultiCallable[_gateway_pb2.MintAssertionRequest, _gateway_pb2.MintAssertionResponse]  # type: ignore[assignment]
@@ -159,8 +167,24 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_gateway_pb2.WatchConnectionsResponse], _abc.AsyncIterator[_gateway_pb2.WatchConnectionsResponse]]:
         """Streams all connections with their sealed secrets, and all budgets: once at the start, and again
-        whenever one changes. Only gateways may call it.
+        whenever one changes. Only gateways may call it. Connections that need a capability are withheld.
         """
+
+    @_abc_1.abstractmethod
+    def WatchConfiguration(
+        self,
+        request: _gateway_pb2.WatchConfigurationRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_gateway_pb2.WatchConfigurationResponse], _abc.AsyncIterator[_gateway_pb2.WatchConfigurationResponse]]:
+        """As `WatchConnections`, with prices, for a gateway that declares its capabilities."""
+
+    @_abc_1.abstractmethod
+    def ListRequirements(
+        self,
+        request: _gateway_pb2.ListRequirementsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_gateway_pb2.ListRequirementsResponse, _abc.Awaitable[_gateway_pb2.ListRequirementsResponse]]:
+        """Lists the capabilities that gateways need for each connection."""
 
     @_abc_1.abstractmethod
     def AwaitGateways(
