@@ -13,7 +13,7 @@ import math
 import random
 import sys
 import time
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -25,17 +25,17 @@ MAJOR = ["openai", "anthropic", "google", "aws", "azure", "openrouter", "deepsee
 DAY = 86_400
 
 
-def to_json(value: Any) -> Any:
+def to_json(value: object) -> object:
     """Converts the package's objects back to the format that it downloads."""
     if isinstance(value, Decimal):
         return float(value)
     if dataclasses.is_dataclass(value) or isinstance(value, types.ModelPrice):
         fields = vars(value).items()
         return {key.rstrip("_"): it for key, it in fields if it is not None and key != "extractors"}
-    return value.isoformat()
+    return str(value)
 
 
-def names(clause: Any) -> list[str]:
+def names(clause: object) -> list[str]:
     """Returns model names that a match clause is likely to accept."""
     ((kind, value),) = vars(clause).items()
     if isinstance(value, list):
@@ -61,7 +61,7 @@ def generate(rng: random.Random, start: int) -> dict[str, Any] | None:
     call: dict[str, Any] = {"provider": provider.id, "model": name, "at": at, "tier": ""}
     if model is None:
         return {**call, "nanodollars": None}
-    when = datetime.fromtimestamp(at, timezone.utc)
+    when = datetime.fromtimestamp(at, UTC)
     prices = {key: it for key, it in vars(model.get_prices(when)).items() if it is not None}
     if prices and not any(key.endswith("_mtok") for key in prices):
         return None
