@@ -10,6 +10,7 @@ pub mod mcp;
 mod protocol;
 pub mod provider;
 mod refusal;
+mod replay;
 mod rule;
 mod seal;
 mod status;
@@ -24,11 +25,12 @@ pub mod fuzz_targets;
 
 pub use protocol::Protocol;
 pub use refusal::{REASON_HEADER, Refusal};
+pub use replay::{Attempt, MAX_REPLAY_BYTES, Replay};
 pub use rule::{Call, Decision, Denial, HttpCall, WEBSOCKET, decide, rule_from_message};
 pub use seal::{MAX_SECRET_BYTES, PublicSealingKey, SealError, SealingKey};
 pub use status::{ConnectionTest, GatewayStatus};
 pub use target::{Authority, InvalidTarget, MAX_TARGET_BYTES, Route, Target};
-pub use transport::{Received, is_unprocessed};
+pub use transport::{Received, enable_keepalive, is_unprocessed};
 
 /// What the audience of a connection's tokens begins with.
 pub const AUDIENCE_PREFIX: &str = "connection:";

@@ -98,7 +98,7 @@ impl HttpCall<'_> {
         let (audience, path) = (crate::audience(connection), self.target.path());
         // A rule has at most 128 bytes, and the text must be safe between single quotes.
         let usable = path
-            .find(['*', '"', '\'', '{', '}'])
+            .find(|it: char| !it.is_ascii() || "*\"'{}\\".contains(it))
             .unwrap_or(path.len())
             .min(127);
         let path = match path.get(..usable) {

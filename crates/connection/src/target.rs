@@ -27,11 +27,16 @@ pub enum InvalidTarget {
     /// Not in origin form.
     #[error("the path must begin with exactly one `/`")]
     Start,
-    /// A space, a control character, a fragment or a backslash.
-    #[error("the URL has a space, a control character, `#` or `\\`: remove or percent-encode it")]
+    /// A space, a control character or a fragment.
+    #[error("the URL has a space, a control character or `#`: remove or percent-encode it")]
     Character,
-    /// A broken escape, invalid UTF-8, or too many layers of encoding.
-    #[error("the path is not correctly percent-encoded UTF-8")]
+    /// A line break or a null byte, however it is encoded.
+    #[error(
+        "the path has an encoded line break or null byte, which servers read in different ways: use another name"
+    )]
+    LineBreak,
+    /// A broken escape, overlong UTF-8, or too many layers of encoding.
+    #[error("the path is not correctly percent-encoded: write a literal `%` as `%25`")]
     Encoding,
     /// `.` or `..`, however it is encoded.
     #[error("the path has a `.` or `..` segment: send the resolved path")]
@@ -120,12 +125,11 @@ impl<'a> Target<'a> {
         if text.len() > MAX_TARGET_BYTES {
             return Err(InvalidTarget::TooLong);
         }
-        if !text.starts_with('/') || text.starts_with("//") {
+        if !text.starts_with('/') || text.starts_with("//") || text.starts_with("/\\") {
             return Err(InvalidTarget::Start);
         }
         let target = Self(text);
-        let is_allowed = |byte: u8| byte.is_ascii_graphic() && byte != b'#';
-        if !text.bytes().all(is_allowed) || target.path().contains('\\') {
+        if text.contains(|it: char| it.is_control() || matches!(it, ' ' | '#')) {
             return Err(InvalidTarget::Character);
         }
         check_path(target.path())?;
@@ -160,39 +164,40 @@ impl fmt::Debug for Target<'_> {
 
 /// Checks the path as it is, and after each round of decoding that a chain of servers might apply.
 fn check_path(path: &str) -> Result<(), InvalidTarget> {
-    let is_escape = |rest: &str| {
-        (rest.get(..2)).is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    let has_digits = |rest: &str, count: usize| {
+        (rest.get(..count))
+            .is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
     };
-    if !path.split('%').skip(1).all(is_escape) {
+    if !path.split('%').skip(1).all(|rest| has_digits(rest, 2)) {
         return Err(InvalidTarget::Encoding);
     }
     let mut reading = Cow::Borrowed(path);
-    for round in 0..=MAX_ENCODINGS {
-        // After one round, a `%` is usually literal, as in `50%daily`, and decodes to any byte.
-        // Then only what could end the path or the request line is refused.
-        let is_refused =
-            |it: char| matches!(it, '\0' | '\r' | '\n') || round <= 1 && it.is_control();
-        if reading.contains(is_refused) {
-            return Err(InvalidTarget::Character);
+    for _ in 0..=MAX_ENCODINGS {
+        if reading.contains(['\0', '\r', '\n']) {
+            return Err(InvalidTarget::LineBreak);
         }
         if has_dot_segment(&reading) {
             return Err(InvalidTarget::DotSegment);
         }
+        // URL parsers drop tabs, which can complete an escape.
+        if reading.contains('\t') {
+            reading = Cow::Owned(reading.replace('\t', ""));
+        }
         // IIS decodes `%u002e`.
-        let is_unicode_escape = |rest: &str| rest.strip_prefix(['u', 'U']).is_some_and(is_escape);
+        let is_unicode_escape = |rest: &str| {
+            rest.strip_prefix(['u', 'U'])
+                .is_some_and(|it| has_digits(it, 4))
+        };
         if reading.split('%').skip(1).any(is_unicode_escape) {
             return Err(InvalidTarget::Encoding);
         }
         let Cow::Owned(bytes) = Cow::<[u8]>::from(percent_decode_str(&reading)) else {
             return Ok(());
         };
-        reading = Cow::Owned(match String::from_utf8(bytes) {
-            Ok(decoded) => decoded,
-            Err(error) if round > 0 && !has_overlong_form(error.as_bytes()) => {
-                String::from_utf8_lossy(error.as_bytes()).into_owned()
-            }
-            Err(_) => return Err(InvalidTarget::Encoding),
-        });
+        if has_overlong_form(&bytes) {
+            return Err(InvalidTarget::Encoding);
+        }
+        reading = Cow::Owned(String::from_utf8_lossy(&bytes).into_owned());
     }
     Err(InvalidTarget::Encoding)
 }
@@ -211,11 +216,13 @@ fn has_overlong_form(bytes: &[u8]) -> bool {
 /// Servers differ in what ends a segment, and some apply Unicode normalization first. Some drop
 /// control characters and invalid bytes, so those cannot hide dots.
 fn has_dot_segment(path: &str) -> bool {
-    const ENDS: [char; 8] = ['/', '\\', ';', '?', '#', '\u{ff0f}', '\u{ff3c}', '\u{fe68}'];
+    const SLASHES: [char; 5] = ['/', '\\', '\u{ff0f}', '\u{ff3c}', '\u{fe68}'];
     const DOTS: [char; 5] = ['.', '\u{2024}', '\u{2025}', '\u{fe52}', '\u{ff0e}'];
-    let is_end =
-        |it: char| ENDS.contains(&it) || it.is_control() || it == char::REPLACEMENT_CHARACTER;
-    let mut segments = path.split(is_end).map(str::trim);
+    let is_dropped = |it: char| it.is_control() || it == char::REPLACEMENT_CHARACTER;
+    let segments = path
+        .split(SLASHES)
+        .filter_map(|it| it.split([';', '?', '#']).next());
+    let mut segments = segments.flat_map(|it| it.split(is_dropped)).map(str::trim);
     segments.any(|segment| !segment.is_empty() && segment.chars().all(|it| DOTS.contains(&it)))
 }
 
@@ -262,7 +269,7 @@ impl fmt::Display for Route<'_> {
 #[cfg(test)]
 mod tests {
     use super::{
-        InvalidTarget::{Character, DotSegment, Encoding, Host, Start, TooLong},
+        InvalidTarget::{Character, DotSegment, Encoding, Host, LineBreak, Start, TooLong},
         *,
     };
 
@@ -287,14 +294,17 @@ mod tests {
             ("/a/%25da/%252e%252e/b", DotSegment),
             ("/a/.%25ff./b", DotSegment),
             ("/a/.%2509./b", DotSegment),
-            ("/a/%250d%250a", Character),
-            ("/a/%da", Encoding),
+            ("/a/%250d%250a", LineBreak),
+            ("/a/.%da./b", DotSegment),
+            ("/a/%252%09e%252%09e/b", DotSegment),
             ("/a/%u002e", Encoding),
             ("/a/%25u002e", Encoding),
             ("/a/%2", Encoding),
-            ("/a/%00", Character),
-            ("/a/.%09./b", Character),
-            ("/a\\b", Character),
+            ("/a/%00", LineBreak),
+            ("/a/.%09./b", DotSegment),
+            ("/a\\..\\b", DotSegment),
+            ("/a/．．/b", DotSegment),
+            ("/\\evil.example/a", Start),
             ("/a#b", Character),
             ("/a?b c", Character),
             ("//evil.example/a", Start),
@@ -315,6 +325,12 @@ mod tests {
             "/repos/a/b/compare/main...topic",
             "/repos/a/.github/contents/100%25.md",
             "/bucket//key",
+            "/bucket/a%09b",
+            "/bucket/caf%E9",
+            "/bucket/why%3F...",
+            "/bucket/%25udacity",
+            "/users/CORP\\ann",
+            "/wiki/日本?q=café",
             "/bucket/50%25daily.csv",
             "/bucket/50%2510off.csv",
             "/search?q=../%zz",

@@ -1,15 +1,32 @@
-//! Interprets HTTP/2 resets and shutdowns, for the gateway and the proxy.
+//! TCP keep-alive, and the meaning of HTTP/2 resets and shutdowns, for the gateway and the proxy.
 
 use std::{
     error::Error,
+    io,
     pin::Pin,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use h2::Reason;
 use http::Version;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::TcpStream;
+
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Turns on TCP keep-alive, so that a NAT or firewall does not drop a long, silent call.
+///
+/// # Errors
+/// The operating system refused the option.
+pub fn enable_keepalive(tcp: &TcpStream) -> io::Result<()> {
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE_INTERVAL)
+        .with_interval(KEEPALIVE_INTERVAL);
+    SockRef::from(tcp).set_tcp_keepalive(&keepalive)
+}
 
 /// Whether an HTTP/2 server has stated that it did not process the request, which may therefore be
 /// sent again (RFC 9113 §8.7): it refused the stream, or left it out of a graceful `GOAWAY`.

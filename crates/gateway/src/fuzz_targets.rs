@@ -14,6 +14,7 @@ use crate::{
         stream_usage::Filter,
     },
     providers::{self, aws},
+    response::{Decoder, RangeRequest},
     scrub::Scrubber,
     websocket::{
         frames::{Frames, messages},
@@ -25,7 +26,7 @@ use crate::{
 /// override, framing or hop-by-hop header is forwarded.
 pub fn gateway_headers(input: &[u8]) -> bool {
     const NEVER_FORWARDED: &str = "authorization proxy-authorization cookie x-api-key api-key host \
-        connection upgrade te transfer-encoding content-length range chancery-token \
+        connection upgrade te transfer-encoding content-length request-range chancery-token \
         x-http-method-override x-original-url x-forwarded-host sec-websocket-extensions";
     let text = String::from_utf8_lossy(input);
     let (query, lines) = text.split_once('\n').unwrap_or((&text, ""));
@@ -189,7 +190,50 @@ pub fn websocket_messages(input: &[u8]) -> bool {
     true
 }
 
+/// The input is a `Range`, and the response's `Content-Range` on the next line. An accepted response
+/// states the length that is left after trimming.
+pub fn byte_range(input: &[u8]) -> bool {
+    let mut lines = input
+        .split(|byte| *byte == b'\n')
+        .map(HeaderValue::from_bytes);
+    let (Some(Ok(range)), Some(Ok(content_range))) = (lines.next(), lines.next()) else {
+        return false;
+    };
+    let mut headers = HeaderMap::from_iter([(http::header::RANGE, range)]);
+    let request = RangeRequest::widen(&http::Method::GET, &mut headers, 10).unwrap();
+    let response = http::Response::builder()
+        .status(206)
+        .header("content-range", content_range);
+    let (mut head, ()) = response.body(()).unwrap().into_parts();
+    let Ok(Some(trim)) = request.narrow(&mut head) else {
+        return false;
+    };
+    assert_eq!(head.headers["content-length"], trim.remaining().to_string());
+    assert_eq!(trim.remaining() == 0, head.status == 416);
+    true
+}
+
+/// Accepted gRPC messages are no longer compressed, so they pass a second time unchanged.
+pub fn grpc_messages(input: &[u8]) -> bool {
+    let read = |input: &[u8]| {
+        let mut headers = HeaderMap::new();
+        headers.insert("content-type", HeaderValue::from_static("application/grpc"));
+        headers.insert("grpc-encoding", HeaderValue::from_static("gzip"));
+        let mut decoder = Decoder::for_messages(&mut headers, 1 << 16)?;
+        let (mut input, mut output) = (bytes::Bytes::copy_from_slice(input), Vec::new());
+        while !input.is_empty() {
+            output.extend(decoder.step(&mut input).ok()?);
+        }
+        decoder.finish().ok().map(|()| output)
+    };
+    let Some(output) = read(input) else {
+        return false;
+    };
+    assert_eq!(read(&output), Some(output));
+    true
+}
+
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { aws_call, gateway_headers, model_request, model_usage, provider_answer, websocket_frames, websocket_messages }
+    chancery_fuzzing::exercise! { aws_call, byte_range, gateway_headers, grpc_messages, model_request, model_usage, provider_answer, websocket_frames, websocket_messages }
 }

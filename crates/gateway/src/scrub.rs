@@ -76,6 +76,15 @@ impl Scrubber {
         Ok(wider)
     }
 
+    /// How many bytes on each side of a text decide whether part of it belongs to the secret.
+    pub(crate) fn margin(&self) -> u64 {
+        self.outlines
+            .iter()
+            .map(|it| it.length as u64)
+            .max()
+            .unwrap_or(0)
+    }
+
     fn is_match(&self, text: &[u8]) -> bool {
         self.finders.iter().any(|it| it.is_match(text))
     }

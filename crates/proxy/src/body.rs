@@ -4,6 +4,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -12,8 +13,12 @@ use chancery_connection::{Received, Refusal};
 use http::{Response, Version};
 use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
 use hyper::body::{Frame, Incoming, SizeHint};
+use tokio::{runtime::Handle, time::timeout};
 
 use crate::BoxError;
+
+/// How long the rest of an upload is discarded after an early response.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A response body. An error in it aborts the program's stream.
 pub(crate) type Body = UnsyncBoxBody<Bytes, BoxError>;
@@ -73,6 +78,49 @@ impl hyper::body::Body for Relayed {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
+    }
+}
+
+/// The body of a program's request. If it is dropped early, the rest is read and discarded: many
+/// clients read a response only after their upload, and lose it if that fails (RFC 9112 §9.6).
+pub(crate) struct Upload(Option<Relayed>);
+
+impl Upload {
+    pub(crate) fn new(body: Incoming, version: Version) -> Self {
+        Self(Some(Relayed::new(body, version, None)))
+    }
+}
+
+impl hyper::body::Body for Upload {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        self.0
+            .as_mut()
+            .map_or(Poll::Ready(None), |body| Pin::new(body).poll_frame(cx))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.as_ref().is_none_or(Relayed::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.as_ref().map(Relayed::size_hint).unwrap_or_default()
+    }
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        if !hyper::body::Body::is_end_stream(self)
+            && let (Some(mut body), Ok(runtime)) = (self.0.take(), Handle::try_current())
+        {
+            let drain = async move { while let Some(Ok(_)) = body.frame().await {} };
+            runtime.spawn(timeout(DRAIN_TIMEOUT, drain));
+        }
     }
 }
 

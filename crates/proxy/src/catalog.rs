@@ -45,6 +45,8 @@ pub(crate) struct Connection {
     pub(crate) tag: String,
     /// Each host, and the header or query parameter in which it expects the API key.
     pub(crate) upstreams: Vec<(Authority, Option<v1::upstream::Credential>)>,
+    /// The hosts that use plain HTTP.
+    pub(crate) plain_upstreams: Vec<Authority>,
     pub(crate) grants: Vec<Arc<Grant>>,
     /// Whether the agent has a grant for it, but the cluster does not list it.
     pub(crate) is_removed: bool,
@@ -177,11 +179,16 @@ impl Connection {
         let route = format!("/{}/host/", spec.name);
         let is_name = Route::parse(&route).is_ok_and(|route| route.connection == spec.name);
         let upstream = |it: &v1::Upstream| Some((Authority::of(it).ok()?, it.credential.clone()));
+        let plain = spec
+            .upstreams
+            .iter()
+            .filter(|it| chancery_connection::is_plain_http(spec, it));
         is_name.then(|| Self {
             spec: spec.clone(),
             protocol: Protocol::of(spec),
             tag: tag(&spec.name),
             upstreams: spec.upstreams.iter().filter_map(upstream).collect(),
+            plain_upstreams: plain.filter_map(|it| Authority::of(it).ok()).collect(),
             grants: Vec::new(),
             is_removed: false,
         })

@@ -15,6 +15,11 @@ use sha2::{Digest, Sha256};
 
 /// The header in which a program supplies a delegated token.
 const TOKEN_HEADER: HeaderName = HeaderName::from_static("chancery-token");
+/// The form fields in which clients send an API key.
+const FORM_FIELDS: [&str; 5] = ["token", "access_token", "api_key", "auth_key", "key"];
+/// What remains of a credential that the gateway scrubbed from a response. Clients send it back when
+/// they follow a link or a Git LFS action.
+const MASK: &str = "***";
 /// The tag of a placeholder that stands for several connections.
 pub(crate) const ANY_CONNECTION: &str = "00000000";
 
@@ -110,10 +115,8 @@ impl RunSecret {
             if let Some(tag) = self.tag_in(pair) {
                 presented.tag = Some(tag);
             } else if placements.iter().any(is_named) {
-                // A link in a response has the secret overwritten with asterisks.
-                if percent_decode_str(value).any(|byte| byte != b'*') {
-                    presented.delegate(value, &format!("the query parameter `{name}`"))?;
-                }
+                let value = percent_decode_str(value).decode_utf8_lossy();
+                presented.delegate(&value, &format!("the query parameter `{name}`"))?;
             } else {
                 kept.push(pair);
             }
@@ -124,13 +127,37 @@ impl RunSecret {
         };
         Ok((presented, target))
     }
+
+    /// Removes the credential fields of a URL-encoded form that have a placeholder or the delegated
+    /// token. Slack's `token` would override the real key. Returns `None` if there is no such field.
+    pub(crate) fn take_from_form(&self, form: &[u8], presented: &mut Presented) -> Option<String> {
+        let mut fields: Vec<_> = str::from_utf8(form).ok()?.split('&').collect();
+        let count = fields.len();
+        fields.retain(|field| {
+            let (name, value) = field.split_once('=').unwrap_or_default();
+            if !FORM_FIELDS.contains(&name) {
+                return true;
+            }
+            if let Some(tag) = self.tag_in(value) {
+                presented.tag.get_or_insert(tag);
+                return false;
+            }
+            presented
+                .delegated
+                .as_ref()
+                .is_none_or(|it| it.token != value)
+        });
+        (fields.len() < count).then(|| fields.join("&"))
+    }
 }
 
 impl Presented {
-    /// Accepts a credential that is empty, or is a token for a connection.
+    /// Accepts a credential that is empty, is masked, or is a token for a connection.
     fn delegate(&mut self, text: &str, placement: &str) -> Result<(), Refusal> {
         let mut words = text.split([' ', ':']).filter(|word| !word.is_empty());
-        if words.clone().all(|it| it.eq_ignore_ascii_case("bearer")) {
+        if text.trim_end_matches('=').ends_with(MASK)
+            || words.clone().all(|it| it.eq_ignore_ascii_case("bearer"))
+        {
             return Ok(());
         }
         let is_only = |new: &DelegatedToken| {
@@ -199,6 +226,31 @@ mod tests {
 
     fn basic(text: &str) -> String {
         format!("Basic {}", BASE64_STANDARD.encode(text))
+    }
+
+    #[test]
+    fn a_masked_credential_is_removed() {
+        for value in [
+            "Basic ********",
+            "Bearer eyJhbGci********",
+            "Basic Ym90********==",
+        ] {
+            let (presented, _) = take(&[("authorization", value)], "/").unwrap();
+            assert!(presented.tag.is_none() && presented.delegated.is_none());
+        }
+    }
+
+    #[test]
+    fn a_form_loses_only_credential_fields_with_the_placeholder() {
+        let take = |form: &str| {
+            RunSecret("s3cret".to_owned())
+                .take_from_form(form.as_bytes(), &mut Presented::default())
+        };
+        assert_eq!(
+            take("a=%2f+&token=xoxb-s3cret12345678&&b").unwrap(),
+            "a=%2f+&&b"
+        );
+        assert_eq!(take("token=next-page&text=s3cret12345678"), None);
     }
 
     #[test]

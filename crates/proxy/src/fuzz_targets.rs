@@ -1,10 +1,14 @@
 //! A fuzz target for each parser of this crate (see `chancery-fuzzing`).
 
+use bytes::BytesMut;
 use chancery_client::v1::upstream::Credential;
 use chancery_connection::Target;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
-use crate::{aws, choice::ToolRequest, credentials::RunSecret, listener::BaseUrl, peer::Socket};
+use crate::{
+    aws, choice::ToolRequest, credentials::RunSecret, escape::Escaper, listener::BaseUrl,
+    peer::Socket,
+};
 
 /// The target of a request to a base URL, and one header on each further line. What is forwarded
 /// has the same path, and no credential or placeholder in its headers or query.
@@ -56,7 +60,23 @@ pub fn socket_table_row(input: &[u8]) -> bool {
     is_accepted
 }
 
+/// The bytes of a program's connection. What has been escaped passes a second time unchanged.
+pub fn proxy_connection(input: &[u8]) -> bool {
+    let escape = |input: &[u8], chunk_bytes| {
+        let (mut escaper, mut output) = (Escaper::default(), BytesMut::new());
+        let fed = input
+            .chunks(chunk_bytes)
+            .try_for_each(|it| escaper.feed(it, &mut output));
+        fed.ok().map(|()| output)
+    };
+    let Some(output) = escape(input, 3) else {
+        return false;
+    };
+    assert_eq!(escape(&output, usize::MAX), Some(output));
+    true
+}
+
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { proxy_request, proxy_tool_request, socket_table_row }
+    chancery_fuzzing::exercise! { proxy_connection, proxy_request, proxy_tool_request, socket_table_row }
 }

@@ -11,7 +11,9 @@ use std::{
 };
 
 use chancery_client::{Identity, v1};
-use chancery_connection::{Authority, GatewayStatus, REASON_HEADER, is_unprocessed, tls};
+use chancery_connection::{
+    Attempt, Authority, GatewayStatus, REASON_HEADER, Replay, is_unprocessed, tls,
+};
 use chancery_outbound::causes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header, uri};
 use http_body_util::BodyExt;
@@ -23,10 +25,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 
-use crate::{
-    body::{Body, Relayed},
-    replay::{Attempt, Replay},
-};
+use crate::body::{Body, Relayed};
 
 /// The number of streams that every HTTP/2 server should accept (RFC 9113 §6.5.2). Further requests
 /// open another connection, where they would otherwise wait for a stream to end.

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! program ─► listener ─┬─ CONNECT to another host ─► tunnel
-//!                      └─ CONNECT to a connection's host, or a base URL
+//!                      ├─ a whole URL of another host ─► passthrough
+//!                      └─ CONNECT to a connection's host, its whole URL, or a base URL
 //!                           ─► forward: credentials, choice of a grant, token ─► gateways
 //! ```
 //!
@@ -17,12 +18,13 @@ mod certificates;
 mod choice;
 mod credentials;
 mod environment;
+mod escape;
 mod forward;
 mod gateways;
 mod listener;
+mod passthrough;
 mod peer;
 mod record;
-mod replay;
 mod tunnel;
 
 #[cfg(any(test, fuzzing))]

@@ -1,4 +1,4 @@
-//! The loopback listener: `CONNECT` requests, and requests to base URLs.
+//! The loopback listener: `CONNECT` requests, requests with a whole URL, and requests to base URLs.
 
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -17,8 +17,11 @@ use tokio_rustls::TlsAcceptor;
 use crate::{
     BoxError, Shared,
     body::{Body, full, refuse},
+    escape::Escaped,
     forward::{Destination, forward, invalid_target, refuse_for_host},
     gateways::{CONNECTION_WINDOW, MAX_HEADER_BYTES, STREAM_WINDOW},
+    passthrough,
+    tunnel::Stream,
 };
 
 /// The pause after `accept` fails, as it does while no file descriptor is free.
@@ -39,7 +42,7 @@ pub(crate) async fn accept(listener: TcpListener, shared: Arc<Shared>) {
 
 async fn serve(stream: TcpStream, peer: SocketAddr, shared: Arc<Shared>) {
     let _ = stream.set_nodelay(true);
-    let (stream, mut builder) = (TokioIo::new(stream), http1::Builder::new());
+    let (stream, mut builder) = (TokioIo::new(Escaped::new(stream)), http1::Builder::new());
     let own = rustix::process::geteuid().as_raw();
     if let Err(refusal) = check_user(shared.peers.user(peer).await, own) {
         let service = service_fn(|_| async { Ok::<_, Infallible>(refuse(&refusal, None)) });
@@ -50,6 +53,7 @@ async fn serve(stream: TcpStream, peer: SocketAddr, shared: Arc<Shared>) {
     let service = service_fn(|request: Request<Incoming>| async {
         Ok::<_, Infallible>(match *request.method() {
             Method::CONNECT => connect(&shared, request).await,
+            _ if request.uri().scheme().is_some() => whole_url(&shared, request).await,
             _ => base_url(&shared, request).await,
         })
     });
@@ -73,18 +77,84 @@ fn check_user(user: Option<u32>, own: u32) -> Result<(), Refusal> {
     Err(Refusal::new(status, "PROXY_USER_REFUSED", message))
 }
 
-async fn connect(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Response<Body> {
+/// The response to a proxy request that lacks the run's secret.
+fn challenge(shared: &Shared, request: &Request<Incoming>) -> Option<Response<Body>> {
     let credentials = request.headers().get(header::PROXY_AUTHORIZATION);
-    if !credentials.is_some_and(|it| shared.secret.is_in(it)) {
-        let message = "use the whole URL in HTTPS_PROXY, with its user name and password";
-        let status = StatusCode::PROXY_AUTHENTICATION_REQUIRED;
-        let mut response = refuse(
-            &Refusal::new(status, "PROXY_SECRET_REQUIRED", message),
+    if credentials.is_some_and(|it| shared.secret.is_in(it)) {
+        return None;
+    }
+    let message = "use the whole URL in HTTPS_PROXY, with its user name and password";
+    let status = StatusCode::PROXY_AUTHENTICATION_REQUIRED;
+    let mut response = refuse(
+        &Refusal::new(status, "PROXY_SECRET_REQUIRED", message),
+        None,
+    );
+    // git sends its credentials only after this challenge.
+    let challenge = HeaderValue::from_static("Basic realm=\"chancery agent run\"");
+    (response.headers_mut()).insert(header::PROXY_AUTHENTICATE, challenge);
+    Some(response)
+}
+
+/// Whether a connection's host uses plain HTTP, or `None` if the host belongs to no connection.
+fn uses_plain_http(shared: &Shared, upstream: &Authority) -> Option<bool> {
+    let table = shared.catalog.table();
+    let first = table.serving(upstream).next()?;
+    Some(first.plain_upstreams.contains(upstream))
+}
+
+/// Reads `HOST[:PORT]`, with the default port of the scheme.
+fn authority_of(text: &str, is_plain: bool) -> Option<Authority> {
+    match is_plain && !text.contains(':') {
+        true => format!("{text}:80").parse().ok(),
+        false => text.parse().ok(),
+    }
+}
+
+fn cannot_connect(target: &str, error: &dyn std::error::Error) -> Response<Body> {
+    let message = format!("cannot connect to `{target}`: {}", causes(error));
+    refuse(
+        &Refusal::new(StatusCode::BAD_GATEWAY, "TUNNEL_FAILED", message),
+        None,
+    )
+}
+
+/// Serves a request in absolute form (RFC 9112 §3.2.2). Clients send `http` URLs this way, and some
+/// also `https` URLs.
+async fn whole_url(shared: &Shared, request: Request<Incoming>) -> Response<Body> {
+    if let Some(response) = challenge(shared, &request) {
+        return response;
+    }
+    let uri = request.uri().clone();
+    let (Some(scheme @ ("http" | "https")), Some(authority)) = (uri.scheme_str(), uri.authority())
+    else {
+        return refuse(
+            &invalid_target("the URL must begin with `http://` or `https://`"),
             None,
         );
-        // git sends its credentials only after this challenge.
-        let challenge = HeaderValue::from_static("Basic realm=\"chancery agent run\"");
-        (response.headers_mut()).insert(header::PROXY_AUTHENTICATE, challenge);
+    };
+    let (host, is_plain) = (
+        authority.as_str().rsplit('@').next().unwrap_or_default(),
+        scheme == "http",
+    );
+    let upstream = authority_of(host, is_plain);
+    let Some(upstream) = upstream.filter(|it| uses_plain_http(shared, it) == Some(is_plain)) else {
+        let sent = passthrough::send(&shared.tunnels, request).await;
+        return sent.unwrap_or_else(|error| cannot_connect(host, &*error));
+    };
+    let target = uri
+        .path_and_query()
+        .map(ToString::to_string)
+        .unwrap_or_default();
+    let to = Destination {
+        upstream: &upstream,
+        target: &target,
+        is_authenticated: true,
+    };
+    forward(shared, request, to).await
+}
+
+async fn connect(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Response<Body> {
+    if let Some(response) = challenge(shared, &request) {
         return response;
     }
     let upgrade = hyper::upgrade::on(&mut request);
@@ -92,9 +162,10 @@ async fn connect(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respon
     let Some(target) = target.filter(|it| !it.contains('@')) else {
         return refuse(&invalid_target("CONNECT needs a host and a port"), None);
     };
-    let is_served = |it: &Authority| shared.catalog.table().serving(it).next().is_some();
-    if let Some(upstream) = target.parse().ok().filter(is_served) {
-        tokio::spawn(intercept(shared.clone(), upstream, upgrade));
+    if let Ok(upstream) = target.parse::<Authority>()
+        && let Some(is_plain) = uses_plain_http(shared, &upstream)
+    {
+        tokio::spawn(intercept(shared.clone(), upstream, is_plain, upgrade));
         return Response::new(full(Bytes::new()));
     }
     match shared.tunnels.open(target).await {
@@ -107,29 +178,32 @@ async fn connect(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respon
             });
             Response::new(full(Bytes::new()))
         }
-        Err(error) => {
-            let message = format!("cannot connect to `{target}`: {}", causes(&*error));
-            let refusal = Refusal::new(StatusCode::BAD_GATEWAY, "TUNNEL_FAILED", message);
-            refuse(&refusal, None)
-        }
+        Err(error) => cannot_connect(target, &*error),
     }
 }
 
-/// Terminates TLS for a connection's host, and forwards each request in the tunnel.
+/// Terminates TLS for a connection's host that uses it, and forwards each request in the tunnel.
 async fn intercept(
     shared: Arc<Shared>,
     upstream: Authority,
+    is_plain: bool,
     upgrade: OnUpgrade,
 ) -> Result<(), BoxError> {
-    let acceptor = TlsAcceptor::from(shared.certificates.server(upstream.host())?);
-    let stream = acceptor.accept(TokioIo::new(upgrade.await?)).await?;
-    let server_name = stream.get_ref().1.server_name().map(str::to_owned);
+    let stream = TokioIo::new(upgrade.await?);
+    let (stream, server_name): (Box<dyn Stream>, _) = if is_plain {
+        (Box::new(stream), None)
+    } else {
+        let acceptor = TlsAcceptor::from(shared.certificates.server(upstream.host())?);
+        let stream = acceptor.accept(stream).await?;
+        let server_name = stream.get_ref().1.server_name().map(str::to_owned);
+        (Box::new(stream), server_name)
+    };
     let state = Arc::new((shared, upstream, server_name));
     let service = service_fn(move |request: Request<Incoming>| {
         let state = state.clone();
         async move {
             let (shared, upstream, server_name) = &*state;
-            if let Err(refusal) = check_host(&request, upstream, server_name.as_deref()) {
+            if let Err(refusal) = check_host(&request, upstream, is_plain, server_name.as_deref()) {
                 return Ok::<_, Infallible>(refuse_for_host(shared, upstream, &refusal));
             }
             let uri = request.uri().clone();
@@ -147,7 +221,7 @@ async fn intercept(
         .max_header_list_size(MAX_HEADER_BYTES)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .serve_connection_with_upgrades(TokioIo::new(stream), service)
+        .serve_connection_with_upgrades(TokioIo::new(Escaped::new(stream)), service)
         .await
 }
 
@@ -155,6 +229,7 @@ async fn intercept(
 fn check_host<B>(
     request: &Request<B>,
     upstream: &Authority,
+    is_plain: bool,
     server_name: Option<&str>,
 ) -> Result<(), Refusal> {
     let hosts = request.headers().get_all(header::HOST).iter();
@@ -166,7 +241,7 @@ fn check_host<B>(
             .eq_ignore_ascii_case(upstream.host())
     };
     if names.peek().is_some()
-        && names.all(|name| name.parse().as_ref() == Ok(upstream))
+        && names.all(|name| authority_of(name, is_plain).as_ref() == Some(upstream))
         && server_name.is_none_or(is_host)
     {
         return Ok(());
@@ -182,7 +257,8 @@ async fn base_url(shared: &Shared, request: Request<Incoming>) -> Response<Body>
     let uri = request.uri().clone();
     let path = uri.path_and_query().filter(|_| uri.authority().is_none());
     let Some(url) = path.and_then(|it| BaseUrl::parse(it.as_str())) else {
-        let message = "this proxy serves only CONNECT requests and the base URLs of connections";
+        let message =
+            "this proxy serves only CONNECT requests, whole URLs and the base URLs of connections";
         return refuse(&invalid_target(message), None);
     };
     let to = Destination {
@@ -244,7 +320,7 @@ mod tests {
         ] {
             let add = |request: http::request::Builder, host: &&str| request.header("host", *host);
             let request = hosts.iter().fold(Request::get(uri), add).body(()).unwrap();
-            let checked = check_host(&request, &"api.test".parse().unwrap(), server_name);
+            let checked = check_host(&request, &"api.test".parse().unwrap(), false, server_name);
             assert_eq!(checked.is_ok(), expected, "{uri} {hosts:?} {server_name:?}");
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_connection::{Refusal, Target};
+use chancery_connection::{Refusal, Replay, Target};
 use http::{HeaderMap, HeaderValue, Method, header};
 use http_body_util::Empty;
 
@@ -11,7 +11,6 @@ use crate::{
     catalog::Table,
     forward::{Destination, now},
     gateways::Outgoing,
-    replay::Replay,
 };
 
 /// How long recording may delay the refusal. It happens first, because the program may exit as soon

@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use chancery_connection::enable_keepalive;
 use http::Uri;
 use hyper_util::{
     client::{
@@ -10,7 +11,7 @@ use hyper_util::{
             HttpConnector,
             proxy::{SocksV5, Tunnel},
         },
-        proxy::matcher::Matcher,
+        proxy::matcher::{Intercept, Matcher},
     },
     rt::TokioIo,
 };
@@ -43,9 +44,17 @@ impl Tunnels {
         // addresses.
         let is_unused = direct.split(',').any(|entry| entry == "*");
         let outer = outer.filter(|_| !is_unused).unwrap_or_default();
+        let plain = no_proxy::PLAIN_HTTP
+            .into_iter()
+            .find_map(|name| inherited.text(name));
+        let plain = plain.filter(|_| !is_unused).unwrap_or_default();
         let direct = direct.replace("*.", ".");
         Self {
-            outer: Matcher::builder().https(outer).no(direct).build(),
+            outer: Matcher::builder()
+                .https(outer)
+                .http(plain)
+                .no(direct)
+                .build(),
         }
     }
 
@@ -53,6 +62,40 @@ impl Tunnels {
     pub(crate) async fn open(&self, target: &str) -> Result<Box<dyn Stream>, BoxError> {
         let target: Uri = format!("https://{target}/").parse()?;
         tokio::time::timeout(CONNECT_TIMEOUT, self.connect(target)).await?
+    }
+
+    /// Connects to the server of an `http` or `https` URL. If the stream leads to the outer proxy
+    /// instead, which expects the whole URL, that proxy is returned too.
+    pub(crate) async fn open_url(
+        &self,
+        url: &Uri,
+    ) -> Result<(Box<dyn Stream>, Option<Intercept>), BoxError> {
+        let (scheme, port) = match url.scheme_str() {
+            Some("https") => ("https", 443),
+            _ => ("http", 80),
+        };
+        let (host, port) = (
+            url.host().unwrap_or_default(),
+            url.port_u16().unwrap_or(port),
+        );
+        let target: Uri = format!("{scheme}://{host}:{port}/").parse()?;
+        let outer = self.outer.intercept(&target);
+        let outer = outer.filter(|it| {
+            scheme == "http" && matches!(it.uri().scheme_str(), Some("http" | "https"))
+        });
+        let connecting = async {
+            match &outer {
+                Some(outer) => connect_to_proxy(outer.uri().clone())
+                    .await
+                    .map(TokioIo::into_inner),
+                None => {
+                    let stream = self.connect(target).await?;
+                    with_tls_if_https(stream, url).await
+                }
+            }
+        };
+        let stream = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await??;
+        Ok((stream, outer))
     }
 
     async fn connect(&self, target: Uri) -> Result<Box<dyn Stream>, BoxError> {
@@ -86,19 +129,30 @@ async fn tcp(uri: Uri) -> Result<TcpStream, BoxError> {
     let mut connector = HttpConnector::new();
     connector.enforce_http(false);
     connector.set_nodelay(true);
-    Ok(connector.oneshot(uri).await?.into_inner())
+    let tcp = connector.oneshot(uri).await?.into_inner();
+    enable_keepalive(&tcp)?;
+    Ok(tcp)
 }
 
 async fn connect_to_proxy(uri: Uri) -> Result<TokioIo<Box<dyn Stream>>, BoxError> {
     let tcp = tcp(uri.clone()).await?;
+    with_tls_if_https(Box::new(tcp), &uri)
+        .await
+        .map(TokioIo::new)
+}
+
+async fn with_tls_if_https(
+    stream: Box<dyn Stream>,
+    uri: &Uri,
+) -> Result<Box<dyn Stream>, BoxError> {
     if uri.scheme_str() != Some("https") {
-        return Ok(TokioIo::new(Box::new(tcp)));
+        return Ok(stream);
     }
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned())?;
     let roots = tokio::task::spawn_blocking(chancery_outbound::system_roots).await?;
     let connector = TlsConnector::from(Arc::new(chancery_outbound::trusting(roots)?));
-    Ok(TokioIo::new(Box::new(connector.connect(name, tcp).await?)))
+    Ok(Box::new(connector.connect(name, stream).await?))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use chancery_connection::{Received, Refusal};
+use chancery_connection::{Attempt, Received, Refusal, Replay};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 
@@ -16,10 +16,14 @@ use super::{Cut, Stream};
 use crate::refusals::INCOMPLETE;
 
 const BUFFER_TIMEOUT: Duration = Duration::from_secs(60);
+/// How much memory a declared length takes before its bytes arrive.
+const MAX_PREALLOCATED_BYTES: u64 = 512 << 10;
 
 pub(crate) enum RequestBody {
     Buffered(Bytes),
     Streamed(Received, Arc<Stream>),
+    /// A streamed body whose beginning is kept, in case the server declines the request.
+    Recorded(Attempt),
 }
 
 impl RequestBody {
@@ -27,15 +31,25 @@ impl RequestBody {
     pub(crate) fn buffered(&self) -> &[u8] {
         match self {
             Self::Buffered(bytes) => bytes,
-            Self::Streamed(..) => &[],
+            Self::Streamed(..) | Self::Recorded(_) => &[],
         }
     }
 
     pub(crate) fn try_clone(&self) -> Option<Self> {
         match self {
             Self::Buffered(bytes) => Some(Self::Buffered(bytes.clone())),
-            Self::Streamed(..) => None,
+            Self::Streamed(..) | Self::Recorded(_) => None,
         }
+    }
+
+    /// Starts to record a streamed body, so that it can be sent again.
+    pub(crate) fn record(&mut self) -> Option<Replay> {
+        if !matches!(self, Self::Streamed(..)) {
+            return None;
+        }
+        let replay = Replay::new(std::mem::replace(self, Self::Buffered(Bytes::new())));
+        *self = Self::Recorded(replay.attempt()?);
+        Some(replay)
     }
 }
 
@@ -46,7 +60,8 @@ pub(crate) async fn buffer(
 ) -> Result<Bytes, Refusal> {
     let read = async {
         // A copy, because each chunk would keep a whole read buffer alive.
-        let mut whole = Vec::new();
+        let mut whole =
+            Vec::with_capacity(body.size_hint().lower().min(MAX_PREALLOCATED_BYTES) as usize);
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|_| INCOMPLETE.because("the request's body broke off"))?;
             if let Some(chunk) = frame.data_ref() {
@@ -76,6 +91,7 @@ impl Body for RequestBody {
         Poll::Ready(match self.get_mut() {
             Self::Buffered(bytes) if bytes.is_empty() => None,
             Self::Buffered(bytes) => Some(Ok(Frame::data(std::mem::take(bytes)))),
+            Self::Recorded(body) => ready!(Pin::new(body).poll_frame(cx).map_err(|_| Cut::Failed)),
             Self::Streamed(body, stream) => match ready!(Pin::new(body).poll_frame(cx)) {
                 _ if stream.is_too_old() => Some(Err(Cut::TooOld)),
                 Some(Ok(frame)) => frame.is_data().then_some(Ok(frame)),
@@ -89,6 +105,7 @@ impl Body for RequestBody {
         match self {
             Self::Buffered(bytes) => bytes.is_empty(),
             Self::Streamed(body, _) => body.is_end_stream(),
+            Self::Recorded(body) => body.is_end_stream(),
         }
     }
 
@@ -96,6 +113,7 @@ impl Body for RequestBody {
         match self {
             Self::Buffered(bytes) => SizeHint::with_exact(bytes.len() as u64),
             Self::Streamed(body, _) => body.size_hint(),
+            Self::Recorded(body) => body.size_hint(),
         }
     }
 }

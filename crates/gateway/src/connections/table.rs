@@ -82,6 +82,8 @@ pub(crate) struct Upstream {
     pub(crate) placement: v1::upstream::Credential,
     /// `None` if the connection has a provider.
     pub(crate) credential: Option<Credential>,
+    /// Whether the server is reached without TLS.
+    pub(crate) is_plain: bool,
     /// Whether the server declined HTTP/2 in the latest handshake.
     pub(crate) is_http1: AtomicBool,
 }
@@ -221,7 +223,11 @@ fn open(
         .map_or_else(Vec::new, |it| it.scrub_patterns());
     for upstream in &spec.upstreams {
         let authority = Authority::of(upstream).map_err(|error| error.to_string())?;
-        let host = authority.to_string();
+        let is_plain = chancery_connection::is_plain_http(spec, upstream);
+        let host = match is_plain && authority.port() == 80 {
+            true => authority.host().to_owned(),
+            false => authority.to_string(),
+        };
         let placement = upstream
             .credential
             .as_ref()
@@ -239,6 +245,7 @@ fn open(
             uri_authority: host.parse().map_err(|_| "a host is invalid")?,
             placement: placement.clone(),
             credential,
+            is_plain,
             is_http1: AtomicBool::new(false),
         });
     }

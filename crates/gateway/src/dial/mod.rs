@@ -1,4 +1,4 @@
-//! Opens a TLS connection to an upstream server, directly or through the outbound proxy.
+//! Opens a connection to an upstream server, directly or through the outbound proxy.
 
 mod address;
 mod exchange;
@@ -44,6 +44,24 @@ use crate::{
 const MAX_ROOTS_BYTES: usize = 4 << 20;
 /// The delay before the next address of a host is tried as well (RFC 8305 §5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// What to do about the TLS errors that rustls only names.
+const TLS_REMEDIES: [(&str, &str); 3] = [
+    (
+        "CaUsedAsEndEntity",
+        "The server's certificate has `CA:TRUE`, as a self-signed one from `openssl req -x509` does. \
+         Create it with `-addext basicConstraints=CA:FALSE`, and pass it to `--upstream-ca`",
+    ),
+    (
+        "UnknownIssuer",
+        "The server's certificate is self-signed, is from a private CA, or lacks an intermediate. \
+         Pass it or its CA to the gateway's `--upstream-ca`",
+    ),
+    (
+        "InvalidContentType",
+        "The server does not use TLS on this port. Check the port, or give the connection an \
+         `http://` URL",
+    ),
+];
 
 pub(crate) struct Dialer {
     any_http: TlsConnector,
@@ -143,6 +161,27 @@ impl Dialer {
         Ok((tls, handle))
     }
 
+    /// Connects without TLS. The secret is then readable on the network, so every address must be in
+    /// an allowed range, and the outbound proxy is not used.
+    pub(crate) async fn dial_plain(
+        &self,
+        server: &Arc<Authority>,
+        hold: Box<dyn Permission>,
+    ) -> Result<(Socket, SocketHandle), Refusal> {
+        let addresses = match self.fixed.get(&**server) {
+            Some(address) => vec![*address],
+            None => {
+                let resolved = self.resolver.resolve(server.host(), server.port()).await;
+                resolved.map_err(|error| unreachable(server, &io::Error::other(error)))?
+            }
+        };
+        check_plain(server, &addresses, &self.allowed)?;
+        let server = server.clone();
+        let connecting =
+            connect_to_any(addresses).map_err(move |error| unreachable(&server, &error));
+        socket::open(hold, Box::pin(connecting), &self.guards).await
+    }
+
     fn hop(&self, server: &Authority, uri: &Uri) -> Result<Hop, Refusal> {
         if let Some(address) = self.fixed.get(server) {
             return Ok(Hop::Fixed(*address));
@@ -217,6 +256,26 @@ fn check(
     )))
 }
 
+fn check_plain(
+    server: &Authority,
+    addresses: &[SocketAddr],
+    allowed: &[IpNet],
+) -> Result<(), Refusal> {
+    let is_listed =
+        |ip: IpAddr| allowed.iter().any(|range| range.contains(&ip)) && is_allowed(ip, allowed);
+    let Some(address) = addresses
+        .iter()
+        .find(|it| !is_listed(it.ip().to_canonical()))
+    else {
+        return Ok(());
+    };
+    tracing::warn!(%server, %address, "plain HTTP to this address needs `--allow-network`");
+    Err(ADDRESS.because(format!(
+        "{server} uses plain HTTP, and has an address outside the allowed networks: use HTTPS, or \
+         start the gateway with `--allow-network` for its range"
+    )))
+}
+
 async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     if addresses.is_empty() {
         return Err(io::Error::other("the host has no address"));
@@ -254,15 +313,41 @@ async fn tunnel(socket: Socket, proxy: &Intercept, server: Uri) -> io::Result<So
 }
 
 pub(crate) fn unreachable(server: &Authority, error: &dyn std::error::Error) -> Refusal {
+    let cause = causes(error);
+    let remedy = TLS_REMEDIES.iter().find(|(name, _)| cause.contains(name));
+    let remedy = remedy
+        .map(|(_, remedy)| format!(". {remedy}"))
+        .unwrap_or_default();
     UNREACHABLE.because(format!(
-        "the gateway cannot connect to {server}: {}",
-        causes(error)
+        "the gateway cannot connect to {server}: {cause}{remedy}"
     ))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn plain_http_needs_every_address_in_an_allowed_network() {
+        let (server, allowed) = (
+            "api.test:80".parse().unwrap(),
+            ["10.0.0.0/8".parse().unwrap()],
+        );
+        let addresses = ["10.0.0.1:80", "140.82.112.5:80"].map(|it| it.parse().unwrap());
+        assert!(check_plain(&server, &addresses[..1], &allowed).is_ok());
+        assert!(check_plain(&server, &addresses[..1], &[]).is_err());
+        assert!(check_plain(&server, &addresses, &allowed).is_err());
+    }
+
+    #[test]
+    fn an_untrusted_certificate_is_reported_with_its_remedy() {
+        let error = rustls::Error::from(rustls::CertificateError::UnknownIssuer);
+        assert!(
+            unreachable(&"api.test".parse().unwrap(), &error)
+                .message
+                .contains("--upstream-ca")
+        );
+    }
 
     #[test]
     fn one_internal_address_among_public_ones_refuses_the_host() {

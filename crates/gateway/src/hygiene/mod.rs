@@ -104,19 +104,15 @@ fn is_withheld_from_upstream(name: &str) -> bool {
             // The upstream server would trust these as if the gateway had set them.
             | "forwarded" | "x-real-ip"
             // These would hide the secret from the scrubber, by encoding it or by splitting it
-            // over several responses. A server may always ignore a range (RFC 9110 §14.2).
-            | "accept-encoding" | "accept-charset" | "grpc-accept-encoding"
-            | "sec-websocket-extensions" | "range" | "if-range" | "request-range"
+            // over several responses. `Range` itself is widened instead.
+            | "accept-encoding" | "accept-charset" | "grpc-accept-encoding" | "connect-accept-encoding"
+            | "sec-websocket-extensions" | "request-range"
         )
 }
 
 /// Whether a response header or trailer is removed. A cookie could outlive a revocation.
 fn is_withheld_from_agent(name: &str) -> bool {
-    is_hop_by_hop(name)
-        || matches!(
-            name,
-            "set-cookie" | "set-cookie2" | "alt-svc" | "accept-ranges"
-        )
+    is_hop_by_hop(name) || matches!(name, "set-cookie" | "set-cookie2" | "alt-svc")
 }
 
 /// The headers and parameters in which one connection's servers expect a credential.
@@ -238,7 +234,8 @@ pub(crate) fn check_response(headers: &HeaderMap) -> Result<(), Refusal> {
         true => Ok(()),
         false => Err(UNSCRUBBABLE.because(
             "the upstream server executed the request, but compressed its response despite \
-             `Accept-Encoding: identity`, so the gateway cannot check it for the secret",
+             `Accept-Encoding: identity`, so the gateway cannot check it for the secret. It \
+             decompresses only whole gzip and deflate responses, for clients that accept them",
         )),
     }
 }
@@ -323,7 +320,8 @@ pub(crate) fn decoded(sent: &str) -> String {
 /// Normalizes a path so that all of its spellings compare equal: decoded, in lower case, and
 /// without a query, path parameters or empty segments. The root path becomes the empty string.
 pub(crate) fn normalized_path(target: &str) -> String {
-    let path = decoded(target).to_uppercase().to_lowercase();
+    let mut path = decoded(target).to_uppercase().to_lowercase();
+    path.retain(|it| !it.is_control() && it != char::REPLACEMENT_CHARACTER);
     let segments = path
         .split(['?', '#'])
         .next()

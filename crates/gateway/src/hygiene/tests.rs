@@ -99,7 +99,7 @@ fn methods_that_echo_or_tunnel_are_refused() {
 fn only_end_to_end_headers_are_forwarded() {
     let mut request = headers(
         "authorization: Bearer token\nhost: other\nconnection: close, X-Hop\nx-hop: 1\n\
-         chancery-token: t\ntransfer_encoding: chunked\nrange: bytes=0-3\naccept-encoding: gzip\n\
+         chancery-token: t\ntransfer_encoding: chunked\nrequest-range: bytes=0-3\naccept-encoding: gzip\n\
          x-forwarded-for: 1\nsec-websocket-extensions: permessage-deflate\naccept: a\naccept: b",
     );
     clean_request(&mut request);

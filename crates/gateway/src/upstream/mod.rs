@@ -6,11 +6,12 @@
 //! ```
 
 mod pool;
+mod transport;
 
 use std::sync::Arc;
 
 use chancery_client::{Accepted, Verifier};
-use chancery_connection::{Refusal, is_unprocessed};
+use chancery_connection::{Refusal, Replay, is_unprocessed};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri, Version, header, uri};
 use http_body::Body;
 use hyper::body::Incoming;
@@ -37,6 +38,8 @@ pub(crate) struct Destination<'a> {
     pub(crate) bearer: &'a str,
     pub(crate) pool: &'a Arc<Pool>,
     pub(crate) upstream: &'a Upstream,
+    /// Whether the request is a gRPC call. Those have their own connections.
+    pub(crate) is_grpc: bool,
 }
 
 /// A request without its body, with the credential attached.
@@ -59,6 +62,7 @@ pub(crate) async fn send(
     mut body: RequestBody,
     mut on_dispatch: impl FnMut(),
 ) -> Result<(Response<Incoming>, Lease), Refusal> {
+    let mut replay: Option<Replay> = None;
     for attempt in 0..=POOLED_ATTEMPTS {
         let is_pooled = attempt < POOLED_ATTEMPTS && !head.is_websocket;
         let lease = match is_pooled.then(|| Pool::reuse(to)).flatten() {
@@ -67,6 +71,9 @@ pub(crate) async fn send(
             None if is_pooled => Box::pin(Pool::connect(to)).await?,
             None => Box::pin(Lease::unpooled(to, !head.is_websocket)).await?,
         };
+        if lease.is_http2() && replay.is_none() {
+            replay = body.record();
+        }
         let copy = body.try_clone();
         let request = head.request(to.upstream, lease.is_http2(), body)?;
         on_dispatch();
@@ -88,6 +95,7 @@ pub(crate) async fn send(
         if may_repeat {
             lease.retire();
         }
+        let copy = copy.or_else(|| replay.as_ref()?.attempt().map(RequestBody::Recorded));
         body = copy.filter(|_| may_repeat).ok_or_else(|| {
             let host = &to.upstream.authority;
             UPSTREAM_FAILED.because(format!(
@@ -102,6 +110,12 @@ pub(crate) async fn send(
 }
 
 impl Head {
+    pub(crate) fn is_grpc(&self) -> bool {
+        let content_type = self.headers.get(header::CONTENT_TYPE);
+        let suffix = content_type.and_then(|it| it.as_bytes().strip_prefix(b"application/grpc"));
+        matches!(suffix, Some([] | [b'+' | b';', ..]))
+    }
+
     fn request(
         &self,
         upstream: &Upstream,
@@ -112,7 +126,11 @@ impl Head {
         let mut uri = uri::Parts::default();
         uri.path_and_query = Some(self.target.clone());
         if is_http2 {
-            uri.scheme = Some(uri::Scheme::HTTPS);
+            uri.scheme = Some(if upstream.is_plain {
+                uri::Scheme::HTTP
+            } else {
+                uri::Scheme::HTTPS
+            });
             uri.authority = Some(upstream.uri_authority.clone());
             if self.accepts_trailers {
                 headers.insert(header::TE, HeaderValue::from_static("trailers"));

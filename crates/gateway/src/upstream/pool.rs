@@ -23,26 +23,34 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
-use tokio_rustls::client::TlsStream;
 
-use super::Destination;
+use super::{Destination, transport::Transport};
 use crate::{
     authorization::Authorization,
     body::RequestBody,
-    dial::{Socket, SocketHandle, unreachable},
+    dial::{SocketHandle, unreachable},
     refusals,
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const PING_INTERVAL: Duration = Duration::from_secs(60);
+/// By default, a gRPC server closes a quiet connection whose pings are less than 5 minutes apart.
+const GRPC_PING_INTERVAL: Duration = Duration::from_secs(6 * 60);
 const MAX_HTTP2_STREAMS: usize = 100;
 const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 const BUFFER_BYTES: usize = 128 << 10;
 
 /// The pool's key. It includes the thread, because a connection is used only by the thread that
 /// drives it.
-type Key = (ThreadId, TokenId, Arc<Authority>);
+#[derive(PartialEq, Eq)]
+struct Key {
+    thread: ThreadId,
+    token: TokenId,
+    server: Arc<Authority>,
+    is_plain: bool,
+    is_grpc: bool,
+}
 
 pub(crate) struct Pool {
     links: Mutex<Vec<Arc<Link>>>,
@@ -167,11 +175,13 @@ impl Pool {
 }
 
 fn key(to: &Destination<'_>) -> Key {
-    (
-        thread::current().id(),
-        to.token.jti,
-        to.upstream.authority.clone(),
-    )
+    Key {
+        thread: thread::current().id(),
+        token: to.token.jti,
+        server: to.upstream.authority.clone(),
+        is_plain: to.upstream.is_plain,
+        is_grpc: to.is_grpc,
+    }
 }
 
 /// The number of requests that use a connection. Call it under the pool's lock, where no lease can
@@ -195,10 +205,17 @@ impl Link {
         let hold = Authorization::new(to.verifier, to.authorizer, to.token, to.bearer)
             .map(Box::new)
             .map_err(|ended| refusals::ended(&ended))?;
-        let (tls, socket) = to.dialer.dial(server, hold, offers_http2).await?;
-        let sender = match tls.get_ref().1.alpn_protocol() {
-            Some(b"h2") => Sender::http2(tls).await,
-            _ => Sender::http1(tls).await,
+        let (stream, socket, is_http2) = if to.upstream.is_plain {
+            let (tcp, socket) = to.dialer.dial_plain(server, hold).await?;
+            (Transport::new(tcp), socket, offers_http2 && to.is_grpc)
+        } else {
+            let (tls, socket) = to.dialer.dial(server, hold, offers_http2).await?;
+            let is_http2 = tls.get_ref().1.alpn_protocol() == Some(b"h2");
+            (Transport::new(tls), socket, is_http2)
+        };
+        let sender = match is_http2 {
+            true => Sender::http2(stream, to.is_grpc).await,
+            false => Sender::http1(stream).await,
         };
         Ok(Arc::new(Self {
             key: key(to),
@@ -217,27 +234,31 @@ impl Link {
 }
 
 impl Sender {
-    async fn http1(tls: TlsStream<Socket>) -> hyper::Result<Self> {
+    async fn http1(stream: Transport) -> hyper::Result<Self> {
         let mut builder = http1::Builder::new();
         let (sender, connection) = builder
             .max_buf_size(BUFFER_BYTES)
-            .handshake(TokioIo::new(tls))
+            .handshake(TokioIo::new(stream))
             .await?;
         tokio::spawn(connection.with_upgrades());
         Ok(Self::Http1(Mutex::new(sender)))
     }
 
-    async fn http2(tls: TlsStream<Socket>) -> hyper::Result<Self> {
+    async fn http2(stream: Transport, is_grpc: bool) -> hyper::Result<Self> {
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
-            .keep_alive_interval(PING_INTERVAL)
+            .keep_alive_interval(if is_grpc {
+                GRPC_PING_INTERVAL
+            } else {
+                PING_INTERVAL
+            })
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             // Streams that nobody reads must not stall the others.
             .initial_connection_window_size(STREAM_WINDOW_BYTES * MAX_HTTP2_STREAMS as u32)
             .max_header_list_size(BUFFER_BYTES as u32)
             .max_send_buf_size(BUFFER_BYTES);
-        let (sender, connection) = builder.handshake(TokioIo::new(tls)).await?;
+        let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
         let limit = Arc::new(AtomicUsize::new(MAX_HTTP2_STREAMS));
         let published = limit.clone();
         tokio::spawn(async move {

@@ -66,6 +66,14 @@ impl Environment {
         environment.set("https_proxy", &url);
         environment.set("NODE_USE_ENV_PROXY", "1");
         no_proxy::set(&mut environment, inputs);
+        if inputs
+            .connections
+            .iter()
+            .any(|it| !it.plain_upstreams.is_empty())
+        {
+            environment.set("HTTP_PROXY", &url);
+            environment.set("http_proxy", &url);
+        }
         roots::set(&mut environment, inputs)?;
         aws::set(&mut environment, inputs);
         keys::set(&mut environment, inputs);

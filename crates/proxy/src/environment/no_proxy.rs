@@ -9,7 +9,7 @@ use super::{Environment, Inputs, Variables};
 
 const NAMES: [&str; 2] = ["no_proxy", "NO_PROXY"];
 /// The proxies that `NO_PROXY` also turns off.
-const PLAIN_HTTP: [&str; 4] = ["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"];
+pub(crate) const PLAIN_HTTP: [&str; 4] = ["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"];
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// The inherited entries, the loopback addresses and the cluster's nodes.

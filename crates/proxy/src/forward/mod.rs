@@ -3,7 +3,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chancery_client::{Error, reasons};
-use chancery_connection::{Authority, HttpCall, REASON_HEADER, Refusal, Route, Target, WEBSOCKET};
+use chancery_connection::{
+    Authority, HttpCall, MAX_REPLAY_BYTES, REASON_HEADER, Refusal, Replay, Route, Target, WEBSOCKET,
+};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header,
 };
@@ -12,13 +14,12 @@ use hyper_util::rt::TokioIo;
 
 use crate::{
     Shared, aws,
-    body::{Body, Relayed, refuse},
+    body::{Body, Upload, full, refuse},
     catalog::Table,
     choice::{Choice, ProgramCall, ToolRequest},
     credentials::Presented,
     gateways::{Failure, Outgoing},
     record::record,
-    replay::Replay,
 };
 
 /// How many tokens are tried for one request.
@@ -127,6 +128,7 @@ impl Prepared {
         to: &Destination<'_>,
     ) -> Result<Self, Refusal> {
         let (mut head, body) = request.into_parts();
+        let mut body = Replay::new(Upload::new(body, head.version));
         let target = Target::parse(to.target).map_err(invalid_target)?;
         let table = shared.catalog.table();
         let upstreams = table.serving(to.upstream).flat_map(|it| &it.upstreams);
@@ -141,7 +143,16 @@ impl Prepared {
         {
             aws::pass_scope(&shared.secret, &mut head.headers, target)?;
         }
-        let (presented, remaining) = shared.secret.take(&mut head.headers, target, &placements)?;
+        let (mut presented, remaining) =
+            shared.secret.take(&mut head.headers, target, &placements)?;
+        if is_small_form(&head.headers)
+            && let Some(form) = body.peek().await
+            && let Some(form) = shared.secret.take_from_form(&form, &mut presented)
+        {
+            head.headers
+                .insert(header::CONTENT_LENGTH, form.len().into());
+            body = Replay::new(full(form.into()));
+        }
         if !to.is_authenticated && presented.tag.is_none() && presented.delegated.is_none() {
             let message = "a request to a base URL needs the placeholder key that `chancery agent \
                            run` put into the program's environment";
@@ -154,7 +165,6 @@ impl Prepared {
             headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
             headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
         }
-        let body = Replay::new(Relayed::new(body, head.version, None));
         let is_mcp = (table.serving(to.upstream))
             .any(|connection| connection.has_mcp_endpoint(target.path()));
         let mut tool = None;
@@ -337,6 +347,20 @@ impl Prepared {
     }
 }
 
+/// Whether the body is a URL-encoded form that can be read before it is sent.
+fn is_small_form(headers: &HeaderMap) -> bool {
+    let text = |name: HeaderName| {
+        headers
+            .get(name)
+            .and_then(|it| it.to_str().ok())
+            .unwrap_or_default()
+    };
+    text(header::CONTENT_TYPE).starts_with("application/x-www-form-urlencoded")
+        && text(header::CONTENT_LENGTH)
+            .parse()
+            .is_ok_and(|it: usize| it <= MAX_REPLAY_BYTES)
+}
+
 /// Seconds since the Unix epoch.
 pub(crate) fn now() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -395,7 +419,7 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) -> bool {
 }
 
 /// Copies a WebSocket's bytes. If one side fails, the other is dropped without a closing handshake.
-async fn relay(program: OnUpgrade, gateway: OnUpgrade) {
+pub(crate) async fn relay(program: OnUpgrade, gateway: OnUpgrade) {
     if let Ok((program, gateway)) = tokio::try_join!(program, gateway) {
         let (mut program, mut gateway) = (TokioIo::new(program), TokioIo::new(gateway));
         let _ = tokio::io::copy_bidirectional(&mut program, &mut gateway).await;

@@ -510,6 +510,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ),
     ("connection/src/mcp/json.rs", "parse", By("mcp_message")),
     ("connection/src/mcp/mod.rs", "parse", By("mcp_message")),
+    ("gateway/src/response/range.rs", "parse", By("byte_range")),
     ("proxy/src/aws.rs", "parse", By("proxy_request")),
     ("proxy/src/choice.rs", "parse", By("proxy_tool_request")),
     ("proxy/src/credentials.rs", "decoded", By("proxy_request")),

@@ -16,7 +16,7 @@ use std::{
 };
 
 use chancery_client::{Ended, Hold};
-use chancery_connection::Refusal;
+use chancery_connection::{Refusal, enable_keepalive};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -102,7 +102,11 @@ pub(super) async fn open(
             Err(refusal) => return drop(sender.send(Err(refusal))),
         };
         // Set zero linger now, so that the socket is also reset if the process is killed.
-        if let Err(error) = tcp.set_zero_linger().and_then(|()| tcp.set_nodelay(true)) {
+        if let Err(error) = tcp
+            .set_zero_linger()
+            .and_then(|()| tcp.set_nodelay(true))
+            .and_then(|()| enable_keepalive(&tcp))
+        {
             return drop(sender.send(Err(refusals::UNREACHABLE.because(error.to_string()))));
         }
         let shared = Arc::new(Shared {

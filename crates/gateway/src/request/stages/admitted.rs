@@ -19,6 +19,7 @@ use crate::{
     metering::Endpoint,
     refusals::{HEADERS_TOO_LARGE, HOST, INVALID_TARGET},
     request::{authenticate, record::Summary},
+    response::AcceptedCodings,
     websocket,
 };
 
@@ -79,10 +80,10 @@ impl<'a> Admitted<'a> {
         let upgrade = head.extensions.remove::<OnUpgrade>();
         let headers = &mut head.headers;
         let accepts_trailers = hygiene::members(headers, &header::TE).any(|te| te == b"trailers");
+        let accepted_codings = AcceptedCodings::of(headers);
         let is_signed = provider.is_some_and(|provider| provider.signs());
         let aws = is_signed.then(|| AwsHeaders {
             scope: headers.get(AWS_SCOPE_HEADER).cloned(),
-            range: headers.get(header::RANGE).cloned(),
         });
         headers.remove(header::AUTHORIZATION);
         // The later stages check exactly the headers that are sent.
@@ -104,6 +105,7 @@ impl<'a> Admitted<'a> {
             is_websocket,
             upgrade: upgrade.filter(|_| is_websocket),
             accepts_trailers,
+            accepted_codings,
             aws,
             session: None,
         })))

@@ -1,7 +1,6 @@
 //! The checks that stage 3 adds for a request that will be signed for AWS.
 
 use chancery_connection::Refusal;
-use http::header;
 
 use super::state::{BodyNeed, State};
 use crate::providers::aws::{Call, Scope, payload_hash};
@@ -9,12 +8,7 @@ use crate::providers::aws::{Call, Scope, payload_hash};
 /// Refuses a call that returns credentials or cannot be signed. Reads the body if it may name the
 /// operation, or if the signature needs its hash.
 pub(super) async fn check(state: &mut State<'_>) -> Result<(), Refusal> {
-    let (head, route, saved) = (&mut state.head, &state.route, state.aws.as_ref());
-    // SDKs download a large object in ranges, and would corrupt it if they got the whole object for
-    // each range. No range can reveal the secret key, which is never sent.
-    if let Some(range) = saved.and_then(|headers| headers.range.clone()) {
-        head.headers.insert(header::RANGE, range);
-    }
+    let (head, route, saved) = (&state.head, &state.route, state.aws.as_ref());
     let scope = Scope::of(saved.and_then(|headers| headers.scope.as_ref()));
     let (host, service) = (
         route.upstream.host(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chancery_connection::{Received, Refusal};
-use http::{Response, StatusCode};
+use http::{Method, Response, StatusCode, response::Parts};
 use http_body::Body;
 use http_body_util::{Either, Full};
 use hyper::{body::Incoming, upgrade::OnUpgrade};
@@ -22,7 +22,7 @@ use crate::{
     providers::Caller,
     refusals::{self, STREAM_TOO_OLD},
     request::record::Record,
-    response::{Relayed, ResponseBody},
+    response::{Decoded, Decoder, RangeRequest, Relayed, ResponseBody, links},
     shared::Shared,
     upstream::{self, Destination, Head, Lease},
     websocket,
@@ -34,6 +34,7 @@ pub(super) struct Sent<'a> {
     charge: Charge,
     response: Response<Incoming>,
     lease: Lease,
+    range: Option<RangeRequest>,
 }
 
 impl<'a> Credentialed<'a> {
@@ -46,6 +47,13 @@ impl<'a> Credentialed<'a> {
         record: &mut Record<'_>,
     ) -> Result<Sent<'a>, Refusal> {
         let (mut state, mut charge, target) = self.into_parts();
+        // A signed range cannot change. It needs no margin, because AWS's secret key is never sent.
+        let margin = if state.aws.is_some() {
+            0
+        } else {
+            state.stream.scrubber().margin()
+        };
+        let range = RangeRequest::widen(&state.head.method, &mut state.head.headers, margin);
         let head = Head {
             method: state.head.method.clone(),
             target,
@@ -62,6 +70,7 @@ impl<'a> Credentialed<'a> {
             token: caller.token,
             pool: &state.agent.pool,
             upstream: state.upstream,
+            is_grpc: head.is_grpc(),
         };
         let (stream, sent_at) = (&state.stream, Instant::now());
         let must_finish = state
@@ -93,6 +102,7 @@ impl<'a> Credentialed<'a> {
             charge,
             response,
             lease,
+            range,
         })
     }
 }
@@ -125,16 +135,23 @@ impl Sent<'_> {
             _ => None,
         };
         let is_switching = head.status == StatusCode::SWITCHING_PROTOCOLS;
-        // S3 returns an object in the encoding in which it was stored. An error may echo the
-        // request, so it must be readable for the scrubber.
-        let may_be_encoded = state.aws.is_some() && head.status.is_success();
+        let trim = self.range.map_or(Ok(None), |it| it.narrow(&mut head))?;
+        let trim = trim.filter(|_| state.head.method != Method::HEAD);
+        let mut decoder = None;
         if is_switching {
             websocket::check_response(&head.headers)?;
-        } else if !body.is_end_stream() && !may_be_encoded {
+        } else if trim.is_some() {
             hygiene::check_response(&head.headers)?;
+        } else if !body.is_end_stream() {
+            decoder = choose_decoder(&state, &mut head)?;
         }
         hygiene::clean_response(&mut head.headers);
         state.stream.scrubber().headers(&mut head.headers);
+        if connection.spec.error_format == "github"
+            || state.route.upstream.host() == "api.github.com"
+        {
+            links::rewrite(&mut head.headers, &state.route);
+        }
         if let Some(session) = state.session {
             session.bind(state.stream.secret.key_id(), &mut head.headers);
         }
@@ -163,8 +180,8 @@ impl Sent<'_> {
             shared.tasks.spawn(closing.run_until_cancelled_owned(relay));
             Either::Left(Full::default())
         } else {
-            let body = Received::new(body, head.version);
-            let body = Relayed::new(body, self.lease, state.stream, meter);
+            let body = Decoded::new(Received::new(body, head.version), decoder);
+            let body = Relayed::new(body, trim, self.lease, state.stream, meter);
             Either::Right(LingeringBody::new(body, shared))
         };
         connection.meters.forwarded.increment(1);
@@ -173,4 +190,21 @@ impl Sent<'_> {
         *response.headers_mut() = head.headers;
         Ok(response)
     }
+}
+
+/// Returns the decoder that a response's body needs, or refuses a body that cannot be scrubbed.
+fn choose_decoder(state: &State<'_>, head: &mut Parts) -> Result<Option<Decoder>, Refusal> {
+    let mut decoder = None;
+    // S3 returns an object in the encoding in which it was stored. An error may echo the request, so
+    // it must be readable for the scrubber.
+    if state.aws.is_none() || !head.status.is_success() {
+        decoder = Decoder::for_content(&mut head.headers, state.accepted_codings);
+        hygiene::check_response(&head.headers)?;
+    }
+    // An agent can often choose the content type of a download, but not that of a call's result.
+    if decoder.is_none() && state.head.method == Method::POST && head.status == StatusCode::OK {
+        decoder =
+            Decoder::for_messages(&mut head.headers, state.context.limits.buffered_body_bytes);
+    }
+    Ok(decoder)
 }

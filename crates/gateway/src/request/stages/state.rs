@@ -20,6 +20,7 @@ use crate::{
     peers::Peer,
     providers::Provider,
     refusals::{BODY_TOO_LARGE, INVALID_MCP},
+    response::AcceptedCodings,
 };
 
 /// A body of at most this declared length is read before the request is sent. It then goes out in
@@ -60,6 +61,7 @@ pub(super) struct State<'a> {
     pub(super) is_websocket: bool,
     pub(super) upgrade: Option<OnUpgrade>,
     pub(super) accepts_trailers: bool,
+    pub(super) accepted_codings: AcceptedCodings,
     /// Set if the request will be signed for AWS.
     pub(super) aws: Option<AwsHeaders>,
     /// Set once a request to an MCP server has been permitted.
@@ -69,7 +71,6 @@ pub(super) struct State<'a> {
 /// The headers that are removed from every request at admission, but that an AWS request needs.
 pub(super) struct AwsHeaders {
     pub(super) scope: Option<HeaderValue>,
-    pub(super) range: Option<HeaderValue>,
 }
 
 /// What a rule, a token budget or a signer needs of a request's body.

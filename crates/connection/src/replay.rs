@@ -12,15 +12,17 @@ use http_body_util::{BodyExt, combinators::UnsyncBoxBody};
 use hyper::body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 
-use crate::BoxError;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// How many bytes of a body are kept so that it can be sent again.
-pub(crate) const MAX_REPLAY_BYTES: usize = 1 << 20;
+pub const MAX_REPLAY_BYTES: usize = 1 << 20;
 /// The memory that each kept chunk takes in addition to its bytes.
 const CHUNK_OVERHEAD: usize = size_of::<Bytes>();
+/// A shorter chunk is copied, because it would keep a much larger read buffer alive.
+const MIN_SHARED_BYTES: usize = 8 << 10;
 
-/// The body of the program's request.
-pub(crate) struct Replay(Arc<Mutex<Recording>>);
+/// A request's body. Dropping it stops the recording, and lets the last attempt finish.
+pub struct Replay(Arc<Mutex<Recording>>);
 
 struct Recording {
     source: UnsyncBoxBody<Bytes, BoxError>,
@@ -35,7 +37,8 @@ struct Recording {
 }
 
 impl Replay {
-    pub(crate) fn new<B>(source: B) -> Self
+    /// Records `source` as it is read.
+    pub fn new<B>(source: B) -> Self
     where
         B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
@@ -52,7 +55,7 @@ impl Replay {
 
     /// The body from its beginning, or `None` if too much of it was sent. The previous attempt ends
     /// with an error.
-    pub(crate) fn attempt(&self) -> Option<Attempt> {
+    pub fn attempt(&self) -> Option<Attempt> {
         let mut recording = self.0.lock();
         recording.chunks.as_ref()?;
         recording.attempt += 1;
@@ -69,7 +72,7 @@ impl Replay {
 
     /// Reads the whole body, unless it is larger than [`MAX_REPLAY_BYTES`]. It can be sent
     /// afterwards in either case.
-    pub(crate) async fn peek(&self) -> Option<Vec<u8>> {
+    pub async fn peek(&self) -> Option<Vec<u8>> {
         let mut attempt = self.attempt()?;
         let mut bytes = Vec::new();
         while self.0.lock().bytes <= MAX_REPLAY_BYTES {
@@ -82,8 +85,14 @@ impl Replay {
     }
 }
 
+impl Drop for Replay {
+    fn drop(&mut self) {
+        self.0.lock().bytes = usize::MAX;
+    }
+}
+
 /// One transmission of a [`Replay`].
-pub(crate) struct Attempt {
+pub struct Attempt {
     recording: Arc<Mutex<Recording>>,
     number: u32,
     /// The number of chunks that were returned.
@@ -106,7 +115,10 @@ impl Recording {
             Some(Ok(Some(data))) if self.bytes <= MAX_REPLAY_BYTES => {
                 self.bytes += data.len() + CHUNK_OVERHEAD;
                 if let Some(chunks) = &mut self.chunks {
-                    chunks.push(data.clone());
+                    chunks.push(match data.len() < MIN_SHARED_BYTES {
+                        true => Bytes::copy_from_slice(data),
+                        false => data.clone(),
+                    });
                 }
                 self.is_complete = self.source.is_end_stream();
             }

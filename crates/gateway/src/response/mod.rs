@@ -1,4 +1,16 @@
 //! Response bodies. A relayed body is scrubbed, and ends with an error unless it is complete.
+//!
+//! ```text
+//! upstream ─► decompress ─► meter ─► scrub ─► trim to the range ─► agent
+//! ```
+
+mod decoded;
+mod inflate;
+pub(crate) mod links;
+mod messages;
+mod range;
+#[cfg(test)]
+mod tests;
 
 use std::{
     pin::Pin,
@@ -8,12 +20,15 @@ use std::{
 };
 
 use bytes::Bytes;
-use chancery_connection::Received;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{Either, Full};
 use tokio::time::{Sleep, sleep_until};
 
+pub(crate) use self::{
+    decoded::{AcceptedCodings, Decoded, Decoder},
+    range::{RangeRequest, Trim},
+};
 use crate::{
     body::{Cut, Stream},
     hygiene,
@@ -26,7 +41,8 @@ use crate::{
 pub(crate) type ResponseBody = Either<Full<Bytes>, LingeringBody>;
 
 pub(crate) struct Relayed {
-    body: Received,
+    body: Decoded,
+    trim: Option<Trim>,
     lease: Lease,
     stream: Arc<Stream>,
     held: Held,
@@ -45,13 +61,15 @@ enum Ending {
 
 impl Relayed {
     pub(crate) const fn new(
-        body: Received,
+        body: Decoded,
+        trim: Option<Trim>,
         lease: Lease,
         stream: Arc<Stream>,
         meter: Option<Box<BodyMeter>>,
     ) -> Self {
         Self {
             body,
+            trim,
             lease,
             stream,
             held: Held::new(),
@@ -83,7 +101,7 @@ impl Relayed {
             return timer.as_mut().poll(cx).map(|()| Err(Cut::TooOld));
         };
         let scrubber = self.stream.scrubber();
-        let frame = frame.transpose().map_err(|_| Cut::Failed)?;
+        let frame = frame.transpose()?;
         let mut data = match frame.map(Frame::into_data) {
             Some(Ok(data)) => {
                 self.ending = self.body.is_end_stream().then_some(Ending::Complete(None));
@@ -107,11 +125,12 @@ impl Relayed {
         if self.ending.is_some() {
             self.meter = None;
         }
-        Poll::Ready(Ok(scrubber.chunk(
-            &mut self.held,
-            data,
-            self.ending.is_some(),
-        )))
+        let is_last = self.ending.is_some() || self.body.is_between_messages();
+        let mut data = scrubber.chunk(&mut self.held, data, is_last);
+        if let Some(trim) = &mut self.trim {
+            data = trim.apply(data);
+        }
+        Poll::Ready(Ok(data))
     }
 }
 
@@ -157,6 +176,9 @@ impl Body for Relayed {
     }
 
     fn size_hint(&self) -> SizeHint {
+        if let Some(trim) = &self.trim {
+            return SizeHint::with_exact(trim.remaining());
+        }
         if self.meter.as_ref().is_some_and(|it| it.changes_length()) {
             return SizeHint::default();
         }
