@@ -11,14 +11,10 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::{Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
 use serde_json::{Map, Value, json};
 use tokio_stream::wrappers::WatchStream;
 
-use super::{
-    upstream::State,
-    websocket::{WebSocket, accept_key},
-};
+use super::{upstream::State, websocket::WebSocket};
 
 const EVENT: &str = "data: tick\n\n";
 const EVENT_STREAM: [(&str, &str); 1] = [("content-type", "text/event-stream")];
@@ -122,14 +118,13 @@ async fn echo(state: &State, label: &str, position: usize, request: Request<Body
 }
 
 fn websocket(state: Arc<State>, label: String, request: Request<Body>) -> Response {
-    let Some(key) = request.headers().get("sec-websocket-key") else {
+    if !request.headers().contains_key("sec-websocket-key") {
         return StatusCode::UPGRADE_REQUIRED.into_response();
-    };
-    let accept = accept_key(key.as_bytes());
+    }
     let greeting = parameter(request.uri(), "reflect").map(|_| credentials(&request));
+    let (response, socket) = WebSocket::accept(request);
     tokio::spawn(async move {
-        let upgraded = hyper::upgrade::on(request).await.ok()?;
-        let mut socket = WebSocket::server(TokioIo::new(upgraded));
+        let mut socket = socket.await?;
         if let Some(greeting) = greeting {
             socket.send(greeting.as_bytes()).await.ok()?;
         }
@@ -139,10 +134,5 @@ fn websocket(state: Arc<State>, label: String, request: Request<Body>) -> Respon
         }
         Some(())
     });
-    let headers = [
-        ("connection", "upgrade"),
-        ("upgrade", "websocket"),
-        ("sec-websocket-accept", &accept),
-    ];
-    (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
+    response
 }

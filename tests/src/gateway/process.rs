@@ -168,7 +168,16 @@ impl Gateway {
         response.await.unwrap().unwrap().1
     }
 
-    /// Builds the gateway's registration message: its name, key thumbprint and address.
+    /// The sum of all series of a metric.
+    pub async fn counter(&self, name: &str) -> f64 {
+        let metrics = self.metrics().await;
+        let series = metrics.lines().filter(|line| line.starts_with(name));
+        let values = series.map(|line| line.rsplit_once(' ').unwrap().1.parse::<f64>().unwrap());
+        let sum = values.reduce(|sum, value| sum + value);
+        sum.unwrap_or_else(|| panic!("the gateway has no metric {name}"))
+    }
+
+    /// Its registration, as the cluster lists it.
     #[must_use]
     pub fn registration(&self) -> v1::Gateway {
         v1::Gateway {

@@ -3,7 +3,12 @@
 use std::io;
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use axum::{
+    extract::Request,
+    response::{IntoResponse, Response},
+};
 use base64::{Engine, engine::general_purpose::STANDARD};
+use http::StatusCode;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -31,8 +36,22 @@ impl WebSocket {
         Self { stream, mask }
     }
 
-    pub(super) const fn server(stream: TokioIo<Upgraded>) -> Self {
-        Self { stream, mask: None }
+    /// The response to a handshake, and the server's end, which opens once that has been sent.
+    pub fn accept(request: Request) -> (Response, impl Future<Output = Option<Self>>) {
+        let accept = accept_key(request.headers()["sec-websocket-key"].as_bytes());
+        let headers = [
+            ("connection", "upgrade"),
+            ("upgrade", "websocket"),
+            ("sec-websocket-accept", &accept),
+        ];
+        let socket = async move {
+            let stream = TokioIo::new(hyper::upgrade::on(request).await.ok()?);
+            Some(Self { stream, mask: None })
+        };
+        (
+            (StatusCode::SWITCHING_PROTOCOLS, headers).into_response(),
+            socket,
+        )
     }
 
     /// Sends a message.

@@ -70,16 +70,16 @@ pub async fn with_budgets() -> Vec<Ratio> {
     round(&deployment, &fleet, &next).await;
 
     let (budgeted, start) = (&deployment.gateways[0], Instant::now());
-    let (leases, first) = (counter(budgeted, LEASES).await, next.get());
+    let (leases, first) = (budgeted.counter(LEASES).await, next.get());
     let mut costs = Vec::new();
     for _ in 0..ROUNDS {
         costs.push(round(&deployment, &fleet, &next).await);
     }
-    let leases = counter(budgeted, LEASES).await - leases;
+    let leases = budgeted.counter(LEASES).await - leases;
     let (took, calls) = (start.elapsed(), next.get() - first);
     println!("  {calls} calls on each side and {leases} log entries in {took:.1?}");
     assert!(calls >= AGENTS, "some agents made no call");
-    assert!(counter(budgeted, SPENT).await >= calls as f64);
+    assert!(budgeted.counter(SPENT).await >= calls as f64);
     vec![
         Ratio::of(
             "budget_log_entries_per_second",
@@ -253,13 +253,4 @@ async fn round(deployment: &Deployment, fleet: &Fleet, next: &Cell<usize>) -> f6
         [0, 1].map(|side| (cpu(side) - before[side]).as_secs_f64() * 1e6 / calls as f64);
     println!("  {calls} calls: {with:.1} µs of CPU with budgets, {without:.1} µs without");
     with / without
-}
-
-/// The sum of all series of a gateway's counter.
-async fn counter(gateway: &Gateway, name: &str) -> f64 {
-    let metrics = gateway.metrics().await;
-    let series = metrics.lines().filter(|line| line.starts_with(name));
-    let values = series.map(|line| line.rsplit_once(' ').unwrap().1.parse::<f64>().unwrap());
-    let sum = values.reduce(|sum, value| sum + value);
-    sum.unwrap_or_else(|| panic!("the gateway has no metric {name}"))
 }

@@ -508,6 +508,11 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "decoded",
         By("gateway_headers"),
     ),
+    (
+        "gateway/src/metering/object.rs",
+        "parse",
+        By("model_request"),
+    ),
     ("connection/src/mcp/json.rs", "parse", By("mcp_message")),
     ("connection/src/mcp/mod.rs", "parse", By("mcp_message")),
     ("gateway/src/response/range.rs", "parse", By("byte_range")),

@@ -2,6 +2,7 @@
 //! upstream server, and print the figures that the docs state.
 
 mod calls;
+mod metering;
 mod models;
 mod tokens;
 
