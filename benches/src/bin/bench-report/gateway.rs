@@ -34,7 +34,7 @@ const TIMED_REQUESTS: usize = 1_000;
 const STREAMS: usize = 1_000;
 const MIB: usize = 1 << 20;
 /// The upstream host name that offers only HTTP/1.1, because nginx does not use HTTP/2 upstream.
-const HTTP1: &str = "http1.test";
+pub const HTTP1: &str = "http1.test";
 const HTTP2: &str = "api.test";
 
 /// A measured path to the upstream server, direct or through a proxy, with its HTTP/1.1 clients.
@@ -134,7 +134,7 @@ async fn per_request(deployment: &Deployment, agent: &Agent) -> Vec<Ratio> {
             .unwrap()
     };
     let front = (Ipv4Addr::LOCALHOST, free_port()).into();
-    let nginx = start_nginx(deployment, front);
+    let nginx = start_nginx(deployment, front, "");
     let program = Program::of_agent(deployment, "a");
     let peer = env::var_os("CHANCERY_PEER_PROXY").filter(|path| !path.is_empty());
     let peer_host = format!("localhost:{}", upstream.address.port());
@@ -213,9 +213,8 @@ async fn per_request(deployment: &Deployment, agent: &Agent) -> Vec<Ratio> {
     ratios
 }
 
-/// Starts nginx as a single-process reverse proxy that reuses connections, verifies the upstream's
-/// certificate and adds an API key.
-fn start_nginx(deployment: &Deployment, address: SocketAddr) -> Process {
+/// One process that keeps its connections, verifies the upstream, adds a key and logs nothing.
+pub fn start_nginx(deployment: &Deployment, address: SocketAddr, directives: &str) -> Process {
     let (home, upstream) = (deployment.cluster.path(), &deployment.upstream);
     let server = upstream.address;
     let servers = format!(
@@ -223,7 +222,7 @@ fn start_nginx(deployment: &Deployment, address: SocketAddr) -> Process {
             server {server}; keepalive 64; keepalive_requests 100000000; keepalive_timeout 1h;
         }}
         server {{
-            listen {address} ssl;
+            listen {address} ssl; {directives}
             location / {{
                 proxy_pass https://api; proxy_http_version 1.1; proxy_set_header Connection "";
                 proxy_set_header Authorization "Bearer {SECRET}";

@@ -11,6 +11,7 @@ mod cluster;
 mod connections;
 mod gateway;
 mod https;
+mod models;
 mod overload;
 mod restart;
 mod signatures;
@@ -81,6 +82,7 @@ async fn main() -> ExitCode {
         "connections" => (vec![connections::idle_connections().await], Value::Null),
         "overload" => (overload::at_twice_the_capacity().await, Value::Null),
         "gateway" => (gateway().await, Value::Null),
+        "models" => (models::model_traffic().await, Value::Null),
         "budgets" => (with_budgets().await, Value::Null),
         budgets::UPSTREAM_PART => {
             budgets::serve_upstream(out);
@@ -115,6 +117,8 @@ async fn measure_all(out: &Path) {
     ratios.extend(overload::at_twice_the_capacity().await);
     write(&ratios);
     ratios.extend(gateway().await);
+    write(&ratios);
+    ratios.extend(models::model_traffic().await);
     write(&ratios);
     ratios.extend(with_budgets().await);
     write(&ratios);
