@@ -185,7 +185,7 @@ powercut: rocksdb ## Simulate power failures on real nodes: ROUNDS=100; FROM=n c
 MEASURED := $(if $(BINARY),CHANCERY_MEASURED="$(abspath $(BINARY))") "$$CARGO_TARGET_DIR/release"
 # Like the packages, benchmarks use AWS-LC's default entropy source, which .cargo/config.toml turns off.
 RELEASE_CARGO := AWS_LC_SYS_NO_JITTER_ENTROPY=0 cargo
-bench: rocksdb $(if $(filter-out restart,$(firstword $(PART))),,released) ## Compare each operation with its baseline (30 minutes): PART=calls, https, signatures, verifier, reporting, packages, restart, connections, gateway, budgets, cluster, overload, idle, agents or 'call-log [CALLS]'
+bench: rocksdb $(if $(filter-out restart,$(firstword $(PART))),,released) ## Compare each operation with its baseline (30 minutes): PART=calls, https, signatures, verifier, reporting, packages, restart, connections, gateway, models, budgets, cluster, overload, idle, agents or 'call-log [CALLS]'
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-report
 	@$(MEASURED)/bench-report "$$CARGO_TARGET_DIR/bench" $(PART)
 
@@ -256,6 +256,9 @@ conformance: binary install-conformance ## Run the MCP, FAPI 2.0, JOSE cookbook 
 
 console: binary install-console ## Test the web console in Chromium; PICTURES=docs/operations regenerates the screenshots
 	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" $(WITH_BINARY) tests/rust.sh extended console:: --workspace
+
+llama: $(BUILD_DEPLOYED) ## Check that budgets are charged what a real llama.cpp server reports (downloads a 270 MB model)
+	@tests/interop/llama/run.sh "$(TARGET)-llama" "$(DEPLOYED)"
 
 loom: ## Check the order in which revocations are published, under every thread interleaving
 	@RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/crates/revocation/tests/loom-rustc.sh" \
