@@ -108,8 +108,8 @@ struct LimitArgs {
     /// Maximum size of a request's headers, from 1 KiB to 1 MiB
     #[arg(long, value_name = "BYTES", default_value_t = Limits::default().header_bytes)]
     max_header_bytes: usize,
-    /// Maximum size of a body that the gateway must read to check it, such as an MCP request. Other
-    /// bodies are streamed
+    /// Maximum size of a body that the gateway must read to check it, such as an MCP request. A
+    /// model request may be eight times as large. Other bodies are streamed
     #[arg(long, value_name = "BYTES", default_value_t = Limits::default().buffered_body_bytes)]
     max_buffered_body_bytes: usize,
     /// Maximum number of requests and streams that one agent may have open
