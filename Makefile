@@ -49,10 +49,10 @@ demo: build ## Start three nodes, kill the leader under load, then revoke a toke
 QUICK_CHECKS := check-format check-scripts check-workflows check-protos check-dependencies
 SLOW_CHECKS := check-clippy check-docs
 INSTALL := install-test-tools,install-packages
-INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console
+INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console,install-differential
 SCRIPTED := beside:handbook beside:typescript python
 BOTH_TIERS := binary released wait idle:build-tests,build-sim-smoke,loom \
-	oauth-clients examples conformance $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo test-docs
+	oauth-clients examples conformance differential-quick $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo test-docs
 
 test: rocksdb ## Run the Rust tests, the commands in the docs, and the tests of the Python and TypeScript packages
 	@tests/steps.sh binary idle:build-tests install-test-tools $(SCRIPTED) wait test-rust test-docs
@@ -121,6 +121,9 @@ install-oauth:
 
 install-conformance:
 	@tests/interop/conformance/install.sh "$(TARGET)/conformance"
+
+install-differential:
+	@tests/differential/install.sh "$(TARGET)/differential"
 
 install-console:
 	@tests/interop/console/install.sh "$(TARGET)/interop/console"
@@ -253,6 +256,13 @@ examples: binary interop-tools install-oauth ## Run the examples, including thos
 
 conformance: binary install-conformance ## Run the MCP, FAPI 2.0, JOSE cookbook and OCSF checks of docs/reference/conformance.md
 	@$(WITH_BINARY) tests/interop/conformance/run.sh "$(TARGET)/conformance"
+
+differential: binary install-differential ## Compare real clients' results with and without the gateway: ARGS='--seed 7 --only ranges'
+	@$(WITH_BINARY) tests/differential/run.sh "$(TARGET)/differential" --silence 300 $(ARGS)
+
+differential-quick: binary install-differential install-oauth
+	@tests/differential/lint.sh "$(TARGET)/clients/oauth"
+	@$(WITH_BINARY) tests/differential/run.sh "$(TARGET)/differential" --seed 1 --rounds 1
 
 console: binary install-console ## Test the web console in Chromium; PICTURES=docs/operations regenerates the screenshots
 	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" $(WITH_BINARY) tests/rust.sh extended console:: --workspace

@@ -115,7 +115,7 @@ const VARIABLES: [(&str, &[(&str, &str)]); 5] = [
         &[
             (
                 "HTTPS_PROXY",
-                "The URL of the loopback proxy, with the run's secret. Also set in lower case. Other hosts are tunnelled through the proxy that this variable named before.",
+                "The URL of the loopback proxy, with the run's secret. Also set in lower case, and as `HTTP_PROXY` if a connection uses plain HTTP. Other hosts are tunnelled through the proxy that this variable named before.",
             ),
             (
                 "NO_PROXY",
