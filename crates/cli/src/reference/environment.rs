@@ -48,7 +48,7 @@ const VARIABLES: [(&str, &[(&str, &str)]); 5] = [
             ),
             (
                 "XDG_RUNTIME_DIR",
-                "Where `chancery agent run` creates the directory for a program's key, tokens and socket. Ignored if it belongs to another user or is not writable.",
+                "Where `chancery agent run` creates the directory for a program's key and tokens. Ignored if it belongs to another user or is not writable.",
             ),
             (
                 "KUBERNETES_SERVICE_HOST",
@@ -128,6 +128,14 @@ const VARIABLES: [(&str, &[(&str, &str)]); 5] = [
             (
                 "NODE_EXTRA_CA_CERTS",
                 "A file with the previous certificates and the run's CA.",
+            ),
+            (
+                "NPM_CONFIG_CAFILE",
+                "If npm is configured with a `cafile`: a file with its certificates and the run's CA. Also set in lower case.",
+            ),
+            (
+                "WGETRC",
+                "A copy of the user's wget configuration that also trusts the run's CA.",
             ),
             ("DENO_CERT", "Like `NODE_EXTRA_CA_CERTS`."),
             (

@@ -3,6 +3,7 @@
 mod aws;
 mod keys;
 pub(crate) mod no_proxy;
+mod rc_files;
 mod roots;
 pub(crate) mod runtime;
 

@@ -5,12 +5,13 @@ use std::{
     collections::BTreeMap,
     fs,
     io::{self, Write},
-    path::Path,
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
 };
 
 use rustls_native_certs::{CertificateResult, load_certs_from_paths, load_native_certs};
 
-use super::{Environment, Inputs};
+use super::{Environment, Inputs, rc_files};
 use crate::Error;
 
 /// The variables that replace the trust store, each with the variable that its client reads next.
@@ -28,6 +29,10 @@ const REPLACING: [(&str, Option<&str>); 10] = [
 ];
 /// The variables that add to the trust store.
 const ADDING: [&str; 2] = ["NODE_EXTRA_CA_CERTS", "DENO_CERT"];
+/// With a `cafile`, npm ignores `NODE_EXTRA_CA_CERTS`. It reads its variables in either case.
+const NPM: [&str; 2] = ["NPM_CONFIG_CAFILE", "npm_config_cafile"];
+/// wget with GnuTLS reads no CA variable, so it gets a configuration file that names the bundle.
+const WGETRC: &str = "WGETRC";
 
 /// The root certificates that precede the run's CA in a bundle.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,10 +47,17 @@ pub(super) fn set(environment: &mut Environment, inputs: &Inputs<'_>) -> Result<
     let default = given("SSL_CERT_FILE").unwrap_or(Roots::System);
     let replacing = REPLACING.map(|(name, next)| (name, next.and_then(given).unwrap_or(default)));
     let adding = ADDING.map(|name| (name, Roots::Nothing));
+    let wget = rc_files::wget_ca_file(inputs.inherited);
+    let npm = rc_files::npm_ca_file(inputs.inherited);
     let mut bundles = BTreeMap::<_, Vec<_>>::new();
     for (name, fallback) in replacing.into_iter().chain(adding) {
         let roots = given(name).unwrap_or(fallback);
         bundles.entry(roots).or_default().push(name);
+    }
+    let wget = wget.as_deref().map_or(default, Roots::At);
+    bundles.entry(wget).or_default().push(WGETRC);
+    if let Some(npm) = &npm {
+        bundles.entry(Roots::At(npm)).or_default().extend(NPM);
     }
     for (number, (roots, names)) in bundles.into_iter().enumerate() {
         let previous = read(roots).unwrap_or_else(|error| {
@@ -56,15 +68,35 @@ pub(super) fn set(environment: &mut Environment, inputs: &Inputs<'_>) -> Result<
             ));
             Vec::new()
         });
-        let path = inputs.directory.join(format!("ca-{number}.pem"));
-        let written = fs::File::create_new(&path)
-            .and_then(|mut file| file.write_all(&[&previous[..], inputs.ca.as_bytes()].concat()));
-        written.map_err(|error| Error::Write(path.clone(), error))?;
+        let bundle = write(
+            inputs,
+            &format!("ca-{number}.pem"),
+            &[&previous, inputs.ca.as_bytes()],
+        )?;
         for name in names {
-            environment.set(name, &path);
+            if name == WGETRC {
+                let own = rc_files::wgetrc(inputs.inherited);
+                let parts: [&[u8]; 4] = [
+                    &own,
+                    b"\nca_certificate = ",
+                    bundle.as_os_str().as_bytes(),
+                    b"\n",
+                ];
+                environment.set(name, write(inputs, "wgetrc", &parts)?);
+            } else {
+                environment.set(name, &bundle);
+            }
         }
     }
     Ok(())
+}
+
+fn write(inputs: &Inputs<'_>, name: &str, parts: &[&[u8]]) -> Result<PathBuf, Error> {
+    let path = inputs.directory.join(name);
+    match fs::File::create_new(&path).and_then(|mut file| file.write_all(&parts.concat())) {
+        Ok(()) => Ok(path),
+        Err(error) => Err(Error::Write(path, error)),
+    }
 }
 
 fn read(roots: Roots<'_>) -> io::Result<Vec<u8>> {

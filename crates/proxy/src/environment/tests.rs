@@ -109,6 +109,24 @@ fn no_proxy_keeps_nodes_and_other_hosts_but_no_host_of_a_connection() {
 }
 
 #[test]
+fn wget_and_npm_keep_their_configured_roots_and_trust_the_ca() {
+    let home = tempfile::tempdir().unwrap();
+    for (name, text) in [
+        ("company.pem", "OWN"),
+        (".npmrc", "cafile=\"${HOME}/company.pem\"\n; cafile=old.pem"),
+        (".wgetrc", "tries = 2\nCA-Certificate = ~/company.pem"),
+    ] {
+        fs::write(home.path().join(name), text).unwrap();
+    }
+    let built = Built::new(&[], &[("HOME", home.path().to_str().unwrap())]);
+    let bundle = built.get("npm_config_cafile");
+    assert_eq!(fs::read_to_string(bundle).unwrap(), "OWN\nCA");
+    let wgetrc = fs::read_to_string(built.get("WGETRC")).unwrap();
+    assert!(wgetrc.starts_with("tries = 2\n"));
+    assert!(wgetrc.ends_with(&format!("\nca_certificate = {bundle}\n")));
+}
+
+#[test]
 fn each_bundle_has_its_previous_roots_and_the_ca() {
     let own = tempfile::NamedTempFile::new().unwrap();
     fs::write(&own, "OWN").unwrap();
