@@ -25,6 +25,7 @@ mod listener;
 mod passthrough;
 mod peer;
 mod record;
+mod refusals;
 mod tunnel;
 
 #[cfg(any(test, fuzzing))]
@@ -47,7 +48,7 @@ use tokio::{net::TcpListener, task::JoinSet};
 pub use crate::environment::{Environment, Variables, runtime::check_runtime};
 use crate::{
     catalog::Catalog, certificates::CertificateAuthority, credentials::RunSecret, peer::Peers,
-    tunnel::Tunnels,
+    refusals::Refusals, tunnel::Tunnels,
 };
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -87,7 +88,7 @@ pub struct Config<'a> {
     pub inherited: &'a Variables,
     /// Where CA bundles are written. The caller removes it.
     pub directory: &'a Path,
-    /// Shows the user a refusal whose message the program would hide.
+    /// Shows the user why a call was refused.
     pub notify: Notify,
 }
 
@@ -104,7 +105,7 @@ struct Shared {
     certificates: CertificateAuthority,
     tunnels: Tunnels,
     peers: Peers,
-    notify: Notify,
+    refusals: Arc<Refusals>,
 }
 
 impl Proxy {
@@ -122,7 +123,7 @@ impl Proxy {
             certificates: CertificateAuthority::generate()?,
             tunnels: Tunnels::new(config.inherited, config.nodes),
             peers: Peers::new(address),
-            notify: config.notify,
+            refusals: Arc::new(Refusals::new(config.notify)),
         });
         let environment = Environment::new(&environment::Inputs {
             address,

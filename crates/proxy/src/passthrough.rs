@@ -48,7 +48,7 @@ pub(crate) async fn send(
     tokio::spawn(connection.with_upgrades());
     let mut response = sender.send_request(Request::from_parts(head, body)).await?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        tokio::spawn(relay(upgrade, hyper::upgrade::on(&mut response)));
+        tokio::spawn(relay(upgrade, hyper::upgrade::on(&mut response), |_| {}));
     }
     Ok(response.map(|body| Relayed::new(body, Version::HTTP_11, None).boxed_unsync()))
 }

@@ -20,40 +20,57 @@ use zeroize::Zeroizing;
 
 /// How often to retry the enrolment lock while another run holds it.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest parent of a socket's directory. A socket's whole path is limited to 107 bytes.
+const MAX_SOCKET_PARENT: usize = 107 - "/chancery-agent-0123456789abcdef/socket".len();
 
 /// The directory of the instance: its profile and its tokens.
 pub struct InstanceDir {
     pub path: PathBuf,
     pub is_temporary: bool,
+    /// systemd-tmpfiles does not clean a locked directory (tmpfiles.d(5)).
+    _lock: Option<std::fs::File>,
 }
 
 impl InstanceDir {
     pub fn of(given: Option<&Path>) -> Result<Self, Failure> {
-        if let Some(given) = given {
-            let path = std::path::absolute(given).map_err(Failure::local)?;
-            create_private_directory(&path)?;
-            return Ok(Self {
-                path,
-                is_temporary: false,
-            });
+        match given {
+            Some(given) => Self::create(given, false),
+            // The runtime directory is in memory, and this directory holds a private key.
+            None => Self::in_runtime_directory()
+                .map_or_else(|| Self::temporary(&std::env::temp_dir()), Ok),
         }
+    }
+
+    /// A temporary directory for the socket and the CA bundles. If possible it is outside the
+    /// runtime directory, which is removed when the user logs out.
+    pub fn for_socket() -> Result<Self, Failure> {
+        match std::path::absolute(std::env::temp_dir()) {
+            Ok(parent) if parent.as_os_str().len() <= MAX_SOCKET_PARENT => {
+                Self::temporary(&parent).or_else(|_| Self::of(None))
+            }
+            _ => Self::of(None),
+        }
+    }
+
+    fn in_runtime_directory() -> Option<Self> {
+        Self::temporary(&own_runtime_directory()?).ok()
+    }
+
+    fn temporary(parent: &Path) -> Result<Self, Failure> {
         let mut random = [0; 8];
         getrandom::fill(&mut random).map_err(Failure::local)?;
         let name = format!("chancery-agent-{}", hex::encode(random));
-        // Preferred because it is in memory, and the directory holds a private key.
-        let in_memory = own_runtime_directory().map(|parent| parent.join(&name));
-        let path = match in_memory.filter(|path| create_private_directory(path).is_ok()) {
-            Some(path) => path,
-            None => {
-                let path = std::env::temp_dir().join(name);
-                let path = std::path::absolute(path).map_err(Failure::local)?;
-                create_private_directory(&path)?;
-                path
-            }
-        };
+        Self::create(&parent.join(name), true)
+    }
+
+    fn create(path: &Path, is_temporary: bool) -> Result<Self, Failure> {
+        let path = std::path::absolute(path).map_err(Failure::local)?;
+        create_private_directory(&path)?;
+        let directory = std::fs::File::open(&path).ok();
         Ok(Self {
             path,
-            is_temporary: true,
+            is_temporary,
+            _lock: directory.filter(|it| flock(it, FlockOperation::NonBlockingLockShared).is_ok()),
         })
     }
 

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod certificate_files;
+mod daemons;
 pub mod enrolment;
 mod identity;
 mod instance_dir;
@@ -18,6 +19,7 @@ mod run;
 mod session;
 mod suspension;
 pub mod svid;
+mod terminal;
 mod token_files;
 
 pub use self::{

@@ -1,6 +1,6 @@
 //! The proxy through which the program calls the agent's connections.
 
-use std::{ffi::OsStr, path::Path, process::Command};
+use std::{collections::BTreeSet, ffi::OsStr, path::Path, process::Command};
 
 use chancery_admin::{Failure, Notes, is_unsupported};
 use chancery_client::{Client, Profile, v1};
@@ -8,7 +8,7 @@ use chancery_connection::AUDIENCE_PREFIX;
 use chancery_proxy::{Config, Environment, Proxy, Variables, check_runtime};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-use crate::instance_dir::Instance;
+use crate::{instance_dir::Instance, token_files::is_for_connection};
 
 /// The registered connections that the agent has grants for. The cluster is asked only if a grant
 /// names one.
@@ -28,7 +28,30 @@ pub(crate) async fn list_connections(
     }
 }
 
-/// A running proxy, and the environment variables that direct the program's traffic to it.
+/// Warns about each connection that a grant names, and that does not exist.
+pub(crate) fn report_missing(
+    who: &v1::WhoAmIResponse,
+    listed: &v1::ListConnectionsResponse,
+    notes: Notes,
+) {
+    let specs = listed.connections.iter().filter_map(|it| it.spec.as_ref());
+    let registered: BTreeSet<_> = specs.map(|spec| spec.name.clone()).collect();
+    let grants = who
+        .grants
+        .iter()
+        .filter(|grant| is_for_connection(grant, &registered));
+    let names = grants.filter_map(|grant| grant.audience.strip_prefix(AUDIENCE_PREFIX));
+    let missing: BTreeSet<_> = names.filter(|name| !registered.contains(*name)).collect();
+    for name in missing {
+        notes.note_always(&format!(
+            "warning: the agent has a grant for the connection `{name}`, which does not exist. \
+             Check the name with `chancery connection list`, or ask an admin to add it, and then \
+             restart the program"
+        ));
+    }
+}
+
+/// A running proxy, and the environment that leads the program to it.
 pub(crate) struct ProgramProxy {
     proxy: Proxy,
     environment: Environment,

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_admin::{Failure, Notes};
+use chancery_admin::{Failure, Kind, Notes};
 use chancery_client::Client;
 use chancery_workload::{Access, Agent, Identities, VerifierSlot, serve};
 use futures::future::join;
@@ -24,9 +24,9 @@ use crate::{
     RunOptions,
     certificate_files::CertificateFiles,
     instance_dir::{Instance, InstanceDir},
-    proxy::{ProgramProxy, list_connections},
+    proxy::{ProgramProxy, list_connections, report_missing},
     session::InstanceSession,
-    suspension::{MintProbe, is_final},
+    suspension::{MintProbe, is_final, suspension_since},
     token_files::TokenFiles,
 };
 
@@ -86,6 +86,9 @@ impl CredentialRenewer {
             ));
         }
         let endpoint = Endpoint::open(&agent)?;
+        if options.proxy {
+            report_missing(&who, &listed, notes);
+        }
         let mut proxy = None;
         if options.proxy && !listed.connections.is_empty() {
             let directory = &endpoint.directory.path;
@@ -104,6 +107,17 @@ impl CredentialRenewer {
             notes,
             reported,
         })
+    }
+
+    /// Returns a check for a suspension that begins after this call. It uses the instance's latest
+    /// key, and outlives the renewer.
+    pub(crate) fn suspension_check(&self) -> impl Future<Output = Option<Failure>> + use<> {
+        let (agent, first) = (self.agent.subscribe(), self.agent.borrow().clone());
+        async move {
+            let (first, latest) = (first?, agent.borrow().clone());
+            let client = &latest.as_ref().unwrap_or(&first).client;
+            suspension_since(client, &first.who).await
+        }
     }
 
     /// The path of the workload socket.
@@ -187,7 +201,14 @@ impl CredentialRenewer {
     }
 
     fn report(&mut self, failure: &Failure) {
-        let text = failure.to_text();
+        let text = match self.tokens.directory().parent() {
+            Some(home) if failure.kind == Kind::Local && !home.exists() => format!(
+                "`{}` was removed, as happens at logout. The socket and connections still work. \
+                 To keep token and certificate files too, restart with --dir",
+                home.display()
+            ),
+            _ => failure.to_text(),
+        };
         if text != self.reported {
             self.notes.note_always(&format!(
                 "chancery agent run: could not renew all of the program's credentials. {text}"
@@ -207,7 +228,7 @@ pub(crate) struct Endpoint {
 
 impl Endpoint {
     fn open(agent: &watch::Sender<Option<Arc<Agent>>>) -> Result<Self, Failure> {
-        let directory = InstanceDir::of(None)?;
+        let directory = InstanceDir::for_socket()?;
         let path = directory.path.join("socket");
         let failed = |error| Failure::local(format_args!("`{}`: {error}", path.display()));
         let listener = UnixListener::bind(&path).map_err(failed)?;

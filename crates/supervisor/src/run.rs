@@ -17,13 +17,16 @@ use chancery_client::{Client, RUN_VARIABLE};
 use tokio::sync::oneshot;
 
 use crate::{
-    EnrolmentOptions, Instance, InstanceDir, identity, last_run,
+    EnrolmentOptions, Instance, InstanceDir, daemons, identity, last_run,
     program::{Launcher, Program, Signals, endpoint_url},
     renewer::CredentialRenewer,
+    terminal::SharedTerminal,
 };
 
 /// The timeout for removing the instance. It is short, because it delays this process's exit.
 const REMOVE_INSTANCE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout for finding out whether a suspension ended the program. It delays the exit too.
+const SUSPENSION_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The program to run, and the credentials that it gets.
 pub struct RunOptions {
@@ -100,13 +103,17 @@ async fn run_in(
     mut signals: Signals,
     notes: Notes,
 ) -> Result<ExitStatus, RunError> {
+    let terminal = SharedTerminal::new(notes);
     let prepared = tokio::select! {
-        prepared = CredentialRenewer::prepare(instance, options, number, notes) => prepared?,
+        prepared = CredentialRenewer::prepare(instance, options, number, terminal) => prepared?,
         // Nothing was started yet.
         signal = signals.next() => return Ok(ExitStatus::from_raw(signal.as_raw())),
     };
     if let (Some(proxy), Some(program)) = (&prepared.proxy, options.command.first()) {
         proxy.report(program, notes).await;
+    }
+    if let Some(warning) = daemons::warning(&options.command) {
+        notes.note_always(&warning);
     }
     if options.terminate_on_suspension {
         Program::adopt_orphans()?;
@@ -116,17 +123,30 @@ async fn run_in(
     let temporary: Vec<_> = temporary.into_iter().flatten().collect();
     let mut program = Program::start(command, signals, &temporary).await?;
     let (notify, terminate) = oneshot::channel();
+    let suspension = prepared
+        .proxy
+        .is_some()
+        .then(|| prepared.suspension_check());
     let renewing = tokio::spawn(prepared.renew_forever(notify));
-    let ended = tokio::select! {
-        ended = program.wait() => ended.map_err(RunError::Failed),
-        Ok(cause) = terminate => {
-            program.terminate(options.grace_period).await;
-            Err(RunError::Terminated(cause))
+    let running = async {
+        tokio::select! {
+            ended = program.wait() => ended.map_err(RunError::Failed),
+            Ok(cause) = terminate => {
+                program.terminate(options.grace_period).await;
+                Err(RunError::Terminated(cause))
+            }
         }
     };
+    let ended = terminal.share(running).await;
     renewing.abort();
     // Waiting for the aborted task drops the renewer, which removes the socket's directory.
     let _ = renewing.await;
+    // A program whose stream was cut knows only that a connection broke.
+    if let (Ok(_), Some(check)) = (&ended, suspension)
+        && let Ok(Some(cause)) = tokio::time::timeout(SUSPENSION_CHECK_TIMEOUT, check).await
+    {
+        notes.note_always(&format!("the program lost its access: {}", cause.message));
+    }
     ended
 }
 

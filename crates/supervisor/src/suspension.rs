@@ -1,6 +1,6 @@
-//! Decides when `--terminate-on-suspension` terminates the program.
+//! Detects suspensions, and decides when `--terminate-on-suspension` terminates the program.
 
-use chancery_admin::{Failure, Kind};
+use chancery_admin::{Failure, Kind, caller::who_am_i};
 use chancery_client::{Client, reasons, v1};
 
 /// The reason codes that mean that the program has lost all access. A suspended grant set removes
@@ -21,6 +21,21 @@ const PROBE_AUDIENCE: &str = "urn:chancery:suspension-check";
 pub(crate) fn is_final(failure: &Failure, is_removed: bool) -> bool {
     let is_outage = matches!(failure.kind, Kind::Outage | Kind::Unknown);
     !is_outage && (is_removed || FINAL_REASONS.contains(&&*failure.reason))
+}
+
+/// Why the agent has lost all access since the cluster's answer `earlier`, if it has.
+pub(crate) async fn suspension_since(
+    client: &Client,
+    earlier: &v1::WhoAmIResponse,
+) -> Option<Failure> {
+    let mut probe = MintProbe {
+        cleared: earlier.revoked_before,
+    };
+    let failure = match who_am_i(client).await {
+        Ok(who) => probe.check(client, &who).await.err()?,
+        Err(error) => error.into(),
+    };
+    is_final(&failure, false).then_some(failure)
 }
 
 /// Detects `suspend everything` for a program without token files, for which nothing else is minted.

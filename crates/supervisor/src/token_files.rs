@@ -161,9 +161,9 @@ impl TokenFile {
     }
 }
 
-/// Whether the grant is for a gateway connection: its `connection:` audience is registered, or it
-/// has rules and no scopes, which covers connections added or removed later.
-fn is_for_connection(grant: &v1::Grant, registered: &BTreeSet<String>) -> bool {
+/// A grant with rules and no scopes is for a connection that was added or removed later. Any other
+/// `connection:` audience that is not registered belongs to an ordinary service.
+pub(crate) fn is_for_connection(grant: &v1::Grant, registered: &BTreeSet<String>) -> bool {
     let has_only_rules = grant.scopes.is_empty() && !grant.tool_calls.is_empty();
     let name = grant.audience.strip_prefix(AUDIENCE_PREFIX);
     name.is_some_and(|name| has_only_rules || registered.contains(name))

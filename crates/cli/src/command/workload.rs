@@ -110,7 +110,7 @@ pub async fn run(args: &WorkloadArgs, output: Output) -> Result<(), Failure> {
     // Each open `follow` request holds a file descriptor.
     let _ = chancery_server::raise_open_files();
     let of_command = match (&args.socket, &*args.command) {
-        (None, [_, ..]) => Some(InstanceDir::of(None)?),
+        (None, [_, ..]) => Some(InstanceDir::for_socket()?),
         _ => None,
     };
     let default = of_command.as_ref().map(|home| home.path.join("socket"));

@@ -11,6 +11,7 @@ use http::{
 };
 use hyper::{body::Incoming, upgrade::OnUpgrade};
 use hyper_util::rt::TokioIo;
+use tokio_util::io::InspectReader;
 
 use crate::{
     Shared, aws,
@@ -20,6 +21,7 @@ use crate::{
     credentials::Presented,
     gateways::{Failure, Outgoing},
     record::record,
+    refusals::ClientKind,
 };
 
 /// How many tokens are tried for one request.
@@ -58,14 +60,13 @@ pub(crate) async fn forward(
     request: Request<Incoming>,
     to: Destination<'_>,
 ) -> Response<Body> {
-    let user_agent = request.headers().get(header::USER_AGENT);
-    let is_git = user_agent.is_some_and(|it| it.as_bytes().starts_with(b"git/"));
+    let client = ClientKind::of(request.headers());
     let method = request.method().clone();
     let is_aws =
         (shared.catalog.table().serving(to.upstream)).any(|connection| connection.is_aws());
     let aws_protocol = is_aws.then(|| aws::Protocol::of(request.headers()));
     let mut response = match Prepared::new(shared, request, &to).await {
-        Ok(prepared) => prepared.send(shared, to.upstream, is_git).await,
+        Ok(prepared) => prepared.send(shared, to.upstream).await,
         Err(refusal) => {
             if to.is_authenticated {
                 record(&shared.catalog.table(), &method, &to, &refusal).await;
@@ -73,11 +74,9 @@ pub(crate) async fn forward(
             refuse_for_host(shared, to.upstream, &refusal)
         }
     };
-    if is_git && response.headers().contains_key(REASON_HEADER) {
-        // git shows the body of an error only if it is plain text.
-        let text = HeaderValue::from_static("text/plain");
-        response.headers_mut().insert(header::CONTENT_TYPE, text);
-    }
+    let table = shared.catalog.table();
+    let spec = table.serving(to.upstream).next().map(|it| &it.spec);
+    response = shared.refusals.deliver(response, client, spec).await;
     if let Some(protocol) = aws_protocol {
         response = protocol.translate_refusal(response).await;
     }
@@ -188,7 +187,7 @@ impl Prepared {
         })
     }
 
-    async fn send(self, shared: &Shared, upstream: &Authority, is_git: bool) -> Response<Body> {
+    async fn send(self, shared: &Shared, upstream: &Authority) -> Response<Body> {
         let target = match Target::parse(&self.target) {
             Ok(target) => target,
             Err(why) => return refuse_for_host(shared, upstream, &invalid_target(why)),
@@ -209,20 +208,13 @@ impl Prepared {
             shared.catalog.refresh().await;
             let table = shared.catalog.table();
             sent = self.choose_and_send(&table, &call, true).await;
-            // git hides the body of a refused POST.
-            if is_git
-                && self.method == Method::POST
-                && let Some(choice) = call
-                    .choose(&table, now())
-                    .filter(|choice| !choice.is_allowed)
-            {
-                (shared.notify)(&call.not_granted(&table.agent, choice.connection).message);
-            }
         }
         let mut response = sent.unwrap_or_else(|| refuse(&unknown_host(upstream), None));
         let is_upgraded = response.status() == StatusCode::SWITCHING_PROTOCOLS;
         if let Some(program) = self.websocket.filter(|_| is_upgraded) {
-            tokio::spawn(relay(program, hyper::upgrade::on(&mut response)));
+            let refusals = shared.refusals.clone();
+            let inspect = move |received: &[u8]| refusals.inspect_websocket(received);
+            tokio::spawn(relay(program, hyper::upgrade::on(&mut response), inspect));
         }
         response
     }
@@ -419,9 +411,13 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) -> bool {
 }
 
 /// Copies a WebSocket's bytes. If one side fails, the other is dropped without a closing handshake.
-pub(crate) async fn relay(program: OnUpgrade, gateway: OnUpgrade) {
+/// `inspect` sees what the program receives.
+pub(crate) async fn relay(program: OnUpgrade, gateway: OnUpgrade, inspect: impl FnMut(&[u8])) {
     if let Ok((program, gateway)) = tokio::try_join!(program, gateway) {
-        let (mut program, mut gateway) = (TokioIo::new(program), TokioIo::new(gateway));
+        let (mut program, mut gateway) = (
+            TokioIo::new(program),
+            InspectReader::new(TokioIo::new(gateway), inspect),
+        );
         let _ = tokio::io::copy_bidirectional(&mut program, &mut gateway).await;
     }
 }

@@ -14,5 +14,6 @@ mod providers;
 mod proxy;
 mod published_faults;
 mod registry;
+mod run_notes;
 mod stop;
 mod streams;

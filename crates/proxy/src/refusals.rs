@@ -1,0 +1,282 @@
+//! Gets the cause of a refusal to the user, whom many programs tell late or never.
+
+use std::time::{Duration, Instant};
+
+use chancery_client::v1;
+use chancery_connection::{REASON_HEADER, Refusal};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use http_body_util::BodyExt;
+use parking_lot::Mutex;
+use serde_json::Value;
+
+use crate::{
+    Notify,
+    body::{Body, full, refuse},
+};
+
+const BUDGET_EXHAUSTED: &str = "BUDGET_EXHAUSTED";
+/// Within this time a message is not repeated, and at most [`MAX_PER_REASON`] share a reason code.
+const QUIET_PERIOD: Duration = Duration::from_secs(60);
+const MAX_PER_REASON: usize = 5;
+const MAX_RECENT: usize = 100;
+
+/// The clients that hide an ordinary refusal, or keep retrying it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClientKind {
+    /// Shows the body of an error only if it is plain text.
+    Git,
+    /// Waits after a 429, for up to the whole `Retry-After`, and gives up after a 402.
+    CodingAgent,
+    /// Slack's SDK for Node.js retries for half an hour unless an error has status 200.
+    SlackForNode,
+    Other,
+}
+
+impl ClientKind {
+    pub(crate) fn of(request: &HeaderMap) -> Self {
+        let name = request
+            .get(header::USER_AGENT)
+            .and_then(|it| it.to_str().ok());
+        match name.unwrap_or_default() {
+            name if name.starts_with("git/") => Self::Git,
+            name if name.contains("@slack:web-api/") => Self::SlackForNode,
+            name if ["codex", "opencode/", "GeminiCLI"]
+                .iter()
+                .any(|it| name.starts_with(it)) =>
+            {
+                Self::CodingAgent
+            }
+            _ => Self::Other,
+        }
+    }
+}
+
+/// Reports refusals to the user, at a limited rate.
+pub(crate) struct Refusals {
+    notify: Notify,
+    recent: Mutex<Vec<Reported>>,
+}
+
+struct Reported {
+    at: Instant,
+    reason: String,
+    message: String,
+}
+
+impl Refusals {
+    pub(crate) fn new(notify: Notify) -> Self {
+        Self {
+            notify,
+            recent: Mutex::default(),
+        }
+    }
+
+    /// Reports a refusal that a retry would not cure, and adapts it to the client. An API's own
+    /// response is returned as it is.
+    pub(crate) async fn deliver(
+        &self,
+        mut response: Response<Body>,
+        client: ClientKind,
+        spec: Option<&v1::ConnectionSpec>,
+    ) -> Response<Body> {
+        let reason = response.headers().get(REASON_HEADER);
+        let Some(reason) = reason.and_then(|it| it.to_str().ok()).map(str::to_owned) else {
+            return response;
+        };
+        if client == ClientKind::Git {
+            let text = HeaderValue::from_static("text/plain");
+            response.headers_mut().insert(header::CONTENT_TYPE, text);
+        }
+        if !needs_user(response.status(), &reason) {
+            return response;
+        }
+        let (mut head, body) = response.into_parts();
+        let body = body
+            .collect()
+            .await
+            .map(|it| it.to_bytes())
+            .unwrap_or_default();
+        if body.is_empty() {
+            head.headers.remove(header::CONTENT_LENGTH);
+        }
+        let json: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let message = match message_in(&json) {
+            Some(message) => message,
+            // The response to a `HEAD` request.
+            None if body.is_empty() => &reason,
+            // "Method not found": an MCP client continues without an optional method.
+            None => return Response::from_parts(head, full(body)),
+        };
+        self.report(&reason, message, Instant::now());
+        match client {
+            ClientKind::CodingAgent
+                if reason == BUDGET_EXHAUSTED && json.get("jsonrpc").is_none() =>
+            {
+                // The body is rewritten too, because these clients look for a rate limit in it.
+                let refusal = Refusal::new(StatusCode::PAYMENT_REQUIRED, &reason, message);
+                let mut response = refuse(&refusal, spec);
+                // opencode retries five times if it finds `500` in the message, as in a limit of 5000.
+                response
+                    .headers_mut()
+                    .insert("retry-after-ms", HeaderValue::from_static("100"));
+                return response;
+            }
+            ClientKind::SlackForNode if json.get("ok").is_some() => {
+                head.status = StatusCode::OK;
+                head.headers.remove(header::RETRY_AFTER);
+            }
+            _ => {}
+        }
+        Response::from_parts(head, full(body))
+    }
+
+    /// Reports the `error` event with which a gateway refuses a message on a WebSocket. It is
+    /// recognized if it arrives alone, as it does unless another response is being streamed.
+    pub(crate) fn inspect_websocket(&self, received: &[u8]) {
+        // An unfragmented text frame with a 16-bit length (RFC 6455 §5.2).
+        if let [0x81, 126, _, _, payload @ ..] = received
+            && payload.starts_with(br#"{"error":"#)
+            && let Ok(event) = serde_json::from_slice::<Value>(payload)
+            && let Some(code) = event.pointer("/error/code").and_then(Value::as_str)
+            && let Some(message) = message_in(&event)
+        {
+            self.report(&code.to_ascii_uppercase(), message, Instant::now());
+        }
+    }
+
+    fn report(&self, reason: &str, message: &str, now: Instant) {
+        let mut recent = self.recent.lock();
+        recent.retain(|it| now.saturating_duration_since(it.at) < QUIET_PERIOD);
+        if recent.len() >= MAX_RECENT
+            || recent.iter().any(|it| it.message == message)
+            || recent.iter().filter(|it| it.reason == reason).count() >= MAX_PER_REASON
+        {
+            return;
+        }
+        recent.push(Reported {
+            at: now,
+            reason: reason.to_owned(),
+            message: message.to_owned(),
+        });
+        drop(recent);
+        (self.notify)(&format!("a call was refused: {message}"));
+    }
+}
+
+/// Whether somebody has to act before the call can succeed.
+fn needs_user(status: StatusCode, reason: &str) -> bool {
+    match reason {
+        BUDGET_EXHAUSTED => true,
+        // MCP clients probe for OAuth metadata and event streams, and replace lost sessions.
+        "NOT_MCP_PATH" | "METHOD_NOT_ALLOWED" | "UNKNOWN_MCP_SESSION" => false,
+        _ => !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS,
+    }
+}
+
+/// A refusal's message, wherever the API's error format has it.
+fn message_in(json: &Value) -> Option<&str> {
+    match json {
+        Value::String(text) => text.strip_prefix("Chancery: "),
+        Value::Array(items) => items.iter().find_map(message_in),
+        Value::Object(fields) => fields.values().find_map(message_in),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Receiver, channel};
+
+    use super::*;
+
+    fn reporter() -> (Refusals, Receiver<String>) {
+        let (sender, notes) = channel();
+        (
+            Refusals::new(Box::new(move |note| sender.send(note.to_owned()).unwrap())),
+            notes,
+        )
+    }
+
+    #[tokio::test]
+    async fn only_clients_that_would_hang_get_another_status() {
+        let slack = "@slack:bolt/4.0 @slack:web-api/8.8.0 node/24.0.0";
+        for (client, format, status, reason, expected, is_reported) in [
+            (
+                "codex_exec/0.177.3",
+                "openai",
+                429,
+                BUDGET_EXHAUSTED,
+                402,
+                true,
+            ),
+            (
+                "opencode/1.19.5",
+                "anthropic",
+                429,
+                BUDGET_EXHAUSTED,
+                402,
+                true,
+            ),
+            (
+                "opencode/1.19.5",
+                "openai",
+                429,
+                "BUDGET_RESERVED",
+                429,
+                false,
+            ),
+            (
+                "OpenAI/Python 3.76.1",
+                "openai",
+                429,
+                BUDGET_EXHAUSTED,
+                429,
+                true,
+            ),
+            (slack, "slack", 403, "CALL_NOT_GRANTED", 200, true),
+            (slack, "slack", 429, BUDGET_EXHAUSTED, 200, true),
+            (slack, "slack", 503, "GATEWAY_FULL", 503, false),
+            (slack, "", 403, "CALL_NOT_GRANTED", 403, true),
+            ("curl/8", "slack", 403, "CALL_NOT_GRANTED", 403, true),
+        ] {
+            let spec = v1::ConnectionSpec {
+                error_format: format.to_owned(),
+                ..v1::ConnectionSpec::default()
+            };
+            let refusal = Refusal {
+                retry_after: Some(QUIET_PERIOD),
+                ..Refusal::new(StatusCode::from_u16(status).unwrap(), reason, "why")
+            };
+            let request =
+                HeaderMap::from_iter([(header::USER_AGENT, HeaderValue::from_static(client))]);
+            let (refusals, notes) = reporter();
+            let response = refuse(&refusal, Some(&spec));
+            let response = refusals
+                .deliver(response, ClientKind::of(&request), Some(&spec))
+                .await;
+            assert_eq!(response.status().as_u16(), expected, "{client} {reason}");
+            assert_eq!(response.headers()[REASON_HEADER], reason);
+            assert_eq!(
+                response.headers().contains_key(header::RETRY_AFTER),
+                status == expected
+            );
+            assert_eq!(
+                notes.try_recv().ok().as_deref(),
+                is_reported.then_some("a call was refused: why")
+            );
+        }
+    }
+
+    #[test]
+    fn a_flood_of_refusals_is_limited_and_hides_no_other_reason() {
+        let ((refusals, notes), now) = (reporter(), Instant::now());
+        for path in 0..1_000 {
+            refusals.report("CALL_NOT_GRANTED", &path.to_string(), now);
+        }
+        assert_eq!(notes.try_iter().count(), MAX_PER_REASON);
+        for (at, expected) in [(now, 1), (now, 0), (now + QUIET_PERIOD, 1)] {
+            refusals.report(BUDGET_EXHAUSTED, "exhausted", at);
+            assert_eq!(notes.try_iter().count(), expected);
+        }
+    }
+}
