@@ -14,6 +14,7 @@ use chancery_admin::{
 use chancery_client::{Client, Error, v1};
 use chancery_connection::{PublicSealingKey, SealingKey};
 use clap::Args;
+use futures::StreamExt as _;
 use serde::Serialize;
 use serde_json::json;
 
@@ -59,7 +60,7 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
     let keys = args.directory.read_keys()?;
     let admin = args.cluster.client()?;
     check_target(&admin, &keys, &target).await?;
-    let sealed = fetch(args).await?;
+    let sealed = fetch(args, &admin).await?;
     if has_pending_changes(&admin).await? {
         output.note_always(
             "changes of connections are waiting for approval. They may be sealed to the previous \
@@ -182,19 +183,34 @@ async fn check_target(
 }
 
 /// The connections with their ciphertexts, which only a gateway's identity can read.
-async fn fetch(args: &ResealArgs) -> Result<v1::WatchConnectionsResponse, Failure> {
+async fn fetch(args: &ResealArgs, admin: &Client) -> Result<v1::WatchConnectionsResponse, Failure> {
     let identity = read_identity(&args.directory.dir.join(IDENTITY_FILE))?;
     let gateway = args.cluster.client_as(identity, 0)?;
-    let request = v1::WatchConnectionsRequest {};
-    let mut stream = gateway.watch_connections(request).await.map_err(|error| {
+    // Resealing treats a description as opaque, so no connection needs to be withheld.
+    let requirements = Registry::read(admin, String::new()).await?.requirements;
+    let mut request = v1::WatchConfigurationRequest::default();
+    request
+        .capabilities
+        .extend(requirements.into_iter().flat_map(|it| it.capabilities));
+    request.capabilities.sort_unstable();
+    request.capabilities.dedup();
+    let failure = |error: Error| {
         let failure = Failure::from(error);
         match failure.kind {
             Kind::Refused => failure.next("give the directory of a registered gateway"),
             _ => failure,
         }
-    })?;
-    match tokio::time::timeout(args.cluster.timeout().0, stream.message()).await {
-        Ok(Ok(Some(connections))) => Ok(connections),
+    };
+    let mut stream = if request.capabilities.is_empty() {
+        // Nodes of earlier releases have only this method.
+        let stream = gateway.watch_connections(v1::WatchConnectionsRequest {});
+        stream.await.map_err(failure)?.map(Result::ok).boxed()
+    } else {
+        let stream = gateway.watch_configuration(request).await;
+        stream.map_err(failure)?.map(|it| it.ok()?.registry).boxed()
+    };
+    match tokio::time::timeout(args.cluster.timeout().0, stream.next()).await {
+        Ok(Some(Some(connections))) => Ok(connections),
         _ => Err(Error::StreamEnded("the node sent no connections".to_owned()).into()),
     }
 }
