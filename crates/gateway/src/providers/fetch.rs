@@ -140,7 +140,7 @@ async fn fetch(provider: &Provider, caller: &Caller<'_>, narrowing: &str) -> Out
     let answer = provider.source.answer(response.body()).ok_or_else(|| {
         refused(format!(
             "{server} answered without a usable bearer credential, or with an expired one: check \
-             the connection's token URL and the gateway's clock"
+             the connection's token URL, the gateway's clock, and that any `token_type` is `Bearer`"
         ))
     })?;
     let scrubber = scrubber(provider, &answer, caller)?;

@@ -94,5 +94,20 @@ pub(super) fn answer(body: &[u8]) -> Option<FetchedCredential> {
     let token = json.get("access_token")?.as_str()?;
     let answer =
         FetchedCredential::new(token.to_owned(), Duration::try_from_secs_f64(seconds).ok()?);
-    answer.filter(|_| kind.is_none_or(|it| it.eq_ignore_ascii_case("bearer")))
+    // Apigee's name for the type is `BearerToken`.
+    let is_bearer = |it: &str| matches!(&*it.to_ascii_lowercase(), "bearer" | "bearertoken");
+    answer.filter(|_| kind.is_none_or(is_bearer))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_bearer_tokens_are_accepted_under_either_name() {
+        for (kind, expected) in [("bearer", true), ("BearerToken", true), ("DPoP", false)] {
+            let body = format!(r#"{{"access_token":"0123456789abcdef","token_type":"{kind}"}}"#);
+            assert_eq!(answer(body.as_bytes()).is_some(), expected, "{kind}");
+        }
+    }
 }
