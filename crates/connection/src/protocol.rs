@@ -9,7 +9,7 @@ pub enum Protocol {
     Http,
     /// MCP over Streamable HTTP. Rules match the JSON-RPC message in a request's body.
     Mcp {
-        /// The path of the server's MCP endpoint.
+        /// The path of the server's MCP endpoint, with its query if it has one.
         path: String,
     },
 }

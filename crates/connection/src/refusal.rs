@@ -14,6 +14,7 @@ pub const REASON_HEADER: HeaderName = HeaderName::from_static("chancery-reason")
 
 /// A JSON-RPC error code from the range that implementations define.
 const JSON_RPC_REFUSED: i32 = -32_003;
+const JSON_RPC_METHOD_NOT_FOUND: i32 = -32_601;
 
 /// For a longer wait than this, clients are told not to retry. Anthropic's SDK would otherwise
 /// sleep for any `Retry-After`, even for days.
@@ -32,6 +33,8 @@ pub struct Refusal {
     pub retry_after: Option<Duration>,
     /// The `id` of the JSON-RPC request, for an MCP server.
     pub request_id: Option<Box<Value>>,
+    /// Whether an MCP client is told that the method does not exist, so that it continues without it.
+    pub hides_method: bool,
 }
 
 impl Refusal {
@@ -43,6 +46,7 @@ impl Refusal {
             message: message.into(),
             retry_after: None,
             request_id: None,
+            hides_method: false,
         }
     }
 
@@ -89,7 +93,14 @@ impl Refusal {
         };
         if let Some(Protocol::Mcp { .. }) = spec.map(Protocol::of) {
             let data = json!({ "reason": reason });
-            let error = json!({ "code": JSON_RPC_REFUSED, "message": message, "data": data });
+            let (code, message) = match self.hides_method {
+                true => (
+                    JSON_RPC_METHOD_NOT_FOUND,
+                    format!("Method not found. {message}"),
+                ),
+                false => (JSON_RPC_REFUSED, message),
+            };
+            let error = json!({ "code": code, "message": message, "data": data });
             return json!({ "jsonrpc": "2.0", "id": self.request_id, "error": error });
         }
         match spec.map_or("", |spec| &spec.error_format) {
@@ -98,6 +109,10 @@ impl Refusal {
             }
             "anthropic" => {
                 json!({ "type": "error", "error": { "type": kind, "message": message } })
+            }
+            "gemini" => {
+                let (code, status) = (self.status.as_u16(), google_status(self.status));
+                json!({ "error": { "code": code, "message": message, "status": status } })
             }
             // The proxy translates this for the AWS services that do not speak JSON.
             "aws" => json!({ "__type": reason, "message": message }),
@@ -111,6 +126,18 @@ impl Refusal {
     }
 }
 
+/// The name of the `google.rpc.Code` for an HTTP status.
+const fn google_status(status: StatusCode) -> &'static str {
+    match status.as_u16() {
+        401 => "UNAUTHENTICATED",
+        403 => "PERMISSION_DENIED",
+        404 => "NOT_FOUND",
+        402 | 429 => "RESOURCE_EXHAUSTED",
+        500.. => "UNAVAILABLE",
+        _ => "INVALID_ARGUMENT",
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,6 +148,7 @@ mod tests {
         for (format, mcp_path, pointer) in [
             ("openai", "", "/error/message"),
             ("anthropic", "", "/error/message"),
+            ("gemini", "", "/error/message"),
             ("aws", "", "/message"),
             ("github", "", "/message"),
             ("slack", "", "/response_metadata/messages/0"),

@@ -56,7 +56,8 @@ impl Authority {
     /// # Errors
     /// [`InvalidTarget::Host`].
     pub fn of(upstream: &v1::Upstream) -> Result<Self, InvalidTarget> {
-        format!("{}:{}", upstream.host, upstream.port).parse()
+        let host = upstream.host.strip_prefix(crate::PLAIN_HTTP_PREFIX);
+        format!("{}:{}", host.unwrap_or(&upstream.host), upstream.port).parse()
     }
 
     /// A DNS name or an IPv4 address.

@@ -7,7 +7,8 @@ use std::{
 
 use chancery_client::{Client, TokenPolicy, TokenSource, v1};
 use chancery_connection::{
-    Authority, Protocol, Route, audience, provider::Kind, rule_from_message,
+    Authority, Protocol, Route, Target, audience, mcp::is_endpoint, provider::Kind,
+    rule_from_message,
 };
 use chancery_credential::ToolCalls;
 use parking_lot::Mutex;
@@ -182,7 +183,7 @@ impl Connection {
         let plain = spec
             .upstreams
             .iter()
-            .filter(|it| chancery_connection::is_plain_http(spec, it));
+            .filter(|it| chancery_connection::is_plain_http(it));
         is_name.then(|| Self {
             spec: spec.clone(),
             protocol: Protocol::of(spec),
@@ -194,8 +195,21 @@ impl Connection {
         })
     }
 
-    pub(crate) fn has_mcp_endpoint(&self, requested: &str) -> bool {
-        matches!(&self.protocol, Protocol::Mcp { path } if path == requested)
+    pub(crate) fn has_mcp_endpoint(&self, requested: Target<'_>) -> bool {
+        matches!(&self.protocol, Protocol::Mcp { path } if is_endpoint(path, requested))
+    }
+
+    /// Adds the `/v1` that a request to `ANTHROPIC_BASE_URL` lacks. Anthropic's SDKs append it to
+    /// that URL, while the Vercel AI SDK expects the URL to include it.
+    pub(crate) fn with_api_version(&self, target: &str) -> Option<String> {
+        let base = self.spec.base_url_path.as_str();
+        if self.spec.base_url_variable != "ANTHROPIC_BASE_URL" || base.ends_with("/v1") {
+            return None;
+        }
+        let rest = target.strip_prefix(base)?.strip_prefix('/')?;
+        let resource = rest.split(['/', '?']).next()?;
+        matches!(resource, "messages" | "models" | "files" | "skills")
+            .then(|| format!("{base}/v1/{rest}"))
     }
 
     pub(crate) fn is_aws(&self) -> bool {

@@ -102,7 +102,11 @@ impl ProgramCall<'_> {
         allowing
             .or_else(|| {
                 choices.min_by_key(|choice| {
-                    Reverse(choice.grant.map(|grant| self.shared_prefix_length(grant)))
+                    let is_endpoint = choice.connection.has_mcp_endpoint(self.http.target);
+                    Reverse((
+                        is_endpoint,
+                        choice.grant.map(|grant| self.shared_prefix_length(grant)),
+                    ))
                 })
             })
             .or_else(|| Some(without_grant(candidates.next()?, false)))
@@ -111,7 +115,7 @@ impl ProgramCall<'_> {
     fn is_allowed_by(&self, connection: &Connection, grant: &Grant) -> bool {
         let call = match &connection.protocol {
             Protocol::Http => Call::Http(self.http),
-            Protocol::Mcp { path } if path != self.http.target.path() => return false,
+            Protocol::Mcp { .. } if !connection.has_mcp_endpoint(self.http.target) => return false,
             Protocol::Mcp { .. } => self.tool.map_or(Call::McpSession, ToolRequest::call),
         };
         matches!(decide(&grant.rules, &call), Decision::Allow(_))

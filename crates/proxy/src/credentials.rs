@@ -70,6 +70,17 @@ impl RunSecret {
         decoded(value).contains(&self.0)
     }
 
+    /// Removes a key such as `EMPTY`. OpenAI's SDKs require one even for a server that has none.
+    pub(crate) fn remove_dummy_key(&self, headers: &mut HeaderMap) {
+        // Placeholders and delegated tokens are longer.
+        let is_dummy = |it: &HeaderValue| {
+            (it.as_bytes().strip_prefix(b"Bearer ")).is_some_and(|key| key.len() < self.0.len())
+        };
+        if headers.get_all(header::AUTHORIZATION).iter().all(is_dummy) {
+            headers.remove(header::AUTHORIZATION);
+        }
+    }
+
     /// Removes placeholders and delegated tokens from a request, and returns them with the
     /// remaining target. `placements` are the headers and query parameters in which the host
     /// expects its API key.

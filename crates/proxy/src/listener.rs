@@ -261,9 +261,11 @@ async fn base_url(shared: &Shared, request: Request<Incoming>) -> Response<Body>
             "this proxy serves only CONNECT requests, whole URLs and the base URLs of connections";
         return refuse(&invalid_target(message), None);
     };
+    let versioned = (shared.catalog.table().serving(&url.upstream))
+        .find_map(|it| it.with_api_version(&url.target));
     let to = Destination {
         upstream: &url.upstream,
-        target: &url.target,
+        target: versioned.as_deref().unwrap_or(&url.target),
         is_authenticated: url.key.is_some_and(|it| shared.secret.tag_in(it).is_some()),
     };
     forward(shared, request, to).await

@@ -57,7 +57,7 @@ pub(crate) fn spec(name: &str, host: &str) -> v1::ConnectionSpec {
         upstreams: vec![v1::Upstream {
             host: host.to_owned(),
             port: 443,
-            credential: None,
+            credential: Some(v1::upstream::Credential::BasicUser(String::new())),
         }],
         ..v1::ConnectionSpec::default()
     }

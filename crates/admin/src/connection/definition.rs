@@ -1,12 +1,13 @@
 //! A connection as people write it: in presets, and in the files of `chancery apply`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use chancery_client::v1::{self, upstream::Credential};
 use chancery_connection::{
-    Authority,
+    Authority, PLAIN_HTTP_PREFIX, has_credential, is_plain_http,
     provider::{Kind, Settings},
+    secret_count, secret_indexes,
 };
 use prost::Message;
 use reqwest::header::HeaderName;
@@ -35,7 +36,10 @@ pub struct Definition {
     pub base_url_variable: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub base_url_path: String,
-    /// The secret as `KEY_ID.CHECKSUM.CIPHERTEXT`. Empty in presets, or if no secret is needed.
+    /// Whether the servers take no credential.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_secret: bool,
+    /// `KEY_ID.CHECKSUM.CIPHERTEXT`. Empty in a preset, and if there is no secret.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub sealed_secret: String,
     /// The provider's settings.
@@ -45,10 +49,11 @@ pub struct Definition {
 }
 
 /// An upstream host, and how it receives the secret: in a header, by Basic authentication or in the
-/// query.
+/// query. A host with several secret headers has an entry for each.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Upstream {
+    /// `HOST[:PORT]`, or `http://HOST[:PORT]` for plain HTTP.
     pub host: String,
     pub header: Option<String>,
     pub basic: Option<String>,
@@ -82,8 +87,8 @@ impl Definition {
             );
         }
         let provider = self.checked_provider()?;
-        let upstreams = self.upstreams.iter().map(Upstream::message);
-        Ok(v1::ConnectionSpec {
+        let upstreams = self.upstreams.iter().map(|it| it.message(self.no_secret));
+        let spec = v1::ConnectionSpec {
             name: name.to_owned(),
             upstreams: upstreams.collect::<Result<_, _>>()?,
             mcp_path: self.mcp_path.clone(),
@@ -93,7 +98,21 @@ impl Definition {
             base_url_variable: self.base_url_variable.clone(),
             base_url_path: self.base_url_path.clone(),
             provider,
-        })
+        };
+        if spec.provider.is_some() && (self.no_secret || secret_count(&spec) > 1) {
+            return Err("with a provider, each host takes exactly one credential".to_owned());
+        }
+        let mut seen = BTreeSet::new();
+        for upstream in &spec.upstreams {
+            let header = header_name(upstream);
+            if !seen.insert((&upstream.host, upstream.port, header)) {
+                return Err(format!(
+                    "{} or one of its headers is given twice",
+                    host_of(upstream)
+                ));
+            }
+        }
+        Ok(spec)
     }
 
     /// Validates the provider's settings, and returns the provider, if any, with its settings
@@ -138,7 +157,7 @@ impl Definition {
         if !has_secret(spec) {
             return match self.sealed_secret.is_empty() {
                 true => Ok(None),
-                false => Err("its provider needs no secret, but the entry has a `sealed-secret`"),
+                false => Err("it needs no secret, but the entry has a `sealed-secret`"),
             };
         }
         let split = || {
@@ -160,9 +179,14 @@ impl Definition {
     }
 }
 
-/// Whether the connection needs a sealed secret. The others present an assertion to their provider.
+/// Whether the connection needs a sealed secret.
 pub fn has_secret(spec: &v1::ConnectionSpec) -> bool {
-    Kind::of(spec).is_none_or(Kind::has_secret)
+    has_credential(spec) && !uses_assertions(spec)
+}
+
+/// Whether gateways present an assertion to the connection's provider, instead of a secret.
+pub fn uses_assertions(spec: &v1::ConnectionSpec) -> bool {
+    Kind::of(spec).is_some_and(|kind| !kind.has_secret())
 }
 
 /// An unkeyed checksum of a connection's entry. It detects accidental edits, not forgery.
@@ -176,12 +200,20 @@ fn checksum(trust_domain: &str, spec: &v1::ConnectionSpec, secret: &v1::SealedSe
 }
 
 impl Upstream {
-    fn message(&self) -> Result<v1::Upstream, String> {
-        let authority = self.host.parse::<Authority>();
+    fn message(&self, no_secret: bool) -> Result<v1::Upstream, String> {
+        let (prefix, authority) = match self.host.strip_prefix(PLAIN_HTTP_PREFIX) {
+            Some(host) if host.contains(':') => (PLAIN_HTTP_PREFIX, host.parse::<Authority>()),
+            Some(host) => (PLAIN_HTTP_PREFIX, format!("{host}:80").parse()),
+            None => ("", self.host.parse()),
+        };
         let authority =
             authority.map_err(|why| format!("{why}, such as `api.example.com:8443`"))?;
         let credential = match (&self.header, &self.basic, &self.query) {
-            (Some(template), None, None) => Credential::Header(header(template)?),
+            (None, None, None) if no_secret => None,
+            _ if no_secret => {
+                return Err("with `no-secret`, omit `header`, `basic` and `query`".to_owned());
+            }
+            (Some(template), None, None) => Some(Credential::Header(header(template)?)),
             (None, Some(user), None) if user.contains(':') => {
                 return Err(
                     "the user of Basic authentication must not contain `:`; the password is the \
@@ -189,11 +221,11 @@ impl Upstream {
                         .to_owned(),
                 );
             }
-            (None, Some(user), None) => Credential::BasicUser(user.clone()),
+            (None, Some(user), None) => Some(Credential::BasicUser(user.clone())),
             (None, None, Some(name)) if name.is_empty() || name.contains(['=', '&']) => {
                 return Err("give only the name of the query parameter, such as `key`".to_owned());
             }
-            (None, None, Some(name)) => Credential::QueryParameter(name.clone()),
+            (None, None, Some(name)) => Some(Credential::QueryParameter(name.clone())),
             _ => {
                 return Err(format!(
                     "{authority} needs exactly one of `header`, `basic` and `query`"
@@ -201,9 +233,9 @@ impl Upstream {
             }
         };
         Ok(v1::Upstream {
-            host: authority.host().to_owned(),
+            host: format!("{prefix}{}", authority.host()),
             port: authority.port().into(),
-            credential: Some(credential),
+            credential,
         })
     }
 }
@@ -225,16 +257,25 @@ fn header(template: &str) -> Result<v1::HeaderCredential, &'static str> {
     )
 }
 
-/// `host`, or `host:port` if the port is not 443.
+/// The name of the header that carries the secret, if a header does.
+pub fn header_name(upstream: &v1::Upstream) -> Option<&str> {
+    match &upstream.credential {
+        Some(Credential::Header(header)) => Some(&header.name),
+        _ => None,
+    }
+}
+
+/// `host`, or `host:port` if the port is not 443. A plain HTTP server is `http://host:port`.
 pub fn host_of(upstream: &v1::Upstream) -> String {
     match upstream.port {
-        443 => upstream.host.clone(),
+        443 if !is_plain_http(upstream) => upstream.host.clone(),
         port => format!("{}:{port}", upstream.host),
     }
 }
 
 pub fn hosts_of(spec: &v1::ConnectionSpec) -> Vec<String> {
-    spec.upstreams.iter().map(host_of).collect()
+    let first_entries = secret_indexes(spec).filter(|(_, index)| *index == 0);
+    first_entries.map(|(it, _)| host_of(it)).collect()
 }
 
 /// Where the secret goes in a request.
@@ -244,7 +285,7 @@ pub fn credential_of(upstream: &v1::Upstream) -> String {
         Some(Credential::BasicUser(user)) if user.is_empty() => format!("basic {SECRET}"),
         Some(Credential::BasicUser(user)) => format!("basic {user}:{SECRET}"),
         Some(Credential::QueryParameter(name)) => format!("query {name}={SECRET}"),
-        None => "unknown".to_owned(),
+        None => "no secret".to_owned(),
     }
 }
 

@@ -1,7 +1,8 @@
 //! What a gateway must be able to do before it receives a connection. Older gateways ignore settings
 //! and limits that they do not know, so nodes withhold such connections from them.
 
-use super::Connection;
+use super::checks::{BEDROCK_KEY_VARIABLE, has_repeated_server};
+use super::{Connection, UpstreamCredential};
 
 /// The capability to price calls and to enforce money budgets.
 pub const MONEY_BUDGETS: &str = "money-budgets";
@@ -10,7 +11,27 @@ impl Connection {
     /// The capabilities that a gateway needs for this description, whatever its budgets are.
     #[must_use]
     pub fn required_capabilities(&self) -> Vec<&'static str> {
-        Vec::new()
+        let (spec, upstreams) = (&self.spec, &self.spec.upstreams);
+        // The presets for Gemini, Bedrock and Azure OpenAI.
+        let is_newer_model_api = spec.error_format == "gemini"
+            || spec
+                .key_variables
+                .iter()
+                .any(|it| it == BEDROCK_KEY_VARIABLE)
+            || spec.base_url_variable.ends_with("_ENDPOINT");
+        let has_no_secret =
+            (upstreams.iter()).any(|it| it.credential == UpstreamCredential::Absent);
+        let is_plain = upstreams.iter().any(|it| it.host_name() != it.host);
+        let all = [
+            ("mcp-query", spec.mcp_path.contains('?')),
+            ("model-formats", is_newer_model_api),
+            ("multiple-headers", has_repeated_server(upstreams)),
+            ("no-secret", has_no_secret),
+            ("plain-http", is_plain),
+        ];
+        all.into_iter()
+            .filter_map(|(name, is_needed)| is_needed.then_some(name))
+            .collect()
     }
 
     /// Whether the description is that of a model API.

@@ -8,6 +8,7 @@ use super::{
     Connection, ConnectionSpec, MAX_CIPHERTEXT_BYTES, MAX_UPSTREAMS, Provider, SealedSecret,
     Upstream, UpstreamCredential,
 };
+use crate::CAPABILITIES_SINCE;
 use crate::command::rejection::{Reason, Rejection};
 
 const MAX_KEY_VARIABLES: usize = 8;
@@ -17,6 +18,8 @@ const ERROR_FORMATS: [&str; 6] = ["", "openai", "anthropic", "github", "slack", 
 /// The suffixes allowed for key variable names, so that a placeholder key cannot replace a variable
 /// such as `PATH`.
 const KEY_SUFFIXES: [&str; 4] = ["_KEY", "_TOKEN", "_SECRET", "_PASSWORD"];
+/// The only key variable without one of the [`KEY_SUFFIXES`].
+pub(super) const BEDROCK_KEY_VARIABLE: &str = "AWS_BEARER_TOKEN_BEDROCK";
 /// Headers that route or frame a request, or that apply to one hop (RFC 9110 §7.6.1).
 const RESERVED_HEADERS: [&str; 9] = [
     "connection",
@@ -34,8 +37,8 @@ const PATH_RULE: &str = "must begin with one `/`, and have at most 256 letters, 
                          characters from `/-._~:@+=,`, without a `.` or `..` segment";
 
 impl Connection {
-    /// Checks every field. The first rule that is broken is the outcome.
-    pub(crate) fn check(&self) -> Result<(), Rejection> {
+    /// Checks every field by the rules of a cluster version. The first broken rule is the outcome.
+    pub(crate) fn check(&self, version: u32) -> Result<(), Rejection> {
         let Self {
             spec:
                 ConnectionSpec {
@@ -51,18 +54,35 @@ impl Connection {
                 },
             secret,
         } = self;
-        check_upstreams(upstreams)?;
-        require(is_path(mcp_path), format_args!("the MCP path {PATH_RULE}"))?;
+        let is_extended = version >= CAPABILITIES_SINCE;
+        let since_15 = |text: &'static str| if is_extended { text } else { "" };
+        check_upstreams(upstreams, is_extended)?;
+        let split = mcp_path
+            .split_once('?')
+            .filter(|it| is_extended && !it.0.is_empty());
+        let path = split.map_or(mcp_path.as_str(), |it| it.0);
+        require(is_path(path), format_args!("the MCP path {PATH_RULE}"))?;
         require(
-            ERROR_FORMATS.contains(&error_format.as_str()),
-            "the error format must be `openai`, `anthropic`, `github`, `slack`, `aws` or empty",
+            split.is_none_or(|it| !it.1.is_empty() && is_made_of(mcp_path, 256, "?/-._~:@+=,&%*")),
+            "the MCP path and its query must have at most 256 letters, digits and characters from \
+             `?/-._~:@+=,&%*`, and the query must not be empty",
+        )?;
+        require(
+            ERROR_FORMATS.contains(&error_format.as_str())
+                || is_extended && error_format == "gemini",
+            format_args!(
+                "the error format must be `openai`, `anthropic`, {}`github`, `slack`, `aws` or empty",
+                since_15("`gemini`, ")
+            ),
         )?;
         require(
             key_variables.len() <= MAX_KEY_VARIABLES && are_distinct(key_variables.iter()),
             "it can have at most 8 key variables, all different",
         )?;
         require(
-            (key_variables.iter()).all(|it| is_variable(it, &KEY_SUFFIXES)),
+            (key_variables.iter()).all(|it| {
+                is_variable(it, &KEY_SUFFIXES) || is_extended && it == BEDROCK_KEY_VARIABLE
+            }),
             "a key variable must have at most 64 letters, digits and underscores, end in `_KEY`, \
              `_TOKEN`, `_SECRET` or `_PASSWORD`, and begin with neither a digit nor `CHANCERY_`",
         )?;
@@ -71,13 +91,32 @@ impl Connection {
             "the placeholder prefix must have at most 32 letters, digits, hyphens and underscores",
         )?;
         require(
-            base_url_variable.is_empty() || is_variable(base_url_variable, &["_URL"]),
-            "the base URL variable must have at most 64 letters, digits and underscores, end in \
-             `_URL`, and begin with neither a digit nor `CHANCERY_`",
+            base_url_variable.is_empty()
+                || is_variable(base_url_variable, &["_URL"])
+                || is_extended && is_variable(base_url_variable, &["_ENDPOINT"]),
+            format_args!(
+                "the base URL variable must have at most 64 letters, digits and underscores, end in \
+                 `_URL`{}, and begin with neither a digit nor `CHANCERY_`",
+                since_15(" or `_ENDPOINT`")
+            ),
         )?;
-        let is_base_path = is_path(base_url_path);
+        let is_base_path = is_path(base_url_path) || base_url_path == mcp_path;
         require(is_base_path, format_args!("the base URL path {PATH_RULE}"))?;
         provider.iter().try_for_each(check_provider)?;
+        require(
+            provider.is_none() || !has_repeated_server(upstreams),
+            "a provider's credential goes into only one header",
+        )?;
+        let is_absent = |it: &Upstream| it.credential == UpstreamCredential::Absent;
+        if upstreams.iter().any(is_absent) {
+            return require(
+                is_extended
+                    && secret.is_none()
+                    && provider.is_none()
+                    && upstreams.iter().all(is_absent),
+                "every upstream must say where the credential goes, unless there is none",
+            );
+        }
         match secret {
             Some(secret) => check_secret(secret),
             None => require(provider.is_some(), "it must have a secret or a provider"),
@@ -125,29 +164,53 @@ fn require(holds: bool, rule: impl std::fmt::Display) -> Result<(), Rejection> {
     }
 }
 
-fn check_upstreams(upstreams: &[Upstream]) -> Result<(), Rejection> {
+fn check_upstreams(upstreams: &[Upstream], is_extended: bool) -> Result<(), Rejection> {
     require(
         (1..=MAX_UPSTREAMS).contains(&upstreams.len()),
         "it must have 1 to 16 upstreams",
     )?;
     for (number, upstream) in (1..).zip(upstreams) {
-        if let Some(rule) = broken_rule(upstream) {
+        if let Some(rule) = broken_rule(upstream, is_extended) {
             require(false, format_args!("in upstream {number}, {rule}"))?;
         }
     }
-    require(
-        are_distinct(upstreams.iter().map(|it| (&it.host, it.port))),
-        "two upstreams have the same host and port",
-    )
+    for (index, one) in upstreams.iter().enumerate() {
+        for other in upstreams.iter().take(index) {
+            require(
+                (one.host_name(), one.port) != (other.host_name(), other.port)
+                    || is_extended && one.host == other.host && are_different_headers(one, other),
+                "two upstreams have the same host and port",
+            )?;
+        }
+    }
+    Ok(())
 }
 
-fn broken_rule(upstream: &Upstream) -> Option<&'static str> {
+fn are_different_headers(one: &Upstream, other: &Upstream) -> bool {
+    use UpstreamCredential::Header;
+    match (&one.credential, &other.credential) {
+        (Header { name: one, .. }, Header { name: other, .. }) => one != other,
+        _ => false,
+    }
+}
+
+/// Whether a server has several entries, one for each secret header.
+pub(super) fn has_repeated_server(upstreams: &[Upstream]) -> bool {
+    !are_distinct(upstreams.iter().map(|it| (&it.host, it.port)))
+}
+
+fn broken_rule(upstream: &Upstream, is_extended: bool) -> Option<&'static str> {
     let Upstream {
         host,
         port,
         credential,
     } = upstream;
-    if !is_host(host) {
+    let name = if is_extended {
+        upstream.host_name()
+    } else {
+        host.as_str()
+    };
+    if !is_host(name) {
         return Some(
             "the host must be an IPv4 address, or a DNS name in lower case without a wildcard or a \
              trailing dot",
@@ -157,6 +220,7 @@ fn broken_rule(upstream: &Upstream) -> Option<&'static str> {
         return Some("the port must not be 0");
     }
     match credential {
+        UpstreamCredential::Absent => None,
         UpstreamCredential::Header { name, .. } if !is_header_name(name) => Some(
             "the header's name must have 1 to 64 lower-case letters, digits and characters from \
              `-_.`",

@@ -35,9 +35,9 @@ pub const MAX_CIPHERTEXT_BYTES: usize = 16 * 1_024;
 pub struct ConnectionSpec {
     /// The connection's name, which is never reused.
     pub name: ConnectionName,
-    /// The 1 to 16 different servers that receive the secret.
+    /// The 1 to 16 servers that receive the secret. A server has an entry for each secret header.
     pub upstreams: Vec<Upstream>,
-    /// The path of the MCP endpoint; empty for an HTTP API.
+    /// The path and query of the MCP endpoint; empty for an HTTP API.
     pub mcp_path: String,
     /// The API whose error format the gateway imitates in refusals; empty for plain JSON.
     pub error_format: String,
@@ -74,7 +74,8 @@ pub struct ProviderSetting {
 /// A server of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upstream {
-    /// A DNS name in lower case without a trailing dot, or an IPv4 address.
+    /// A DNS name in lower case without a trailing dot, or an IPv4 address. The prefix `http://`
+    /// selects plain HTTP.
     pub host: String,
     /// The server's port. Never 0.
     pub port: u16,
@@ -96,6 +97,8 @@ pub enum UpstreamCredential {
     BasicUser(String),
     /// In the query parameter with this name.
     QueryParameter(String),
+    /// Nowhere: the connection has neither a secret nor a provider.
+    Absent,
 }
 
 /// A secret that only gateways can open.
@@ -112,7 +115,7 @@ pub struct SealedSecret {
 pub struct Connection {
     /// The outside API's name, upstream servers and other non-secret settings.
     pub spec: ConnectionSpec,
-    /// Its secret. Only a connection with a provider may have none.
+    /// Its secret, unless neither its provider nor its servers need one.
     pub secret: Option<SealedSecret>,
 }
 
@@ -157,7 +160,7 @@ impl fmt::Display for Upstream {
             credential,
         } = self;
         // The audit log also has rejected commands, whose texts can be anything.
-        match checks::is_host(host) {
+        match checks::is_host(self.host_name()) {
             true => write!(f, "{host}:{port}")?,
             false => write!(f, "{host:?}:{port}")?,
         }
@@ -170,6 +173,7 @@ impl fmt::Display for Upstream {
             }
             UpstreamCredential::BasicUser(user) => write!(f, "[basic {user:?}]"),
             UpstreamCredential::QueryParameter(name) => write!(f, "[query {name:?}]"),
+            UpstreamCredential::Absent => f.write_str("[no secret]"),
         }
     }
 }
@@ -260,6 +264,11 @@ impl Connection {
 }
 
 impl Upstream {
+    /// The host without the prefix that selects plain HTTP.
+    fn host_name(&self) -> &str {
+        self.host.strip_prefix("http://").unwrap_or(&self.host)
+    }
+
     fn encode(&self, out: &mut Canonical) {
         let Self {
             host,
@@ -282,6 +291,7 @@ impl Upstream {
                 out.u8(3);
                 out.text(name);
             }
+            UpstreamCredential::Absent => out.u8(4),
         }
     }
 }
@@ -311,7 +321,8 @@ impl ConnectionRecord {
     }
 
     pub(crate) fn validate(&self, state: &State) -> Result<(), Broken> {
-        let is_valid = |it: &Connection| it.spec.name == self.name && it.check().is_ok();
+        let is_valid =
+            |it: &Connection| it.spec.name == self.name && it.check(state.version()).is_ok();
         ensure(
             self.current.as_ref().is_none_or(is_valid)
                 && self.created_at <= state.view_revision()

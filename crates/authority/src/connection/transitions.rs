@@ -87,7 +87,7 @@ impl Transition<'_> {
         connection: &Connection,
         replaces: Option<Revision>,
     ) -> Result<Answer, Rejection> {
-        connection.check()?;
+        connection.check(self.state.version())?;
         let name = &connection.spec.name;
         let created_at = match (self.state.connection(name.as_str()), replaces) {
             (Some(former), _) if former.current.is_none() => {
@@ -135,7 +135,10 @@ impl Transition<'_> {
         let is_kept = |old: &Upstream| {
             (next.upstreams.iter()).any(|it| it.host == old.host && it.port == old.port)
         };
-        if !former.upstreams.iter().all(is_kept) {
+        // The query of an MCP endpoint can limit access, so open streams must not outlive it.
+        let [before, after] =
+            [former, next].map(|spec| spec.mcp_path.split_once('?').map(|it| it.1));
+        if !former.upstreams.iter().all(is_kept) || before != after {
             self.revoke_tokens_of(Subject::GrantSet(next.name.set_name()));
         }
         Ok(())

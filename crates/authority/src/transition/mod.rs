@@ -96,7 +96,12 @@ impl<'a> Transition<'a> {
     }
 
     pub(crate) fn carry_out(&mut self, command: &Command) -> Result<Answer, Rejection> {
-        let needed = command.needs_version();
+        let needed = match command {
+            // Earlier builds log a newer kind of connection and reject it as invalid. Its own checks
+            // give the same outcome here.
+            Command::PutConnection { .. } => crate::GATEWAYS_SINCE,
+            _ => command.needs_version(),
+        };
         if self.state.version() < needed {
             return Err(Rejection::new(Reason::VersionTooLow, needed));
         }

@@ -1,9 +1,10 @@
 //! Gateways and connections: their fields, their names, and how grants for them are compared.
 
 use chancery_authority::{
-    Answer, Command, Connection, ConnectionRecord, Directory, GATEWAYS_SINCE, Gain, GatewaySpec,
-    KeyChange, MAX_CONNECTION_NAMES, MAX_CONNECTIONS, MAX_GATEWAYS, OperatorSpec, Reason, Role,
-    Row, ServiceChange, ServiceSpec, SettingsChange, State, UpstreamCredential,
+    Answer, CAPABILITIES_SINCE, Command, Connection, ConnectionRecord, Directory, GATEWAYS_SINCE,
+    Gain, GatewaySpec, KeyChange, MAX_CONNECTION_NAMES, MAX_CONNECTIONS, MAX_GATEWAYS,
+    OperatorSpec, Reason, Role, Row, ServiceChange, ServiceSpec, SettingsChange, State,
+    UpstreamCredential,
 };
 use chancery_credential::{Grant, Lineage, Revision, Subject};
 
@@ -139,6 +140,77 @@ fn a_connection_with_an_invalid_field_is_rejected_and_the_error_names_the_field(
     refused("sealed secret", &|it| {
         it.secret.as_mut().unwrap().ciphertext = [0; 16_385].into()
     });
+}
+
+type Change = fn(&mut Connection);
+
+fn changed(change: Change) -> Connection {
+    let mut changed = connection("api");
+    changed.spec.upstreams.truncate(1);
+    changed.spec.upstreams[0].credential = header("x-first", "");
+    change(&mut changed);
+    changed
+}
+
+fn add_header(connection: &mut Connection) {
+    connection.spec.upstreams.extend_from_within(..);
+    connection.spec.upstreams[1].credential = header("x-second", "");
+}
+
+#[test]
+fn newer_kinds_of_connection_need_cluster_version_15_and_a_capability() {
+    let cases: [(&str, Change); 7] = [
+        ("mcp-query", |it| it.spec.mcp_path = "/mcp?a=b&c".into()),
+        ("model-formats", |it| it.spec.error_format = "gemini".into()),
+        ("model-formats", |it| {
+            it.spec.base_url_variable = "A_ENDPOINT".into()
+        }),
+        ("model-formats", |it| {
+            it.spec.key_variables = vec!["AWS_BEARER_TOKEN_BEDROCK".into()]
+        }),
+        ("multiple-headers", add_header),
+        ("no-secret", |it| {
+            it.secret = None;
+            it.spec.upstreams[0].credential = UpstreamCredential::Absent;
+        }),
+        ("plain-http", |it| {
+            it.spec.upstreams[0].host = "http://llm".into()
+        }),
+    ];
+    for (capability, change) in cases {
+        assert_eq!(changed(change).required_capabilities(), [capability]);
+        let command = put(changed(change), None);
+        assert_eq!(command.needs_version(), CAPABILITIES_SINCE);
+        // An earlier build may have logged the command, with this outcome.
+        assert_eq!(
+            world().refused("root", command.clone()),
+            Reason::ConnectionInvalid
+        );
+        world_at(CAPABILITIES_SINCE).must("root", command);
+    }
+}
+
+#[test]
+fn inconsistent_uses_of_the_newer_fields_are_refused() {
+    let cases: [Change; 7] = [
+        |it| it.secret = None,
+        |it| it.spec.upstreams[0].credential = UpstreamCredential::Absent,
+        |it| it.spec.upstreams[0].host = "http://http://llm".into(),
+        |it| it.spec.upstreams.extend_from_within(..),
+        |it| {
+            add_header(it);
+            it.spec.upstreams[1].host.insert_str(0, "http://");
+        },
+        |it| it.spec.mcp_path = "?a".into(),
+        |it| it.spec.mcp_path = "/mcp?a#b".into(),
+    ];
+    let mut world = world_at(CAPABILITIES_SINCE);
+    for change in cases {
+        assert_eq!(
+            world.refused("root", put(changed(change), None)),
+            Reason::ConnectionInvalid
+        );
+    }
 }
 
 #[test]

@@ -2,9 +2,10 @@
 
 mod json;
 
+use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value};
 
-use crate::Call;
+use crate::{Call, Target};
 
 const TOOLS_CALL: &str = "tools/call";
 /// The members of a message. An unknown one, such as `Method`, could change what a server does.
@@ -23,6 +24,40 @@ pub struct InvalidMessage(String);
 pub fn is_safe_to_paste(tool: &str) -> bool {
     let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"_-./:".contains(&byte);
     !tool.is_empty() && tool.bytes().all(is_safe)
+}
+
+/// Whether a request is for `endpoint`, a path with an optional query. Clients may reorder the
+/// parameters, and encode them differently.
+#[must_use]
+pub fn is_endpoint(endpoint: &str, target: Target<'_>) -> bool {
+    let parameters = |query: &str| {
+        let mut pairs: Vec<Vec<u8>> = query
+            .split('&')
+            .map(|it| percent_decode_str(it).collect())
+            .collect();
+        pairs.sort_unstable();
+        pairs
+    };
+    match endpoint.split_once('?').zip(target.query()) {
+        Some(((path, query), sent)) => {
+            path == target.path() && parameters(query) == parameters(sent)
+        }
+        None => endpoint == target.as_str(),
+    }
+}
+
+/// Whether clients call this method on connecting, just because the server announces it. Some drop
+/// the whole server at any error other than "method not found".
+#[must_use]
+pub fn is_optional_method(method: &str) -> bool {
+    matches!(
+        method,
+        "logging/setLevel"
+            | "prompts/list"
+            | "resources/list"
+            | "resources/templates/list"
+            | "tasks/list"
+    )
 }
 
 /// A JSON-RPC request, notification or response.
@@ -115,11 +150,31 @@ impl Message {
             Some(method) if method.starts_with("notifications/") && self.request_id().is_none() => {
                 return Call::McpSession;
             }
+            Some("subscriptions/listen") if self.listens_only_for_list_changes() => {
+                return Call::McpSession;
+            }
             Some(TOOLS_CALL) => (self.name().unwrap_or_default(), self.parameter("arguments")),
             Some(method) => (method, self.0.get("params")),
         };
         let arguments = arguments.and_then(Value::as_object);
         Call::Tool { name, arguments }
+    }
+
+    /// Such notifications have no content. Earlier protocol versions send them on the `GET` stream.
+    fn listens_only_for_list_changes(&self) -> bool {
+        let lists = [
+            "toolsListChanged",
+            "promptsListChanged",
+            "resourcesListChanged",
+        ];
+        let is_empty =
+            |value: &Value| value.is_null() || value.as_array().is_some_and(Vec::is_empty);
+        let filter = self.parameter("notifications").and_then(Value::as_object);
+        filter.is_some_and(|filter| {
+            (filter.iter()).all(|(name, value)| {
+                lists.contains(&name.as_str()) || name == "resourceSubscriptions" && is_empty(value)
+            })
+        })
     }
 
     fn parameter(&self, name: &str) -> Option<&Value> {
@@ -130,6 +185,23 @@ impl Message {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_request_must_have_exactly_the_endpoints_parameters() {
+        for (target, expected) in [
+            ("/mcp?a=1,2&b=3", true),
+            ("/mcp?b=3&a=1%2C2", true),
+            ("/mcp", false),
+            ("/mcp?a=1,2", false),
+            ("/mcp?a=1,2&b=3&b=4", false),
+            ("/mcp?a=1,2%26b=3", false),
+            ("/other?a=1,2&b=3", false),
+        ] {
+            let parsed = Target::parse(target).unwrap();
+            assert_eq!(is_endpoint("/mcp?a=1,2&b=3", parsed), expected, "{target}");
+            assert_eq!(is_endpoint("/mcp", parsed), target == "/mcp");
+        }
+    }
 
     #[test]
     fn an_ambiguous_message_is_refused() {
@@ -166,6 +238,14 @@ mod tests {
             (r#"{"id":1,"method":"initialize","params":{}}"#, None),
             (r#"{"method":"notifications/initialized"}"#, None),
             (r#"{"id":1,"result":{}}"#, None),
+            (
+                r#"{"method":"subscriptions/listen","params":{"notifications":{"toolsListChanged":true}}}"#,
+                None,
+            ),
+            (
+                r#"{"method":"subscriptions/listen","params":{"notifications":{"taskIds":["a"]}}}"#,
+                Some("subscriptions/listen"),
+            ),
             (
                 r#"{"method":"tools/call","params":{"name":"drop"}}"#,
                 Some("drop"),

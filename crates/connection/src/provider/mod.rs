@@ -63,7 +63,7 @@ const AWS: &[Setting] = &[
     ),
     optional(
         "token-url",
-        "the STS endpoint; the default is https://sts.REGION.amazonaws.com/",
+        "the STS endpoint; the default is the region's own",
     ),
 ];
 const GITHUB_APP: &[Setting] = &[
@@ -107,7 +107,10 @@ const OPENAI: &[Setting] = &[
 const ANTHROPIC: &[Setting] = &[
     required("federation-rule-id", "the ID of the federation rule"),
     required("organization-id", "the ID of the organization"),
-    optional("service-account-id", "the ID of the service account"),
+    optional(
+        "service-account-id",
+        "the ID of the service account, which Anthropic requires",
+    ),
     optional(
         "workspace-id",
         "the ID of the workspace, if the rule covers several",
@@ -245,12 +248,33 @@ impl Settings {
                 format!("{api}/app/installations/{id}/access_tokens")
             }
             (_, Some(url)) => url.to_owned(),
-            (Kind::Aws, None) => format!("https://sts.{}.amazonaws.com/", get("region")),
+            (Kind::Aws, None) => format!("https://sts.{}/", aws_domain(get("region"))),
             (Kind::OpenAi, None) => "https://auth.openai.com/oauth/token".to_owned(),
             (Kind::Anthropic, None) => "https://api.anthropic.com/v1/oauth/token".to_owned(),
             (Kind::OAuth, None) => String::new(),
         }
     }
+}
+
+/// The domain of an AWS region's endpoints, such as `cn-north-1.amazonaws.com.cn`.
+#[must_use]
+pub fn aws_domain(region: &str) -> String {
+    const PARTITIONS: [(&str, &str); 6] = [
+        ("cn-", "amazonaws.com.cn"),
+        ("eusc-", "amazonaws.eu"),
+        ("us-iso-", "c2s.ic.gov"),
+        ("us-isob-", "sc2s.sgov.gov"),
+        ("eu-isoe-", "cloud.adc-e.uk"),
+        ("us-isof-", "csp.hci.ic.gov"),
+    ];
+    let partition = PARTITIONS.iter().find(|it| region.starts_with(it.0));
+    format!("{region}.{}", partition.map_or("amazonaws.com", |it| it.1))
+}
+
+/// Whether a text has the form of an AWS region's name.
+#[must_use]
+pub fn is_aws_region(text: &str) -> bool {
+    check("region", text).is_ok()
 }
 
 /// Checks that a provider of this kind can use a secret.

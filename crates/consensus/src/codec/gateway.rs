@@ -161,6 +161,7 @@ fn upstream(upstream: Upstream) -> pb::Upstream {
             }
             UpstreamCredential::BasicUser(user) => Credential::BasicUser(user),
             UpstreamCredential::QueryParameter(name) => Credential::QueryParameter(name),
+            UpstreamCredential::Absent => Credential::Absent(pb::Nothing {}),
         }),
     }
 }
@@ -178,6 +179,7 @@ fn read_upstream(upstream: &pb::Upstream) -> Result<Upstream, Undecodable> {
             }
             Some(Credential::BasicUser(user)) => UpstreamCredential::BasicUser(user),
             Some(Credential::QueryParameter(name)) => UpstreamCredential::QueryParameter(name),
+            Some(Credential::Absent(_)) => UpstreamCredential::Absent,
             None => return Err(Undecodable::Unknown("an upstream's credential")),
         },
     })
@@ -209,6 +211,7 @@ pub(super) mod samples {
             (text(), text()).prop_map(|(name, prefix)| UpstreamCredential::Header { name, prefix }),
             text().prop_map(UpstreamCredential::BasicUser),
             text().prop_map(UpstreamCredential::QueryParameter),
+            Just(UpstreamCredential::Absent),
         ];
         (text(), any::<u16>(), credential).prop_map(|(host, port, credential)| Upstream {
             host,

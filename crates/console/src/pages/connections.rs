@@ -166,7 +166,7 @@ fn placement(spec: &v1::ConnectionSpec, credential: Option<&Credential>) -> Stri
         Some(Credential::BasicUser(user)) if user.is_empty() => "Basic authentication".to_owned(),
         Some(Credential::BasicUser(user)) => format!("Basic authentication as {user}"),
         Some(Credential::QueryParameter(name)) => format!("?{name}={value}"),
-        None => "a kind of credential that this console does not know".to_owned(),
+        None => "no secret".to_owned(),
     }
 }
 

@@ -1,7 +1,14 @@
 //! What this gateway declares to nodes. A node withholds every connection that needs more.
 
 /// The names are those of `connection/capability` in `chancery-authority`.
-const CAPABILITIES: &[&str] = &["money-budgets"];
+const CAPABILITIES: &[&str] = &[
+    "mcp-query",
+    "model-formats",
+    "money-budgets",
+    "multiple-headers",
+    "no-secret",
+    "plain-http",
+];
 
 pub(super) fn declared() -> Vec<String> {
     CAPABILITIES.iter().map(|&it| it.to_owned()).collect()

@@ -6,7 +6,10 @@ use std::{
 };
 
 use chancery_client::{Expectations, v1};
-use chancery_connection::{Authority, GatewayStatus, Protocol, Refusal, SealingKey};
+use chancery_connection::{
+    Authority, GatewayStatus, Protocol, Refusal, SealingKey, has_credential, is_plain_http,
+    secret_count, secret_indexes,
+};
 use chancery_credential::ConsistencyToken;
 use http::{HeaderValue, uri};
 
@@ -79,9 +82,10 @@ pub(crate) struct Upstream {
     pub(crate) host_header: HeaderValue,
     /// The authority as HTTP/2 sends it.
     pub(crate) uri_authority: uri::Authority,
-    pub(crate) placement: v1::upstream::Credential,
-    /// `None` if the connection has a provider.
-    pub(crate) credential: Option<Credential>,
+    /// Where a provider's credential goes.
+    pub(crate) placement: Option<v1::upstream::Credential>,
+    /// Empty if the connection has a provider, or no secret.
+    pub(crate) credentials: Vec<Credential>,
     /// Whether the server is reached without TLS.
     pub(crate) is_plain: bool,
     /// Whether the server declined HTTP/2 in the latest handshake.
@@ -209,7 +213,7 @@ fn open(
             key.open(trust_domain, spec, sealed)
                 .map_err(|error| error.to_string())?
         }
-        None if spec.provider.is_some() => Text::default(),
+        None if spec.provider.is_some() || !has_credential(spec) => Text::default(),
         None => return Err("the connection has neither a secret nor a provider".to_owned()),
     };
     let provider = spec
@@ -217,34 +221,44 @@ fn open(
         .as_ref()
         .map(|it| Provider::new(it, &secret, trust_domain));
     let provider = provider.transpose()?.map(Arc::new);
-    let mut upstreams = Vec::new();
+    let parts: Vec<_> = secret
+        .splitn(secret_count(spec), |byte| *byte == b'\n')
+        .collect();
+    let mut upstreams: Vec<Upstream> = Vec::new();
     let mut texts = provider
         .as_ref()
         .map_or_else(Vec::new, |it| it.scrub_patterns());
-    for upstream in &spec.upstreams {
+    if parts.len() > 1 {
+        // The first text identifies the secret, so it must change when any part does.
+        texts.push(secret.clone());
+    }
+    for (upstream, index) in secret_indexes(spec) {
         let authority = Authority::of(upstream).map_err(|error| error.to_string())?;
-        let is_plain = chancery_connection::is_plain_http(spec, upstream);
+        let is_plain = is_plain_http(upstream);
         let host = match is_plain && authority.port() == 80 {
             true => authority.host().to_owned(),
             false => authority.to_string(),
         };
-        let placement = upstream
-            .credential
-            .as_ref()
-            .ok_or("a host has no credential")?;
-        let mut credential = None;
-        if provider.is_none() {
-            texts.extend(scrub_patterns(placement, &secret));
-            credential = Some(Credential::new(placement, &secret).ok_or(
+        let mut credentials = Vec::new();
+        if let (Some(placement), None) = (&upstream.credential, &provider) {
+            let part = parts
+                .get(index)
+                .ok_or("the secret needs one line for each header")?;
+            texts.extend(scrub_patterns(placement, part));
+            credentials.push(Credential::new(placement, part).ok_or(
                 "the secret has a line break or another character that no header can carry",
             )?);
+        }
+        if let Some(known) = upstreams.iter_mut().find(|it| *it.authority == authority) {
+            known.credentials.append(&mut credentials);
+            continue;
         }
         upstreams.push(Upstream {
             authority: Arc::new(authority),
             host_header: host.parse().map_err(|_| "a host is invalid")?,
             uri_authority: host.parse().map_err(|_| "a host is invalid")?,
-            placement: placement.clone(),
-            credential,
+            placement: upstream.credential.clone(),
+            credentials,
             is_plain,
             is_http1: AtomicBool::new(false),
         });

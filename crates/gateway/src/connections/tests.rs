@@ -60,7 +60,7 @@ pub(crate) fn message(
 
 fn attached(connections: &Connections) -> Option<String> {
     let secret = connections.get("api")?.secret.clone()?;
-    match secret.upstreams[0].credential.as_ref()? {
+    match secret.upstreams[0].credentials.first()? {
         Credential::Query(pair) => Some(format!("?{}", **pair)),
         Credential::Header(..) => None,
     }

@@ -3,7 +3,10 @@
 mod session;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use chancery_connection::{Refusal, Target, mcp::Message};
+use chancery_connection::{
+    Refusal, Target,
+    mcp::{Message, is_endpoint},
+};
 use http::{HeaderMap, HeaderValue, Method, header, request::Parts};
 
 pub(crate) use self::session::{Session, SessionKeys};
@@ -19,9 +22,9 @@ pub(crate) fn check_endpoint(
     head: &Parts,
     is_websocket: bool,
 ) -> Result<(), Refusal> {
-    if target.as_str() != path {
+    if !is_endpoint(path, target) {
         return Err(NOT_MCP_PATH.because(format!(
-            "only `{path}`, without a query, is forwarded to this MCP server"
+            "only `{path}` is forwarded to this MCP server: use the connection's path and query"
         )));
     }
     if is_websocket {

@@ -1,6 +1,6 @@
 //! Answers `GET /NAME`, which `chancery connection test` sends. Nothing goes to the API.
 
-use chancery_connection::{ConnectionTest, Refusal};
+use chancery_connection::{ConnectionTest, Refusal, has_credential};
 
 use super::authenticate;
 use crate::{connections::Connection, providers::Caller, shared::Shared};
@@ -15,7 +15,10 @@ pub(super) async fn run(
     authenticate::check_minted_for(token, connection)?;
     let _permit = shared.agents.get(token.acting_agent()).open_stream()?;
     let Some(provider) = &connection.usable_secret()?.provider else {
-        let issued = "the stored secret (not tried at the API)".to_owned();
+        let issued = match has_credential(&connection.spec) {
+            true => "the stored secret (not tried at the API)".to_owned(),
+            false => "nothing (the connection has no secret)".to_owned(),
+        };
         return Ok(ConnectionTest {
             issued,
             expires_in_seconds: None,

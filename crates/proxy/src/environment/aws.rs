@@ -1,14 +1,18 @@
 //! The variables of the AWS SDKs and the AWS CLI, if the agent has an AWS connection.
 
-use chancery_connection::provider::Settings;
+use chancery_connection::provider::{Settings, aws_domain, is_aws_region};
 
 use super::{Environment, Inputs};
 use crate::credentials::ANY_CONNECTION;
 
 /// A fixed placeholder. Nothing verifies the program's signatures, because the gateway signs again.
 const SECRET_ACCESS_KEY: &str = "ChanceryPlaceholderChanceryPlaceholder00";
+/// The variable with a Bedrock API key, which SDKs prefer to other credentials.
+pub(super) const BEDROCK_KEY: &str = "AWS_BEARER_TOKEN_BEDROCK";
+const REGIONS: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
 /// The variables that hold real credentials, or that lead an SDK to some.
-const CREDENTIALS: [&str; 12] = [
+const CREDENTIALS: [&str; 13] = [
+    BEDROCK_KEY,
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",
     "AWS_SESSION_TOKEN",
@@ -27,7 +31,7 @@ const CREDENTIALS: [&str; 12] = [
 pub(super) fn set(environment: &mut Environment, inputs: &Inputs<'_>) {
     let all = inputs.connections.iter().filter(|it| it.is_aws());
     let Some(first) = all.clone().next() else {
-        return;
+        return set_bedrock_region(environment, inputs);
     };
     let is_set = |name: &str| inputs.inherited.get(name).is_some();
     let removed: Vec<_> = CREDENTIALS.into_iter().filter(|it| is_set(it)).collect();
@@ -54,8 +58,7 @@ pub(super) fn set(environment: &mut Environment, inputs: &Inputs<'_>) {
         .provider
         .as_ref()
         .and_then(|it| Settings::parse(it).ok());
-    let regions = ["AWS_REGION", "AWS_DEFAULT_REGION"];
-    let region = regions.iter().find_map(|it| inputs.inherited.text(it));
+    let region = REGIONS.iter().find_map(|it| inputs.inherited.text(it));
     let Some(region) = region.or_else(|| settings.as_ref()?.get("region")) else {
         return;
     };
@@ -63,9 +66,9 @@ pub(super) fn set(environment: &mut Environment, inputs: &Inputs<'_>) {
         ("AWS_STS_REGIONAL_ENDPOINTS", "regional"),
         ("AWS_S3_US_EAST_1_REGIONAL_ENDPOINT", "regional"),
     ];
-    defaults.extend(regions.map(|name| (name, region)));
+    defaults.extend(REGIONS.map(|name| (name, region)));
     // With an explicit endpoint, botocore puts the bucket into the path and not into the host.
-    let s3 = format!("s3.{region}.amazonaws.com");
+    let s3 = format!("s3.{}", aws_domain(region));
     let (url, bucket_suffix) = (format!("https://{s3}"), format!(".{s3}"));
     let hosts: Vec<_> = all
         .flat_map(|it| &it.upstreams)
@@ -79,5 +82,21 @@ pub(super) fn set(environment: &mut Environment, inputs: &Inputs<'_>) {
     }
     for (name, value) in defaults.into_iter().filter(|(name, _)| !is_set(name)) {
         environment.set(name, value);
+    }
+}
+
+/// Makes the region of a connection with a Bedrock API key the default, so that SDKs call its host.
+fn set_bedrock_region(environment: &mut Environment, inputs: &Inputs<'_>) {
+    let mut hosts = (inputs.connections.iter())
+        .filter(|it| it.spec.key_variables.iter().any(|name| name == BEDROCK_KEY))
+        .flat_map(|it| &it.upstreams);
+    let region =
+        hosts.find_map(|(it, _)| it.host().split('.').skip(1).find(|it| is_aws_region(it)));
+    if let Some(region) = region
+        && REGIONS.iter().all(|it| inputs.inherited.get(it).is_none())
+    {
+        for name in REGIONS {
+            environment.set(name, region);
+        }
     }
 }

@@ -3,14 +3,14 @@
 //! Names come from the cluster and are checked again here: a variable such as `LD_PRELOAD` would
 //! let whoever writes the cluster's log run code on this machine.
 
-use chancery_connection::Target;
+use chancery_connection::{Target, has_credential};
 
-use super::{Environment, Inputs};
+use super::{Environment, Inputs, aws::BEDROCK_KEY};
 use crate::{catalog::Connection, credentials::ANY_CONNECTION};
 
 const KEY_SUFFIXES: [&str; 4] = ["_KEY", "_TOKEN", "_SECRET", "_PASSWORD"];
 /// The prefixes of common providers' API keys.
-const KEY_PREFIXES: [&str; 14] = [
+const KEY_PREFIXES: [&str; 16] = [
     "sk-",
     "sk_live_",
     "ghp_",
@@ -23,6 +23,8 @@ const KEY_PREFIXES: [&str; 14] = [
     "xoxp-",
     "xapp-",
     "AKIA",
+    "ABSK",
+    "bedrock-api-key-",
     "AIza",
     "hf_",
 ];
@@ -60,10 +62,10 @@ fn set_placeholder(
 ) {
     let prefix = &connection.spec.placeholder_prefix;
     let is_prefix = prefix.len() <= 32 && prefix.bytes().all(is_key_byte);
-    if !is_variable(name, &KEY_SUFFIXES) || !is_prefix {
+    if !is_key_variable(name) || !is_prefix {
         return ignore(environment, connection, name);
     }
-    let is_shared = environment.changes.contains_key(name);
+    let is_shared = matches!(environment.changes.get(name), Some(Some(_)));
     if !is_shared && inputs.inherited.get(name).is_some() {
         environment.notes.push(format!(
             "the program gets a placeholder instead of the value of {name}. The gateway adds the \
@@ -81,12 +83,13 @@ fn set_placeholder(
 fn set_base_url(environment: &mut Environment, inputs: &Inputs<'_>, connection: &Connection) {
     let spec = &connection.spec;
     let (name, path) = (&spec.base_url_variable, &spec.base_url_path);
-    let is_path = path.is_empty() || Target::parse(path).is_ok_and(|it| it.query().is_none());
-    let is_valid = is_path && is_variable(name, &["_URL"]);
+    let is_path = path.is_empty()
+        || Target::parse(path).is_ok_and(|it| it.query().is_none() || *path == spec.mcp_path);
+    let is_valid = is_path && is_variable(name, &["_URL", "_ENDPOINT"]);
     let Some((host, _)) = connection.upstreams.first().filter(|_| is_valid) else {
         return ignore(environment, connection, name);
     };
-    let key = match spec.key_variables.is_empty() {
+    let key = match spec.key_variables.is_empty() || !has_credential(spec) {
         true => format!("/~{}", inputs.secret.0),
         false => String::new(),
     };
@@ -116,6 +119,10 @@ fn ignore(environment: &mut Environment, connection: &Connection, name: &str) {
     ));
 }
 
+fn is_key_variable(name: &str) -> bool {
+    is_variable(name, &KEY_SUFFIXES) || name == BEDROCK_KEY
+}
+
 fn is_variable(name: &str, suffixes: &[&str]) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     name.len() <= 64
@@ -136,5 +143,5 @@ fn is_key(name: &str, value: &str) -> bool {
         && (value.bytes()).all(|byte| is_key_byte(byte) || b"+/=.".contains(&byte));
     let has_prefix = KEY_PREFIXES.iter().any(|prefix| value.starts_with(prefix));
     // Official Python images set `GPG_KEY` to a public fingerprint.
-    is_opaque && (has_prefix || is_variable(name, &KEY_SUFFIXES) && name != "GPG_KEY")
+    is_opaque && (has_prefix || is_key_variable(name) && name != "GPG_KEY")
 }

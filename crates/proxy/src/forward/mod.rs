@@ -142,6 +142,11 @@ impl Prepared {
         {
             aws::pass_scope(&shared.secret, &mut head.headers, target)?;
         }
+        if placements.is_empty()
+            && (table.serving(to.upstream)).all(|it| it.spec.error_format == "openai")
+        {
+            shared.secret.remove_dummy_key(&mut head.headers);
+        }
         let (mut presented, remaining) =
             shared.secret.take(&mut head.headers, target, &placements)?;
         if is_small_form(&head.headers)
@@ -164,8 +169,9 @@ impl Prepared {
             headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
             headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
         }
-        let is_mcp = (table.serving(to.upstream))
-            .any(|connection| connection.has_mcp_endpoint(target.path()));
+        let target = Target::parse(&remaining).map_err(invalid_target)?;
+        let is_mcp =
+            (table.serving(to.upstream)).any(|connection| connection.has_mcp_endpoint(target));
         let mut tool = None;
         // Parse the tool even if there is only one grant: if that grant does not allow it, a
         // refresh may find a new grant that does.

@@ -62,12 +62,13 @@ fn read_upstream(upstream: v1::Upstream) -> Result<Upstream, Status> {
         host,
         port: u16::try_from(port)
             .map_err(|_| parse::invalid("spec.upstreams.port", "expected 1 to 65535"))?,
-        credential: match parse::required("spec.upstreams.credential", credential)? {
-            Credential::Header(v1::HeaderCredential { name, prefix }) => {
+        credential: match credential {
+            Some(Credential::Header(v1::HeaderCredential { name, prefix })) => {
                 UpstreamCredential::Header { name, prefix }
             }
-            Credential::BasicUser(user) => UpstreamCredential::BasicUser(user),
-            Credential::QueryParameter(name) => UpstreamCredential::QueryParameter(name),
+            Some(Credential::BasicUser(user)) => UpstreamCredential::BasicUser(user),
+            Some(Credential::QueryParameter(name)) => UpstreamCredential::QueryParameter(name),
+            None => UpstreamCredential::Absent,
         },
     })
 }
@@ -137,13 +138,14 @@ fn upstream_message(upstream: Upstream) -> v1::Upstream {
     v1::Upstream {
         host,
         port: port.into(),
-        credential: Some(match credential {
+        credential: match credential {
             UpstreamCredential::Header { name, prefix } => {
-                Credential::Header(v1::HeaderCredential { name, prefix })
+                Some(Credential::Header(v1::HeaderCredential { name, prefix }))
             }
-            UpstreamCredential::BasicUser(user) => Credential::BasicUser(user),
-            UpstreamCredential::QueryParameter(name) => Credential::QueryParameter(name),
-        }),
+            UpstreamCredential::BasicUser(user) => Some(Credential::BasicUser(user)),
+            UpstreamCredential::QueryParameter(name) => Some(Credential::QueryParameter(name)),
+            UpstreamCredential::Absent => None,
+        },
     }
 }
 

@@ -6,11 +6,16 @@ use chancery_admin::{
     Failure,
     connection::definition::{Definition, Upstream, presets},
 };
-use chancery_connection::{Target, provider::Kind};
+use chancery_connection::{
+    PLAIN_HTTP_PREFIX, Target,
+    provider::{Kind, aws_domain, is_aws_region},
+};
 use clap::Args;
 
-/// The placeholder in a preset's hosts that the setting `region` replaces.
-const REGION: &str = "REGION";
+use super::secret::is_secret_name;
+
+/// The placeholder in a preset's hosts for the domain of the setting `region`.
+const REGION: &str = "REGION.amazonaws.com";
 
 /// The description of an API.
 #[derive(Debug, Args)]
@@ -20,22 +25,25 @@ pub struct ApiArgs {
     /// options override them
     #[arg(long, value_name = "NAME")]
     preset: Option<String>,
-    /// Setting of the preset's provider of short-lived credentials; repeat for more. `--help` lists
+    /// Setting of the preset or its provider of credentials; repeat for more. `--help` lists
     /// the settings. They are not secret
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
-    /// URL of the MCP endpoint, or the API's base URL. Its host replaces the preset's hosts
+    /// URL of the MCP endpoint, or the API's base URL. Its host replaces the preset's hosts. An
+    /// `http://` URL works only within a gateway's `--allow-network`
     #[arg(long, value_name = "URL", conflicts_with_all = ["hosts", "mcp_path", "base_url_path"])]
     url: Option<String>,
-    /// Server that receives the secret, over TLS; repeat for more. Replaces the preset's hosts
+    /// Server that receives the secret, over TLS unless it begins with `http://`; repeat for more.
+    /// Replaces the preset's hosts
     #[arg(long = "host", value_name = "HOST[:PORT]")]
     hosts: Vec<String>,
     /// Server to add to the preset's hosts; repeat for more
     #[arg(long = "add-host", value_name = "HOST[:PORT]")]
     added_hosts: Vec<String>,
-    /// Send the secret in a header, with `{}` in its place: 'Authorization: Bearer {}'
+    /// Send the secret in a header, with `{}` in its place: 'Authorization: Bearer {}'. Repeat for
+    /// an API with several secrets, and give them in the same order, one on each line
     #[arg(long, value_name = "TEMPLATE", group = "credential")]
-    header: Option<String>,
+    header: Vec<String>,
     /// Send the secret as this user's password, with Basic authentication. If USER is '', the
     /// secret is the whole `user:password`
     #[arg(long, value_name = "USER", group = "credential")]
@@ -43,7 +51,10 @@ pub struct ApiArgs {
     /// Send the secret in this query parameter
     #[arg(long, value_name = "NAME", group = "credential")]
     query: Option<String>,
-    /// Path of the MCP endpoint, if the API is an MCP server. Grants then name tools, not paths
+    /// Send no secret. Grants, budgets and the call log still apply
+    #[arg(long, group = "credential")]
+    no_secret: bool,
+    /// Path and query of the MCP endpoint, for an MCP server. Grants then name tools, not paths
     #[arg(long, value_name = "PATH")]
     mcp_path: Option<String>,
     /// Environment variable that `agent run` sets to a placeholder key; repeat for more. Replaces
@@ -54,14 +65,14 @@ pub struct ApiArgs {
     #[arg(long, value_name = "TEXT")]
     placeholder_prefix: Option<String>,
     /// Environment variable that `agent run` sets to a local base URL, for clients that ignore
-    /// proxies. The name must end in `_URL`
+    /// proxies. The name must end in `_URL` or `_ENDPOINT`
     #[arg(long, value_name = "VARIABLE")]
     base_url_variable: Option<String>,
     /// Path that the base URL ends in, such as `/v1`
     #[arg(long, value_name = "PATH")]
     base_url_path: Option<String>,
     /// Format of the gateway's refusals, so that the API's clients show the message
-    #[arg(long, value_name = "FORMAT", value_parser = ["openai", "anthropic", "github", "slack", "aws", "plain"])]
+    #[arg(long, value_name = "FORMAT", value_parser = ["openai", "anthropic", "gemini", "github", "slack", "aws", "plain"])]
     error_format: Option<String>,
 }
 
@@ -69,15 +80,25 @@ impl ApiArgs {
     pub fn definition(&self) -> Result<Definition, Failure> {
         let mut api = self.preset()?;
         api.settings = self.settings()?;
+        api.no_secret = self.no_secret;
+        let region = api.settings.get("region").cloned();
+        if api.provider.is_empty() && is_regional(&api) {
+            api.settings.remove("region");
+            let has_hosts = self.url.is_some() || !self.hosts.is_empty();
+            if !region.as_deref().map_or(has_hosts, is_aws_region) {
+                return Err(Failure::usage("the preset needs an AWS region")
+                    .next("give one, as in --set region=us-east-1"));
+            }
+        }
         api.checked_provider().map_err(|why| {
             Failure::usage(why).next(
                 "give each setting as --set KEY=VALUE; `chancery connection add --help` lists the \
                  presets that have settings",
             )
         })?;
-        if let Some(region) = api.settings.get("region") {
+        if let Some(region) = &region {
             for upstream in &mut api.upstreams {
-                upstream.host = upstream.host.replace(REGION, region);
+                upstream.host = upstream.host.replace(REGION, &aws_domain(region));
             }
         }
         for (field, given) in [
@@ -156,33 +177,64 @@ impl ApiArgs {
                 "give --url or --host, or a --preset with hosts (see `chancery connection presets`)",
             ));
         }
-        let given = Upstream {
+        let given = self.placements();
+        let mut upstreams = Vec::new();
+        for host in hosts {
+            let of_preset = preset.iter().find(|it| it.host == host).or(preset.first());
+            let placements = match (given.as_slice(), of_preset) {
+                ([], Some(placement)) => std::slice::from_ref(placement),
+                ([], None) => {
+                    return Err(
+                        Failure::usage("nothing says where the secret goes in a request").next(
+                            "give --header 'Authorization: Bearer {}', --basic USER, --query NAME \
+                         or --no-secret",
+                        ),
+                    );
+                }
+                (given, _) => given,
+            };
+            upstreams.extend(placements.iter().map(|it| Upstream {
+                host: host.to_owned(),
+                ..it.clone()
+            }));
+        }
+        Ok(upstreams)
+    }
+
+    /// Where the options put each secret, as upstreams without a host.
+    fn placements(&self) -> Vec<Upstream> {
+        let placement = |header| Upstream {
             host: String::new(),
-            header: self.header.clone(),
+            header,
             basic: self.basic.clone(),
             query: self.query.clone(),
         };
-        let is_given = self.header.is_some() || self.basic.is_some() || self.query.is_some();
-        let upstream = |host: &str| {
-            let of_preset = preset.iter().find(|it| it.host == host).or(preset.first());
-            let model = is_given.then_some(&given).or(of_preset).ok_or_else(|| {
-                Failure::usage("nothing says where the secret goes in a request")
-                    .next("give --header 'Authorization: Bearer {}', --basic USER or --query NAME")
-            })?;
-            Ok(Upstream {
-                host: host.to_owned(),
-                ..model.clone()
-            })
-        };
-        hosts.into_iter().map(upstream).collect()
+        match self.no_secret || self.basic.is_some() || self.query.is_some() {
+            true => vec![placement(None)],
+            false => self
+                .header
+                .iter()
+                .cloned()
+                .map(Some)
+                .map(placement)
+                .collect(),
+        }
     }
 }
 
-/// The settings of each preset that has a provider, for the help.
+fn is_regional(api: &Definition) -> bool {
+    api.upstreams.iter().any(|it| it.host.ends_with(REGION))
+}
+
+/// The settings of each preset that has some, for the help.
 pub fn settings_help() -> String {
     let mut lines = vec!["Settings for --set (* is required):".to_owned()];
     for (name, preset) in presets().unwrap_or_default() {
         let Some(kind) = Kind::named(&preset.connection.provider) else {
+            if is_regional(&preset.connection) {
+                lines.push(format!("  --preset {name} (the secret is the API key)"));
+                lines.push(format!("  * {:22}the region, such as us-east-1", "region"));
+            }
             continue;
         };
         let secret = match kind {
@@ -202,18 +254,33 @@ pub fn settings_help() -> String {
 /// Stores the URL's path in `api` as its MCP path or base URL path, and returns the host. Errors do
 /// not quote the URL, which may hold a secret.
 fn take_url<'a>(url: &'a str, api: &mut Definition) -> Result<&'a str, Failure> {
-    let rest = url.strip_prefix("https://").ok_or_else(|| {
-        Failure::usage("--url must begin with `https://`: gateways send secrets only over TLS")
-    })?;
-    let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    if url.contains('?') || host.contains('@') {
-        return Err(Failure::usage("--url must have no query and no user")
-            .next("put the secret in --secret-file, and give --query NAME or --basic USER"));
+    let secure = url.strip_prefix("https://");
+    let rest = secure
+        .or_else(|| url.strip_prefix(PLAIN_HTTP_PREFIX))
+        .ok_or_else(|| Failure::usage("--url must begin with `https://` or `http://`"))?;
+    let (_, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    // A plain HTTP host keeps its scheme.
+    let host = secure.unwrap_or(url).strip_suffix(path).unwrap_or_default();
+    if host.contains('@') || path.contains('?') && api.mcp_path.is_empty() {
+        return Err(Failure::usage(
+            "--url must have no user, and no query except for an MCP server",
+        )
+        .next("put the secret in --secret-file, and give --query NAME or --basic USER"));
     }
-    let path = if path.is_empty() { "/" } else { path };
-    Target::parse(path).map_err(|why| Failure::usage(format_args!("--url: {why}")))?;
+    let path = format!("/{}", path.strip_prefix('/').unwrap_or(path));
+    let target =
+        Target::parse(&path).map_err(|why| Failure::usage(format_args!("--url: {why}")))?;
+    if target.query().is_some_and(may_have_secret) {
+        return Err(Failure::usage(
+            "the query in --url seems to have a secret, which agents could read",
+        )
+        .next(
+            "put the secret in --secret-file, and give --query NAME. If it is not a secret, give \
+             the URL as --host and --mcp-path",
+        ));
+    }
     if !api.mcp_path.is_empty() {
-        path.clone_into(&mut api.mcp_path);
+        api.mcp_path = path;
     } else if !api.base_url_variable.is_empty() {
         path.trim_end_matches('/')
             .clone_into(&mut api.base_url_path);
@@ -226,6 +293,15 @@ fn take_url<'a>(url: &'a str, api: &mut Definition) -> Result<&'a str, Failure> 
         );
     }
     Ok(host)
+}
+
+fn may_have_secret(query: &str) -> bool {
+    query
+        .split('&')
+        .filter_map(|it| it.split_once('='))
+        .any(|(name, value)| {
+            is_secret_name(name) || value.len() >= 32 && !value.contains([',', '/', '%'])
+        })
 }
 
 #[cfg(test)]
@@ -260,6 +336,7 @@ mod tests {
             let settings = match name.as_str() {
                 "anthropic-federation" => "federation-rule-id=r organization-id=o",
                 "aws" => "role-arn=arn:aws:iam::123456789012:role/a region=us-east-1",
+                "bedrock" => "region=us-east-1",
                 "github-app" => "app-id=1 installation-id=2 account=a permissions=issues:read",
                 "oauth" => "token-url=https://idp.example/token client-id=c",
                 "openai-federation" => "identity-provider-id=i service-account-id=s",
@@ -269,7 +346,7 @@ mod tests {
             options.extend(settings.split_whitespace().map(|it| format!(" --set {it}")));
             assert_eq!(
                 spec(&options).unwrap().provider.is_none(),
-                settings.is_empty()
+                settings.is_empty() || name == "bedrock"
             );
         }
     }
@@ -291,6 +368,29 @@ mod tests {
                 "role-arn=arn:aws:iam::123456789012:role/a=b"
             ]
         );
+    }
+
+    #[test]
+    fn a_region_selects_the_domain_of_its_partition() {
+        let aws = "--preset aws --set role-arn=arn:aws-cn:iam::123456789012:role/a";
+        let aws = spec(&format!("{aws} --set region=cn-north-1")).unwrap();
+        assert_eq!(hosts_of(&aws)[0], "s3.cn-north-1.amazonaws.com.cn");
+        assert!(settings_of(&aws)[3].ends_with("https://sts.cn-north-1.amazonaws.com.cn/"));
+        let bedrock = spec("--preset bedrock --set region=eusc-de-east-1").unwrap();
+        assert_eq!(
+            hosts_of(&bedrock),
+            ["bedrock-runtime.eusc-de-east-1.amazonaws.eu"]
+        );
+    }
+
+    #[test]
+    fn a_url_may_select_plain_http_or_have_an_mcp_query() {
+        assert_eq!(
+            upstreams("--preset openai-compatible --url http://LLM/v1 --no-secret"),
+            ["http://llm:80 no secret"]
+        );
+        let mcp = spec("--preset mcp --url https://a.example?tools=a/b").unwrap();
+        assert_eq!(mcp.mcp_path, "/?tools=a/b");
     }
 
     #[test]
@@ -327,7 +427,18 @@ mod tests {
         for (options, expected) in [
             ("", "no server"),
             ("--preset mcp", "--url"),
-            ("--preset gitlab", "aws, github"),
+            ("--preset gitlab", "gemini, github"),
+            ("--preset bedrock", "region=us-east-1"),
+            ("--preset bedrock --set region=hunter2", "region=us-east-1"),
+            (
+                "--host a.example --no-secret --query q",
+                "cannot be used with",
+            ),
+            ("--host a.example --header A:{} --header a:{}", "twice"),
+            (
+                "--preset mcp --url https://a.example/?apiKey=hunter2",
+                "--query",
+            ),
             ("--preset aws", "needs role-arn"),
             ("--preset aws --set hunter2", "KEY=VALUE"),
             ("--preset aws --set region=a --set region=b", "twice"),
@@ -342,9 +453,9 @@ mod tests {
             ("--host a.example --header X-Key:hunter2", "`{}`"),
             ("--host a.example --basic user:hunter2", "password"),
             ("--host a.example --query key=hunter2", "only the name"),
-            ("--preset mcp --url http://a.example/mcp", "TLS"),
+            ("--preset mcp --url ftp://a.example/mcp", "https://"),
             (
-                "--preset mcp --url https://a.example/?k=hunter2",
+                "--preset openai --url https://a.example/?k=hunter2",
                 "no query",
             ),
             ("--preset mcp --url https://u:hunter2@a.example/", "no user"),

@@ -13,7 +13,7 @@ use chancery_admin::{
     write::{CommittedView, SECOND_PERSON_NEEDED},
 };
 use chancery_client::{Client, v1};
-use chancery_connection::{PublicSealingKey, audience};
+use chancery_connection::{PublicSealingKey, audience, is_plain_http};
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
@@ -22,7 +22,7 @@ use super::{
     confirmed,
     options::ApiArgs,
     sealing_key::{self, SealingKeyArgs},
-    secret::SecretArgs,
+    secret::{SecretArgs, doubt},
     setup::Setup,
 };
 use crate::{
@@ -110,8 +110,14 @@ impl SealingArgs {
         key: &PublicSealingKey,
         trust_domain: &str,
         spec: &v1::ConnectionSpec,
+        output: Output,
     ) -> Result<v1::SealedSecret, Failure> {
         let secret = self.secret.read(spec)?;
+        if let Some(why) = doubt(&secret) {
+            output.note_always(&format!(
+                "warning: the secret {why}. It is used exactly as given"
+            ));
+        }
         (key.seal(trust_domain, spec, secret.as_bytes())).map_err(Failure::local)
     }
 }
@@ -168,6 +174,12 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     }
     if let Some(previous) = change.registry.specs().find(|it| it.name == spec.name) {
         note_differences(previous, &spec, output);
+    }
+    if spec.upstreams.iter().any(is_plain_http) {
+        output.note_always(
+            "plain HTTP encrypts neither requests nor secrets. Gateways use it only for addresses \
+             within their --allow-network",
+        );
     }
     let setup = Setup::read(&change.client, &spec).await?;
     let mut view = change.put(&spec, key, args.replace, output).await?;
@@ -233,7 +245,7 @@ pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
                 registry.trust_domain
             }
         };
-        let secret = args.sealing.seal(key, &trust_domain, &spec)?;
+        let secret = args.sealing.seal(key, &trust_domain, &spec, output)?;
         entry.set_secret(&trust_domain, &spec, &secret);
         sealing_key::remember(&args.cluster, key, output);
     }
@@ -281,11 +293,12 @@ impl<'a> Change<'a> {
         &self,
         spec: &v1::ConnectionSpec,
         key: &PublicSealingKey,
+        output: Output,
     ) -> Result<v1::SealedSecret, Failure> {
         let (registry, source) = (&self.registry, &self.sealing.key);
         delivery::require_key(&delivery::probe(&registry.gateways).await, &key.id())?;
         source.require_current(key, registry, &spec.name).await?;
-        self.sealing.seal(key, &registry.trust_domain, spec)
+        self.sealing.seal(key, &registry.trust_domain, spec, output)
     }
 
     /// Seals the secret if there is a key, sends the connection, and waits for the gateways.
@@ -298,7 +311,7 @@ impl<'a> Change<'a> {
     ) -> Result<PutView, Failure> {
         let key_id = key.as_ref().map(|key| key.id());
         let secret = match &key {
-            Some(key) => Some(self.seal(spec, key).await?),
+            Some(key) => Some(self.seal(spec, key, output).await?),
             None => None,
         };
         let previous = self.registry.find(&spec.name).filter(|_| replaces);

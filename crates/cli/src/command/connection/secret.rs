@@ -8,11 +8,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_admin::Failure;
+use chancery_admin::{Failure, connection::definition::header_name};
 use chancery_client::v1::{self, upstream::Credential};
 use chancery_connection::{
     MAX_SECRET_BYTES,
     provider::{self, Kind},
+    secret_count, secret_indexes,
 };
 use chancery_files::read_text_from;
 use clap::Args;
@@ -54,10 +55,7 @@ impl SecretArgs {
         if self.secret_file.is_none() {
             return Ok(());
         }
-        Err(Failure::usage(
-            "this connection has no secret: its provider trusts the cluster's signing keys instead",
-        )
-        .next("leave out --secret-file"))
+        Err(Failure::usage("this connection has no secret").next("leave out --secret-file"))
     }
 
     /// Reads and validates the secret from `--secret-file`, a prompt or standard input.
@@ -65,20 +63,59 @@ impl SecretArgs {
         if Kind::of(spec) == Some(Kind::GitHubApp) {
             return self.private_key(&spec.name);
         }
+        let parts = match secret_count(spec) {
+            1 => vec![self.text(&spec.name)?],
+            count => self.header_secrets(spec, count)?,
+        };
+        let parts: Vec<_> = parts.iter().map(|it| it.trim()).collect();
+        for (index, part) in parts.iter().enumerate() {
+            check(part, index, spec).map_err(|why| {
+                let which = match parts.len() {
+                    1 => "the secret".to_owned(),
+                    _ => format!("secret {}", index + 1),
+                };
+                Failure::usage(format_args!("{which} {why}"))
+                    .next("give only the secret, as its provider shows it; nothing was changed")
+            })?;
+        }
+        Ok(Zeroizing::new(parts.join("\n")))
+    }
+
+    /// Reads a secret for each of several headers.
+    fn header_secrets(
+        &self,
+        spec: &v1::ConnectionSpec,
+        count: usize,
+    ) -> Result<Vec<Zeroizing<String>>, Failure> {
+        let header = |index: usize| header_name(secret_indexes(spec).find(|it| it.1 == index)?.0);
+        let headers: Vec<_> = (0..count).filter_map(header).collect();
+        if self.prompts() {
+            return headers.iter().map(|name| self.text(name)).collect();
+        }
         let text = self.text(&spec.name)?;
-        let secret = text.trim();
-        check(secret, spec).map_err(|why| {
-            Failure::usage(format_args!("the secret {why}"))
-                .next("give only the secret, as its provider shows it; nothing was changed")
-        })?;
-        Ok(Zeroizing::new(secret.to_owned()))
+        let lines = text.trim().lines();
+        if lines.clone().count() != count {
+            return Err(
+                Failure::usage(format_args!("the secret must have {count} lines")).next(
+                    format_args!(
+                        "give one for each header, in this order: {}",
+                        headers.join(", ")
+                    ),
+                ),
+            );
+        }
+        Ok(lines.map(|it| Zeroizing::new(it.to_owned())).collect())
+    }
+
+    fn prompts(&self) -> bool {
+        let path = self.secret_file.as_deref();
+        path.is_none_or(|it| it.as_os_str() == "-") && io::stdin().is_terminal()
     }
 
     /// Reads a GitHub App's private key from a file or a pipe. It has too many lines for a prompt.
     fn private_key(&self, name: &str) -> Result<Zeroizing<String>, Failure> {
         let next = "give --secret-file with the `.pem` file that GitHub generated for the App";
-        let path = self.secret_file.as_deref();
-        if path.is_none_or(|it| it.as_os_str() == "-") && io::stdin().is_terminal() {
+        if self.prompts() {
             return Err(Failure::usage("a private key cannot be typed at a prompt").next(next));
         }
         let text = self.text(name)?;
@@ -118,9 +155,8 @@ impl SecretArgs {
     }
 }
 
-/// Checks that the secret is well-formed for this connection. The error quotes no part of the
-/// secret.
-fn check(secret: &str, spec: &v1::ConnectionSpec) -> Result<(), String> {
+/// Why the upstreams cannot be sent this secret. The reason quotes no part of it.
+fn check(secret: &str, index: usize, spec: &v1::ConnectionSpec) -> Result<(), String> {
     if secret.is_empty() {
         return Err("is empty".to_owned());
     } else if secret.len() > MAX_SECRET_BYTES {
@@ -130,10 +166,9 @@ fn check(secret: &str, spec: &v1::ConnectionSpec) -> Result<(), String> {
     } else if is_assignment(secret) {
         return Err("looks like `NAME=value`, the setting of an environment variable".to_owned());
     }
-    let is_quoted = |quote: char| secret.starts_with(quote) && secret.ends_with(quote);
     // With a provider, upstreams receive the provider's credential and not the secret.
-    let receivers = spec.upstreams.iter().filter(|_| spec.provider.is_none());
-    for credential in receivers.filter_map(|it| it.credential.as_ref()) {
+    let receivers = secret_indexes(spec).filter(|it| it.1 == index && spec.provider.is_none());
+    for credential in receivers.filter_map(|(it, _)| it.credential.as_ref()) {
         return Err(match credential {
             Credential::Header(header) if !secret.is_ascii() => format!(
                 "has a character outside ASCII, which the header `{}` cannot carry",
@@ -142,9 +177,10 @@ fn check(secret: &str, spec: &v1::ConnectionSpec) -> Result<(), String> {
             Credential::Header(header) if repeats(&header.prefix, secret) => {
                 format!("begins with `{}`, which the gateway adds", header.prefix)
             }
-            Credential::Header(_) if is_quoted('"') || is_quoted('\'') => {
-                "is enclosed in quotes".to_owned()
-            }
+            Credential::Header(_) | Credential::QueryParameter(_) => match decoration(secret) {
+                Some(why) => why.to_owned(),
+                None => continue,
+            },
             Credential::BasicUser(user) if user.is_empty() && !secret.contains(':') => {
                 "must have the form `user:password`, because the connection names no user"
                     .to_owned()
@@ -159,6 +195,49 @@ fn check(secret: &str, spec: &v1::ConnectionSpec) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+/// The syntax that was copied with a secret from a configuration file.
+fn decoration(secret: &str) -> Option<&'static str> {
+    let quotes = ['"', '\'', '`', '“', '”', '‘', '’'];
+    if secret.starts_with(quotes) && secret.trim_end_matches([',', ';']).ends_with(quotes) {
+        Some("is enclosed in quotes")
+    } else if secret.contains(" #") || secret.contains(" //") {
+        Some("seems to end in a comment")
+    } else {
+        None
+    }
+}
+
+/// Why an accepted secret may have been copied wrongly. A password can be any text, and some APIs
+/// expect `token=…`, so these are not errors.
+pub fn doubt(secret: &str) -> Option<&'static str> {
+    let is_setting = |line: &str| {
+        let split = line.split_once(": ").or_else(|| line.split_once('='));
+        split.is_some_and(|(name, value)| {
+            is_secret_name(name.trim()) && value.contains(|it| it != '=')
+        })
+    };
+    secret.lines().find_map(|line| {
+        decoration(line)
+            .or_else(|| is_setting(line).then_some("seems to begin with a setting's name"))
+    })
+}
+
+/// Whether a setting or parameter with this name usually holds a secret.
+pub fn is_secret_name(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    let endings = [
+        "key",
+        "token",
+        "secret",
+        "password",
+        "auth",
+        "authorization",
+        "sig",
+        "signature",
+    ];
+    endings.iter().any(|it| name.ends_with(it))
 }
 
 /// Whether the text looks like `NAME=value`. Trailing base64 padding does not make it an
@@ -229,6 +308,7 @@ mod tests {
             ("bearer hunter2", "the gateway adds"),
             ("\"hunter2\"", "quotes"),
             ("export OPENAI_API_KEY=hunter2", "environment variable"),
+            ("hunter2hunter2 # production", "comment"),
             ("OTHER=hunter2", "environment variable"),
             ("OPENAI_API_KEY=", "environment variable"),
             ("hunter2", "fewer than 8 bytes"),
@@ -246,7 +326,38 @@ mod tests {
     }
 
     #[test]
-    fn a_basic_auth_secret_may_be_non_ascii_but_needs_a_colon_if_no_user_is_set() {
+    fn each_header_needs_its_own_line() {
+        let mut spec = openai();
+        spec.upstreams.extend_from_within(..);
+        assert_eq!(
+            read(b"first-key \r\nsecond-key\r\n", &spec).unwrap(),
+            "first-key\nsecond-key"
+        );
+        assert!(read(b"first-key", &spec).unwrap_err().contains("2 lines"));
+        assert!(
+            read(b"first-key\n'second-key'", &spec)
+                .unwrap_err()
+                .contains("quotes")
+        );
+    }
+
+    #[test]
+    fn configuration_syntax_in_a_password_causes_a_warning() {
+        for secret in [
+            "\"hunter2\",",
+            "hunter2 # note",
+            "api_key = hunter2",
+            "apiKey: hunter2",
+        ] {
+            assert!(doubt(secret).is_some(), "{secret}");
+        }
+        for secret in ["QUJkey==", "token:hunter2", "it's#1"] {
+            assert_eq!(doubt(secret), None, "{secret}");
+        }
+    }
+
+    #[test]
+    fn a_password_may_be_any_text() {
         let mut spec = openai();
         spec.upstreams[0].credential = Some(Credential::BasicUser(String::new()));
         assert_eq!(read("a:pä ss\n".as_bytes(), &spec).unwrap(), "a:pä ss");

@@ -2,7 +2,7 @@
 
 use chancery_admin::connection::{
     Registry,
-    definition::has_secret,
+    definition::uses_assertions,
     delivery::{self, Probe},
     key_id_of, name_of,
 };
@@ -25,7 +25,7 @@ pub(super) async fn check(client: &Client, published: Option<&Destination>) -> V
     if !registry.connections.is_empty() {
         found.extend(budgets::check(client).await);
     }
-    if published.is_some() || !registry.specs().all(has_secret) {
+    if published.is_some() || registry.specs().any(uses_assertions) {
         found.extend(discovery::check(client, published).await);
     }
     found

@@ -59,7 +59,7 @@ pub struct UpstreamArgs {
     #[arg(long = "allow-network", value_name = "CIDR")]
     networks: Vec<IpNet>,
     /// PEM file with root certificates to trust for upstream servers, in addition to the public
-    /// ones; repeat for more
+    /// ones; repeat for more. A server's self-signed certificate works if it does not have `CA:TRUE`
     #[arg(long = "upstream-ca", value_name = "FILE")]
     roots: Vec<PathBuf>,
     /// Connect to this address instead of resolving the host; repeat for more. The server still

@@ -51,9 +51,10 @@ impl<'a> Reserved<'a> {
         if state.is_websocket {
             websocket::announce(&mut state.head.headers);
         }
-        if let Some(credential) = &state.upstream.credential {
+        for credential in &state.upstream.credentials {
             credential.attach(&mut state.head.headers, &mut target);
-        } else if let Some(provider) = state.provider {
+        }
+        if let Some(provider) = state.provider {
             let issued = credentials.fetch(provider).await?;
             let issued = attach_issued(&mut state, provider, issued, &mut target)?;
             state.stream.issued.get_or_init(|| issued);
@@ -85,11 +86,12 @@ fn attach_issued(
     let (head, upstream) = (&mut state.head, state.upstream);
     if let Some(keys) = &issued.answer.aws_keys {
         let scope = aws::Scope::of(state.aws.as_ref().and_then(|saved| saved.scope.as_ref()))?;
-        let url = format!("https://{}{target}", upstream.authority);
+        let url = format!("https://{}{target}", upstream.uri_authority);
         let signature = scope.sign(keys, head, &url, state.body.buffered(), SystemTime::now())?;
         return issued.with_signature(&signature).map(Arc::new);
     }
-    let credential = Credential::new(&upstream.placement, issued.answer.token.as_bytes())
+    let credential = (upstream.placement.as_ref())
+        .and_then(|it| Credential::new(it, issued.answer.token.as_bytes()))
         .ok_or_else(|| PROVIDER_REFUSED.because("no header can carry the provider's credential"))?;
     credential.attach(&mut head.headers, target);
     provider.add_headers(&mut head.headers);

@@ -1,6 +1,6 @@
 //! Stage 2: finds out which call a request makes, according to the connection's protocol.
 
-use chancery_connection::{Call, HttpCall, Protocol, Refusal, WEBSOCKET, mcp::Message};
+use chancery_connection::{Call, HttpCall, Protocol, Refusal, Target, WEBSOCKET, mcp::Message};
 use http::Method;
 
 use super::{
@@ -64,12 +64,17 @@ impl<'a> Inspected<'a> {
 }
 
 /// Checks a request to the MCP endpoint at `path`, and parses its message. The body is unchanged.
-async fn read_mcp(
-    state: &mut State<'_>,
-    path: &str,
+async fn read_mcp<'a>(
+    state: &mut State<'a>,
+    path: &'a str,
     summary: &mut Summary,
 ) -> Result<Option<Message>, Refusal> {
     mcp::check_endpoint(path, state.route.target, &state.head, state.is_websocket)?;
+    if state.route.target.as_str() != path {
+        // The server might read the client's spelling of the query differently.
+        state.route.target =
+            Target::parse(path).map_err(|why| INVALID_MCP.because(why.to_string()))?;
+    }
     if state.head.method != Method::POST {
         mcp::check_headers(&state.head.headers, None)?;
         state.read_body(BodyNeed::Empty).await?;

@@ -2,7 +2,8 @@
 //! agent's MCP session, or an AWS call that returns credentials.
 
 use chancery_connection::{
-    Call, Decision, Denial, Protocol, Refusal, decide, mcp::is_safe_to_paste,
+    Call, Decision, Denial, Protocol, Refusal, decide,
+    mcp::{is_optional_method, is_safe_to_paste},
 };
 use chancery_credential::SpiffeId;
 
@@ -29,11 +30,13 @@ impl<'a> Inspected<'a> {
         if state.budgeted_operation().is_some() {
             state.read_body(BodyNeed::ModelRequest).await?;
         }
-        match connection.protocol {
-            Protocol::Mcp { .. } => state.session = Some(open_session(&mut state)?),
+        if let Protocol::Mcp { .. } = connection.protocol {
+            state.session = Some(open_session(&mut state)?);
+        }
+        match state.aws.is_some() {
             // Boxed, so that other requests do not carry this large future.
-            Protocol::Http if state.aws.is_some() => Box::pin(aws::check(&mut state)).await?,
-            Protocol::Http => state.read_body(BodyNeed::Nothing).await?,
+            true => Box::pin(aws::check(&mut state)).await?,
+            false => state.read_body(BodyNeed::Nothing).await?,
         }
         Ok(Permitted(state))
     }
@@ -68,7 +71,10 @@ fn denied(state: &State<'_>, call: &Call<'_>, why: &Denial) -> Refusal {
         }
         Call::Tool { name, .. } if is_safe_to_paste(name) => {
             let command = allow_command(token, &format!("{} tool={name}", token.aud));
-            TOOL_CALL.because(format!("{why}. To allow every call of it, run: {command}"))
+            Refusal {
+                hides_method: is_optional_method(name),
+                ..TOOL_CALL.because(format!("{why}. To allow every call of it, run: {command}"))
+            }
         }
         Call::Tool { .. } | Call::McpSession => {
             TOOL_CALL.because("no rule of the token allows a tool or method of this name")
