@@ -40,7 +40,7 @@ use crate::{
 
 /// The names that [`Upstream::flags`] maps to the server. They include every host of a preset, so
 /// that no test reaches a real provider.
-pub const NAMES: [&str; 13] = [
+pub const NAMES: [&str; 17] = [
     "api.test",
     "other.test",
     HTTP1_ONLY,
@@ -52,6 +52,10 @@ pub const NAMES: [&str; 13] = [
     "api.github.com",
     "uploads.github.com",
     "github.com",
+    "raw.githubusercontent.com",
+    "bedrock-runtime.us-east-1.amazonaws.com",
+    "generativelanguage.googleapis.com",
+    "openrouter.ai",
     "slack.com",
     "files.slack.com",
 ];

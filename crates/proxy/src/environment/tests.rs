@@ -163,10 +163,15 @@ fn an_aws_connection_replaces_real_credentials_and_keeps_the_region() {
     };
     let built = Built::new(
         &[aws],
-        &[("AWS_SESSION_TOKEN", REAL_KEY), ("AWS_REGION", "us-west-2")],
+        &[
+            ("AWS_SESSION_TOKEN", REAL_KEY),
+            ("AWS_BEARER_TOKEN_BEDROCK", REAL_KEY),
+            ("AWS_REGION", "us-west-2"),
+        ],
     );
     assert!(built.get("AWS_ACCESS_KEY_ID").contains("s3cret"));
     assert_eq!(built.0.changes["AWS_SESSION_TOKEN"], None);
+    assert_eq!(built.0.changes["AWS_BEARER_TOKEN_BEDROCK"], None);
     assert_eq!(built.get("AWS_DEFAULT_REGION"), "us-west-2");
     assert!(!built.0.changes.contains_key("AWS_REGION"));
     assert!(!built.0.notes.concat().contains(REAL_KEY));

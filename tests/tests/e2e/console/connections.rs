@@ -103,7 +103,8 @@ async fn an_operator_sees_who_uses_a_connection_and_stops_an_agent_at_the_gatewa
 
     press(&browser, "Connections");
     let expected = "github api.github.com, uploads.github.com authorization: Bearer SECRET \
-                    github.com Basic authentication as x-access-token releaser, triage 3 1";
+                    github.com Basic authentication as x-access-token \
+                    raw.githubusercontent.com authorization: Bearer SECRET releaser, triage 3 1";
     until("the connection had its agents and calls", || async {
         (rows(&browser, 5).last()? == expected).then_some(())
     })

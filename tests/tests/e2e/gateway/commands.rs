@@ -3,6 +3,7 @@
 
 mod apply;
 mod budgets;
+mod kinds;
 mod prices;
 mod providers;
 mod safeguards;

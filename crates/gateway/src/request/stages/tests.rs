@@ -359,6 +359,7 @@ async fn a_request_with_several_faults_is_refused_by_the_earliest_check() {
         (Http, Aws, "other", assume_role, large, "CALL_NOT_GRANTED"),
         (Http, Aws, "*", assume_role, large, "BODY_TOO_LARGE"),
         (Http, Aws, "*", assume_role, "{", "CREDENTIAL_CALL_REFUSED"),
+        (Mcp, Aws, "*", assume_role, BODY, "CREDENTIAL_CALL_REFUSED"),
         (Mcp, OAuth, "other", session, large, "BODY_TOO_LARGE"),
         (Mcp, OAuth, "other", session, "{", "INVALID_MCP_MESSAGE"),
         (Mcp, OAuth, "other", session, BODY, "TOOL_CALL_NOT_ALLOWED"),
