@@ -49,10 +49,10 @@ demo: build ## Start three nodes, kill the leader under load, then revoke a toke
 QUICK_CHECKS := check-format check-scripts check-workflows check-protos check-dependencies
 SLOW_CHECKS := check-clippy check-docs
 INSTALL := install-test-tools,install-packages
-INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console,install-differential
+INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console,install-differential,install-agents
 SCRIPTED := beside:handbook beside:typescript python
 BOTH_TIERS := binary released wait idle:build-tests,build-sim-smoke,loom \
-	oauth-clients examples conformance differential-quick $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo test-docs
+	oauth-clients examples conformance differential-quick agents-quick $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo test-docs
 
 test: rocksdb ## Run the Rust tests, the commands in the docs, and the tests of the Python and TypeScript packages
 	@tests/steps.sh binary idle:build-tests install-test-tools $(SCRIPTED) wait test-rust test-docs
@@ -124,6 +124,9 @@ install-conformance:
 
 install-differential:
 	@tests/differential/install.sh "$(TARGET)/differential"
+
+install-agents:
+	@tests/agents/install.sh "$(TARGET)-agents" quick
 
 install-console:
 	@tests/interop/console/install.sh "$(TARGET)/interop/console"
@@ -263,6 +266,15 @@ differential: binary install-differential ## Compare real clients' results with 
 differential-quick: binary install-differential install-oauth
 	@tests/differential/lint.sh "$(TARGET)/clients/oauth"
 	@$(WITH_BINARY) tests/differential/run.sh "$(TARGET)/differential" --seed 1 --rounds 1
+
+agents: $(BUILD_DEPLOYED) install-oauth ## Run real agents with the recipes of docs/guides/agent-recipes.md: ARGS='codex-openai --only stop'
+	@tests/agents/install.sh "$(TARGET)-agents" all
+	@tests/agents/lint.sh "$(TARGET)-agents" "$(TARGET)/clients/oauth" all
+	@CHANCERY_BIN="$(DEPLOYED)" tests/agents/run.sh "$(TARGET)-agents" $(ARGS)
+
+agents-quick: binary install-agents install-oauth
+	@tests/agents/lint.sh "$(TARGET)-agents" "$(TARGET)/clients/oauth" quick
+	@$(WITH_BINARY) tests/agents/run.sh "$(TARGET)-agents" codex-openai vercel-ai-sdk-anthropic
 
 console: binary install-console ## Test the web console in Chromium; PICTURES=docs/operations regenerates the screenshots
 	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" $(WITH_BINARY) tests/rust.sh extended console:: --workspace

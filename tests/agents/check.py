@@ -1,0 +1,165 @@
+"""Runs real agents with the manual's recipes, against scripted APIs. Start it with run.sh."""
+
+import argparse
+import json
+import os
+import re
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from apis import HOSTS, SECRET, Apis, Traffic
+from home import QUIET_ENVIRONMENT, create_project
+from models import ANSWER
+from recipes import AGENT, Recipe, read_page
+from terminal import Terminal
+
+TIMEOUT_SECONDS = int(os.environ["TIMEOUT"])
+TOOLS = Path(os.environ["TOOLS"])
+# The calls that prove that a tool was used.
+STDIO_MCP, REMOTE_MCP, SHELL = "/repos/acme/app/issues", "tools/call", "/repos/acme/app/issues/1/comments"
+CODING_AGENTS = ("codex", "gemini-cli", "opencode")
+# How `agent run` itself reports a refusal.
+NOTE = "(a call was refused:"
+
+
+def shell(command: str) -> str:
+    done = subprocess.run(command, shell=True, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, f"`{command}` failed: {done.stderr}"
+    return done.stdout
+
+
+def wait_until(condition: Callable[[], bool], pause: float = 0.2) -> bool:
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not (is_met := condition()) and time.monotonic() < deadline:
+        time.sleep(pause)
+    return is_met
+
+
+class Run:
+    """One run of a recipe, as a new agent."""
+
+    def __init__(self, recipe: Recipe, scenario: str, project: Path, grants: list[str], apis: Apis) -> None:
+        self.recipe, self.project, self.agent = recipe, project, f"{recipe.name}-{scenario}"
+        self.traffic = apis.traffic = Traffic(stalls=scenario == "stop")
+        too_narrow = f"chancery allow {AGENT} 'connection:{recipe.connection} GET /other'"
+        for command in (*grants, too_narrow if scenario == "grant" else recipe.grant):
+            shell(command.replace(AGENT, self.agent))
+        # opencode takes a `500` in a message for a server error.
+        limit = "500" if scenario == "budget" else "5M"
+        shell(f"chancery budget set {self.agent} {recipe.connection} {limit} tokens/month")
+        environment = os.environ | QUIET_ENVIRONMENT | {"HOME": str(project.parent)}
+        self.terminal = Terminal(recipe.command.replace(AGENT, self.agent), project, environment)
+
+    def expect_text(self, words: str) -> None:
+        wait_until(lambda: self.terminal.shows(words) or self.terminal.has_exited())
+        assert self.terminal.shows(words), f"the user does not see `{words}`"
+
+    def expect_failure(self, cause: str) -> None:
+        self.expect_text(cause)
+        # aider shows each error, and retries for a minute.
+        if not self.recipe.is_interactive and self.recipe.program != "aider":
+            assert wait_until(self.terminal.has_exited), "it does not exit"
+
+    def expect_refusal(self, cause: str) -> None:
+        self.expect_failure(cause)
+        assert not self.traffic.turns, "a call reached the model"
+        if self.recipe.is_interactive:
+            assert not self.terminal.shows(NOTE), "`agent run` wrote over the program's screen"
+        else:
+            self.expect_text(NOTE)
+
+
+def finishes_task(run: Run) -> str:
+    if not run.recipe.is_interactive:
+        assert wait_until(run.terminal.has_exited), "it does not exit"
+        assert run.terminal.process.returncode == 0, f"exit code {run.terminal.process.returncode}"
+    if run.recipe.program == "aider":
+        assert "hello" in (run.project / "hello.py").read_text(), "the file was not edited"
+    else:
+        run.expect_text(ANSWER)
+        expected = {STDIO_MCP, REMOTE_MCP, SHELL} if run.recipe.program in CODING_AGENTS else {STDIO_MCP}
+        missing = expected - set(run.traffic.calls)
+        assert not missing, f"these calls did not arrive: {missing}"
+    assert not run.terminal.shows(NOTE), "a call was refused"
+    used = charged = 0
+
+    def is_charged() -> bool:
+        nonlocal used, charged
+        used = sum(turn.total for turn in list(run.traffic.turns.values()))
+        charged = json.loads(shell(f"chancery budget list --agent {run.agent} --output json"))[0]["spent"]
+        return bool(abs(charged - used) < used / 100)
+
+    assert wait_until(is_charged, pause=1), f"used {used} tokens, charged {charged}"
+    return f"used {used} tokens, charged {charged}"
+
+
+def shows_missing_grant(run: Run) -> None:
+    run.expect_refusal("no rule of the token")
+
+
+def shows_exhausted_budget(run: Run) -> None:
+    run.expect_refusal("the budget of agent")
+
+
+def stops(run: Run) -> None:
+    wait_until(lambda: run.traffic.is_stalled or run.terminal.has_exited())
+    assert run.traffic.is_stalled, "it did not call the model"
+    shell(f"chancery stop {run.agent}")
+    before = len(run.traffic.calls), len(run.traffic.turns)
+    run.expect_failure("suspended")
+    assert (len(run.traffic.calls), len(run.traffic.turns)) == before, "a call arrived after the stop"
+
+
+SCENARIOS: dict[str, Callable[[Run], str | None]] = {
+    "task": finishes_task,
+    "grant": shows_missing_grant,
+    "budget": shows_exhausted_budget,
+    "stop": stops,
+}
+
+
+def start_cluster(apis: Apis, commands: list[str]) -> None:
+    routes = " ".join(f"--connect-to {host}:443=127.0.0.1:{apis.server_port}" for host in HOSTS)
+    shell(f"chancery dev cluster --detach --upstream-ca ca.pem {routes}")
+    os.environ["CHANCERY_PROFILE"] = str(Path("cluster/profile").resolve())
+    for command in commands:
+        for name in re.findall(r"--secret-file (\S+)", command):
+            Path(name).touch(0o600)
+            Path(name).write_text(SECRET)
+        shell(command)
+
+
+def main() -> int:
+    common, recipes = read_page()
+    names = [recipe.name for recipe in recipes]
+    parser = argparse.ArgumentParser(prog="run.sh DIR")
+    parser.add_argument("recipes", nargs="*", default=names, help=" ".join(names))
+    parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=SCENARIOS)
+    arguments = parser.parse_args()
+    if unknown := set(arguments.recipes) - set(names):
+        parser.error(f"no such recipe: {unknown}. There are: {' '.join(names)}")
+    apis, failures = Apis(), 0
+    grants = [command for command in common if AGENT in command]
+    start_cluster(apis, [command for command in common if command not in grants])
+    (logs := TOOLS / "logs").mkdir(exist_ok=True)
+    for recipe in (it for it in recipes if it.name in arguments.recipes):
+        project = create_project(recipe, Path(recipe.name).resolve(), TOOLS)
+        for scenario in arguments.only:
+            began, run = time.monotonic(), Run(recipe, scenario, project, grants, apis)
+            try:
+                result = f"ok  {SCENARIOS[scenario](run) or ''}"
+            except AssertionError as error:
+                failures += 1
+                result = f"FAILED: {error}\n{' '.join(run.terminal.text().split())[-1000:]}"
+            run.terminal.close()
+            (logs / run.agent).write_text(run.terminal.text())
+            print(f"{recipe.name:26}{scenario:7}{time.monotonic() - began:4.0f} s  {result}".rstrip())
+    print(f"{failures} failed. The agents' output is in {logs}")
+    return failures > 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
