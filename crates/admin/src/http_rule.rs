@@ -61,10 +61,15 @@ pub fn take_rules(words: &mut Vec<&str>) -> Result<Vec<v1::ToolCalls>, String> {
 }
 
 fn rule(methods: &str, url: &str) -> Result<v1::ToolCalls, String> {
-    let (host, path) = match url.strip_prefix("https://") {
+    // A location names only a host and a port. The connection decides whether TLS is used.
+    let plain = url.strip_prefix("http://");
+    let (host, path) = match plain.or_else(|| url.strip_prefix("https://")) {
         Some(rest) => {
             let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-            let host = host.parse::<Authority>();
+            let host = match plain.is_some() && !host.contains(':') {
+                true => format!("{host}:80").parse(),
+                false => host.parse::<Authority>(),
+            };
             (Some(host.map_err(|why| format!("`{url}`: {why}"))?), path)
         }
         None => (None, url),
@@ -214,7 +219,6 @@ mod tests {
             ("GET /a/*/b", "only end"),
             ("GET /a*", "only end"),
             ("GET /repos/{owner}/x", "a prefix"),
-            ("GET http://a.example/", "https://"),
             ("GET https://a.example", "with a path"),
             ("GET,FETCH /a", "not a list of methods"),
             ("GET,ANY /a", "not a list of methods"),
