@@ -256,17 +256,29 @@ impl Settings {
     }
 }
 
+/// The region prefix and the domain of each AWS partition that does not use `amazonaws.com`.
+const PARTITIONS: [(&str, &str); 6] = [
+    ("cn-", "amazonaws.com.cn"),
+    ("eusc-", "amazonaws.eu"),
+    ("us-iso-", "c2s.ic.gov"),
+    ("us-isob-", "sc2s.sgov.gov"),
+    ("eu-isoe-", "cloud.adc-e.uk"),
+    ("us-isof-", "csp.hci.ic.gov"),
+];
+
+/// Whether a host is in the domain of an AWS partition.
+#[must_use]
+pub fn is_aws_host(host: &str) -> bool {
+    let mut domains = PARTITIONS.iter().map(|it| it.1).chain(["amazonaws.com"]);
+    domains.any(|domain| {
+        host.strip_suffix(domain)
+            .is_some_and(|it| it.ends_with('.'))
+    })
+}
+
 /// The domain of an AWS region's endpoints, such as `cn-north-1.amazonaws.com.cn`.
 #[must_use]
 pub fn aws_domain(region: &str) -> String {
-    const PARTITIONS: [(&str, &str); 6] = [
-        ("cn-", "amazonaws.com.cn"),
-        ("eusc-", "amazonaws.eu"),
-        ("us-iso-", "c2s.ic.gov"),
-        ("us-isob-", "sc2s.sgov.gov"),
-        ("eu-isoe-", "cloud.adc-e.uk"),
-        ("us-isof-", "csp.hci.ic.gov"),
-    ];
     let partition = PARTITIONS.iter().find(|it| region.starts_with(it.0));
     format!("{region}.{}", partition.map_or("amazonaws.com", |it| it.1))
 }

@@ -75,7 +75,7 @@ impl CoveringBudgets<'_> {
     /// covers only Bedrock.
     pub(crate) fn at_host(mut self, host: &str) -> Self {
         if self.pricing.as_ref().is_some_and(|it| it.has_bedrock)
-            && host.ends_with(".amazonaws.com")
+            && chancery_connection::provider::is_aws_host(host)
             && !host.contains("bedrock")
         {
             self.budgets.retain(|it| !it.is_across_connections());

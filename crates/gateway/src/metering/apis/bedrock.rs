@@ -37,7 +37,7 @@ pub(super) fn endpoint<'a>(path: &[&'a str]) -> Option<Endpoint<'a>> {
 pub(super) fn is_other_aws_service(host: &str) -> bool {
     // Customers run their own servers behind the last three.
     let may_serve_models = ["bedrock", "anthropic", ".execute-api.", ".elb.", ".compute"];
-    (host.ends_with(".amazonaws.com") || host.ends_with(".amazonaws.com.cn"))
+    chancery_connection::provider::is_aws_host(host)
         && !may_serve_models.iter().any(|part| host.contains(part))
 }
 
