@@ -6,7 +6,7 @@ use http::{HeaderMap, header};
 
 use super::{
     Operation,
-    apis::{Api, Kind, Requested, anthropic, bedrock, gemini, openai},
+    apis::{Api, Kind, Requested, anthropic, bedrock, gemini, openai, requested_tier},
     form,
     object::{Member, Object},
     stream_usage,
@@ -65,9 +65,7 @@ impl Estimate {
         }
         let body = Object::parse(if body.is_empty() { b"{}" } else { body })?;
         let mut estimate = Self::of_object(operation, &body)?;
-        if operation.api == Api::Bedrock
-            && let Some(tier) = bedrock::service_tier(headers)
-        {
+        if let Some(tier) = requested_tier(operation.api, headers) {
             estimate.usage.service_tier = tier;
         }
         if operation.kind == Kind::Completion && !openai::always_streams_usage(host) {

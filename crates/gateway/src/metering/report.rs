@@ -5,7 +5,7 @@ use http::{HeaderMap, StatusCode};
 use serde_json::{Map, Value};
 
 use super::{
-    apis::{self, bedrock},
+    apis::{self, bedrock, gemini},
     scanner::{Document, Field},
 };
 
@@ -29,7 +29,7 @@ pub(crate) struct Report {
     invocation: Option<Usage>,
     model: Option<String>,
     service_tier: Option<String>,
-    /// The tier in Bedrock's headers, which overrides the model's own.
+    /// The tier in the headers, which overrides that in the body.
     billed_tier: Option<String>,
     web_searches: u64,
     /// The events that carry output. Nearly every one has at least one token.
@@ -54,7 +54,7 @@ impl Report {
     pub(super) fn read_head(&mut self, status: StatusCode, headers: &HeaderMap) {
         self.status = status;
         self.invocation = bedrock::usage_in_headers(headers);
-        self.billed_tier = bedrock::service_tier(headers);
+        self.billed_tier = apis::billed_tier(headers);
     }
 
     pub(crate) fn read(&mut self, document: &Document) {
@@ -73,12 +73,21 @@ impl Report {
         if let Some(metrics) = object(Field::InvocationMetrics) {
             self.invocation = apis::usage(&Value::Object(metrics));
         }
+        let queries = document.raw(Field::SearchQueries);
+        if !queries.is_empty() {
+            let model = document.string(Field::Model).unwrap_or_default();
+            self.web_searches = self.web_searches.max(gemini::web_searches(queries, &model));
+        }
         let Some(usage) = object(Field::Usage).or_else(|| object(Field::UsageMetadata)) else {
             return;
         };
         let has_tokens = usage.values().any(|count| count.as_u64() > Some(0));
         self.progress = match kind {
-            b"message_start" | b"response.created" | b"response.in_progress" => Progress::Started,
+            b"message_start"
+            | b"response.created"
+            | b"response.in_progress"
+            | b"interaction.created" => Progress::Started,
+            b"step.stop" | b"interaction.status_update" => Progress::Running,
             _ if has_tokens && document.raw(Field::UsageMetadata).is_empty() => Progress::Final,
             _ => Progress::Running,
         };

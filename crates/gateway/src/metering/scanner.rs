@@ -15,6 +15,8 @@ pub(crate) enum Field {
     UsageMetadata,
     /// Bedrock's own counts, beside the model's.
     InvocationMetrics,
+    /// Gemini's `groundingMetadata.webSearchQueries`.
+    SearchQueries,
     Model,
     ServiceTier,
     Error,
@@ -32,7 +34,7 @@ impl Field {
             b"model" | b"modelVersion" => Self::Model,
             b"service_tier" | b"serviceTier" => Self::ServiceTier,
             b"error" => Self::Error,
-            b"type" if is_top_level => Self::Type,
+            b"type" | b"event_type" if is_top_level => Self::Type,
             b"status" if is_top_level => Self::Status,
             b"stream_id" if is_top_level => Self::StreamId,
             _ => return None,
@@ -81,6 +83,7 @@ pub(crate) struct Scanner {
     /// The beginning of the latest string. At a colon, that is the key.
     string: Vec<u8>,
     in_envelope: bool,
+    in_candidates: bool,
     /// Within `output`, the depth of its items' members.
     item_depth: Option<usize>,
     /// The field whose value is passing, and its depth.
@@ -151,7 +154,7 @@ impl Scanner {
             _ => self.is_escaped = part.ends_with(b"\\"),
         }
         let is_in_item = self.item_depth == Some(self.depth);
-        if self.depth <= 2 || is_in_item {
+        if self.depth <= 2 || is_in_item || self.in_candidates {
             append(&mut self.string, part, MAX_KEY_BYTES);
         }
         if is_in_item && !self.in_string && self.string == b"web_search_call" {
@@ -161,13 +164,18 @@ impl Scanner {
 
     fn begin_member(&mut self) {
         let key = self.string.as_slice();
-        match self.depth {
-            1 => self.in_envelope = matches!(key, b"message" | b"response" | b"interaction"),
-            2 if self.in_envelope => {}
+        let field = match self.depth {
+            1 => {
+                self.in_envelope = matches!(key, b"message" | b"response" | b"interaction");
+                self.in_candidates = key == b"candidates";
+                Field::named(key, true)
+            }
+            2 if self.in_envelope => Field::named(key, false),
+            4 if self.in_candidates && key == b"webSearchQueries" => Some(Field::SearchQueries),
             _ => return,
-        }
+        };
         self.item_depth = (key == b"output").then_some(self.depth + 2);
-        self.capture = Field::named(key, self.depth == 1).map(|field| (field, self.depth));
+        self.capture = field.map(|field| (field, self.depth));
         if let Some(value) = self.captured() {
             value.clear();
         }

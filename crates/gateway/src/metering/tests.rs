@@ -431,6 +431,49 @@ fn gemini_usage_is_final_only_at_the_end_of_the_stream() {
 }
 
 #[test]
+fn an_interaction_has_its_images_and_searches_and_is_not_final_after_a_step() {
+    assert!(estimate("/v1beta1/projects/p/locations/l/interactions", "", "{}").is_some());
+    let step = r#"{"event_type":"step.stop","usage":{"total_input_tokens":5}}"#;
+    let last = r#"{"event_type":"interaction.completed","interaction":{"usage":{"total_input_tokens":5,"total_output_tokens":9,"output_tokens_by_modality":[{"modality":"image","tokens":7}],"grounding_tool_count":[{"type":"google_search","count":2}]}}}"#;
+    let usage = exact(EVENTS, events(&[step, last]));
+    assert_eq!(
+        (counts(&usage), usage.output_image, usage.web_searches),
+        ([5, 0, 0, 9], 7, 2)
+    );
+    assert!(matches!(
+        cost(200, EVENTS, &events(&[step]), false),
+        Cost::AtLeast(_)
+    ));
+    let failed = events(&[
+        r#"{"event_type":"interaction.created"}"#,
+        r#"{"event_type":"error"}"#,
+    ]);
+    assert_eq!(cost(200, EVENTS, &failed, true), Cost::Nothing);
+}
+
+#[test]
+fn gemini_reports_searches_in_its_candidates_and_its_tier_in_a_header() {
+    let body = r#"{"candidates":[{"groundingMetadata":{"webSearchQueries":["a","b","a",""]},"content":{"parts":[{"functionCall":{"args":{"webSearchQueries":[]}}}]}}],"usageMetadata":{"promptTokenCount":1},"modelVersion":"MODEL"}"#;
+    for (model, searches) in [("gemini-2.5-pro", 1), ("gemini-3-pro", 2)] {
+        let usage = exact(
+            "x-gemini-service-tier: Standard",
+            body.replace("MODEL", model),
+        );
+        assert_eq!(
+            (usage.web_searches, &*usage.service_tier),
+            (searches, "standard")
+        );
+    }
+    for (tier, expected) in [("priority", "priority"), ("flex", "")] {
+        let header = format!("x-vertex-ai-llm-shared-request-type: {tier}");
+        assert_eq!(
+            estimate(GEMINI, &header, "{}").unwrap().usage.service_tier,
+            expected
+        );
+    }
+}
+
+#[test]
 fn bedrock_usage_is_read_from_event_streams_and_headers() {
     let stream = "content-type: application/vnd.amazon.eventstream";
     let metadata = r#"{"usage":{"inputTokens":3,"outputTokens":4},"serviceTier":{"type":"flex"}}"#;

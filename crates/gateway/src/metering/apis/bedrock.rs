@@ -90,17 +90,6 @@ pub(in crate::metering) fn usage_in_headers(headers: &HeaderMap) -> Option<Usage
     })
 }
 
-/// The service tier in the headers of InvokeModel's request or response.
-pub(in crate::metering) fn service_tier(headers: &HeaderMap) -> Option<String> {
-    Some(
-        headers
-            .get("x-amzn-bedrock-service-tier")?
-            .to_str()
-            .ok()?
-            .to_owned(),
-    )
-}
-
 /// Splits `application/vnd.amazon.eventstream` into events. The client verifies the checksums.
 #[derive(Default)]
 pub(in crate::metering) struct EventStream {

@@ -1,5 +1,7 @@
 //! The Gemini API, also on Vertex AI. Requests may spell each name in camel case or snake case.
 
+use std::collections::BTreeSet;
+
 use chancery_budget::Usage;
 use chancery_connection::Refusal;
 use http::HeaderMap;
@@ -13,9 +15,16 @@ use crate::{
 
 pub(super) fn endpoint<'a>(path: &[&'a str]) -> Option<Endpoint<'a>> {
     let last = match path {
-        [.., "v1" | "v1beta", "interactions"] => {
+        // OpenAI's decisions have the same path, and name their model in the same way.
+        [
+            ..,
+            "v1" | "v1alpha" | "v1beta" | "v1beta1",
+            "interactions" | "decisions",
+        ]
+        | [.., "locations", _, "interactions" | "decisions"] => {
             return Some(Endpoint::countable(Api::Gemini, Kind::Generation, ""));
         }
+        [.., "interactions", _, "cancel"] => return Some(Endpoint::Free),
         [.., "models" | "tunedModels" | "endpoints", last] => *last,
         _ => return None,
     };
@@ -79,27 +88,53 @@ pub(in crate::metering) fn requested(body: &Object<'_>) -> Result<Requested, Ref
 pub(super) fn usage(object: &Value) -> Option<Usage> {
     let prompt = count(object, &["promptTokenCount", "total_input_tokens"])?;
     let read = |paths: &[&str]| count(object, paths).unwrap_or(0);
-    let share = |details: &str, modality: &str| {
-        let entry = list(object, details)
+    let share = |lists: &[&str], modality: &str| {
+        lists
             .iter()
-            .find(|it| text(it, "modality") == modality);
-        entry.and_then(|it| count(it, &["tokenCount"])).unwrap_or(0)
+            .flat_map(|name| list(object, name))
+            .filter(|it| text(it, "modality").eq_ignore_ascii_case(modality))
+            .filter_map(|it| count(it, &["tokenCount", "tokens"]))
+            .fold(0, u64::saturating_add)
     };
+    let inputs = [
+        "promptTokensDetails",
+        "toolUsePromptTokensDetails",
+        "input_tokens_by_modality",
+        "tool_use_tokens_by_modality",
+    ];
+    let caches = ["cacheTokensDetails", "cached_tokens_by_modality"];
+    let outputs = ["candidatesTokensDetails", "output_tokens_by_modality"];
+    let searches = list(object, "grounding_tool_count")
+        .iter()
+        .find(|it| text(it, "type") == "google_search");
     let cached = read(&["cachedContentTokenCount", "total_cached_tokens"]);
     let tools = read(&["toolUsePromptTokenCount", "total_tool_use_tokens"]);
     let thoughts = read(&["thoughtsTokenCount", "total_thought_tokens"]);
-    let vertex_tier = text(object, "trafficType").strip_prefix("ON_DEMAND_");
+    let vertex_tier = match text(object, "trafficType") {
+        "ON_DEMAND" => Some("standard"),
+        other => other.strip_prefix("ON_DEMAND_"),
+    };
     Some(Usage {
         service_tier: tier(vertex_tier.unwrap_or(text(object, "serviceTier"))),
         input: prompt.saturating_sub(cached).saturating_add(tools),
         cached,
         output: read(&["candidatesTokenCount", "total_output_tokens"]).saturating_add(thoughts),
-        input_audio: share("promptTokensDetails", "AUDIO")
-            .saturating_sub(share("cacheTokensDetails", "AUDIO")),
-        output_audio: share("candidatesTokensDetails", "AUDIO"),
-        output_image: share("candidatesTokensDetails", "IMAGE"),
+        input_audio: share(&inputs, "audio").saturating_sub(share(&caches, "audio")),
+        output_audio: share(&outputs, "audio"),
+        output_image: share(&outputs, "image"),
+        web_searches: searches.and_then(|it| count(it, &["count"])).unwrap_or(0),
         ..Usage::default()
     })
+}
+
+/// The billed searches in a candidate's `webSearchQueries`. Before Gemini 3, a prompt is billed once.
+pub(in crate::metering) fn web_searches(queries: &[u8], model: &str) -> u64 {
+    let mut queries: BTreeSet<String> = serde_json::from_slice(queries).unwrap_or_default();
+    queries.remove("");
+    match model.contains("gemini-2.") {
+        true => u64::from(!queries.is_empty()),
+        false => queries.len() as u64,
+    }
 }
 
 fn tier(name: &str) -> String {

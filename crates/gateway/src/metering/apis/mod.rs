@@ -7,7 +7,7 @@ pub(super) mod gemini;
 pub(super) mod openai;
 
 use chancery_budget::Usage;
-use http::Method;
+use http::{HeaderMap, Method};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
@@ -136,6 +136,27 @@ pub(super) fn usage(object: &Value) -> Option<Usage> {
     // Some servers include reasoning only in the total.
     usage.output += total.unwrap_or(0).saturating_sub(usage.tokens());
     Some(usage)
+}
+
+/// The service tier that a request asks for in a header.
+pub(super) fn requested_tier(api: Api, headers: &HeaderMap) -> Option<String> {
+    match api {
+        Api::Bedrock => tier_in(headers, "x-amzn-bedrock-service-tier"),
+        Api::Gemini => tier_in(headers, "x-vertex-ai-llm-shared-request-type")
+            // The Gemini API ignores this header of Vertex AI, so it must not lower the price.
+            .filter(|tier| tier == "priority"),
+        Api::OpenAi | Api::Anthropic => None,
+    }
+}
+
+/// The service tier that a response reports in a header.
+pub(super) fn billed_tier(headers: &HeaderMap) -> Option<String> {
+    tier_in(headers, "x-amzn-bedrock-service-tier")
+        .or_else(|| tier_in(headers, "x-gemini-service-tier"))
+}
+
+fn tier_in(headers: &HeaderMap, name: &str) -> Option<String> {
+    Some(headers.get(name)?.to_str().ok()?.to_ascii_lowercase())
 }
 
 /// The largest count at these dotted paths, which are names for the same thing.
