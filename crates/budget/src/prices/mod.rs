@@ -144,7 +144,7 @@ impl Prices {
         {
             return Err(Unpriced::ServiceTier);
         }
-        let estimated = cost(model, tier, estimate, at).ok_or(Unpriced::Model)?;
+        let estimated = cost(model, tier, estimate, 1, at).ok_or(Unpriced::Model)?;
         let quote = Quote {
             prices: self.clone(),
             requested: model.clone(),
@@ -157,21 +157,41 @@ impl Prices {
 
 impl Quote {
     /// The cost in nanodollars. The response's model and tier take precedence over the request's,
-    /// because providers route calls. A price set by hand also covers its model's dated snapshots.
+    /// because providers route calls.
     #[must_use]
     pub fn cost(&self, usage: &Usage) -> Option<u64> {
-        let suffix = usage.model.strip_prefix(self.requested.name.as_str());
-        let is_requested = usage.model.is_empty()
-            || self.requested.is_manual && suffix.is_some_and(|it| it.starts_with("-20"));
-        let model = match is_requested {
-            true => &self.requested,
-            false => self.prices.find(&usage.model).unwrap_or(&self.requested),
-        };
         let tier = match usage.service_tier.as_str() {
             "" => &self.service_tier,
             reported => reported,
         };
-        let cost = |model: &ModelPrice| cost(model, tier, usage, self.at);
+        if usage.iterations.is_empty() {
+            return self.cost_at(&usage.model, tier, usage, 1);
+        }
+        let fees = Usage {
+            web_searches: usage.web_searches,
+            ..Usage::default()
+        };
+        let mut total = self.cost_at(&usage.model, tier, &fees, 1)?;
+        for iteration in &usage.iterations {
+            let model = match iteration.model.as_str() {
+                "" => &usage.model,
+                own => own,
+            };
+            total = total.saturating_add(self.cost_at(model, tier, iteration, 0)?);
+        }
+        Some(total)
+    }
+
+    /// A price set by hand also covers its model's dated snapshots.
+    fn cost_at(&self, name: &str, tier: &str, usage: &Usage, requests: u64) -> Option<u64> {
+        let suffix = name.strip_prefix(self.requested.name.as_str());
+        let is_requested = name.is_empty()
+            || self.requested.is_manual && suffix.is_some_and(|it| it.starts_with("-20"));
+        let model = match is_requested {
+            true => &self.requested,
+            false => self.prices.find(name).unwrap_or(&self.requested),
+        };
+        let cost = |model: &ModelPrice| cost(model, tier, usage, requests, self.at);
         // A name that only a wildcard matches may just be the server's name for the requested model.
         match model.name.contains('*') {
             true => cost(model).max(cost(&self.requested)),
@@ -189,8 +209,8 @@ fn rate_of<'a>(model: &'a ModelPrice, tier: &str, context: u64, at: u64) -> Opti
     })
 }
 
-/// Rounds up to a whole nanodollar, once for the whole call.
-fn cost(model: &ModelPrice, tier: &str, usage: &Usage, at: u64) -> Option<u64> {
+/// Rounds up to a whole nanodollar, once for all items.
+fn cost(model: &ModelPrice, tier: &str, usage: &Usage, requests: u64, at: u64) -> Option<u64> {
     let rate = rate_of(model, tier, usage.context(), at)?;
     let media = usage.output_audio.saturating_add(usage.output_image);
     let items = [
@@ -206,7 +226,7 @@ fn cost(model: &ModelPrice, tier: &str, usage: &Usage, at: u64) -> Option<u64> {
         (usage.output_audio, rate.output_audio),
         (usage.output_image, rate.output_image),
         (usage.web_searches, rate.web_search),
-        (1, rate.request),
+        (requests, rate.request),
     ];
     let products = items.map(|(count, price)| u128::from(count) * u128::from(price));
     let total = products.into_iter().fold(0, u128::saturating_add);

@@ -93,6 +93,17 @@ fn the_reported_model_and_tier_replace_the_requested_ones() {
 }
 
 #[test]
+fn each_iteration_has_its_own_model_and_context_tier() {
+    let prices = Arc::new(Prices::new(&imported()).unwrap());
+    let mut call = usage("big", "", [180, 0, 0, 0]);
+    let (quote, _) = prices.quote(&call, 0).unwrap();
+    call.iterations = ["", "big", "timed-20290102"]
+        .map(|model| usage(model, "", [60, 0, 0, 0]))
+        .into();
+    assert_eq!(quote.cost(&call), Some(60 * (2_000 + 2_000 + 1_000)));
+}
+
+#[test]
 fn manual_prices_keep_other_tiers_and_survive_an_import() {
     let mut models = imported();
     for (name, price) in [("big", 7), ("big-2", 8), ("x*", 6), ("*", 9)] {

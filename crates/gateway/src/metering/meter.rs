@@ -59,6 +59,9 @@ impl Drop for Meter {
             // Bedrock's price depends on the ID in the path, not on the name that the model reports.
             if self.api == Api::Bedrock {
                 usage.model.clear();
+                for iteration in &mut usage.iterations {
+                    iteration.model.clear();
+                }
             }
         }
         match cost {

@@ -154,6 +154,7 @@ impl Report {
         // One document alone is not a stream.
         if self.output_events > 1 {
             usage.output = usage.output.max(self.output_events);
+            usage.iterations.clear();
         }
         Cost::AtLeast(usage)
     }

@@ -415,6 +415,19 @@ fn anthropic_usage_is_final_only_with_the_output() {
 }
 
 #[test]
+fn iterations_are_kept_apart_only_if_they_account_for_every_token() {
+    let body = r#"{"usage":{"input_tokens":TOP,"iterations":[{"input_tokens":9},{"model":"advisor","output_tokens":3}]}}"#;
+    let [whole, partial] = ["9", "10"].map(|top| exact("", body.replace("TOP", top)));
+    let each: Vec<_> = whole
+        .iterations
+        .iter()
+        .map(|it| (&*it.model, it.tokens()))
+        .collect();
+    assert_eq!(each, [("", 9), ("advisor", 3)]);
+    assert_eq!((partial.tokens(), partial.iterations.len()), (13, 0));
+}
+
+#[test]
 fn gemini_usage_is_final_only_at_the_end_of_the_stream() {
     let first = r#"{"usageMetadata":{"promptTokenCount":10,"totalTokenCount":10}}"#;
     let last = r#"{"usageMetadata":{"promptTokenCount":10,"cachedContentTokenCount":6,"toolUsePromptTokenCount":1,"candidatesTokenCount":2,"thoughtsTokenCount":30,"totalTokenCount":43},"modelVersion":"m"}"#;

@@ -28,6 +28,7 @@ fn usage(call: &Value) -> Usage {
         output_audio: count("output_audio_tokens"),
         output_image: count("output_image_tokens"),
         web_searches: count("web_searches"),
+        ..Usage::default()
     }
 }
 
