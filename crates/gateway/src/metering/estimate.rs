@@ -15,6 +15,8 @@ use crate::{hygiene::has_only, refusals::NOT_METERED};
 
 /// English text has about four bytes in a token, and code about three.
 const BYTES_PER_TOKEN: u64 = 3;
+/// Inline files have far fewer tokens for their size than text, so it is divided by this.
+const FILE_DIVISOR: usize = 100;
 /// Reserved for the output of a request that sets no maximum.
 const DEFAULT_OUTPUT: u64 = 4_096;
 
@@ -87,8 +89,10 @@ impl Estimate {
             Api::Gemini => gemini::requested(body)?,
             Api::Bedrock => bedrock::requested(operation.model, body)?,
         };
-        let mut estimate = Self::new(operation, requested, body.text.len());
-        estimate.is_bounded &= body.members.iter().all(adds_no_hidden_cost);
+        let file_bytes: usize = body.members.iter().map(|it| it.file_bytes).sum();
+        let input_bytes = body.text.len() - file_bytes + file_bytes / FILE_DIVISOR;
+        let mut estimate = Self::new(operation, requested, input_bytes);
+        estimate.is_bounded &= file_bytes == 0 && body.members.iter().all(adds_no_hidden_cost);
         Ok(estimate)
     }
 

@@ -13,6 +13,8 @@ use super::uncountable;
 const MAX_MEMBERS: usize = 256;
 /// The longest key, name or number. A Bedrock ARN can have 2,048 characters.
 const MAX_SCALAR_BYTES: usize = 2_050;
+/// A shorter string is never taken for an inline file.
+const MIN_FILE_BYTES: usize = 6_000;
 
 #[derive(Default)]
 pub(crate) struct Object<'a> {
@@ -27,6 +29,8 @@ pub(crate) struct Member<'a> {
     pub(super) range: Range<usize>,
     /// Whether every key within the value is one that a plain text message has.
     pub(super) is_text: bool,
+    /// The bytes of inline files within the value, not counting the first `MIN_FILE_BYTES` of each.
+    pub(super) file_bytes: usize,
 }
 
 impl<'a> Object<'a> {
@@ -122,7 +126,8 @@ fn split(text: &[u8]) -> Option<Vec<Member<'_>>> {
             .or_else(|_| serde_json::from_slice::<String>(key).map(Cow::Owned))
             .ok()?;
         rest = after(tail, b':')?;
-        let (start, (length, is_text)) = (text.len() - rest.len(), measure_value(rest)?);
+        let (start, (length, is_text, file_bytes)) =
+            (text.len() - rest.len(), measure_value(rest)?);
         let (value, tail) = rest.split_at_checked(length)?;
         let value = value.trim_ascii_end();
         members.push(Member {
@@ -130,6 +135,7 @@ fn split(text: &[u8]) -> Option<Vec<Member<'_>>> {
             value,
             range: start..start + value.len(),
             is_text,
+            file_bytes,
         });
         rest = tail;
     }
@@ -158,18 +164,33 @@ fn string_length(text: &[u8]) -> Option<usize> {
     Some(memchr::memchr_iter(b'"', content).find(is_unescaped)? + 2)
 }
 
-/// The length of a member's value up to the next `,` or `}`, and [`Member::is_text`].
-fn measure_value(text: &[u8]) -> Option<(usize, bool)> {
-    let (mut at, mut depth, mut is_text) = (0, 0_usize, true);
+/// Whether a string looks like an image, a recording or a document in base64.
+fn is_file(key: &[u8], string: &[u8]) -> bool {
+    string.get(..MIN_FILE_BYTES).is_some_and(|start| {
+        matches!(
+            key,
+            b"data" | b"bytes" | b"url" | b"image_url" | b"file_data"
+        ) && start.is_ascii()
+            && !start.contains(&b' ')
+    })
+}
+
+/// The length of a member's value up to the next `,` or `}`, [`Member::is_text`] and
+/// [`Member::file_bytes`].
+fn measure_value(text: &[u8]) -> Option<(usize, bool, usize)> {
+    let (mut at, mut depth, mut is_text, mut file_bytes) = (0, 0_usize, true, 0);
     let mut string: &[u8] = &[];
     loop {
         match *text.get(at)? {
             b'"' => {
                 let end = at + string_length(text.get(at..)?)? - 1;
-                string = text.get(at + 1..end)?;
+                let previous = std::mem::replace(&mut string, text.get(at + 1..end)?);
+                if !is_text && is_file(previous, string) {
+                    file_bytes += string.len() - MIN_FILE_BYTES;
+                }
                 at = end;
             }
-            b',' | b'}' if depth == 0 => return (at > 0).then_some((at, is_text)),
+            b',' | b'}' if depth == 0 => return (at > 0).then_some((at, is_text, file_bytes)),
             b'{' | b'[' => depth += 1,
             b'}' | b']' => depth = depth.checked_sub(1)?,
             b':' if depth > 0 => {

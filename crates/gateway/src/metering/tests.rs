@@ -219,6 +219,24 @@ fn a_request_reserves_its_input_and_its_largest_output_for_its_model_and_tier() 
 }
 
 #[test]
+fn an_inline_file_reserves_far_less_than_text_of_its_size() {
+    for (key, filler, thousands, is_bounded) in [
+        ("data", "QUJ", 3, false),
+        ("data", "an ", 102, false),
+        ("text", "QUJ", 102, true),
+    ] {
+        let value = filler.repeat(102_000);
+        let body = format!(r#"{{"max_tokens":1,"messages":[{{"{key}":"{value}"}}]}}"#);
+        let found = estimate(CHAT, "", &body).unwrap();
+        assert_eq!(
+            (found.usage.input / 1_000, found.is_bounded),
+            (thousands, is_bounded),
+            "{key} {filler}"
+        );
+    }
+}
+
+#[test]
 fn a_form_must_name_one_model() {
     let part = "--b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nm\r\n";
     let model = |times| {
