@@ -122,12 +122,12 @@ impl Report {
         self.progress == Progress::Final || self.progress == Progress::Running && self.is_complete
     }
 
-    /// Whether the provider has failed the call without running the model. After a timeout, or a
-    /// failure of a proxy in front of it, the model may have run.
+    /// Whether the provider has failed or redirected the call without running the model. After a
+    /// timeout, or a failure of a proxy in front of it, the model may have run.
     fn is_rejected(&self) -> bool {
         match self.status.as_u16() {
             408 => false,
-            400..=500 | 503 | 529 => true,
+            301 | 307 | 308 | 400..=501 | 503 | 529 => true,
             200 => self.has_error_event && self.output_events == 0,
             _ => false,
         }

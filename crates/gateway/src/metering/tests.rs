@@ -536,7 +536,11 @@ fn bedrock_usage_is_read_from_event_streams_and_headers() {
         cost(
             200,
             stream,
-            &aws_event(":exception-type throttlingException", "{}"),
+            &[
+                aws_event(":event-type messageStart", "{}"),
+                aws_event(":exception-type throttlingException", "{}")
+            ]
+            .concat(),
             true
         ),
         Cost::Nothing
@@ -546,7 +550,7 @@ fn bedrock_usage_is_read_from_event_streams_and_headers() {
 #[test]
 fn an_error_is_free_unless_the_model_may_have_run() {
     let error = r#"{"error":{"message":"overloaded"}}"#;
-    for status in [200, 400, 429, 500, 503, 529] {
+    for status in [200, 307, 400, 429, 500, 501, 503, 529] {
         assert_eq!(cost(status, "", error.as_bytes(), true), Cost::Nothing);
     }
     for status in [408, 502, 504] {

@@ -144,6 +144,10 @@ fn payload(event: &[u8]) -> Option<Cow<'_, [u8]>> {
     if has(":exception-type") {
         return (!has("Timeout")).then_some(Cow::Borrowed(br#"{"type":"error"}"#.as_slice()));
     }
+    // This event has no output, so an exception that follows it is still free.
+    if has("messageStart") {
+        return None;
+    }
     match serde_json::from_slice::<Chunk>(payload).ok()?.bytes {
         Some(encoded) => STANDARD.decode(encoded).ok().map(Cow::Owned),
         None => Some(Cow::Borrowed(payload)),
