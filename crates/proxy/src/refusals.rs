@@ -121,7 +121,9 @@ impl Refusals {
                     .insert("retry-after-ms", HeaderValue::from_static("100"));
                 return response;
             }
-            ClientKind::SlackForNode if json.get("ok").is_some() => {
+            ClientKind::SlackForNode
+                if json.get("ok").is_some() && !head.status.is_server_error() =>
+            {
                 head.status = StatusCode::OK;
                 head.headers.remove(header::RETRY_AFTER);
             }
@@ -166,7 +168,9 @@ impl Refusals {
 /// Whether somebody has to act before the call can succeed.
 fn needs_user(status: StatusCode, reason: &str) -> bool {
     match reason {
-        BUDGET_EXHAUSTED => true,
+        BUDGET_EXHAUSTED | "ADDRESS_NOT_ALLOWED" | "PROVIDER_REFUSED" | "SECRET_UNAVAILABLE" => {
+            true
+        }
         // MCP clients probe for OAuth metadata and event streams, and replace lost sessions.
         "NOT_MCP_PATH" | "METHOD_NOT_ALLOWED" | "UNKNOWN_MCP_SESSION" => false,
         _ => !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS,
@@ -236,6 +240,8 @@ mod tests {
             (slack, "slack", 403, "CALL_NOT_GRANTED", 200, true),
             (slack, "slack", 429, BUDGET_EXHAUSTED, 200, true),
             (slack, "slack", 503, "GATEWAY_FULL", 503, false),
+            (slack, "slack", 503, "SECRET_UNAVAILABLE", 503, true),
+            ("curl/8", "openai", 502, "ADDRESS_NOT_ALLOWED", 502, true),
             (slack, "", 403, "CALL_NOT_GRANTED", 403, true),
             ("curl/8", "slack", 403, "CALL_NOT_GRANTED", 403, true),
         ] {
