@@ -2,10 +2,8 @@
 
 use std::ffi::OsString;
 
-/// Words that may precede the program's name.
-const LAUNCHERS: [&str; 12] = [
-    "bash", "bunx", "dlx", "env", "exec", "nice", "nohup", "npm", "npx", "pnpm", "sh", "zsh",
-];
+use crate::command_line::programs;
+
 /// The arguments with which Codex does its own work.
 const CODEX_IN_PROCESS: [&str; 10] = [
     "--no-daemon",
@@ -22,17 +20,16 @@ const CODEX_IN_PROCESS: [&str; 10] = [
 
 /// A warning, if the command is known to use a daemon.
 pub(crate) fn warning(command: &[OsString]) -> Option<String> {
-    let mut words: Vec<&str> = command.iter().filter_map(|it| it.to_str()).collect();
-    if let [shell, "-c" | "-lc" | "-ec", script, ..] = words[..]
-        && shell.ends_with("sh")
-    {
-        words = script.split_whitespace().collect();
-    }
-    let mut words = words.into_iter().skip_while(|word| {
-        word.starts_with('-') || word.contains('=') || LAUNCHERS.contains(&program_name(word))
-    });
-    let program = program_name(words.next()?);
-    let arguments: Vec<_> = words.filter_map(|it| it.split('=').next()).collect();
+    programs(command)
+        .into_iter()
+        .find_map(|(program, arguments)| warning_for(program, &arguments))
+}
+
+fn warning_for(program: &str, arguments: &[&str]) -> Option<String> {
+    let arguments: Vec<_> = arguments
+        .iter()
+        .filter_map(|it| it.split('=').next())
+        .collect();
     let has = |any: &[&str]| arguments.iter().any(|it| any.contains(it));
     let remedy = match program {
         "codex" if has(&["--remote"]) => "run Codex's server as the agent instead",
@@ -56,12 +53,6 @@ pub(crate) fn warning(command: &[OsString]) -> Option<String> {
     ))
 }
 
-/// `codex` for both `/usr/bin/codex` and `@openai/codex@latest`.
-fn program_name(word: &str) -> &str {
-    let name = word.rsplit('/').next().unwrap_or(word);
-    name.split('@').next().unwrap_or(name)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -74,6 +65,8 @@ mod tests {
             ("npx|-y|@openai/codex@latest|resume", true),
             ("sh|-c|A=b exec codex", true),
             ("opencode|run|--attach=http://localhost:4096", true),
+            ("bash|-c|cd app && codex", true),
+            ("timeout|1h|codex", true),
             ("codex|--no-daemon", false),
             ("codex|-c|model=gpt-5|exec|hello", false),
             ("opencode|run|hello", false),

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod certificate_files;
+mod command_line;
 mod daemons;
 pub mod enrolment;
 mod identity;

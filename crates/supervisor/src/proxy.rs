@@ -1,6 +1,11 @@
 //! The proxy through which the program calls the agent's connections.
 
-use std::{collections::BTreeSet, ffi::OsStr, path::Path, process::Command};
+use std::{
+    collections::BTreeSet,
+    ffi::{OsStr, OsString},
+    path::Path,
+    process::Command,
+};
 
 use chancery_admin::{Failure, Notes, is_unsupported};
 use chancery_client::{Client, Profile, v1};
@@ -8,7 +13,18 @@ use chancery_connection::AUDIENCE_PREFIX;
 use chancery_proxy::{Config, Environment, Proxy, Variables, check_runtime};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-use crate::{instance_dir::Instance, token_files::is_for_connection};
+use crate::{command_line::programs, instance_dir::Instance, token_files::is_for_connection};
+
+/// The commands and packages of programs that cannot work without a model API.
+const CODING_AGENTS: [&str; 7] = [
+    "aider",
+    "aider-chat",
+    "codex",
+    "gemini",
+    "gemini-cli",
+    "opencode",
+    "opencode-ai",
+];
 
 /// The registered connections that the agent has grants for. The cluster is asked only if a grant
 /// names one.
@@ -51,7 +67,28 @@ pub(crate) fn report_missing(
     }
 }
 
-/// A running proxy, and the environment that leads the program to it.
+/// Warns if a coding agent has no connection that could be a model API. None of its model calls
+/// would be refused: it would ask for a key, or use its user's own account.
+pub(crate) fn report_missing_model(
+    command: &[OsString],
+    listed: &v1::ListConnectionsResponse,
+    notes: Notes,
+) {
+    let mut specs = listed.connections.iter().filter_map(|it| it.spec.as_ref());
+    if specs.any(|it| it.mcp_path.is_empty() && !matches!(&*it.error_format, "github" | "slack")) {
+        return;
+    }
+    let mut names = programs(command).into_iter().map(|(name, _)| name);
+    if let Some(program) = names.find(|name| CODING_AGENTS.contains(name)) {
+        notes.note_always(&format!(
+            "warning: the agent has no grant for a model API, so {program} gets no key, and budgets \
+             and suspension do not apply to its model calls. To add one, run: chancery allow \
+             AGENT 'connection:NAME POST /PATH'"
+        ));
+    }
+}
+
+/// A running proxy, and the environment variables that direct the program's traffic to it.
 pub(crate) struct ProgramProxy {
     proxy: Proxy,
     environment: Environment,

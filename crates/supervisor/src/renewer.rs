@@ -24,7 +24,7 @@ use crate::{
     RunOptions,
     certificate_files::CertificateFiles,
     instance_dir::{Instance, InstanceDir},
-    proxy::{ProgramProxy, list_connections, report_missing},
+    proxy::{ProgramProxy, list_connections, report_missing, report_missing_model},
     session::InstanceSession,
     suspension::{MintProbe, is_final, suspension_since},
     token_files::TokenFiles,
@@ -88,6 +88,7 @@ impl CredentialRenewer {
         let endpoint = Endpoint::open(&agent)?;
         if options.proxy {
             report_missing(&who, &listed, notes);
+            report_missing_model(&options.command, &listed, notes);
         }
         let mut proxy = None;
         if options.proxy && !listed.connections.is_empty() {

@@ -4,7 +4,10 @@ use std::{collections::VecDeque, convert::Infallible, io, time::Duration};
 
 use chancery_admin::{Notes, Reporter};
 use parking_lot::Mutex;
-use rustix::termios::{LocalModes, tcgetattr};
+use rustix::{
+    process::{getpgrp, getppid},
+    termios::{LocalModes, tcgetattr, tcgetpgrp},
+};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Older notes are dropped.
@@ -81,4 +84,11 @@ impl Reporter for SharedTerminal {
 
 fn is_raw() -> bool {
     tcgetattr(io::stderr()).is_ok_and(|it| !it.local_modes.contains(LocalModes::ICANON))
+        && !is_behind_prompt()
+}
+
+/// Whether this is a background job whose shell has the terminal. A line editor uses raw mode too.
+fn is_behind_prompt() -> bool {
+    // A shell with job control leads its group.
+    tcgetpgrp(io::stderr()).is_ok_and(|group| Some(group) == getppid() && group != getpgrp())
 }

@@ -13,6 +13,40 @@ use chancery_tests::{
 };
 use rustix::fs::{FlockOperation, flock};
 
+/// Runs a shell script, and returns what its terminal showed.
+fn run_on_terminal(deployment: &Deployment, run: &str) -> String {
+    let settings = deployment.command(&[]);
+    // script(1) provides a terminal.
+    let output = Command::new("script")
+        .args(["--quiet", "--command", run, "/dev/null"])
+        .envs(
+            settings
+                .get_envs()
+                .filter_map(|(name, it)| Some((name, it?))),
+        )
+        .env("CHANCERY", binary())
+        .env("SHELL", "/bin/sh")
+        .current_dir(deployment.cluster.path())
+        .output();
+    String::from_utf8(output.unwrap().stdout).unwrap()
+}
+
+#[tokio::test]
+async fn a_coding_agent_without_a_grant_for_a_model_api_causes_a_warning() {
+    let deployment = Deployment::start(&[]).await;
+    for (name, grant, expected) in [
+        ("a", "http://localhost:8000 read bearer", true),
+        ("b", "connection:api POST /", false),
+    ] {
+        deployment.agent(name, &[grant]).await;
+        let output = deployment
+            .agent_run(name, &["sh", "-c", "true || aider"])
+            .output();
+        let errors = String::from_utf8(output.unwrap().stderr).unwrap();
+        assert_eq!(errors.contains("aider gets no key"), expected, "{errors}");
+    }
+}
+
 #[tokio::test]
 async fn a_missing_connection_and_a_refusal_are_each_reported_once() {
     let deployment = Deployment::start(&[]).await;
@@ -65,21 +99,19 @@ async fn a_refusal_is_held_back_while_the_terminal_is_in_raw_mode() {
     let run = r#""$CHANCERY" agent run a -- sh -c '
         call() { curl --silent --output /dev/null https://api.test/$1; }
         call first; echo entering; stty raw; call second; echo leaving'"#;
-    let settings = deployment.command(&[]);
-    // script(1) provides a terminal.
-    let output = Command::new("script")
-        .args(["--quiet", "--command", run, "/dev/null"])
-        .envs(
-            settings
-                .get_envs()
-                .filter_map(|(name, it)| Some((name, it?))),
-        )
-        .env("CHANCERY", binary())
-        .env("SHELL", "/bin/sh")
-        .current_dir(deployment.cluster.path())
-        .output();
-    let screen = String::from_utf8(output.unwrap().stdout).unwrap();
+    let screen = run_on_terminal(&deployment, run);
     let order = ["GET /first", "entering", "leaving", "GET /second"].map(|it| screen.find(it));
+    assert!(order[0].is_some() && order.is_sorted(), "{screen}");
+}
+
+#[tokio::test]
+async fn a_shell_prompt_does_not_hold_back_the_refusals_of_a_background_job() {
+    let deployment = Deployment::start(&[]).await;
+    deployment.agent("a", &["connection:api GET /echo"]).await;
+    let run = r#"stty -icanon; set -m; "$CHANCERY" agent run a -- sh -c '
+        curl --silent --output /dev/null https://api.test/first; echo leaving' & wait"#;
+    let screen = run_on_terminal(&deployment, run);
+    let order = ["a call was refused", "leaving"].map(|it| screen.find(it));
     assert!(order[0].is_some() && order.is_sorted(), "{screen}");
 }
 
