@@ -1,7 +1,7 @@
 //! Budgets hold across gateways, concurrent callers and faults. The tests count what arrives at the
 //! upstream server, and print the figures that the docs state.
 
-mod calls;
+pub(super) mod calls;
 mod metering;
 mod models;
 mod tokens;

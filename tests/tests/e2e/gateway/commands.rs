@@ -391,12 +391,11 @@ async fn a_second_admin_approves_a_new_secret_and_a_new_sealing_key() {
     assert_eq!(secret_sent(&d, &caller).await, NEW_SECRET);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restored_cluster_serves_its_connections_through_the_same_gateway() {
-    let (mut d, agent) = deploy(1).await;
-    json(&d, "backup key");
-    json(&d, "backup create all.age --for backup.pub");
+/// Stops the gateway, replaces the cluster with a backup of it, and starts the gateway again.
+async fn restore(d: &mut Deployment) {
     assert_eq!(d.gateways[0].stop().await, Some(0));
+    json(d, "backup key");
+    json(d, "backup create all.age --for backup.pub");
     d.cluster.nodes[0].kill();
 
     let position = d.cluster.request();
@@ -406,12 +405,18 @@ async fn a_restored_cluster_serves_its_connections_through_the_same_gateway() {
         "restore all.age --key backup.key --ca ca --dir {name} --name {name} --san {san} \
          --api {api} --peer {peer}"
     );
-    json(&d, &restore);
+    json(d, &restore);
     d.cluster.nodes[position].start();
     d.cluster.serving(position).await;
-    json(&d, "resume everything --reason restored");
+    json(d, "resume everything --reason restored");
     let flags = [d.flags(), vec![format!("--endpoint={api}")]].concat();
     d.gateways[0].start(&flags).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_serves_its_connections_through_the_same_gateway() {
+    let (mut d, agent) = deploy(1).await;
+    restore(&mut d).await;
 
     let caller = d.caller(0, &agent, CONNECTION).await;
     assert_eq!(secret_sent(&d, &caller).await, SECRET);

@@ -142,7 +142,11 @@ async fn a_budget_is_not_exceeded_when_gateways_and_the_leader_fail() {
 }
 
 /// A token with which `helper` acts for `lead`.
-async fn delegated(cluster: &Cluster, lead: &Agent, helper: &Agent) -> String {
+pub(in crate::gateway) async fn delegated(
+    cluster: &Cluster,
+    lead: &Agent,
+    helper: &Agent,
+) -> String {
     let request = v1::MintRequest {
         audience: "connection:api".to_owned(),
         ..v1::MintRequest::default()

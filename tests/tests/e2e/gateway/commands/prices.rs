@@ -12,7 +12,10 @@ use chancery_tests::{
 };
 use http::header::CONTENT_TYPE;
 
-use super::{super::budgets::within_one_period, REFUSED, UNWELL, USAGE, expect, json};
+use super::{
+    super::budgets::{calls::delegated, within_one_period},
+    REFUSED, UNWELL, USAGE, expect, json, restore,
+};
 
 const CHAT: &str = "/v1/chat/completions";
 const CATALOG: &str = r#"[{"id": "acme", "api_pattern": "https://api\\.openai\\.com", "models": [{
@@ -21,6 +24,12 @@ const CATALOG: &str = r#"[{"id": "acme", "api_pattern": "https://api\\.openai\\.
 /// $0.0064 at the prices of [`CATALOG`].
 const RESPONSE: &str = r#"{"model": "big-1", "usage": {"prompt_tokens": 1000,
     "prompt_tokens_details": {"cached_tokens": 400}, "completion_tokens": 500}}"#;
+
+async fn deploy() -> Deployment {
+    let respond = || async { ([(CONTENT_TYPE, "application/json")], RESPONSE) };
+    let upstream = Upstream::serving(Router::new().route(CHAT, post(respond)));
+    Deployment::with_upstream(Cluster::of(1).await, upstream, 1, &[]).await
+}
 
 async fn ask(caller: &Caller, model: &str, max_tokens: u64) -> Answer {
     let body = json!({"model": model, "max_tokens": max_tokens}).to_string();
@@ -33,9 +42,7 @@ async fn ask(caller: &Caller, model: &str, max_tokens: u64) -> Answer {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_money_budget_covers_all_model_apis_and_reports_a_blocked_agent() {
     within_one_period(async || {
-        let respond = || async { ([(CONTENT_TYPE, "application/json")], RESPONSE) };
-        let upstream = Upstream::serving(Router::new().route(CHAT, post(respond)));
-        let d = Deployment::with_upstream(Cluster::of(1).await, upstream, 1, &[]).await;
+        let d = deploy().await;
         d.add_connection("openai", SECRET, &["--preset", "openai"])
             .await;
         let agent = d
@@ -97,6 +104,38 @@ async fn one_money_budget_covers_all_model_apis_and_reports_a_blocked_agent() {
             .operator()
             .list_budgets(v1::ListBudgetsRequest::default());
         assert_eq!(released.await.unwrap().budgets, []);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delegate_spends_its_delegators_money_and_a_restore_keeps_prices_and_spending() {
+    within_one_period(async || {
+        let mut d = deploy().await;
+        let lead = d.agent("lead", &["connection:api POST /"]).await;
+        let helper = d.agent("helper", &["connection:api POST /"]).await;
+        // A call costs $0.005, so the budget pays for two.
+        json(&d, "price set api big 0 10");
+        json(&d, "budget set lead 0.012 usd/month");
+        let token = delegated(&d.cluster, &lead, &helper).await;
+        let identity = helper.identity();
+        let for_lead =
+            Caller::connect(&d.gateways[0], Some(&identity), &token, "/api/api.test").await;
+        ask(&for_lead, "big", 500).await.assert_ok();
+        ask(&for_lead, "big", 800)
+            .await
+            .assert_refused(429, "BUDGET_EXHAUSTED");
+        ask(&d.caller(0, &helper, "api").await, "big", 800)
+            .await
+            .assert_ok();
+
+        restore(&mut d).await;
+        assert_eq!(json(&d, "budget list")[0]["spent"], 0.005);
+        let as_lead = d.caller(0, &lead, "api").await;
+        ask(&as_lead, "big", 500).await.assert_ok();
+        ask(&as_lead, "big", 500)
+            .await
+            .assert_refused(429, "BUDGET_EXHAUSTED");
     })
     .await;
 }
