@@ -161,8 +161,8 @@ impl Dialer {
         Ok((tls, handle))
     }
 
-    /// Connects without TLS. The secret is then readable on the network, so every address must be in
-    /// an allowed range, and the outbound proxy is not used.
+    /// Connects without TLS. The secret is then readable on the network, so only addresses in an
+    /// allowed range are used, and the outbound proxy is not.
     pub(crate) async fn dial_plain(
         &self,
         server: &Arc<Authority>,
@@ -175,7 +175,7 @@ impl Dialer {
                 resolved.map_err(|error| unreachable(server, &io::Error::other(error)))?
             }
         };
-        check_plain(server, &addresses, &self.allowed)?;
+        let addresses = check_plain(server, &addresses, &self.allowed)?;
         let server = server.clone();
         let connecting =
             connect_to_any(addresses).map_err(move |error| unreachable(&server, &error));
@@ -256,23 +256,23 @@ fn check(
     )))
 }
 
+/// Returns the addresses in an allowed range. A name such as `localhost` often has others too.
 fn check_plain(
     server: &Authority,
     addresses: &[SocketAddr],
     allowed: &[IpNet],
-) -> Result<(), Refusal> {
+) -> Result<Vec<SocketAddr>, Refusal> {
     let is_listed =
         |ip: IpAddr| allowed.iter().any(|range| range.contains(&ip)) && is_allowed(ip, allowed);
-    let Some(address) = addresses
-        .iter()
-        .find(|it| !is_listed(it.ip().to_canonical()))
-    else {
-        return Ok(());
-    };
-    tracing::warn!(%server, %address, "plain HTTP to this address needs `--allow-network`");
+    let mut listed = addresses.to_vec();
+    listed.retain(|it| is_listed(it.ip().to_canonical()));
+    if !listed.is_empty() {
+        return Ok(listed);
+    }
+    tracing::warn!(%server, ?addresses, "plain HTTP to this server needs `--allow-network`");
     Err(ADDRESS.because(format!(
-        "{server} uses plain HTTP, and has an address outside the allowed networks: use HTTPS, or \
-         start the gateway with `--allow-network` for its range"
+        "{server} uses plain HTTP, and is outside the allowed networks: use HTTPS, or start the \
+         gateway with `--allow-network` for its range"
     )))
 }
 
@@ -328,15 +328,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_http_needs_every_address_in_an_allowed_network() {
+    fn plain_http_uses_only_addresses_in_an_allowed_network() {
         let (server, allowed) = (
             "api.test:80".parse().unwrap(),
             ["10.0.0.0/8".parse().unwrap()],
         );
         let addresses = ["10.0.0.1:80", "140.82.112.5:80"].map(|it| it.parse().unwrap());
-        assert!(check_plain(&server, &addresses[..1], &allowed).is_ok());
+        assert_eq!(
+            check_plain(&server, &addresses, &allowed).unwrap(),
+            [addresses[0]]
+        );
         assert!(check_plain(&server, &addresses[..1], &[]).is_err());
-        assert!(check_plain(&server, &addresses, &allowed).is_err());
+        assert!(check_plain(&server, &addresses[1..], &allowed).is_err());
     }
 
     #[test]
