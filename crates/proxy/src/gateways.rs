@@ -161,7 +161,8 @@ enum Handling {
     NotReady,
     /// Not sent, because this gateway cannot connect to the upstream server.
     Unreachable,
-    /// Not sent, because this gateway has no credential or no permitted address for the server.
+    /// Not sent, because this gateway has no credential or no permitted address for the server, or
+    /// is so old that nodes withhold the connection from it.
     Unusable,
     /// Sent, but the upstream server did not respond.
     Unanswered,
@@ -177,9 +178,12 @@ impl Handling {
         {
             None => Self::Forwarded,
             Some(b"UPSTREAM_UNREACHABLE") => Self::Unreachable,
-            Some(b"ADDRESS_NOT_ALLOWED" | b"PROVIDER_UNAVAILABLE" | b"SECRET_UNAVAILABLE") => {
-                Self::Unusable
-            }
+            Some(
+                b"ADDRESS_NOT_ALLOWED"
+                | b"PROVIDER_UNAVAILABLE"
+                | b"SECRET_UNAVAILABLE"
+                | b"UNKNOWN_CONNECTION",
+            ) => Self::Unusable,
             Some(b"UPSTREAM_FAILED") => Self::Unanswered,
             Some(_) if response.status() == StatusCode::SERVICE_UNAVAILABLE => Self::NotReady,
             Some(_) => Self::Refused,

@@ -1,7 +1,11 @@
 //! Released gateways and CLIs in a cluster that has money budgets.
 
 use chancery_tests::{
-    agent::OWNER, chancery::Build, cluster::Cluster, gateway::Deployment, released::Release,
+    agent::OWNER,
+    chancery::Build,
+    cluster::Cluster,
+    gateway::{Deployment, Program},
+    released::Release,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -32,6 +36,12 @@ async fn a_released_gateway_or_cli_cannot_bypass_a_money_budget() {
         .await
         .assert_refused(404, "UNKNOWN_CONNECTION");
     new.get("/probe").await.assert_ok();
+    // `agent run` takes the gateways in turn, so one of these calls has to fail over.
+    let program = Program::of_agent(&d, "a");
+    let proxied = program.connect("api.test").await;
+    for _ in 0..2 {
+        proxied.get("/probe").await.assert_ok();
+    }
     assert!(String::from_utf8_lossy(&d.run(&["doctor"]).stdout).contains("too old to serve api"));
 
     d.cluster.build = released;
