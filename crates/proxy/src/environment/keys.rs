@@ -97,7 +97,8 @@ fn set_base_url(environment: &mut Environment, inputs: &Inputs<'_>, connection: 
     match environment.changes.get(name) {
         Some(Some(first)) if *first == *url => {}
         Some(_) => environment.notes.push(format!(
-            "warning: several connections set {name}. It does not lead to `{}`",
+            "warning: several connections set {name}. It does not lead to `{}`: give the program \
+             that API's own URL, or add one connection with another --base-url-variable",
             spec.name
         )),
         None => {

@@ -44,6 +44,11 @@ async fn nodes_and_gateways_are_upgraded_while_agents_of_the_latest_release_keep
     deployment.succeed(&["budget", "set", "old", "api", "1M", "calls/month"]);
     let (program, mut socket) = streaming(&deployment, "old").await;
 
+    let released = std::mem::replace(&mut deployment.cluster.build, Build::this());
+    let refused = deployment.run(&["connection", "add", "new", "--host=api.test", "--no-secret"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("upgrade every node"));
+    deployment.cluster.build = released;
+
     let caller = program.connect("api.test").await;
     let (count, mut counted) = watch::channel(0_u64);
     let load = tokio::spawn(async move {

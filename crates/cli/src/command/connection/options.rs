@@ -173,9 +173,14 @@ impl ApiArgs {
         }
         hosts.extend(self.added_hosts.iter().map(String::as_str));
         if hosts.is_empty() {
-            return Err(Failure::usage("no server was given for the connection").next(
-                "give --url or --host, or a --preset with hosts (see `chancery connection presets`)",
-            ));
+            let next = match self.preset.as_deref() {
+                Some("azure-openai") => "give --url https://RESOURCE.openai.azure.com",
+                Some("openai-compatible") => "give its base URL, as in --url http://HOST:8080/v1",
+                _ => {
+                    "give --url or --host, or a --preset with hosts (see `chancery connection presets`)"
+                }
+            };
+            return Err(Failure::usage("no server was given for the connection").next(next));
         }
         let given = self.placements();
         let mut upstreams = Vec::new();
@@ -427,6 +432,7 @@ mod tests {
         for (options, expected) in [
             ("", "no server"),
             ("--preset mcp", "--url"),
+            ("--preset azure-openai", "--url https://RESOURCE"),
             ("--preset gitlab", "gemini, github"),
             ("--preset bedrock", "region=us-east-1"),
             ("--preset bedrock --set region=hunter2", "region=us-east-1"),

@@ -10,6 +10,7 @@ use chancery_admin::{
         delivery::{self, Delivery},
         grants, key_id_of,
     },
+    is_unsupported,
     write::{CommittedView, SECOND_PERSON_NEEDED},
 };
 use chancery_client::{Client, v1};
@@ -301,6 +302,21 @@ impl<'a> Change<'a> {
         self.sealing.seal(key, &registry.trust_domain, spec, output)
     }
 
+    /// A node of an earlier release reports the kinds of connection that it lacks as invalid.
+    async fn with_upgrade_hint(&self, failure: Failure) -> Failure {
+        if !matches!(&*failure.reason, "CONNECTION_INVALID" | "INVALID_FIELD") {
+            return failure;
+        }
+        let request = v1::ListRequirementsRequest::default();
+        match self.client.list_requirements(request).await {
+            Err(error) if is_unsupported(&error) => failure.next(
+                "this node runs an earlier release, which lacks some presets and options. If the \
+                 values are right, upgrade every node and run `chancery cluster upgrade`",
+            ),
+            _ => failure,
+        }
+    }
+
     /// Seals the secret if there is a key, sends the connection, and waits for the gateways.
     async fn put(
         &self,
@@ -330,7 +346,10 @@ impl<'a> Change<'a> {
             }
             confirmed::remember(self.cluster, spec, output);
         }
-        let committed = write.committed(sent?.committed).await?;
+        let committed = match sent {
+            Ok(response) => write.committed(response.committed).await?,
+            Err(failure) => return Err(self.with_upgrade_hint(failure).await),
+        };
         if let (Some(other), Some(key_id)) = (previous.map(key_id_of), &key_id)
             && !other.is_empty()
             && other != key_id
