@@ -39,6 +39,10 @@ class Handler(BaseHTTPRequestHandler):
 
     def respond(self) -> None:
         query = dict(parse_qsl(self.path.partition("?")[2]))
+        if "early" in query:
+            # Unlike nginx, this closes the connection without reading the upload.
+            self.send_error(413)
+            return
         received = self.read_body()
         body = content(int(query["size"])) if "size" in query else summary(received).encode()
         status, framing = int(query.get("status", 200)), query.get("framing", "length")

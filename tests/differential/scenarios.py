@@ -210,6 +210,10 @@ def plain_http(generate: Generator) -> Cases:
         request = generate.upload(Request(client, "http://web.test:8439/origin"))
         request.headers = {"Authorization": f"Bearer {SECRET}"}
         yield request, request.send()
+    for server in ["http://web.test:8439", ORIGIN] * 4:
+        # Without a proxy, urllib loses this response to a large upload.
+        request = Request("urllib", f"{server}/origin?early=1", "PUT", upload=0 if IS_DIRECT else 8 << 20)
+        yield request.url, request.send()
 
 
 def chat(messages: list[bytes], compression: str, timeout: float) -> Result:

@@ -1,9 +1,16 @@
 //! Relays a request with a whole URL to a host that belongs to no connection, as any HTTP proxy does.
 
+use std::{
+    io::{self, ErrorKind},
+    pin::Pin,
+    task::{Context, Poll},
+};
+
 use http::{HeaderValue, Request, Response, StatusCode, Uri, Version, header};
 use http_body_util::BodyExt;
 use hyper::{body::Incoming, client::conn::http1};
 use hyper_util::rt::TokioIo;
+use tokio::io::AsyncWrite;
 
 use crate::{
     BoxError,
@@ -44,6 +51,8 @@ pub(crate) async fn send(
                 .unwrap_or_default()
         }
     }
+    let (reader, writer) = tokio::io::split(stream);
+    let stream = tokio::io::join(reader, DiscardAfterClose(writer));
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection.with_upgrades());
     let mut response = sender.send_request(Request::from_parts(head, body)).await?;
@@ -51,4 +60,34 @@ pub(crate) async fn send(
         tokio::spawn(relay(upgrade, hyper::upgrade::on(&mut response), |_| {}));
     }
     Ok(response.map(|body| Relayed::new(body, Version::HTTP_11, None).boxed_unsync()))
+}
+
+/// A server may respond and close during an upload. hyper would give up at the failed write, without
+/// reading that response.
+struct DiscardAfterClose<W>(W);
+
+fn ignore_close<T>(written: Poll<io::Result<T>>, discarded: T) -> Poll<io::Result<T>> {
+    let closed = [ErrorKind::BrokenPipe, ErrorKind::ConnectionReset];
+    match written {
+        Poll::Ready(Err(error)) if closed.contains(&error.kind()) => Poll::Ready(Ok(discarded)),
+        written => written,
+    }
+}
+
+impl<W: AsyncWrite + Unpin> AsyncWrite for DiscardAfterClose<W> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        ignore_close(Pin::new(&mut self.0).poll_write(cx, data), data.len())
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ignore_close(Pin::new(&mut self.0).poll_flush(cx), ())
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
+    }
 }
