@@ -4,6 +4,7 @@ import hashlib
 import random
 
 SECRET = "sk-madeup0123456789abcdefghijklmnopqrstuv"
+NGINX_NO_SECRET = "http://web.test:8438"
 NGINX_PLAIN = "http://web.test:8440"
 NGINX_HTTP1 = "https://web.test:8441"
 NGINX_HTTP2 = "https://web.test:8442"

@@ -23,6 +23,7 @@ from fixtures import (
     GRPC,
     NGINX_HTTP1,
     NGINX_HTTP2,
+    NGINX_NO_SECRET,
     NGINX_PLAIN,
     ORIGIN,
     S3,
@@ -214,6 +215,8 @@ def plain_http(generate: Generator) -> Cases:
         # Without a proxy, urllib loses this response to a large upload.
         request = Request("urllib", f"{server}/origin?early=1", "PUT", upload=0 if IS_DIRECT else 8 << 20)
         yield request.url, request.send()
+    url = f"{NGINX_NO_SECRET}/origin?size={generate.size()}&coding=gzip"
+    yield url, command("curl", "--silent", url)
 
 
 def chat(messages: list[bytes], compression: str, timeout: float) -> Result:

@@ -13,7 +13,18 @@ from pathlib import Path
 import boto3
 from botocore.config import Config
 
-from fixtures import GITEA, GRPC, NGINX_HTTP1, NGINX_PLAIN, S3, SECRET, SECRET_FILE, SIZES, content
+from fixtures import (
+    GITEA,
+    GRPC,
+    NGINX_HTTP1,
+    NGINX_NO_SECRET,
+    NGINX_PLAIN,
+    S3,
+    SECRET,
+    SECRET_FILE,
+    SIZES,
+    content,
+)
 
 CHANCERY = os.environ["CHANCERY_BIN"]
 HERE = Path(__file__).parent
@@ -123,6 +134,7 @@ def start(scenarios: list[str]) -> dict[str, str]:
     if "plain_http" in scenarios:
         connect("plain", f"--url {NGINX_PLAIN} {BEARER} --key-variable PLAIN_KEY", SECRET)
         environment["PLAIN_KEY"] = SECRET
+        connect("open", f"--url {NGINX_NO_SECRET} --no-secret")
     if "gitea" in scenarios:
         environment |= start_gitea()
     if "s3" in scenarios:

@@ -228,7 +228,10 @@ pub(crate) fn clean_request(headers: &mut HeaderMap) {
 
 /// Refuses a response whose body the scrubber could not read.
 pub(crate) fn check_response(headers: &HeaderMap) -> Result<(), Refusal> {
-    let is_plain = has_only(headers, &header::CONTENT_ENCODING, "identity")
+    // Some servers misuse the header for a character set or for "none". Clients ignore that.
+    let is_plain = ["identity", "none", "utf-8"]
+        .iter()
+        .any(|it| has_only(headers, &header::CONTENT_ENCODING, it))
         && has_only(headers, &header::TRANSFER_ENCODING, "chunked");
     match is_plain {
         true => Ok(()),

@@ -119,6 +119,7 @@ fn only_end_to_end_headers_are_forwarded() {
 #[test]
 fn a_compressed_response_is_refused() {
     assert!(check_response(&headers("content-encoding: Identity")).is_ok());
+    assert!(check_response(&headers("content-encoding: UTF-8")).is_ok());
     for lines in [
         "content-encoding: gzip",
         "content-encoding: identity\ncontent-encoding: br",

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chancery_connection::{Received, Refusal};
+use chancery_connection::{Received, Refusal, has_credential};
 use http::{Method, Response, StatusCode, response::Parts};
 use http_body::Body;
 use http_body_util::{Either, Full};
@@ -194,6 +194,13 @@ impl Sent<'_> {
 
 /// Returns the decoder that a response's body needs, or refuses a body that cannot be scrubbed.
 fn choose_decoder(state: &State<'_>, head: &mut Parts) -> Result<Option<Decoder>, Refusal> {
+    // With no secret to scrub and no usage to read, any content coding can pass.
+    if !has_credential(&state.context.connection.spec)
+        && !matches!(state.endpoint, Endpoint::Countable(_))
+        && hygiene::has_only(&head.headers, &http::header::TRANSFER_ENCODING, "chunked")
+    {
+        return Ok(None);
+    }
     let mut decoder = None;
     // S3 returns an object in the encoding in which it was stored. An error may echo the request, so
     // it must be readable for the scrubber.
