@@ -139,12 +139,16 @@ impl Budget {
         let resets = jiff::Timestamp::from_millisecond(resets_ms.cast_signed());
         let resets = resets.unwrap_or(jiff::Timestamp::MAX);
         let is_spent = left == 0;
-        let [left, amount] = [left, amount].map(|it| self.unit.amount(it));
+        let [left, amount] = [left, amount].map(|it| match self.unit {
+            Unit::Nanodollars => format!("{} usd", self.unit.amount(it)),
+            _ => self.unit.amount(it),
+        });
         match is_spent {
             true => format!("{self} is exhausted. It resets at {resets}"),
             false => format!(
-                "{self} has {left} left, and this call reserves {amount}: shorten the request, or \
-                 lower its maximum output tokens. The budget resets at {resets}"
+                "{self} has {left} left, and this call reserves {amount}: raise it with `chancery \
+                 budget set`, shorten the request, or lower its maximum output tokens. The budget \
+                 resets at {resets}"
             ),
         }
     }

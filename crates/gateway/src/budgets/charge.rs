@@ -140,8 +140,8 @@ impl Pricing {
                 Unpriced::ServiceTier => format!("the service tier `{tier}` of `{model}`"),
             };
             NOT_PRICED.because(format!(
-                "a money budget applies, and {what} has no price at {}: run `chancery price import` \
-                 or `chancery price set`",
+                "a money budget applies, and {what} has no price at {0}: run `chancery price import` \
+                 or `chancery price set {0} MODEL INPUT OUTPUT`",
                 self.connection
             ))
         })

@@ -60,7 +60,12 @@ pub(super) async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> 
             views.extend(model.rates.iter().map(|rate| view(connection, model, rate)));
         }
     }
-    output.list(&views, &COLUMNS)
+    output.list(&views, &COLUMNS)?;
+    if views.is_empty() {
+        output
+            .note("no prices found: add them with `chancery price import` or `chancery price set`");
+    }
+    Ok(())
 }
 
 fn view(connection: &str, model: &v1::ModelPrice, rate: &v1::PriceRate) -> Value {
