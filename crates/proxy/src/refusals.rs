@@ -1,16 +1,23 @@
 //! Gets the cause of a refusal to the user, whom many programs tell late or never.
 
-use std::time::{Duration, Instant};
+use std::{
+    mem,
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::{Duration, Instant},
+};
 
+use bytes::Bytes;
 use chancery_client::v1;
 use chancery_connection::{REASON_HEADER, Refusal};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::BodyExt;
+use hyper::body::Frame;
 use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::{
-    Notify,
+    BoxError, Notify,
     body::{Body, full, refuse},
 };
 
@@ -27,6 +34,8 @@ pub(crate) enum ClientKind {
     Git,
     /// Waits after a 429, for up to the whole `Retry-After`, and gives up after a 402.
     CodingAgent,
+    /// A coding agent that also gives up at a broken stream, and so never learns of a suspension.
+    GeminiCli,
     /// Slack's SDK for Node.js retries for half an hour unless an error has status 200.
     SlackForNode,
     Other,
@@ -40,10 +49,8 @@ impl ClientKind {
         match name.unwrap_or_default() {
             name if name.starts_with("git/") => Self::Git,
             name if name.contains("@slack:web-api/") => Self::SlackForNode,
-            name if ["codex", "opencode/", "GeminiCLI"]
-                .iter()
-                .any(|it| name.starts_with(it)) =>
-            {
+            name if name.starts_with("GeminiCLI") => Self::GeminiCli,
+            name if ["codex", "opencode/"].iter().any(|it| name.starts_with(it)) => {
                 Self::CodingAgent
             }
             _ => Self::Other,
@@ -72,7 +79,7 @@ impl Refusals {
     }
 
     /// Reports a refusal that a retry would not cure, and adapts it to the client. An API's own
-    /// response is returned as it is.
+    /// response is returned as it is, unless it is [cut](explain_cut).
     pub(crate) async fn deliver(
         &self,
         mut response: Response<Body>,
@@ -81,7 +88,7 @@ impl Refusals {
     ) -> Response<Body> {
         let reason = response.headers().get(REASON_HEADER);
         let Some(reason) = reason.and_then(|it| it.to_str().ok()).map(str::to_owned) else {
-            return response;
+            return explain_cut(response, client, spec);
         };
         if client == ClientKind::Git {
             let text = HeaderValue::from_static("text/plain");
@@ -109,7 +116,7 @@ impl Refusals {
         };
         self.report(&reason, message, Instant::now());
         match client {
-            ClientKind::CodingAgent
+            ClientKind::CodingAgent | ClientKind::GeminiCli
                 if reason == BUDGET_EXHAUSTED && json.get("jsonrpc").is_none() =>
             {
                 // The body is rewritten too, because these clients look for a rate limit in it.
@@ -162,6 +169,57 @@ impl Refusals {
         });
         drop(recent);
         (self.notify)(&format!("a call was refused: {message}"));
+    }
+}
+
+/// Makes a stream to Gemini CLI end with a bare JSON error if it is cut. Google's SDK raises an
+/// error for that wherever the cut falls. The CLI then retries, and shows the refusal if it gets one.
+fn explain_cut(
+    response: Response<Body>,
+    client: ClientKind,
+    spec: Option<&v1::ConnectionSpec>,
+) -> Response<Body> {
+    let headers = response.headers();
+    let applies = client == ClientKind::GeminiCli
+        && spec.is_some_and(|it| it.error_format == "gemini")
+        && headers
+            .get(header::CONTENT_TYPE)
+            .is_some_and(|it| it.as_bytes().starts_with(b"text/event-stream"))
+        && !headers.contains_key(header::CONTENT_LENGTH)
+        && !headers.contains_key(header::CONTENT_ENCODING);
+    if !applies {
+        return response;
+    }
+    let refusal = Refusal::new(
+        StatusCode::BAD_GATEWAY,
+        "GATEWAY_INTERRUPTED",
+        "the response was cut off",
+    );
+    let error = refusal.response(spec).into_body();
+    response.map(|body| InBandError { body, error }.boxed_unsync())
+}
+
+/// A body that ends with `error` instead of failing.
+struct InBandError {
+    body: Body,
+    error: Bytes,
+}
+
+impl hyper::body::Body for InBandError {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        Poll::Ready(match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
+            Some(Err(_)) => {
+                self.body = full(Bytes::new());
+                Some(Ok(Frame::data(mem::take(&mut self.error))))
+            }
+            frame => frame,
+        })
     }
 }
 
@@ -269,6 +327,40 @@ mod tests {
             assert_eq!(
                 notes.try_recv().ok().as_deref(),
                 is_reported.then_some("a call was refused: why")
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn only_gemini_cli_gets_a_cut_stream_as_an_error_in_the_body() {
+        let spec = v1::ConnectionSpec {
+            error_format: "gemini".to_owned(),
+            ..v1::ConnectionSpec::default()
+        };
+        for (client, content_type, is_in_band) in [
+            (ClientKind::GeminiCli, "text/event-stream", true),
+            (ClientKind::GeminiCli, "application/json", false),
+            (ClientKind::Other, "text/event-stream", false),
+        ] {
+            let frames = [
+                Ok(Frame::data(Bytes::from("data: {}\n\n"))),
+                Err(BoxError::from("cut")),
+            ];
+            let body = http_body_util::StreamBody::new(futures::stream::iter(frames));
+            let response = Response::builder()
+                .header(header::CONTENT_TYPE, content_type)
+                .body(body.boxed_unsync());
+            let (refusals, _notes) = reporter();
+            let response = refusals
+                .deliver(response.unwrap(), client, Some(&spec))
+                .await;
+            let received = response.into_body().collect().await.ok();
+            let has_error =
+                received.map(|it| it.to_bytes().starts_with(b"data: {}\n\n{\"error\":"));
+            assert_eq!(
+                has_error,
+                is_in_band.then_some(true),
+                "{client:?} {content_type}"
             );
         }
     }
