@@ -35,7 +35,7 @@ WEBSOCKET_GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 class Traffic:
     """What the server has received during one run of an agent."""
 
-    # Whether model responses stall until the connection is closed.
+    # Whether the responses for the task stall until the connection is closed.
     stalls: bool = False
     is_stalled: bool = False
     # The path or JSON-RPC method of each request that had the secret.
@@ -114,10 +114,11 @@ class Handler(BaseHTTPRequestHandler):
     def turn(self, request: Json) -> Turn:
         turn = Turn(request, self.traffic.turns.get(request.get("previous_response_id", "")))
         self.traffic.turns["resp_" + turn.id] = turn
+        self.stalls = self.traffic.stalls and not turn.is_for_title
         return turn
 
     def stall_if_asked(self) -> None:
-        if self.traffic.stalls:
+        if self.stalls:
             self.traffic.is_stalled = True
             self.rfile.read()
             raise ConnectionAbortedError

@@ -23,6 +23,8 @@ STDIO_MCP, REMOTE_MCP, SHELL = "/repos/acme/app/issues", "tools/call", "/repos/a
 CODING_AGENTS = ("codex", "gemini-cli", "opencode")
 # How `agent run` itself reports a refusal.
 NOTE = "(a call was refused:"
+# Dollars per million tokens of any model.
+INPUT_PRICE, OUTPUT_PRICE = 2, 10
 
 
 def shell(command: str) -> str:
@@ -50,6 +52,9 @@ class Run:
         # opencode takes a `500` in a message for a server error.
         limit = "500" if scenario == "budget" else "5M"
         shell(f"chancery budget set {self.agent} {recipe.connection} {limit} tokens/month")
+        if scenario == "task":
+            shell(f"chancery price set {recipe.connection} '*' {INPUT_PRICE} {OUTPUT_PRICE}")
+            shell(f"chancery budget set {self.agent} 20 usd/month")
         environment = os.environ | QUIET_ENVIRONMENT | {"HOME": str(project.parent)}
         self.terminal = Terminal(recipe.command.replace(AGENT, self.agent), project, environment)
 
@@ -84,16 +89,22 @@ def finishes_task(run: Run) -> str:
         missing = expected - set(run.traffic.calls)
         assert not missing, f"these calls did not arrive: {missing}"
     assert not run.terminal.shows(NOTE), "a call was refused"
-    used = charged = 0
+    summary = ""
 
     def is_charged() -> bool:
-        nonlocal used, charged
-        used = sum(turn.total for turn in list(run.traffic.turns.values()))
-        charged = json.loads(shell(f"chancery budget list --agent {run.agent} --output json"))[0]["spent"]
-        return bool(abs(charged - used) < used / 100)
+        nonlocal summary
+        turns = list(run.traffic.turns.values())
+        used = {
+            "tokens": sum(turn.total for turn in turns),
+            "usd": sum(turn.input * INPUT_PRICE + turn.output * OUTPUT_PRICE for turn in turns) / 1e6,
+        }
+        budgets = json.loads(shell(f"chancery budget list --agent {run.agent} --output json"))
+        charged = {budget["unit"]: budget["spent"] for budget in budgets}
+        summary = ", ".join(f"used {used[unit]} {unit}, charged {charged[unit]}" for unit in used)
+        return all(abs(float(charged[unit]) - used[unit]) < used[unit] / 100 for unit in used)
 
-    assert wait_until(is_charged, pause=1), f"used {used} tokens, charged {charged}"
-    return f"used {used} tokens, charged {charged}"
+    assert wait_until(is_charged, pause=1), summary
+    return summary
 
 
 def shows_missing_grant(run: Run) -> None:

@@ -66,6 +66,7 @@ class Turn:
         )
         # A request without tools is aider's, or asks for a session's title.
         self.text = ANSWER if calls else "Greeting" + EDIT
+        self.is_for_title = not calls and "hello.py" not in json.dumps(request)
         self.input: int = len(json.dumps(request)) // 4 + (previous.input if previous else 0)
         self.cached = self.input // 2 if self.step else 0
         self.output = 300

@@ -8,6 +8,7 @@ const [name, prompt] = process.argv.slice(2);
 const model = name.startsWith("claude") ? anthropic(name) : openai(name);
 const env = /** @type {Record<string, string>} */ (process.env);
 const issues = await createMCPClient({ transport: new StdioMCPTransport({ command: "issues-mcp", env }) });
-const result = streamText({ model, prompt, tools: await issues.tools(), stopWhen: stepCountIs(10) });
+const tools = /** @type {import("ai").ToolSet} */ (await issues.tools());
+const result = streamText({ model, prompt, tools, stopWhen: stepCountIs(10) });
 for await (const text of result.textStream) process.stdout.write(text);
 await issues.close();
