@@ -263,8 +263,8 @@ conformance: binary install-conformance ## Run the MCP, FAPI 2.0, JOSE cookbook 
 differential: binary install-differential ## Compare real clients' results with and without the gateway: ARGS='--seed 7 --only ranges'
 	@$(WITH_BINARY) tests/differential/run.sh "$(TARGET)/differential" --silence 300 $(ARGS)
 
-differential-quick: binary install-differential install-oauth
-	@tests/differential/lint.sh "$(TARGET)/clients/oauth"
+differential-quick: binary install-differential
+	@tests/differential/lint.sh "$(TARGET)/differential"
 	@$(WITH_BINARY) tests/differential/run.sh "$(TARGET)/differential" --seed 1 --rounds 1
 
 agents: $(BUILD_DEPLOYED) install-oauth ## Run real agents with the recipes of docs/guides/agent-recipes.md: ARGS='codex-openai --only stop'

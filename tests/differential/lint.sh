@@ -1,10 +1,10 @@
 #!/bin/sh
-# Checks the types and style of this directory with the linters of ../interop/clients: lint.sh LINTERS
+# Checks the types and style of this directory with what `install.sh DIR` installed: lint.sh DIR
 set -eu
-linters=$(cd "$1" && pwd)
+tools=$(cd "${1:?usage: lint.sh DIR}" && pwd)
 cd "$(dirname "$0")"
 settings=../interop/clients/python/pyproject.toml
-"$linters/python/bin/ruff" check --quiet --no-cache --config "$settings" .
-"$linters/python/bin/ruff" format --quiet --no-cache --check --config "$settings" .
-"$linters/python/bin/mypy" --no-error-summary --config-file "$settings" --cache-dir="$linters/mypy-differential" \
+"$tools/python/bin/ruff" check --quiet --no-cache --config "$settings" .
+"$tools/python/bin/ruff" format --quiet --no-cache --check --config "$settings" .
+"$tools/python/bin/mypy" --no-error-summary --config-file "$settings" --cache-dir="$tools/mypy" \
     --ignore-missing-imports ./*.py
