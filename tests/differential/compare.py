@@ -29,12 +29,15 @@ def main() -> int:
     names = options.only or list(SCENARIOS)
     print(f"seed {options.seed}")
     credentials = servers.start(names)
+    # With the system's roots in its bundle, curl spends most of its time parsing them. This root signed no
+    # server's certificate, so a client that bypasses the proxy still fails.
+    side_b = {"SIDE": "b", "SSL_CERT_FILE": f"{os.environ['CHANCERY_PROFILE']}/root.pem"}
     differences = 0
     for name in names:
         program = [sys.executable, str(Path(__file__).with_name("scenarios.py")), name]
         program += [str(options.seed), str(options.rounds), str(options.silence)]
         direct = results(program, credentials | {"SIDE": "a"})
-        proxied = results([servers.CHANCERY, "agent", "run", "tester", "--", *program], {"SIDE": "b"})
+        proxied = results([servers.CHANCERY, "agent", "run", "tester", "--", *program], side_b)
         differing = [(a, b) for a, b in zip(direct, proxied, strict=True) if a != b]
         print(f"{name}: {len(direct)} cases, {len(differing)} differ")
         for (case, a), (_, b) in differing:
