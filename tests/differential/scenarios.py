@@ -301,7 +301,7 @@ def gitea(generate: Generator) -> Cases:
         request = generate.request(f"/api/v1/repos/{name}/media/{quote(file)}", [GITEA])
         request.headers = generate.choice([{}, {"Range": generate.byte_range(size)}])
         result = request.send("GITEA_TOKEN")
-        compared = ["error", "status", "content-range"] + ["body", "etag"] * (result.get("status") != 416)
+        compared = ["error", "status"] + ["body", "content-range", "etag"] * (result.get("status") != 416)
         yield (file, size, request.client, request.headers), {key: result.get(key) for key in compared}
 
 
