@@ -104,10 +104,12 @@ fn a_team_cannot_change_prices_or_leave_a_budget_across_connections() {
     for command in [money("owner:bob", "*", 6), prices("pay", 0, &[("m", 1)])] {
         assert_eq!(world.refused("tina", command), Reason::OutsideTeam);
     }
-    assert_eq!(
-        world.refused("tina", owned_by(&["alice"])),
-        Reason::LimitBypassed
-    );
+    // A direct grant would be refused first.
+    let mut leave = owned_by(&["alice"]);
+    if let Command::UpdateAgent { spec, .. } = &mut leave {
+        spec.terms_mut().grants = Default::default();
+    }
+    assert_eq!(world.refused("tina", leave), Reason::LimitBypassed);
 }
 
 #[test]
