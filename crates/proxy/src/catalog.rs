@@ -159,6 +159,11 @@ impl Table {
         }
     }
 
+    /// All of the agent's grants, including those for services.
+    pub(crate) fn grants(&self) -> &[v1::Grant] {
+        &self.who.grants
+    }
+
     /// The connections that have this host.
     pub(crate) fn serving<'a>(
         &'a self,

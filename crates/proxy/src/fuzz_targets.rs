@@ -6,8 +6,8 @@ use chancery_connection::Target;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 use crate::{
-    aws, choice::ToolRequest, credentials::RunSecret, escape::Escaper, listener::BaseUrl,
-    peer::Socket,
+    HostPattern, aws, choice::ToolRequest, credentials::RunSecret, egress::dns::Query,
+    escape::Escaper, listener::BaseUrl, peer::Socket,
 };
 
 /// The target of a request to a base URL, and one header on each further line. What is forwarded
@@ -76,7 +76,27 @@ pub fn proxy_connection(input: &[u8]) -> bool {
     true
 }
 
+/// An accepted host pattern is read back from its text, as it is from saved options.
+pub fn host_pattern(input: &[u8]) -> bool {
+    let Ok(pattern) = String::from_utf8_lossy(input).parse::<HostPattern>() else {
+        return false;
+    };
+    assert_eq!(pattern.to_string().parse(), Ok(pattern));
+    true
+}
+
+/// The response to a DNS query has the query's ID, and is not itself answered.
+pub fn dns_query(input: &[u8]) -> bool {
+    let Some(query) = Query::parse(input) else {
+        return false;
+    };
+    let response = query.response(Some(std::net::Ipv4Addr::LOCALHOST));
+    assert_eq!(response.get(..2), input.get(..2));
+    assert!(Query::parse(&response).is_none());
+    true
+}
+
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { proxy_connection, proxy_request, proxy_tool_request, socket_table_row }
+    chancery_fuzzing::exercise! { dns_query, host_pattern, proxy_connection, proxy_request, proxy_tool_request, socket_table_row }
 }

@@ -7,7 +7,8 @@
 //!                           ─► forward: credentials, choice of a grant, token ─► gateways
 //! ```
 //!
-//! The proxy only chooses a token. The gateway decides whether a call is allowed.
+//! The proxy only chooses a token. The gateway decides whether a call is allowed. For an
+//! isolated program, `egress` also serves direct connections and limits which other hosts it reaches.
 
 #![forbid(unsafe_code)]
 
@@ -17,6 +18,7 @@ mod catalog;
 mod certificates;
 mod choice;
 mod credentials;
+mod egress;
 mod environment;
 mod escape;
 mod forward;
@@ -45,10 +47,18 @@ use chancery_client::{Client, v1};
 use thiserror::Error;
 use tokio::{net::TcpListener, task::JoinSet};
 
-pub use crate::environment::{Environment, Variables, runtime::check_runtime};
 use crate::{
-    catalog::Catalog, certificates::CertificateAuthority, credentials::RunSecret, peer::Peers,
-    refusals::Refusals, tunnel::Tunnels,
+    catalog::Catalog, certificates::CertificateAuthority, credentials::RunSecret, egress::Policy,
+    peer::Peers, refusals::Refusals, tunnel::Tunnels,
+};
+pub use crate::{
+    egress::{
+        BlockedHosts, Isolation, NetworkPlan,
+        gate::{AgentStatus, Gate},
+        hosts::{HostPattern, InvalidHost},
+        serve::Network,
+    },
+    environment::{Environment, Variables, runtime::check_runtime},
 };
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -90,6 +100,8 @@ pub struct Config<'a> {
     pub directory: &'a Path,
     /// Shows the user why a call was refused.
     pub notify: Notify,
+    /// If set, the proxy opens no listener, and serves those given to [`Network::serve`].
+    pub isolation: Option<Isolation<'a>>,
 }
 
 /// A running proxy. Dropping it closes the listener.
@@ -105,6 +117,8 @@ struct Shared {
     certificates: CertificateAuthority,
     tunnels: Tunnels,
     peers: Peers,
+    /// Present if the program is isolated.
+    policy: Option<Arc<Policy>>,
     refusals: Arc<Refusals>,
 }
 
@@ -114,28 +128,51 @@ impl Proxy {
     /// # Errors
     /// [`enum@Error`].
     pub async fn start(config: Config<'_>) -> Result<(Self, Environment), Error> {
-        let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await;
-        let listener = listener.map_err(Error::Listen)?;
-        let address = listener.local_addr().map_err(Error::Listen)?;
+        let catalog = Catalog::new(config.caller, config.who, config.listed);
+        let policy = config
+            .isolation
+            .map(|it| Arc::new(Policy::new(it.hosts, config.nodes, &catalog.table())));
+        let (address, listener) = match &policy {
+            Some(policy) => (
+                SocketAddr::from((Ipv4Addr::LOCALHOST, policy.proxy_port)),
+                None,
+            ),
+            None => {
+                let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
+                let listener = listener.map_err(Error::Listen)?;
+                (
+                    listener.local_addr().map_err(Error::Listen)?,
+                    Some(listener),
+                )
+            }
+        };
         let shared = Arc::new(Shared {
             secret: RunSecret::generate().map_err(Error::Entropy)?,
-            catalog: Catalog::new(config.caller, config.who, config.listed),
+            catalog,
+            policy,
             certificates: CertificateAuthority::generate()?,
             tunnels: Tunnels::new(config.inherited, config.nodes),
             peers: Peers::new(address),
             refusals: Arc::new(Refusals::new(config.notify)),
         });
-        let environment = Environment::new(&environment::Inputs {
+        let table = shared.catalog.table();
+        let inputs = environment::Inputs {
             address,
             secret: &shared.secret,
-            connections: &shared.catalog.table().connections,
+            connections: &table.connections,
             ca: &shared.certificates.pem(),
             nodes: config.nodes,
             inherited: config.inherited,
             directory: config.directory,
-        })?;
+        };
+        let environment = match config.isolation {
+            Some(isolation) => Environment::isolated(&inputs, isolation.passed)?,
+            None => Environment::new(&inputs)?,
+        };
         let mut tasks = JoinSet::new();
-        tasks.spawn(listener::accept(listener, shared.clone()));
+        if let Some(listener) = listener {
+            tasks.spawn(listener::accept(listener, shared.clone()));
+        }
         let following = shared.clone();
         tasks.spawn(async move { following.catalog.follow().await });
         let proxy = Self {
@@ -143,6 +180,15 @@ impl Proxy {
             _tasks: tasks,
         };
         Ok((proxy, environment))
+    }
+
+    /// The program's network, if it is isolated.
+    #[must_use]
+    pub fn network(&self) -> Option<Network> {
+        Some(Network {
+            policy: self.shared.policy.clone()?,
+            shared: self.shared.clone(),
+        })
     }
 
     /// Switches to a new instance's client, after the agent has enrolled again.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use chancery_connection::{Authority, Refusal};
 use chancery_outbound::causes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
-use hyper::{body::Incoming, server::conn::http1, service::service_fn, upgrade::OnUpgrade};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo},
     server::conn::auto,
@@ -17,6 +17,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::{
     BoxError, Shared,
     body::{Body, full, refuse},
+    egress::{gate::Permit, hosts::authority_of_url},
     escape::Escaped,
     forward::{Destination, forward, invalid_target, refuse_for_host},
     gateways::{CONNECTION_WINDOW, MAX_HEADER_BYTES, STREAM_WINDOW},
@@ -25,7 +26,7 @@ use crate::{
 };
 
 /// The pause after `accept` fails, as it does while no file descriptor is free.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long another user's connection stays open to receive its refusal.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Keeps [`CONNECTION_WINDOW`] above the sum of the streams' windows.
@@ -42,14 +43,20 @@ pub(crate) async fn accept(listener: TcpListener, shared: Arc<Shared>) {
 
 async fn serve(stream: TcpStream, peer: SocketAddr, shared: Arc<Shared>) {
     let _ = stream.set_nodelay(true);
-    let (stream, mut builder) = (TokioIo::new(Escaped::new(stream)), http1::Builder::new());
     let own = rustix::process::geteuid().as_raw();
     if let Err(refusal) = check_user(shared.peers.user(peer).await, own) {
         let service = service_fn(|_| async { Ok::<_, Infallible>(refuse(&refusal, None)) });
+        let (stream, mut builder) = (TokioIo::new(Escaped::new(stream)), http1::Builder::new());
         let connection = builder.keep_alive(false).serve_connection(stream, service);
         let _ = tokio::time::timeout(REFUSAL_TIMEOUT, connection).await;
         return;
     }
+    serve_requests(stream, shared).await;
+}
+
+/// Serves a connection whose peer may use the proxy.
+pub(crate) async fn serve_requests(stream: TcpStream, shared: Arc<Shared>) {
+    let (stream, builder) = (TokioIo::new(Escaped::new(stream)), http1::Builder::new());
     let service = service_fn(|request: Request<Incoming>| async {
         Ok::<_, Infallible>(match *request.method() {
             Method::CONNECT => connect(&shared, request).await,
@@ -96,7 +103,7 @@ fn challenge(shared: &Shared, request: &Request<Incoming>) -> Option<Response<Bo
 }
 
 /// Whether a connection's host uses plain HTTP, or `None` if the host belongs to no connection.
-fn uses_plain_http(shared: &Shared, upstream: &Authority) -> Option<bool> {
+pub(crate) fn uses_plain_http(shared: &Shared, upstream: &Authority) -> Option<bool> {
     let table = shared.catalog.table();
     let first = table.serving(upstream).next()?;
     Some(first.plain_upstreams.contains(upstream))
@@ -107,6 +114,17 @@ fn authority_of(text: &str, is_plain: bool) -> Option<Authority> {
     match is_plain && !text.contains(':') {
         true => format!("{text}:80").parse().ok(),
         false => text.parse().ok(),
+    }
+}
+
+/// Decides whether an isolated program may reach a host directly. Other programs need no permit.
+async fn permit(shared: &Shared, target: Option<&Authority>) -> Result<Option<Permit>, Refusal> {
+    match &shared.policy {
+        Some(policy) => policy
+            .permit(&shared.catalog.table(), target)
+            .await
+            .map(Some),
+        None => Ok(None),
     }
 }
 
@@ -138,7 +156,10 @@ async fn whole_url(shared: &Shared, request: Request<Incoming>) -> Response<Body
     );
     let upstream = authority_of(host, is_plain);
     let Some(upstream) = upstream.filter(|it| uses_plain_http(shared, it) == Some(is_plain)) else {
-        let sent = passthrough::send(&shared.tunnels, request).await;
+        let sent = match permit(shared, authority_of_url(&uri).as_ref()).await {
+            Ok(permit) => passthrough::send(&shared.tunnels, request, permit).await,
+            Err(refusal) => return refuse(&refusal, None),
+        };
         return sent.unwrap_or_else(|error| cannot_connect(host, &*error));
     };
     let target = uri
@@ -162,18 +183,31 @@ async fn connect(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respon
     let Some(target) = target.filter(|it| !it.contains('@')) else {
         return refuse(&invalid_target("CONNECT needs a host and a port"), None);
     };
-    if let Ok(upstream) = target.parse::<Authority>()
+    let authority = target.parse::<Authority>().ok();
+    if let Some(upstream) = authority.clone()
         && let Some(is_plain) = uses_plain_http(shared, &upstream)
     {
-        tokio::spawn(intercept(shared.clone(), upstream, is_plain, upgrade));
+        let shared = shared.clone();
+        tokio::spawn(async move {
+            intercept(shared, upstream, is_plain, TokioIo::new(upgrade.await?)).await
+        });
         return Response::new(full(Bytes::new()));
     }
-    match shared.tunnels.open(target).await {
+    let permit = match permit(shared, authority.as_ref()).await {
+        Ok(permit) => permit,
+        Err(refusal) => return refuse(&refusal, None),
+    };
+    let isolated = shared.policy.clone().zip(authority);
+    match shared.tunnels.open(target, permit).await {
         Ok(mut remote) => {
             tokio::spawn(async move {
                 if let Ok(program) = upgrade.await {
                     let mut program = TokioIo::new(program);
-                    let _ = tokio::io::copy_bidirectional(&mut program, &mut remote).await;
+                    if let Some((policy, target)) = isolated {
+                        let _ = policy.relay(program, remote, &target).await;
+                    } else {
+                        let _ = tokio::io::copy_bidirectional(&mut program, &mut remote).await;
+                    }
                 }
             });
             Response::new(full(Bytes::new()))
@@ -183,13 +217,12 @@ async fn connect(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respon
 }
 
 /// Terminates TLS for a connection's host that uses it, and forwards each request in the tunnel.
-async fn intercept(
+pub(crate) async fn intercept(
     shared: Arc<Shared>,
     upstream: Authority,
     is_plain: bool,
-    upgrade: OnUpgrade,
+    stream: impl Stream + 'static,
 ) -> Result<(), BoxError> {
-    let stream = TokioIo::new(upgrade.await?);
     let (stream, server_name): (Box<dyn Stream>, _) = if is_plain {
         (Box::new(stream), None)
     } else {

@@ -15,6 +15,7 @@ use tokio::io::AsyncWrite;
 use crate::{
     BoxError,
     body::{Body, Relayed, Upload},
+    egress::gate::Permit,
     forward::relay,
     tunnel::Tunnels,
 };
@@ -22,11 +23,16 @@ use crate::{
 pub(crate) async fn send(
     tunnels: &Tunnels,
     mut request: Request<Incoming>,
+    permit: Option<Permit>,
 ) -> Result<Response<Body>, BoxError> {
     let upgrade = hyper::upgrade::on(&mut request);
     let (mut head, body) = request.into_parts();
     let body = Upload::new(body, head.version);
-    let (stream, outer) = tunnels.open_url(&head.uri).await?;
+    if permit.is_some() {
+        // The permit is for the URL's host, and not for others at the same address.
+        head.headers.remove(header::HOST);
+    }
+    let (stream, outer) = tunnels.open_url(&head.uri, permit).await?;
     head.headers.remove(header::PROXY_AUTHORIZATION);
     head.headers.remove("proxy-connection");
     let host = head

@@ -227,6 +227,7 @@ impl Running {
             nodes: &[],
             inherited: &inherited,
             directory: directory.path(),
+            isolation: None,
             notify: Box::new(|_| {}),
         });
         let (proxy, environment) = started.await.unwrap();

@@ -1,7 +1,12 @@
 //! Tunnels to hosts that belong to no connection, through the proxy that the program would have
 //! used.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use chancery_connection::enable_keepalive;
 use http::Uri;
@@ -9,6 +14,7 @@ use hyper_util::{
     client::{
         legacy::connect::{
             HttpConnector,
+            dns::Name,
             proxy::{SocksV5, Tunnel},
         },
         proxy::matcher::{Intercept, Matcher},
@@ -18,12 +24,12 @@ use hyper_util::{
 use rustls::pki_types::ServerName;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
+    net::lookup_host,
 };
 use tokio_rustls::TlsConnector;
 use tower::{ServiceExt, service_fn};
 
-use crate::{BoxError, Variables, environment::no_proxy};
+use crate::{BoxError, Variables, egress::gate::Permit, environment::no_proxy};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -59,9 +65,13 @@ impl Tunnels {
     }
 
     /// Connects to the target of a `CONNECT` request.
-    pub(crate) async fn open(&self, target: &str) -> Result<Box<dyn Stream>, BoxError> {
+    pub(crate) async fn open(
+        &self,
+        target: &str,
+        permit: Option<Permit>,
+    ) -> Result<Box<dyn Stream>, BoxError> {
         let target: Uri = format!("https://{target}/").parse()?;
-        tokio::time::timeout(CONNECT_TIMEOUT, self.connect(target)).await?
+        tokio::time::timeout(CONNECT_TIMEOUT, self.connect(target, permit)).await?
     }
 
     /// Connects to the server of an `http` or `https` URL. If the stream leads to the outer proxy
@@ -69,6 +79,7 @@ impl Tunnels {
     pub(crate) async fn open_url(
         &self,
         url: &Uri,
+        permit: Option<Permit>,
     ) -> Result<(Box<dyn Stream>, Option<Intercept>), BoxError> {
         let (scheme, port) = match url.scheme_str() {
             Some("https") => ("https", 443),
@@ -85,11 +96,11 @@ impl Tunnels {
         });
         let connecting = async {
             match &outer {
-                Some(outer) => connect_to_proxy(outer.uri().clone())
+                Some(outer) => connect_to_proxy(outer.uri().clone(), permit)
                     .await
                     .map(TokioIo::into_inner),
                 None => {
-                    let stream = self.connect(target).await?;
+                    let stream = self.connect(target, permit).await?;
                     with_tls_if_https(stream, url).await
                 }
             }
@@ -98,11 +109,17 @@ impl Tunnels {
         Ok((stream, outer))
     }
 
-    async fn connect(&self, target: Uri) -> Result<Box<dyn Stream>, BoxError> {
+    async fn connect(
+        &self,
+        target: Uri,
+        permit: Option<Permit>,
+    ) -> Result<Box<dyn Stream>, BoxError> {
         let Some(outer) = self.outer.intercept(&target) else {
-            return Ok(Box::new(tcp(target).await?));
+            let allows_local = permit.as_ref().is_none_or(|it| it.allows_local);
+            return tcp(target, permit, allows_local).await;
         };
-        let (uri, connector) = (outer.uri().clone(), service_fn(connect_to_proxy));
+        let uri = outer.uri().clone();
+        let connector = service_fn(move |uri: Uri| connect_to_proxy(uri, permit.clone()));
         let stream = match outer.uri().scheme_str().unwrap_or_default() {
             "http" | "https" => {
                 let mut tunnel = Tunnel::new(uri, connector);
@@ -125,20 +142,43 @@ impl Tunnels {
     }
 }
 
-async fn tcp(uri: Uri) -> Result<TcpStream, BoxError> {
-    let mut connector = HttpConnector::new();
+async fn tcp(
+    uri: Uri,
+    permit: Option<Permit>,
+    allows_local: bool,
+) -> Result<Box<dyn Stream>, BoxError> {
+    let resolver = service_fn(move |name: Name| resolve(name, allows_local));
+    let mut connector = HttpConnector::new_with_resolver(resolver);
     connector.enforce_http(false);
     connector.set_nodelay(true);
     let tcp = connector.oneshot(uri).await?.into_inner();
     enable_keepalive(&tcp)?;
-    Ok(tcp)
+    match permit {
+        Some(permit) => Ok(Box::new(permit.guard(tcp))),
+        None => Ok(Box::new(tcp)),
+    }
 }
 
-async fn connect_to_proxy(uri: Uri) -> Result<TokioIo<Box<dyn Stream>>, BoxError> {
-    let tcp = tcp(uri.clone()).await?;
-    with_tls_if_https(Box::new(tcp), &uri)
-        .await
-        .map(TokioIo::new)
+async fn resolve(name: Name, allows_local: bool) -> io::Result<std::vec::IntoIter<SocketAddr>> {
+    let addresses: Vec<_> = lookup_host((name.to_string(), 0)).await?.collect();
+    let is_local = |address: &SocketAddr| match address.ip().to_canonical() {
+        IpAddr::V4(ip) => ip.is_loopback() || ip.is_unspecified() || ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unspecified() || ip.is_unicast_link_local(),
+    };
+    if !allows_local && addresses.iter().any(is_local) {
+        return Err(io::Error::other(
+            "a wildcard does not cover a host with a local address: allow it by its full name",
+        ));
+    }
+    Ok(addresses.into_iter())
+}
+
+async fn connect_to_proxy(
+    uri: Uri,
+    permit: Option<Permit>,
+) -> Result<TokioIo<Box<dyn Stream>>, BoxError> {
+    let tcp = tcp(uri.clone(), permit, true).await?;
+    with_tls_if_https(tcp, &uri).await.map(TokioIo::new)
 }
 
 async fn with_tls_if_https(
@@ -180,6 +220,14 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_name_under_a_wildcard_may_not_resolve_to_this_machine() {
+        for allows_local in [true, false] {
+            let resolved = resolve("localhost".parse().unwrap(), allows_local).await;
+            assert_eq!(resolved.is_ok(), allows_local);
+        }
+    }
+
+    #[tokio::test]
     async fn a_tunnel_goes_through_the_outer_proxy_with_its_credentials() {
         let outer = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://user:pass@{}", outer.local_addr().unwrap());
@@ -193,7 +241,8 @@ mod tests {
             stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
             (head, stream)
         };
-        let (tunnel, (head, mut stream)) = tokio::join!(tunnels.open("example.test:443"), serve);
+        let (tunnel, (head, mut stream)) =
+            tokio::join!(tunnels.open("example.test:443", None), serve);
         assert!(head.starts_with("CONNECT example.test:443 "), "{head}");
         assert!(head.contains("Basic dXNlcjpwYXNz"), "{head}");
         tunnel.unwrap().write_u8(7).await.unwrap();

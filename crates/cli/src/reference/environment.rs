@@ -47,6 +47,14 @@ const VARIABLES: [(&str, &[(&str, &str)]); 5] = [
                 "Set by systemd. A client saves the cluster's members there if it cannot write to its profile.",
             ),
             (
+                "JAVA_HOME",
+                "A Java installation whose trust store gets the CA of an isolated run.",
+            ),
+            (
+                "XDG_CONFIG_HOME",
+                "Agents' saved isolation options are in its `chancery/isolation` directory. The default is `~/.config`.",
+            ),
+            (
                 "XDG_RUNTIME_DIR",
                 "Where `chancery agent run` creates the directory for a program's key and tokens. Ignored if it belongs to another user or is not writable.",
             ),

@@ -1,6 +1,7 @@
 //! The environment variables that point a program at the proxy.
 
 mod aws;
+mod isolated;
 mod keys;
 pub(crate) mod no_proxy;
 mod rc_files;
@@ -11,7 +12,7 @@ use std::{
     collections::BTreeMap,
     ffi::{OsStr, OsString},
     net::SocketAddr,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use crate::{Error, catalog::Connection, credentials::RunSecret};
@@ -46,6 +47,8 @@ pub struct Environment {
     pub changes: BTreeMap<String, Option<OsString>>,
     /// Notices and warnings for the user. They contain no values of variables.
     pub notes: Vec<String>,
+    /// For an isolated program: each of the system's trust stores, and the file that replaces it.
+    pub trust_stores: Vec<(PathBuf, PathBuf)>,
 }
 
 pub(crate) struct Inputs<'a> {
@@ -59,10 +62,16 @@ pub(crate) struct Inputs<'a> {
     pub(crate) directory: &'a Path,
 }
 
+impl Inputs<'_> {
+    fn proxy_url(&self) -> String {
+        format!("http://chancery:{}@{}", self.secret.0, self.address)
+    }
+}
+
 impl Environment {
     pub(crate) fn new(inputs: &Inputs<'_>) -> Result<Self, Error> {
         let mut environment = Self::default();
-        let url = format!("http://chancery:{}@{}", inputs.secret.0, inputs.address);
+        let url = inputs.proxy_url();
         environment.set("HTTPS_PROXY", &url);
         environment.set("https_proxy", &url);
         environment.set("NODE_USE_ENV_PROXY", "1");
@@ -78,6 +87,28 @@ impl Environment {
         roots::set(&mut environment, inputs)?;
         aws::set(&mut environment, inputs);
         keys::set(&mut environment, inputs);
+        Ok(environment)
+    }
+
+    /// The changes for an isolated program, which inherits only `passed`.
+    pub(crate) fn isolated(inputs: &Inputs<'_>, passed: &Variables) -> Result<Self, Error> {
+        let mut environment = Self::default();
+        for name in ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"] {
+            environment.set(name, inputs.proxy_url());
+        }
+        environment.set("NODE_USE_ENV_PROXY", "1");
+        // A connection's host may be among these, because direct connections are served too.
+        let direct = no_proxy::direct_hosts(&Variables::default(), inputs.nodes).join(",");
+        for name in no_proxy::NAMES {
+            environment.set(name, &direct);
+        }
+        isolated::set(&mut environment, inputs)?;
+        let inputs = Inputs {
+            inherited: passed,
+            ..*inputs
+        };
+        aws::set(&mut environment, &inputs);
+        keys::set(&mut environment, &inputs);
         Ok(environment)
     }
 

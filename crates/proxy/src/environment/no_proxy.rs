@@ -7,7 +7,7 @@ use ipnet::IpNet;
 
 use super::{Environment, Inputs, Variables};
 
-const NAMES: [&str; 2] = ["no_proxy", "NO_PROXY"];
+pub(super) const NAMES: [&str; 2] = ["no_proxy", "NO_PROXY"];
 /// The proxies that `NO_PROXY` also turns off.
 pub(crate) const PLAIN_HTTP: [&str; 4] = ["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"];
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];

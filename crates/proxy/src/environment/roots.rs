@@ -15,7 +15,7 @@ use super::{Environment, Inputs, rc_files};
 use crate::Error;
 
 /// The variables that replace the trust store, each with the variable that its client reads next.
-const REPLACING: [(&str, Option<&str>); 10] = [
+pub(super) const REPLACING: [(&str, Option<&str>); 10] = [
     ("SSL_CERT_FILE", None),
     ("CURL_CA_BUNDLE", None),
     ("REQUESTS_CA_BUNDLE", Some("CURL_CA_BUNDLE")),
@@ -28,9 +28,9 @@ const REPLACING: [(&str, Option<&str>); 10] = [
     ("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", None),
 ];
 /// The variables that add to the trust store.
-const ADDING: [&str; 2] = ["NODE_EXTRA_CA_CERTS", "DENO_CERT"];
+pub(super) const ADDING: [&str; 2] = ["NODE_EXTRA_CA_CERTS", "DENO_CERT"];
 /// With a `cafile`, npm ignores `NODE_EXTRA_CA_CERTS`. It reads its variables in either case.
-const NPM: [&str; 2] = ["NPM_CONFIG_CAFILE", "npm_config_cafile"];
+pub(super) const NPM: [&str; 2] = ["NPM_CONFIG_CAFILE", "npm_config_cafile"];
 /// wget with GnuTLS reads no CA variable, so it gets a configuration file that names the bundle.
 const WGETRC: &str = "WGETRC";
 
@@ -91,7 +91,7 @@ pub(super) fn set(environment: &mut Environment, inputs: &Inputs<'_>) -> Result<
     Ok(())
 }
 
-fn write(inputs: &Inputs<'_>, name: &str, parts: &[&[u8]]) -> Result<PathBuf, Error> {
+pub(super) fn write(inputs: &Inputs<'_>, name: &str, parts: &[&[u8]]) -> Result<PathBuf, Error> {
     let path = inputs.directory.join(name);
     match fs::File::create_new(&path).and_then(|mut file| file.write_all(&parts.concat())) {
         Ok(()) => Ok(path),

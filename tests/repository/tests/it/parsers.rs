@@ -520,6 +520,8 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ("proxy/src/choice.rs", "parse", By("proxy_tool_request")),
     ("proxy/src/credentials.rs", "decoded", By("proxy_request")),
     ("proxy/src/credentials.rs", "parse", By("proxy_request")),
+    ("proxy/src/egress/dns.rs", "parse", By("dns_query")),
+    ("proxy/src/egress/hosts.rs", "HostPattern", By("host_pattern")),
     ("proxy/src/listener.rs", "parse", By("proxy_request")),
     ("proxy/src/peer.rs", "parse", By("socket_table_row")),
 ];
