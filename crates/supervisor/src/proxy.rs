@@ -10,10 +10,15 @@ use std::{
 use chancery_admin::{Failure, Notes, is_unsupported};
 use chancery_client::{Client, Profile, v1};
 use chancery_connection::AUDIENCE_PREFIX;
-use chancery_proxy::{Config, Environment, Proxy, Variables, check_runtime};
+use chancery_proxy::{
+    Config, Environment, Isolation, Network, NetworkPlan, Proxy, Variables, check_runtime,
+};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-use crate::{command_line::programs, instance_dir::Instance, token_files::is_for_connection};
+use crate::{
+    IsolationOptions, command_line::programs, instance_dir::Instance,
+    token_files::is_for_connection,
+};
 
 /// The commands and packages of programs that cannot work without a model API.
 const CODING_AGENTS: [&str; 7] = [
@@ -104,11 +109,15 @@ impl ProgramProxy {
         who: &v1::WhoAmIResponse,
         listed: v1::ListConnectionsResponse,
         directory: &Path,
+        isolation: Option<&IsolationOptions>,
         notes: Notes,
     ) -> Result<Self, Failure> {
         let profile = Profile::read(&instance.home).map_err(Failure::local)?;
-        let has_gateway = !listed.gateways.is_empty();
+        let lacks_gateway = listed.gateways.is_empty() && !listed.connections.is_empty();
         let inherited = inherited();
+        let passed: Variables = std::env::vars_os()
+            .filter(|(name, _)| isolation.is_some_and(|it| it.passes(name)))
+            .collect();
         let started = Proxy::start(Config {
             caller: client.clone(),
             who,
@@ -116,13 +125,17 @@ impl ProgramProxy {
             nodes: &profile.endpoints,
             inherited: &inherited,
             directory,
+            isolation: isolation.map(|it| Isolation {
+                hosts: &it.hosts,
+                passed: &passed,
+            }),
             notify: Box::new(move |message| notes.note_always(message)),
         });
         let (proxy, mut environment) = started.await.map_err(|error| {
             Failure::local(error)
                 .next("to run the program without its connections, pass --no-proxy")
         })?;
-        if !has_gateway {
+        if lacks_gateway {
             environment.notes.push(
                 "warning: no gateway is registered, so calls to connections fail. An admin can \
                  register one with `chancery gateway add`"
@@ -136,9 +149,20 @@ impl ProgramProxy {
         })
     }
 
+    /// The network of an isolated program, and what it needs in the namespaces.
+    pub(crate) fn network(&self) -> Option<(Network, NetworkPlan)> {
+        let network = self.proxy.network()?;
+        let plan = network.plan(self.environment.trust_stores.clone());
+        Some((network, plan))
+    }
+
     /// Prints what the user should know before `program` starts.
     pub(crate) async fn report(&self, program: &OsStr, notes: Notes) {
-        let runtime = check_runtime(program, &inherited()).await;
+        // Under isolation every runtime reaches the proxy, and none may be started outside.
+        let runtime = match self.proxy.network() {
+            Some(_) => None,
+            None => check_runtime(program, &inherited()).await,
+        };
         for note in self.environment.notes.iter().chain(&runtime) {
             notes.note_always(note);
         }

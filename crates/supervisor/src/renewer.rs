@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     RunOptions,
     certificate_files::CertificateFiles,
+    egress::Egress,
     instance_dir::{Instance, InstanceDir},
     proxy::{ProgramProxy, list_connections, report_missing, report_missing_model},
     session::InstanceSession,
@@ -48,7 +49,7 @@ pub(crate) struct CredentialRenewer {
     number: Arc<AtomicU64>,
     pub(crate) tokens: TokenFiles,
     pub(crate) certificate: CertificateFiles,
-    /// The local proxy, if it is enabled and the agent had a grant for a connection at startup.
+    /// The local proxy, if the run is isolated or the agent had a grant for a connection at startup.
     pub(crate) proxy: Option<ProgramProxy>,
     /// Detects `suspend everything`. Present only with `--terminate-on-suspension`.
     probe: Option<MintProbe>,
@@ -91,9 +92,11 @@ impl CredentialRenewer {
             report_missing_model(&options.command, &listed, notes);
         }
         let mut proxy = None;
-        if options.proxy && !listed.connections.is_empty() {
+        let isolation = options.isolation.as_ref();
+        if isolation.is_some() || options.proxy && !listed.connections.is_empty() {
             let directory = &endpoint.directory.path;
-            let started = ProgramProxy::start(instance, &client, &who, listed, directory, notes);
+            let started =
+                ProgramProxy::start(instance, &client, &who, listed, directory, isolation, notes);
             proxy = Some(started.await?);
         }
         Ok(Self {
@@ -119,6 +122,21 @@ impl CredentialRenewer {
             let client = &latest.as_ref().unwrap_or(&first).client;
             suspension_since(client, &first.who).await
         }
+    }
+
+    /// The agent's name in the cluster: `agent:` and its SPIFFE ID.
+    pub(crate) fn principal(&self) -> String {
+        let agent = self.agent.borrow();
+        agent
+            .as_ref()
+            .map(|it| it.who.principal.clone())
+            .unwrap_or_default()
+    }
+
+    /// The program's network, if the run is isolated.
+    pub(crate) fn egress(&self) -> Option<Egress> {
+        let (network, plan) = self.proxy.as_ref()?.network()?;
+        Some(Egress::new(network, plan, self.agent.subscribe()))
     }
 
     /// The path of the workload socket.

@@ -6,6 +6,7 @@ use chancery_admin::{ClusterAccess, Failure, time::DurationArg};
 use chancery_supervisor::{EnrolmentOptions, RunOptions, describe, program::exit_like};
 use clap::Args;
 
+use super::isolation::IsolationArgs;
 use crate::{cluster_args::ClusterArgs, output::Output, write_args::ReasonArgs};
 
 /// Arguments of `agent run`.
@@ -88,6 +89,8 @@ pub struct RunArgs {
     write: ReasonArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
+    #[command(flatten)]
+    isolation: IsolationArgs,
 }
 
 impl RunArgs {
@@ -115,6 +118,9 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         proxy: !args.no_proxy,
         terminate_on_suspension: args.terminate_on_suspension,
         grace_period: args.grace_period.0,
+        isolation: args
+            .isolation
+            .options(args.agent.as_deref(), output.notes())?,
         json_errors: output.is_json(),
     };
     exit_like(chancery_supervisor::run(&options, output.notes()).await?)

@@ -1,0 +1,240 @@
+//! The isolation options of `agent run`, and the file in which an agent's options are saved.
+
+use std::{
+    fs,
+    io::Write,
+    num::NonZeroU16,
+    path::{Path, PathBuf},
+};
+
+use chancery_admin::{Failure, Notes};
+use chancery_files::durable;
+use chancery_supervisor::{HostPattern, IsolationOptions};
+use clap::Args;
+use serde::{Deserialize, Serialize};
+
+/// The isolation options.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Isolation")]
+pub struct IsolationArgs {
+    /// Run the program in a sandbox, where it reaches only what it was granted (Linux)
+    ///
+    /// The working directory is writable, the system is read-only, and the agent has its own home
+    /// directory. Your profiles, your other credentials and most environment variables are hidden.
+    /// Blocked hosts are listed when the program exits. The agent's saved options apply too.
+    #[arg(long, conflicts_with = "no_proxy")]
+    isolate: bool,
+    #[command(flatten)]
+    access: Access,
+    /// Save these options for the agent's later runs with --isolate, replacing its saved options
+    ///
+    /// The file is in `~/.config/chancery/isolation`, which no isolated program can read or change.
+    #[arg(long, requires = "isolate", requires = "agent")]
+    save_isolation: bool,
+}
+
+/// The options that can be saved. The file's keys are the options' names.
+#[derive(Debug, Clone, Default, Args, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+struct Access {
+    /// Host or package registry that the program may reach; repeat for more
+    ///
+    /// A host is `example.com`, `*.example.com` or `10.0.0.5:5432`. The default ports are 80 and
+    /// 443. The registries are conda, crates, go, maven, npm, pypi and rubygems. This traffic does
+    /// not pass a gateway and is not recorded.
+    #[arg(long, value_name = "HOST", value_delimiter = ',', requires = "isolate")]
+    allow_host: Vec<String>,
+    /// TCP port on this machine's loopback interface that the program may reach; repeat for more
+    #[arg(long, value_name = "PORT", value_delimiter = ',', requires = "isolate")]
+    allow_port: Vec<NonZeroU16>,
+    /// File or directory that the program may read; repeat for more
+    #[arg(long, value_name = "PATH", requires = "isolate")]
+    allow_read: Vec<PathBuf>,
+    /// File or directory that the program may read and write; repeat for more
+    #[arg(long, value_name = "PATH", requires = "isolate")]
+    allow_write: Vec<PathBuf>,
+    /// Environment variable that the program inherits, as `NAME` or `PREFIX*`; repeat for more
+    #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "isolate")]
+    allow_env: Vec<String>,
+    /// File or directory to hide from the program, such as `.env`; repeat for more
+    #[arg(long, value_name = "PATH", requires = "isolate")]
+    hide: Vec<PathBuf>,
+}
+
+impl IsolationArgs {
+    /// The given and the saved options, or `None` without --isolate. Saves the options if asked.
+    pub fn options(
+        &self,
+        agent: Option<&str>,
+        notes: Notes,
+    ) -> Result<Option<IsolationOptions>, Failure> {
+        let directory = saved_directory();
+        let file = directory
+            .as_ref()
+            .zip(agent)
+            .map(|(it, agent)| it.join(file_name(agent)));
+        if !self.isolate {
+            if file.is_some_and(|it| it.exists()) {
+                notes.note_always("warning: the agent has saved isolation options, but this run is not isolated: pass --isolate");
+            }
+            return Ok(None);
+        }
+        let mut options = IsolationOptions::default();
+        // It must exist to be hidden. Otherwise a program that can write to a parent could create it.
+        options
+            .hidden
+            .extend(directory.filter(|it| durable::create_private_directory(it).is_ok()));
+        self.access.add_to(&mut options)?;
+        match (file, self.save_isolation) {
+            (Some(file), true) => {
+                self.access.clone().save(&file)?;
+                notes.note(&format!(
+                    "Saved the isolation options in `{}`.",
+                    file.display()
+                ));
+            }
+            (Some(file), false) => Access::load(&file)
+                .and_then(|it| it.add_to(&mut options))
+                .map_err(|failure| {
+                    Failure::usage(format_args!("`{}`: {}", file.display(), failure.message))
+                        .next("correct the file, or replace it with --save-isolation")
+                })?,
+            (None, true) => {
+                return Err(Failure::usage("there is no directory for saved options")
+                    .next("set HOME or XDG_CONFIG_HOME"));
+            }
+            (None, false) if agent.is_none() => {
+                notes.note("saved isolation options apply only if you name the agent")
+            }
+            (None, false) => {}
+        }
+        Ok(Some(options))
+    }
+}
+
+impl Access {
+    fn add_to(&self, options: &mut IsolationOptions) -> Result<(), Failure> {
+        for host in &self.allow_host {
+            let invalid = |error| Failure::usage(format_args!("--allow-host `{host}`: {error}"));
+            options
+                .hosts
+                .push(host.parse::<HostPattern>().map_err(invalid)?);
+        }
+        if self
+            .allow_env
+            .iter()
+            .any(|it| it.is_empty() || it.contains('='))
+        {
+            return Err(
+                Failure::usage("--allow-env takes a variable's name, without a value")
+                    .next("export the variable, and pass only its name"),
+            );
+        }
+        options.hosts.extend(
+            self.allow_port
+                .iter()
+                .map(|it| HostPattern::loopback(it.get())),
+        );
+        options.readable.extend_from_slice(&self.allow_read);
+        options.writable.extend_from_slice(&self.allow_write);
+        options.hidden.extend_from_slice(&self.hide);
+        options.variables.extend_from_slice(&self.allow_env);
+        Ok(())
+    }
+
+    /// A relative hidden path stays relative, so that it applies in every project.
+    fn save(mut self, file: &Path) -> Result<(), Failure> {
+        for path in self.allow_read.iter_mut().chain(&mut self.allow_write) {
+            *path = real_path(path)?;
+        }
+        let text = toml::to_string(&self).map_err(Failure::local)?;
+        let staged = file.with_extension(format!("{}.new", std::process::id()));
+        durable::replace(file, &staged, 0o600, |it| it.write_all(text.as_bytes()))
+            .map(drop)
+            .map_err(|error| {
+                Failure::local(format_args!("cannot write `{}`: {error}", file.display()))
+            })
+    }
+
+    fn load(file: &Path) -> Result<Self, Failure> {
+        if !file.exists() {
+            return Ok(Self::default());
+        }
+        let text = fs::read_to_string(file).map_err(Failure::local)?;
+        let mut saved: Self =
+            toml::from_str(&text).map_err(|error| Failure::usage(error.message()))?;
+        // An earlier run may have replaced a path with a link to something that it cannot see.
+        for path in saved.allow_read.iter().chain(&saved.allow_write) {
+            if real_path(path)? != *path {
+                return Err(Failure::usage(format_args!(
+                    "`{}` is relative or contains a symbolic link",
+                    path.display()
+                )));
+            }
+        }
+        saved.hide.retain(|it| it.exists());
+        Ok(saved)
+    }
+}
+
+fn real_path(path: &Path) -> Result<PathBuf, Failure> {
+    path.canonicalize()
+        .map_err(|error| Failure::usage(format_args!("`{}`: {error}", path.display())))
+}
+
+fn saved_directory() -> Option<PathBuf> {
+    let absolute = |name: &str| {
+        std::env::var_os(name)
+            .map(PathBuf::from)
+            .filter(|it| it.is_absolute())
+    };
+    let configuration =
+        absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")))?;
+    Some(configuration.join("chancery/isolation"))
+}
+
+/// The same for an agent's name and its SPIFFE ID, in which `+` cannot occur.
+fn file_name(agent: &str) -> String {
+    let in_id = agent
+        .strip_prefix("spiffe://")
+        .and_then(|it| it.split_once('/'));
+    let name = in_id.map_or(agent, |(_, path)| path);
+    format!("{}.toml", name.trim_start_matches('/').replace('/', "+"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_spelling_of_an_agent_has_the_same_file() {
+        for agent in [
+            "team/coder",
+            "/team/coder",
+            "spiffe://example.org/team/coder",
+        ] {
+            assert_eq!(file_name(agent), "team+coder.toml");
+        }
+    }
+
+    #[test]
+    fn a_saved_path_that_has_become_a_link_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let [file, cache] = ["coder.toml", "cache"].map(|it| directory.path().join(it));
+        fs::create_dir(&cache).unwrap();
+        let access = Access {
+            allow_write: vec![cache.clone()],
+            ..Access::default()
+        };
+        access.save(&file).unwrap();
+        assert_eq!(Access::load(&file).unwrap().allow_write.len(), 1);
+        fs::remove_dir(&cache).unwrap();
+        std::os::unix::fs::symlink(directory.path(), &cache).unwrap();
+        assert!(
+            Access::load(&file)
+                .unwrap_err()
+                .message
+                .contains("symbolic link")
+        );
+    }
+}
