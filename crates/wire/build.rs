@@ -42,6 +42,8 @@ const EXTENSIBLE: &[&str] = &[
     "PriceRate",
     "PutPricesRequest",
     "PutPricesResponse",
+    "PutRoutesRequest",
+    "PutRoutesResponse",
     "WatchConfigurationRequest",
     "WatchConfigurationResponse",
 ];

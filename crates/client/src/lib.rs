@@ -110,7 +110,7 @@ pub use retry::RetryPolicy;
 pub use samples::Metrics;
 pub use statistics::Statistics;
 pub use token_source::{TokenPolicy, TokenSource};
-pub use tool_limit::ToolLimit;
+pub use tool_limit::{ToolLimit, rule_message};
 pub use verifier::{
     Accepted, CertifiedAgent, Ended, Expectations, Hold, IncomingCall, InvalidRoots, KeyProof,
     NotReady, Presented, RecordCall, Rejected, RequiredToken, Verifier, VerifierConfig, WhenStale,

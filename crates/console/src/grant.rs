@@ -77,38 +77,7 @@ fn http_rule(calls: &v1::ToolCalls) -> Option<String> {
 }
 
 fn tool_limit(calls: &v1::ToolCalls) -> String {
-    let v1::ToolCalls {
-        tool,
-        actions,
-        locations,
-        arguments,
-    } = calls;
-    let mut limits = Vec::new();
-    for (name, values) in [("action", actions), ("location", locations)] {
-        limits.extend((!values.is_empty()).then(|| format!("{name}:{}", values.join("|"))));
-    }
-    for v1::ArgumentLimit {
-        name,
-        one_of,
-        minimum,
-        maximum,
-    } in arguments
-    {
-        if !one_of.is_empty() {
-            limits.push(format!("{name}={}", one_of.join("|")));
-            continue;
-        }
-        if *minimum > 0 || *maximum == u64::MAX {
-            limits.push(format!("{name}>={minimum}"));
-        }
-        if *maximum < u64::MAX {
-            limits.push(format!("{name}<={maximum}"));
-        }
-    }
-    match limits.is_empty() {
-        true => format!("tool={tool}"),
-        false => format!("tool={tool}({})", limits.join(",")),
-    }
+    format!("tool={}", chancery_client::ToolLimit(calls.clone()))
 }
 
 /// The claims that a rule requires: `groups="staff" tid="t1"`.

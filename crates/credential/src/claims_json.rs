@@ -7,7 +7,7 @@ use crate::claims::Claims;
 use crate::restrictions::Restrictions;
 use crate::spiffe::SpiffeId;
 use crate::status_list::StatusReference;
-use crate::tool_call::{ArgumentValues, ToolCalls};
+use crate::tool_call::{Alternatives, ArgumentValues, ToolCalls};
 use crate::transaction::Transaction;
 
 /// Appends the claims to `out` as one JSON object, omitting empty lists.
@@ -119,6 +119,20 @@ fn tool_calls(out: &mut Vec<u8>, calls: &ToolCalls) {
         list(out, calls.arguments.iter(), b',', |out, limit| {
             string(out, &limit.name);
             match &limit.values {
+                ArgumentValues::OneOf(values) if limit.values.is_extended() => {
+                    let Alternatives {
+                        one_of,
+                        patterns,
+                        absent,
+                    } = Alternatives::decode(values);
+                    out.extend_from_slice(br#":{"one_of":["#);
+                    list(out, one_of.iter(), b',', |out, it| string(out, it));
+                    out.push(b']');
+                    array(out, r#","patterns":"#, &patterns, |out, it| string(out, it));
+                    if absent {
+                        out.extend_from_slice(br#","absent":true"#);
+                    }
+                }
                 ArgumentValues::OneOf(values) => {
                     array(out, r#":{"one_of":"#, values, |out, value| {
                         string(out, value)

@@ -2,7 +2,7 @@
 
 use crate::audience::{Audience, AudiencePattern};
 use crate::scope::{Scope, ScopePattern, Scopes};
-use crate::tool_call::{MAX_TOOL_CALLS, ToolCalls, covers_tool_calls};
+use crate::tool_call::{MAX_TOOL_CALLS, RuleKind, ToolCalls, covers_tool_calls};
 
 /// One permission. A token is minted under *one* grant: audience and scopes of
 /// different grants do not add up.
@@ -73,14 +73,13 @@ impl Conditions {
         self.depth.is_some() || !self.tool_calls.is_empty()
     }
 
-    /// Whether `self` permits everything that `other` permits.
+    /// Whether the validity period and the depth include those of `other`.
     fn cover(&self, other: &Self) -> bool {
         let end = |until: u64| if until == 0 { u64::MAX } else { until };
         let depth = |depth: Option<u8>| depth.map_or(u16::MAX, u16::from);
         self.from <= other.from
             && end(self.until) >= end(other.until)
             && depth(self.depth) >= depth(other.depth)
-            && covers_tool_calls(&self.tool_calls, &other.tool_calls)
     }
 }
 
@@ -109,6 +108,24 @@ impl Grant {
     /// takes nothing away. A lifetime of 0 (the cap, which may change) is covered by 0 only.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
+        self.covers_except_rules(other)
+            && covers_tool_calls(
+                &self.conditions().tool_calls,
+                &other.conditions().tool_calls,
+            )
+    }
+
+    /// As [`Self::covers`], for an audience that has this kind of rules.
+    #[must_use]
+    pub fn covers_as(&self, other: &Self, kind: RuleKind) -> bool {
+        self.covers_except_rules(other)
+            && kind.covers(
+                &self.conditions().tool_calls,
+                &other.conditions().tool_calls,
+            )
+    }
+
+    fn covers_except_rules(&self, other: &Self) -> bool {
         self.audience.covers(&other.audience)
             && other
                 .scopes

@@ -115,8 +115,9 @@ pub use token::{MAX_TOKEN_BYTES, UnverifiedToken};
 pub use token_id::TokenId;
 pub use token_key::TokenKey;
 pub use tool_call::{
-    ArgumentLimit, ArgumentValues, MAX_TOOL_CALLS, ToolCall, ToolCallRefusal, ToolCalls,
-    check_tool_call, common_tool_calls, covers_tool_calls, excess_tool_calls,
+    Alternative, Alternatives, ArgumentLimit, ArgumentValues, MAX_TOOL_CALLS, RESERVED_OPERATIONS,
+    RuleKind, ToolCall, ToolCallRefusal, ToolCalls, are_extended_rules, check_tool_call,
+    common_tool_calls, covers_tool_calls, excess_tool_calls, is_reserved_operation,
 };
 pub use transaction::Transaction;
 pub use verified::Verified;

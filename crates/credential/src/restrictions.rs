@@ -18,7 +18,7 @@ pub struct Restrictions {
     /// How many more times the token may be delegated (`depth`). If absent, only the limit of 8
     /// actors applies.
     pub depth: Option<u8>,
-    /// The tool calls that the token allows (`authorization_details`, RFC 9396), as at most 8
+    /// The tool calls that the token allows (`authorization_details`, RFC 9396), as at most 16
     /// entries. If there are none, only the token's scopes apply.
     pub tool_calls: Vec<ToolCalls>,
     /// The single request that the token is bound to (`request`).

@@ -54,7 +54,7 @@ checked_text! {
 /// The scopes that a grant covers: a single one, all that begin with a prefix that ends in `:`, `/`
 /// or `.` (written with a `*` after it), or all (`*`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ScopePattern(Pattern);
+pub struct ScopePattern(pub(crate) Pattern);
 
 impl ScopePattern {
     /// Whether the pattern matches `scope`.

@@ -1,13 +1,23 @@
 //! Which tools an agent may call, and with which arguments: `authorization_details` (RFC 9396) of
 //! type `tool_call`. These express limits that a scope cannot, such as a maximum payment amount.
 
+mod alternative;
+mod rule_kind;
+mod value_pattern;
+
+use std::mem::discriminant;
+
 use serde_json::{Map, Number, Value};
 
+pub use self::alternative::{Alternative, Alternatives};
+pub use self::rule_kind::{RESERVED_OPERATIONS, RuleKind, is_reserved_operation};
 use crate::audience::Audience;
 use crate::scope::{Scope, ScopePattern};
 
 /// Maximum number of tool call rules in a token or a grant.
-pub const MAX_TOOL_CALLS: usize = 8;
+pub const MAX_TOOL_CALLS: usize = 16;
+/// The maximum in releases before cluster version 15.
+const BASIC_TOOL_CALLS: usize = 8;
 /// Maximum length of each list in a tool call rule.
 const MAX_ENTRIES: usize = 16;
 /// Longest name of an argument, and longest value, in bytes.
@@ -23,7 +33,7 @@ pub struct ToolCalls {
     /// The allowed locations. Empty allows any.
     pub locations: Vec<Audience>,
     /// Limits on arguments, sorted by name, at most one per argument. A call must include these
-    /// arguments. Others are unrestricted.
+    /// arguments, unless their limits allow absence. Others are unrestricted.
     pub arguments: Vec<ArgumentLimit>,
 }
 
@@ -39,7 +49,7 @@ pub struct ArgumentLimit {
 /// A set of values.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ArgumentValues {
-    /// One of these texts. A number matches a text with the same value, and a Boolean its name.
+    /// One of these entries, each an encoded [`Alternative`]. Plain text is a literal.
     OneOf(Vec<String>),
     /// A number in this inclusive range.
     Between(u64, u64),
@@ -103,30 +113,14 @@ impl ToolCalls {
         self.tool.to_string().len() + actions.chain(locations).chain(arguments).sum::<usize>()
     }
 
-    /// Whether `self` allows every call that `other` allows.
+    /// Whether `self` allows every call that `other` allows. Unlike [`RuleKind::covers`], it never
+    /// compares a list with a range: cluster versions before 15 depend on that.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
-        self.excess(other).is_none()
-    }
-
-    /// The first way in which `other` allows more than `self`, if any.
-    fn excess(&self, other: &Self) -> Option<ToolCallRefusal> {
-        let exceeds = |limit: &&ArgumentLimit| {
-            let mut others = other.arguments.iter();
-            let same = others.find(|other| other.name == limit.name);
-            !same.is_some_and(|other| limit.values.covers(&other.values))
+        let is_comparable = |it: &ArgumentLimit| {
+            other.limit_of(&it.name).map(discriminant) == Some(discriminant(&it.values))
         };
-        if !self.tool.covers(&other.tool) {
-            return Some(ToolCallRefusal::Tool(other.tool.to_string()));
-        }
-        if !covers_list(&self.actions, &other.actions) {
-            return Some(ToolCallRefusal::Action);
-        }
-        if !covers_list(&self.locations, &other.locations) {
-            return Some(ToolCallRefusal::Location);
-        }
-        let limit = self.arguments.iter().find(exceeds);
-        limit.map(|limit| ToolCallRefusal::Argument(limit.name.clone()))
+        RuleKind::Tools.covers_rule(self, other) && self.arguments.iter().all(is_comparable)
     }
 
     fn check(&self, call: &ToolCall<'_>) -> Result<(), ToolCallRefusal> {
@@ -140,7 +134,7 @@ impl ToolCalls {
         if !has(&self.locations, call.location) {
             return Err(ToolCallRefusal::Location);
         }
-        let is_outside = |limit: &&ArgumentLimit| !limit.values.has_at(&limit.name, call.arguments);
+        let is_outside = |limit: &&ArgumentLimit| !limit.allows(call.arguments);
         match self.arguments.iter().find(is_outside) {
             Some(limit) => Err(ToolCallRefusal::Argument(limit.name.clone())),
             None => Ok(()),
@@ -168,51 +162,48 @@ pub fn check_tool_call(allowed: &[ToolCalls], call: &ToolCall<'_>) -> Result<(),
 /// Whether each of `narrow` is covered by one of `wide`. An empty list allows everything.
 #[must_use]
 pub fn covers_tool_calls(wide: &[ToolCalls], narrow: &[ToolCalls]) -> bool {
-    wide.is_empty() || !narrow.is_empty() && excess_tool_calls(wide, narrow).is_none()
+    let is_covered = |it: &ToolCalls| wide.iter().any(|wide| wide.covers(it));
+    wide.is_empty() || !narrow.is_empty() && narrow.iter().all(is_covered)
 }
 
 /// Finds the first rule in `narrow` that no rule in `wide` covers, and returns how it exceeds the
 /// closest one.
 #[must_use]
 pub fn excess_tool_calls(wide: &[ToolCalls], narrow: &[ToolCalls]) -> Option<ToolCallRefusal> {
-    let excess = |it: &ToolCalls| -> Option<ToolCallRefusal> {
-        let mut closest = None;
-        for wide in wide {
-            match wide.excess(it)? {
-                ToolCallRefusal::Tool(_) if closest.is_some() => {}
-                why => closest = Some(why),
-            }
-        }
-        closest
-    };
-    narrow.iter().find_map(excess)
+    RuleKind::Tools.excess(wide, narrow)
 }
 
-/// The rules of each list that a rule of the other list covers, at most 8. This can be narrower
-/// than the true intersection. An empty list allows everything. Returns `None` if no rule is
-/// covered.
+/// [`RuleKind::intersect`] for tools.
 #[must_use]
 pub fn common_tool_calls(one: &[ToolCalls], other: &[ToolCalls]) -> Option<Vec<ToolCalls>> {
-    if one.is_empty() || other.is_empty() {
-        return Some([one, other].concat());
-    }
-    let within = |some: &[ToolCalls], all: &[ToolCalls]| {
-        let is_covered = |it: &&ToolCalls| all.iter().any(|wide| wide.covers(it));
-        some.iter().filter(is_covered).cloned().collect::<Vec<_>>()
-    };
-    let mut common = within(one, other);
-    common.extend(within(other, one));
-    common.sort();
-    common.dedup();
-    common.truncate(MAX_TOOL_CALLS);
-    (!common.is_empty()).then_some(common)
+    RuleKind::Tools.intersect(one, other)
+}
+
+/// Whether releases before cluster version 15 refuse these rules: there are more than eight, or one
+/// has a pattern or allows absence.
+#[must_use]
+pub fn are_extended_rules(rules: &[ToolCalls]) -> bool {
+    let mut limits = rules.iter().flat_map(|rule| &rule.arguments);
+    rules.len() > BASIC_TOOL_CALLS || limits.any(|limit| limit.values.is_extended())
 }
 
 impl ArgumentLimit {
+    /// Whether a call with these arguments is within the limit.
+    #[must_use]
+    pub fn allows(&self, arguments: &Map<String, Value>) -> bool {
+        self.values.has_at(&self.name, arguments)
+            || self
+                .values
+                .alternatives()
+                .any(|it| it == Alternative::Absent)
+                && alternative::is_absent(&self.name, arguments)
+    }
+
     fn is_sound(&self) -> bool {
         let values = match &self.values {
             ArgumentValues::OneOf(values) => {
-                (1..=MAX_ENTRIES).contains(&values.len()) && values.iter().all(|it| is_text(it))
+                (1..=MAX_ENTRIES).contains(&values.len())
+                    && self.values.alternatives().all(Alternative::is_valid)
             }
             ArgumentValues::Between(least, most) => least <= most,
         };
@@ -227,12 +218,18 @@ fn is_text(text: &str) -> bool {
 }
 
 impl ArgumentValues {
-    fn covers(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::OneOf(wide), Self::OneOf(narrow)) => narrow.iter().all(|it| wide.contains(it)),
-            (Self::Between(least, most), Self::Between(from, to)) => least <= from && to <= most,
-            (Self::OneOf(_), Self::Between(..)) | (Self::Between(..), Self::OneOf(_)) => false,
-        }
+    /// The decoded entries of a list. A range has none.
+    pub fn alternatives(&self) -> impl Iterator<Item = Alternative<'_>> {
+        let entries = match self {
+            Self::OneOf(entries) => entries.as_slice(),
+            Self::Between(..) => &[],
+        };
+        entries.iter().map(|it| Alternative::decode(it))
+    }
+
+    pub(crate) fn is_extended(&self) -> bool {
+        self.alternatives()
+            .any(|it| !matches!(it, Alternative::Literal(_)))
     }
 
     /// Whether `object` has an allowed value at `path`. A dot is either part of a key or separates
@@ -250,12 +247,7 @@ impl ArgumentValues {
 
     fn has(&self, value: &Value) -> bool {
         match self {
-            Self::OneOf(values) => match value {
-                Value::String(text) => values.contains(text),
-                Value::Bool(_) => values.contains(&value.to_string()),
-                Value::Number(number) => values.iter().any(|text| is_same_number(text, number)),
-                _ => false,
-            },
+            Self::OneOf(_) => self.alternatives().any(|it| it.matches(value)),
             Self::Between(least, most) => match value.as_u64() {
                 Some(number) => (*least..=*most).contains(&number),
                 // Fractions such as 12.5 are compared as `f64`, so a limit above 2^53 is rounded.
@@ -275,10 +267,6 @@ fn is_same_number(text: &str, number: &Number) -> bool {
         Some(value) => text.parse::<Number>().ok().and_then(|it| it.as_f64()) == Some(value),
         None => text == number.to_string(),
     }
-}
-
-fn covers_list<T: PartialEq>(wide: &[T], narrow: &[T]) -> bool {
-    wide.is_empty() || !narrow.is_empty() && narrow.iter().all(|it| wide.contains(it))
 }
 
 fn has<T: AsRef<str>>(allowed: &[T], named: Option<&str>) -> bool {
@@ -364,7 +352,7 @@ mod tests {
         assert!(covers_tool_calls(&[], &[payments(1)]));
         assert!(!covers_tool_calls(&[payments(1)], &[]));
         let common = common_tool_calls(&[payments(100)], &[payments(7), payments(900)]);
-        assert_eq!(common, Some(vec![payments(7), payments(100)]));
+        assert_eq!(common, Some(vec![payments(100)]));
         let mail = ToolCalls {
             tool: "mail.*".parse().unwrap(),
             ..payments(1)

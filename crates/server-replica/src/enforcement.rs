@@ -119,6 +119,7 @@ const fn changes_existing(command: &Command) -> bool {
         | Command::RemoveGateway(_)
         | Command::PutConnection { .. }
         | Command::RemoveConnection(_)
+        | Command::PutRoutes { .. }
         | Command::PutBudget { .. }
         | Command::RemoveBudget(_)
         | Command::PutPrices(_)

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use chancery_authority::Principal;
 use chancery_consensus::Consensus;
-use chancery_credential::{Claims, Restrictions, Scopes, Subject, TokenId};
+use chancery_credential::{Claims, Restrictions, RuleKind, Scopes, Subject, TokenId};
 use chancery_machine::SystemClock;
 use chancery_revocation::{
     Clock as _, Expectations, Facts, Limits, Serving, Stale, Standing, Verdict, check, judge_facts,
@@ -196,7 +196,8 @@ impl Service {
             let Verdict::Valid(..) = judge_facts(&facts, limits, view, &self.clock) else {
                 return Err(Refused::Other);
             };
-            act_by(&mut claims, &parent.claims, &wanted).map_err(|_| Refused::Other)?;
+            act_by(&mut claims, &parent.claims, &wanted, RuleKind::Tools)
+                .map_err(|_| Refused::Other)?;
             claims.client_id = claims.acting_agent().clone();
             check_length(&claims).map_err(|_| Refused::Other)?;
         }

@@ -163,7 +163,7 @@ impl State {
                 keep_tokens: _,
             } => {
                 let before = self.grant_set(name).map_or(&[][..], |set| &set.grants);
-                let gains = new_grants(before, grants, self.version()).collect();
+                let gains = new_grants(before, grants, self).collect();
                 one(Grantee::GrantSet(name.clone()), gains)
             }
             Command::ShareGrantSet { name, owners } => {
@@ -182,6 +182,12 @@ impl State {
                 connection,
                 replaces,
             } => Some(self.of_connection(connection, replaces.is_none())),
+// Any edit can widen a grant, so approvers see the whole file.
+Command::PutRoutes { connection, routes } => {
+let text = if routes.is_empty() { "none" } else { routes.as_str() };
+let gains = vec![setting("routes-sha256", hash_of(routes)), setting("routes", text)];
+one(Grantee::Connection(connection.clone()), gains)
+}
             Command::PutBudget { key, limit } => Some(self.of_budget(key, Some(*limit))),
             Command::RemoveBudget(key) => Some(self.of_budget(key, None)),
             Command::PutPrices(list) => {
@@ -430,7 +436,7 @@ impl State {
         let old_keys = before.map_or(&[][..], |before| &before.keys);
 
         let mut gains = Vec::from_iter(before.is_none().then_some(Gain::Registration));
-        gains.extend(new_grants(&old.grants, grants, self.version()));
+        gains.extend(new_grants(&old.grants, grants, self));
         gains.extend(added(&old.grant_sets, grant_sets).map(Gain::GrantSet));
         gains.extend(added(old_keys, keys).map(Gain::Key));
         gains.extend(added(&old.owners, owners).map(Gain::Owner));
@@ -550,8 +556,8 @@ fn added<'a, T: Clone + PartialEq>(before: &'a [T], after: &'a [T]) -> impl Iter
     after.iter().filter(|it| !before.contains(it)).cloned()
 }
 
-fn new_grants(before: &[Grant], after: &[Grant], version: u32) -> impl Iterator<Item = Gain> {
-    let is_new = move |grant: &&Grant| !is_covered(grant, before, version);
+fn new_grants(before: &[Grant], after: &[Grant], state: &State) -> impl Iterator<Item = Gain> {
+    let is_new = move |grant: &&Grant| !is_covered(grant, before, state);
     after.iter().filter(is_new).cloned().map(Gain::Grant)
 }
 

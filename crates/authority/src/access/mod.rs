@@ -83,6 +83,7 @@ impl Command {
             Self::PutGateway(_)
             | Self::RemoveGateway(_)
             | Self::PutConnection { .. }
+            | Self::PutRoutes { .. }
             | Self::RemoveConnection(_) => Operation::ManageGateways,
             Self::PutBudget { .. } | Self::RemoveBudget(_) | Self::PutPrices(_) => {
                 Operation::ManageBudgets

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use arcstr::ArcStr;
 use chancery_credential::{
-    Grant, GrantSetName, KeyThumbprint, OwnerName, Revision, SpiffeId, Subject,
+    Grant, GrantSetName, KeyThumbprint, OwnerName, Revision, RuleKind, SpiffeId, Subject,
 };
 
 use crate::bounds::{
@@ -157,7 +157,7 @@ impl AgentSpec {
     /// | rate | lower than before (0 is the highest) | a limit was tightened |
     /// | expiry | earlier than before (0 is the latest) | no token may outlive its registration |
     /// | description | never | it limits nothing |
-    pub(crate) fn tightens(&self, former: &Self, version: u32) -> bool {
+    pub(crate) fn tightens(&self, former: &Self, state: &State) -> bool {
         let Self {
             id: _,
             keys,
@@ -174,18 +174,18 @@ impl AgentSpec {
         let before = &former.terms;
         *owners != before.owners
             || !all_in(&former.keys, keys)
-            || !covers(grants, &before.grants, version)
+            || !covers(grants, &before.grants, state)
             || !all_in(&before.grant_sets, grant_sets)
             || unlimited_last((*rate).into()) < unlimited_last(before.limits.rate.into())
             || unlimited_last(*expires_at) < unlimited_last(former.expires_at)
     }
 
     /// Whether replacing `former` by this takes away anything besides grants and grant sets.
-    pub(crate) fn tightens_beyond_grants(&self, former: &Self, version: u32) -> bool {
+    pub(crate) fn tightens_beyond_grants(&self, former: &Self, state: &State) -> bool {
         let mut former = former.clone();
         let terms = former.terms_mut();
         (terms.grants, terms.grant_sets) = Default::default();
-        self.tightens(&former, version)
+        self.tightens(&former, state)
     }
 
     /// The details that the audit log shows of a registration. The id, the owners and the grant
@@ -245,7 +245,7 @@ impl Transition<'_> {
         if grant_sets.len() > MAX_AGENT_GRANT_SETS {
             return refuse(Reason::GrantSetsCount, grant_sets.len());
         }
-        check_grants(grants)?;
+        check_grants(grants, self.state.version())?;
         check_description(description)?;
         check_expiry(*expires_at, self.now.calendar_ms())?;
         // An agent without a key of its own has instances only.
@@ -385,20 +385,33 @@ impl AgentRecord {
 }
 
 /// Whether each grant of `former` is covered by one of `next`.
-pub(crate) fn covers(next: &[Grant], former: &[Grant], version: u32) -> bool {
-    former.iter().all(|old| is_covered(old, next, version))
+pub(crate) fn covers(next: &[Grant], former: &[Grant], state: &State) -> bool {
+    former.iter().all(|old| is_covered(old, next, state))
 }
 
-/// Whether one of `others` permits everything that `grant` permits at a cluster version.
+/// Whether one of `others` permits everything that `grant` permits.
 ///
 /// Only a grant that opens a connection covers another one that opens it. That holds before the
 /// connection is created, too: a grant that was added beside `*` without approval would otherwise
 /// open it later.
-pub(crate) fn is_covered(grant: &Grant, others: &[Grant], version: u32) -> bool {
+pub(crate) fn is_covered(grant: &Grant, others: &[Grant], state: &State) -> bool {
+    let version = state.version();
     let connection = grant.connection_name();
     let connection = connection.filter(|_| version >= GATEWAYS_SINCE);
     let has_connection = |it: &Grant| connection.is_none() || it.connection_name() == connection;
-    (others.iter()).any(|other| other.covers(grant) && has_connection(other))
+    let record = connection.and_then(|name| state.connection(name));
+    let covers = |other: &Grant| match record {
+        _ if version < crate::CAPABILITIES_SINCE => other.covers(grant),
+        Some(record) => other.covers_as(grant, record.rule_kind()),
+        // A connection that does not exist yet may become either kind.
+        None => {
+            other.covers_as(grant, RuleKind::Tools)
+                && (connection.is_none() || other.covers_as(grant, RuleKind::Http))
+        }
+    };
+    others
+        .iter()
+        .any(|other| has_connection(other) && covers(other))
 }
 
 fn all_in<T: Ord>(former: &[T], next: &[T]) -> bool {

@@ -104,8 +104,8 @@ impl Transition<'_> {
             changed_at: self.revision,
             templates: former.templates.clone(),
         };
-        let narrowed = next.tightens(&former, self.state.version());
-        let only_grants = narrowed && !next.tightens_beyond_grants(&former, self.state.version());
+        let narrowed = next.tightens(&former, &self.state);
+        let only_grants = narrowed && !next.tightens_beyond_grants(&former, &self.state);
         let (lost, gained) = (
             missing(&former.keys, &next.keys),
             missing(&next.keys, &former.keys),

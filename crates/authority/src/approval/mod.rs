@@ -365,7 +365,9 @@ fn changed_by(command: &Command) -> Vec<String> {
         Command::PutPlatform(_) | Command::RemovePlatform(_) => about("platform:"),
         Command::PutTrustDomain(_) | Command::RemoveTrustDomain(_) => about("trust-domain:"),
         Command::PutGateway(_) | Command::RemoveGateway(_) => about("gateway:"),
-        Command::PutConnection { .. } | Command::RemoveConnection(_) => about("connection:"),
+        Command::PutConnection { .. }
+        | Command::PutRoutes { .. }
+        | Command::RemoveConnection(_) => about("connection:"),
         Command::PutBudget { key, .. } | Command::RemoveBudget(key) => vec![key.to_string()],
         Command::PutPrices(list) => vec![format!("prices:{}", list.connection)],
         Command::AdmitNode(_)

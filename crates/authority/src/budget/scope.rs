@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use chancery_credential::ConnectionName;
 
 use super::BudgetUnit;
 use crate::connection::Connection;
-use crate::connection::capability::MONEY_BUDGETS;
+use crate::connection::capability::{MONEY_BUDGETS, OPERATIONS};
 use crate::state::State;
 
 /// The connections whose calls a budget counts. Its text is a connection's name, or `*`.
@@ -29,6 +30,8 @@ pub struct Requirements {
     pub capabilities: Vec<&'static str>,
     /// Whether [`BudgetScope::All`] covers it.
     pub is_model_api: bool,
+    /// The route file, or empty.
+    pub routes: Arc<str>,
 }
 
 impl BudgetScope {
@@ -89,7 +92,13 @@ impl State {
             if scopes.contains(&Some(name)) || is_model_api && scopes.contains(&None) {
                 capabilities.push(MONEY_BUDGETS);
             }
+            let routes = self
+                .connection(name.as_str())
+                .map(|it| it.routes.clone())
+                .unwrap_or_default();
+            capabilities.extend((!routes.is_empty()).then_some(OPERATIONS));
             Requirements {
+                routes,
                 connection: name.clone(),
                 capabilities,
                 is_model_api,

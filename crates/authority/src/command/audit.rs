@@ -13,7 +13,7 @@ use crate::node::issuance_log_head::RecordsHead;
 
 impl Command {
     /// Every [`name`](Self::name).
-    pub const NAMES: [&str; 71] = [
+    pub const NAMES: [&str; 72] = [
         "SIGN_IN",
         "SIGN_OUT",
         "SHARE_GRANT_SET",
@@ -85,6 +85,7 @@ impl Command {
         "REMOVE_BUDGET",
         "LEASE_BUDGETS",
         "PUT_PRICES",
+        "PUT_ROUTES",
     ];
 
     /// The command's stable `UPPER_SNAKE` name in the audit log.
@@ -162,6 +163,7 @@ impl Command {
             Self::RemoveBudget(_) => "REMOVE_BUDGET",
             Self::LeaseBudgets(_) => "LEASE_BUDGETS",
             Self::PutPrices(_) => "PUT_PRICES",
+            Self::PutRoutes { .. } => "PUT_ROUTES",
         }
     }
 
@@ -247,6 +249,7 @@ impl Command {
             Self::PutGateway(spec) => one(AboutKind::Gateway, &spec.name),
             Self::RemoveGateway(name) => one(AboutKind::Gateway, name),
             Self::PutConnection { connection, .. } => one(AboutKind::Connection, &connection.spec.name),
+            Self::PutRoutes { connection, .. } => one(AboutKind::Connection, connection),
             Self::RemoveConnection(name) => one(AboutKind::Connection, name),
             Self::PutBudget { key, .. } | Self::RemoveBudget(key) => {
                 let connection = key.connection.name().map(|it| AboutKind::Connection.subject(it));
@@ -375,6 +378,10 @@ impl Command {
                 details.field("limit", key.unit.amount(*limit));
             }
             Self::PutPrices(list) => list.describe(&mut details),
+            Self::PutRoutes { routes, .. } => {
+                details.field("bytes", routes.len());
+                details.field("sha256", super::details::hash_of(routes));
+            }
             Self::RemoveBudget(key) => {
                 details.field("budget", format_args!("{}/{}", key.unit, key.period));
             }

@@ -3,7 +3,9 @@
 
 use std::fmt::{self, Write as _};
 
-use chancery_credential::{ArgumentValues, Audience, Conditions, Grant, KeyThumbprint, ToolCalls};
+use chancery_credential::{
+    Alternatives, ArgumentValues, Audience, Conditions, Grant, KeyThumbprint, ToolCalls,
+};
 
 use crate::agent::AgentSpec;
 use crate::settings::SettingsChange;
@@ -128,7 +130,15 @@ impl Details {
             );
             texts.extend((locations.iter()).map(|it| format!("+location={}", self.word(it))));
             texts.extend(arguments.iter().map(|it| match &it.values {
-                ArgumentValues::OneOf(texts) => format!("+{}={texts:?}", self.word(&it.name)),
+                ArgumentValues::OneOf(texts) => {
+                    let all = Alternatives::decode(texts);
+                    let optional = if all.absent { "?" } else { "" };
+                    let literals = format!("+{}{optional}={:?}", self.word(&it.name), all.one_of);
+                    match all.patterns.is_empty() {
+                        true => literals,
+                        false => format!("{literals}~{:?}", all.patterns),
+                    }
+                }
                 other => format!("+{}={other:?}", self.word(&it.name)),
             }));
         }

@@ -23,6 +23,7 @@ use chancery_credential::{
     Algorithm, Audience, ConnectionName, Ed25519PublicKey, EpochNumber, Grant, GrantSetName,
     InstanceNumber, IssuerNumber, KeyThumbprint, Lineage, NodeNumber, OwnerName, P256PublicKey,
     PeerPublicKey, PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId, TrustDomain,
+    are_extended_rules,
 };
 
 use crate::agent::{AgentSpec, CONDITIONS_SINCE, have_conditions};
@@ -338,6 +339,13 @@ pub enum Command {
     LeaseBudgets(Vec<SliceReport>),
     /// Replaces the prices at a connection.
     PutPrices(Arc<PriceList>),
+    /// Replaces a connection's route file, and revokes its tokens if the file differs.
+    PutRoutes {
+        /// The connection.
+        connection: ConnectionName,
+        /// The file's text. Empty removes it.
+        routes: String,
+    },
 }
 
 impl Command {
@@ -365,12 +373,28 @@ impl Command {
         )
     }
 
+    /// Whether the command writes a grant whose rules need cluster version 15.
+    pub(crate) fn has_extended_rules(&self) -> bool {
+        let any = |grants: &[Grant]| {
+            grants
+                .iter()
+                .any(|it| are_extended_rules(&it.conditions().tool_calls))
+        };
+        match self {
+            Self::RegisterAgent(spec) | Self::UpdateAgent { spec, .. } => any(&spec.terms.grants),
+            Self::RegisterAgents(specs) => specs.iter().any(|spec| any(&spec.terms.grants)),
+            Self::PutGrantSet { grants, .. } => any(grants),
+            _ => false,
+        }
+    }
+
     /// The first cluster version in which the command may enter the log. Builds that know only
     /// lower versions stop at it.
     #[must_use]
     pub fn needs_version(&self) -> u32 {
         match self {
-            Self::PutPrices(_) => CAPABILITIES_SINCE,
+            Self::PutPrices(_) | Self::PutRoutes { .. } => CAPABILITIES_SINCE,
+            _ if self.has_extended_rules() => CAPABILITIES_SINCE,
             Self::PutBudget { key, .. } | Self::RemoveBudget(key)
                 if key.unit == BudgetUnit::Nanodollars || key.connection == BudgetScope::All =>
             {

@@ -328,6 +328,9 @@ reasons! {
     ConnectionInvalid "CONNECTION_INVALID" InvalidArgument
         "the connection is invalid, because {}"
         "correct the invalid value, seal the secret again, and send the command again"
+    RoutesInvalid "ROUTES_INVALID" InvalidArgument
+        "the route file cannot be stored, because {}"
+        "name a connection to an HTTP API, and describe only the operations that grants need"
     ConnectionChanged "CONNECTION_CHANGED" FailedPrecondition
         "connection {} already exists, or is not at the revision that the command would replace"
         "read the connection with `chancery connection show`, and send the change again if it is still needed"
@@ -427,7 +430,7 @@ reasons! {
         "use a wildcard pattern that covers several scopes"
     GrantInvalid "GRANT_INVALID" InvalidArgument
         "the grant for {} does not end after it starts, or its delegation depth or tool call restrictions exceed the limits"
-        "set the grant's end after its start; use a depth of at most 8, and at most 8 tool call restrictions, with at most 16 entries per list and 128 bytes per string"
+        "set the grant's end after its start; use a depth of at most 8, and at most 16 tool call restrictions, with at most 16 entries per list and 128 bytes per string"
     AgentIdReserved "AGENT_ID_RESERVED" InvalidArgument
         "the id {} is reserved for the cluster's nodes"
         "choose another agent id"

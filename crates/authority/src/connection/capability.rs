@@ -6,6 +6,8 @@ use super::{Connection, UpstreamCredential};
 
 /// The capability to price calls and to enforce money budgets.
 pub const MONEY_BUDGETS: &str = "money-budgets";
+/// The capability to classify requests. A route file can reserve operations, which limits path rules.
+pub(crate) const OPERATIONS: &str = "operations";
 
 impl Connection {
     /// The capabilities that a gateway needs for this description, whatever its budgets are.

@@ -6,6 +6,7 @@
 pub(crate) mod capability;
 mod checks;
 pub(crate) mod gateway;
+mod routes;
 mod transitions;
 
 use std::fmt;
@@ -132,6 +133,8 @@ pub struct ConnectionRecord {
     /// The revision of the last change. Not before `created_at`, and never after the applied
     /// revision.
     pub changed_at: Revision,
+    /// The route file, or empty. The secret is not sealed to it.
+    pub routes: Arc<str>,
 }
 
 impl SealedSecret {
@@ -310,6 +313,7 @@ impl ConnectionRecord {
             current,
             created_at,
             changed_at,
+            routes,
         } = self;
         out.text(name.as_str());
         out.u64(created_at.0);
@@ -318,6 +322,9 @@ impl ConnectionRecord {
         if let Some(connection) = current {
             connection.encode(out);
         }
+        if !routes.is_empty() {
+            out.text(routes);
+        }
     }
 
     pub(crate) fn validate(&self, state: &State) -> Result<(), Broken> {
@@ -325,6 +332,7 @@ impl ConnectionRecord {
             |it: &Connection| it.spec.name == self.name && it.check(state.version()).is_ok();
         ensure(
             self.current.as_ref().is_none_or(is_valid)
+                && self.routes.len() <= routes::MAX_ROUTES_BYTES
                 && self.created_at <= state.view_revision()
                 && (self.created_at..=state.revision()).contains(&self.changed_at),
             format_args!("the stored record of connection {} is invalid", self.name),

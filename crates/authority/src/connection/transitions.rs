@@ -178,7 +178,13 @@ impl Transition<'_> {
         current: Option<Connection>,
         created_at: Revision,
     ) {
+        let previous = self
+            .state
+            .connection(name.as_str())
+            .filter(|_| current.is_some());
+        let routes = previous.map(|it| it.routes.clone()).unwrap_or_default();
         self.put(Row::Connection(Arc::new(ConnectionRecord {
+            routes,
             name: name.clone(),
             current,
             created_at,

@@ -45,7 +45,7 @@ impl Transition<'_> {
         grants: &[Grant],
         keep_tokens: bool,
     ) -> Result<Answer, Rejection> {
-        check_grants(grants)?;
+        check_grants(grants, self.state.version())?;
         if name.is_reserved() && self.state.version() >= INSTANCES_SINCE {
             return Err(Rejection::new(Reason::NameReserved, name));
         }
@@ -59,9 +59,8 @@ impl Transition<'_> {
             asked_ms = asked_ms.max(former.asked_ms);
         }
         self.link_audiences(name, grants);
-        let version = self.state.version();
-        let narrowed =
-            (former.as_ref()).is_some_and(|previous| !covers(grants, &previous.grants, version));
+        let narrowed = (former.as_ref())
+            .is_some_and(|previous| !covers(grants, &previous.grants, &self.state));
         self.put(Row::GrantSet(Arc::new(GrantSetRecord {
             name: name.clone(),
             grants: grants.into(),

@@ -100,6 +100,8 @@ impl<'a> Transition<'a> {
             // Earlier builds log a newer kind of connection and reject it as invalid. Its own checks
             // give the same outcome here.
             Command::PutConnection { .. } => crate::GATEWAYS_SINCE,
+            // The same holds for a grant with more than eight rules.
+            _ if command.has_extended_rules() => crate::agent::CONDITIONS_SINCE,
             _ => command.needs_version(),
         };
         if self.state.version() < needed {
@@ -248,6 +250,7 @@ impl<'a> Transition<'a> {
             Command::RemoveBudget(key) => self.remove_budget(key),
             Command::LeaseBudgets(reports) => self.lease_budgets(reports),
             Command::PutPrices(list) => self.put_prices(list),
+            Command::PutRoutes { connection, routes } => self.put_routes(connection, routes),
         }
     }
 

@@ -422,6 +422,7 @@ fn gateways_connections_and_removed_names_are_bounded() {
             let filler = connection(&format!("c{number}"));
             state.load_row(Row::Connection(
                 ConnectionRecord {
+                    routes: "".into(),
                     name: filler.spec.name.clone(),
                     current: (!is_removed).then_some(filler),
                     created_at: Revision(1),

@@ -16,6 +16,9 @@ methods! {
     fn remove_connection(RemoveConnectionRequest) -> Command<RemoveConnectionResponse>
         = "GatewayService/RemoveConnection";
 
+    /// Replaces a connection's route file, and revokes the connection's tokens.
+    fn put_routes(PutRoutesRequest) -> Command<PutRoutesResponse> = "GatewayService/PutRoutes";
+
     /// Lists gateways and connections, without sealed secrets.
     fn list_connections(ListConnectionsRequest) -> Call<ListConnectionsResponse>
         = "GatewayService/ListConnections";

@@ -1,7 +1,8 @@
 //! Runs `tests/vectors/tool-calls.json`, which the Python and TypeScript packages run too.
 
 use chancery_credential::{
-    ArgumentLimit, ArgumentValues, ToolCall, ToolCallRefusal, ToolCalls, check_tool_call,
+    Alternatives, ArgumentLimit, ArgumentValues, ToolCall, ToolCallRefusal, ToolCalls,
+    check_tool_call,
 };
 use serde_json::Value;
 
@@ -16,7 +17,10 @@ fn limit(details: &Value) -> ToolCalls {
         name: name.clone(),
         values: match values["minimum"].as_u64() {
             Some(least) => ArgumentValues::Between(least, values["maximum"].as_u64().unwrap()),
-            None => ArgumentValues::OneOf(list(&values["one_of"])),
+            None => {
+                let all: Alternatives = serde_json::from_value(values.clone()).unwrap();
+                ArgumentValues::OneOf(all.encode().unwrap())
+            }
         },
     };
     let arguments = details["arguments"].as_object().into_iter().flatten();

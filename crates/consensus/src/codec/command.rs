@@ -217,6 +217,10 @@ pub(super) fn command(command: &Command) -> pb::Command {
         Command::RemoveBudget(key) => Kind::RemoveBudget(budget::key(key)),
         Command::LeaseBudgets(reports) => Kind::LeaseBudgets(budget::reports(reports)),
         Command::PutPrices(list) => Kind::PutPrices(price::list(list)),
+        Command::PutRoutes { connection, routes } => Kind::PutRoutes(pb::PutRoutes {
+            connection: text(connection),
+            routes: routes.clone(),
+        }),
     };
     pb::Command { kind: Some(kind) }
 }
@@ -381,6 +385,10 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             Kind::RemoveBudget(key) => Command::RemoveBudget(budget::read_key(Some(key))?),
             Kind::LeaseBudgets(it) => Command::LeaseBudgets(budget::read_reports(it)),
             Kind::PutPrices(it) => Command::PutPrices(price::read_list(it)?),
+            Kind::PutRoutes(it) => Command::PutRoutes {
+                connection: parse("a connection's name", &it.connection)?,
+                routes: it.routes.clone(),
+            },
         },
     )
 }

@@ -77,8 +77,10 @@ pub(super) fn connection_row(record: &ConnectionRecord) -> pb::Connection {
         current,
         created_at,
         changed_at,
+        routes,
     } = record;
     pb::Connection {
+        routes: routes.to_string(),
         name: text(name),
         created_at: created_at.0,
         changed_at: changed_at.0,
@@ -91,6 +93,7 @@ pub(super) fn connection_row(record: &ConnectionRecord) -> pb::Connection {
 
 pub(super) fn read_connection_row(row: &pb::Connection) -> Result<ConnectionRecord, Undecodable> {
     Ok(ConnectionRecord {
+        routes: row.routes.as_str().into(),
         name: parse("a connection's name", &row.name)?,
         current: match (row.spec.as_ref(), row.secret.as_ref()) {
             (None, None) => None,
@@ -251,13 +254,21 @@ pub(super) mod samples {
 
     pub(in crate::codec) fn connection_record() -> impl Strategy<Value = ConnectionRecord> {
         let current = option::weighted(0.8, connection());
-        (connection_name(), current, revision(), revision()).prop_map(
-            |(name, current, created_at, changed_at)| ConnectionRecord {
-                name,
-                current,
-                created_at,
-                changed_at,
-            },
+        (
+            connection_name(),
+            current,
+            revision(),
+            revision(),
+            "[a-z]{0,3}",
         )
+            .prop_map(
+                |(name, current, created_at, changed_at, routes)| ConnectionRecord {
+                    routes: routes.into(),
+                    name,
+                    current,
+                    created_at,
+                    changed_at,
+                },
+            )
     }
 }

@@ -6,7 +6,7 @@ use crate::base64url;
 use crate::claims;
 use crate::json::Value;
 use crate::malformed::Malformed;
-use crate::tool_call::{ArgumentLimit, ArgumentValues, MAX_TOOL_CALLS, ToolCalls};
+use crate::tool_call::{Alternatives, ArgumentLimit, ArgumentValues, MAX_TOOL_CALLS, ToolCalls};
 use crate::transaction::Transaction;
 
 const DETAILS: &str = "authorization_details";
@@ -76,12 +76,21 @@ fn values(value: &Value<'_>) -> Result<ArgumentValues, Malformed> {
         return Err(expected(DETAILS, what));
     };
     match members.as_slice() {
-        [(name, values)] if name == "one_of" => Ok(ArgumentValues::OneOf(list(
-            DETAILS,
-            what,
-            MAX_ENTRIES,
-            values,
-        )?)),
+        [(name, _), ..] if name == "one_of" => {
+            let mut all = Alternatives::default();
+            for (name, value) in members {
+                match (&**name, value) {
+                    ("one_of", Value::Array(none)) if none.is_empty() => {}
+                    ("one_of", _) => all.one_of = list(DETAILS, what, MAX_ENTRIES, value)?,
+                    ("patterns", _) => all.patterns = list(DETAILS, what, MAX_ENTRIES, value)?,
+                    ("absent", Value::Bool(true)) => all.absent = true,
+                    _ => return Err(expected(DETAILS, what)),
+                }
+            }
+            all.encode()
+                .map(ArgumentValues::OneOf)
+                .ok_or_else(|| expected(DETAILS, what))
+        }
         [(one, least), (other, most)] if one == "minimum" && other == "maximum" => Ok(
             ArgumentValues::Between(integer(DETAILS, least)?, integer(DETAILS, most)?),
         ),

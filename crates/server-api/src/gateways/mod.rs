@@ -123,6 +123,20 @@ impl GatewayService for Gateways {
         Ok(Response::new(v1::RemoveConnectionResponse { committed }))
     }
 
+    async fn put_routes(
+        &self,
+        request: Request<v1::PutRoutesRequest>,
+    ) -> Result<Response<v1::PutRoutesResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let command = Command::PutRoutes {
+            connection: parse::field("connection", &message.connection)?,
+            routes: message.routes,
+        };
+        let mut response = v1::PutRoutesResponse::default();
+        response.committed = self.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(response))
+    }
+
     async fn list_connections(
         &self,
         request: Request<v1::ListConnectionsRequest>,

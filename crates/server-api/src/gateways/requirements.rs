@@ -42,6 +42,7 @@ pub(super) fn requirements_message(requirements: &Requirements) -> v1::Connectio
         .map(|&it| it.to_owned())
         .collect();
     message.is_model_api = requirements.is_model_api;
+    message.routes = requirements.routes.to_string();
     message
 }
 

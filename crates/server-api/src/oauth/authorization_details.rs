@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use chancery_credential::{MAX_TOOL_CALLS, ToolCalls};
+use chancery_credential::{Alternatives, MAX_TOOL_CALLS, ToolCalls};
 use chancery_server_listener::caller::refuse;
 use chancery_wire::v1;
 use serde::{
@@ -35,8 +35,11 @@ struct Detail {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Limit {
+    one_of: Option<Vec<String>>,
     #[serde(default, deserialize_with = "non_empty")]
-    one_of: Vec<String>,
+    patterns: Vec<String>,
+    #[serde(default)]
+    absent: bool,
     minimum: Option<u64>,
     maximum: Option<u64>,
 }
@@ -91,14 +94,23 @@ fn arguments<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<v1::ArgumentLimit
             let mut all = Vec::new();
             while let Some((name, limit)) = map.next_entry::<String, Limit>()? {
                 let is_range = limit.minimum.is_some() || limit.maximum.is_some();
-                if is_range != limit.one_of.is_empty() {
-                    let why = "an argument's limit must have either `one_of` or a range (`minimum`, \
-                         `maximum` or both)";
+                let has_both = is_range && limit.one_of.is_some();
+                let mut list = Alternatives::default();
+                list.one_of = limit.one_of.unwrap_or_default();
+                (list.patterns, list.absent) = (limit.patterns, limit.absent);
+                let Some(one_of) = list.encode() else {
+                    return Err(de::Error::custom(
+                        "a value or a pattern is malformed or too long",
+                    ));
+                };
+                if has_both || is_range != one_of.is_empty() {
+                    let why = "an argument's limit must have either values (`one_of`, `patterns`, \
+                         `absent`) or a range (`minimum`, `maximum` or both)";
                     return Err(de::Error::custom(why));
                 }
                 all.push(v1::ArgumentLimit {
                     name,
-                    one_of: limit.one_of,
+                    one_of,
                     minimum: limit.minimum.unwrap_or(0),
                     maximum: limit.maximum.unwrap_or(if is_range { u64::MAX } else { 0 }),
                 });
@@ -161,6 +173,9 @@ mod tests {
             with(r#","locations":null"#),
             with(r#","arguments":{"a":{}}"#),
             with(r#","arguments":{"a":{"one_of":[]}}"#),
+            with(r#","arguments":{"a":{"one_of":["\u001f*"]}}"#),
+            with(r#","arguments":{"a":{"patterns":["*x"]}}"#),
+            with(r#","arguments":{"a":{"absent":true,"maximum":5}}"#),
             with(r#","arguments":{"a":{"maximum":1.5}}"#),
             with(r#","arguments":{"a":{"minimum":2,"maximum":1}}"#),
             with(r#","arguments":{"a":{"maximum":5,"multiple_of":5}}"#),

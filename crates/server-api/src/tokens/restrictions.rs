@@ -29,7 +29,8 @@ pub(crate) fn tool_calls(name: &str, messages: &[v1::ToolCalls]) -> Result<Vec<T
             return Err(parse::invalid(
                 &at("arguments"),
                 "a tool can have at most 16 actions, 16 locations and 16 arguments; each argument must \
-                 be named once and allow 1 to 16 values of at most 128 bytes",
+                 be named once and allow 1 to 16 values of at most 128 bytes; in a pattern, `*` \
+                 must end a segment",
             ));
         }
         Ok(calls)

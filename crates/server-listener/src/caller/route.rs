@@ -345,6 +345,11 @@ pub const ROUTES: &[Route] = &[
         Unary,
     ),
     route(
+        "/chancery.v1.GatewayService/PutRoutes",
+        &[ManageGateways],
+        Unary,
+    ),
+    route(
         "/chancery.v1.GatewayService/RemoveConnection",
         &[ManageGateways],
         Urgent,

@@ -10,8 +10,8 @@ use chancery_authority::{
     AccessDenial, AgentEntry, ConnectionRecord, Directory, GrantSetEntry, Settings,
 };
 use chancery_credential::{
-    Algorithm, Audience, AudiencePattern, Conditions, Grant, GrantSetName, Restrictions, Scope,
-    Scopes, ToolCallRefusal, excess_tool_calls,
+    Algorithm, Audience, AudiencePattern, Conditions, Grant, GrantSetName, Restrictions, RuleKind,
+    Scope, Scopes, ToolCallRefusal, ToolCalls,
 };
 use chancery_wire::reasons;
 use thiserror::Error;
@@ -164,12 +164,56 @@ pub struct Allowed {
     pub connection: Option<Arc<ConnectionRecord>>,
 }
 
+/// What decides, beside the request, whether a grant matches.
+#[derive(Clone, Copy, Default)]
+pub(super) struct GrantFilter<'a> {
+    /// The registered connection that the audience names.
+    pub connection: Option<&'a ConnectionRecord>,
+    /// The other party's rules in a delegation. A grant's rules must overlap them.
+    pub delegated: &'a [ToolCalls],
+}
+
+impl GrantFilter<'_> {
+    pub(super) fn rule_kind(self) -> RuleKind {
+        self.connection
+            .map(ConnectionRecord::rule_kind)
+            .unwrap_or_default()
+    }
+
+    /// Prefers a grant that overlaps the delegated rules. With any other, the delegation itself fails
+    /// and says why.
+    pub(super) fn prefer_overlap(
+        self,
+        find: impl Fn(Self) -> Result<Granted, MintRefusal>,
+    ) -> Result<Granted, MintRefusal> {
+        match find(self) {
+            Err(_) if !self.delegated.is_empty() => find(Self {
+                delegated: &[],
+                ..self
+            }),
+            found => found,
+        }
+    }
+}
+
 /// Finds the one grant that covers audience and scopes together. Grants are not combined, so a
 /// token never has more than a single grant allows.
 ///
 /// `now` is in seconds since the Unix epoch, no earlier than log time.
 pub fn authorize(
     wanted: &TokenRequest,
+    agent: &AgentEntry,
+    directory: &Directory,
+    settings: &Settings,
+    now: u64,
+) -> Result<Allowed, MintRefusal> {
+    authorize_delegated(wanted, &[], agent, directory, settings, now)
+}
+
+/// As [`authorize`], for an agent that receives the rules `delegated`.
+pub(super) fn authorize_delegated(
+    wanted: &TokenRequest,
+    delegated: &[ToolCalls],
     agent: &AgentEntry,
     directory: &Directory,
     settings: &Settings,
@@ -183,7 +227,11 @@ pub fn authorize(
     if let Some(removed) = connection.as_ref().filter(|it| it.current.is_none()) {
         return Err(MintRefusal::ConnectionRemoved(removed.name.to_string()));
     }
-    let grant = find_grant(wanted, connection.is_some(), agent, directory, now)?;
+    let filter = GrantFilter {
+        connection: connection.as_deref(),
+        delegated,
+    };
+    let grant = filter.prefer_overlap(|it| find_grant(wanted, it, agent, directory, now))?;
     let mut cap = cap(&grant, agent, settings, now);
     if wanted.until != 0 {
         let left = wanted.until.checked_sub(now).filter(|left| *left > 0);
@@ -313,11 +361,10 @@ pub(super) fn check_authorization(
 }
 
 /// Finds a grant that covers the whole request. It prefers grants that add no restrictions, then
-/// the agent's own grants to those of grant sets. `is_connection`: the audience is a registered
-/// connection.
+/// the agent's own grants to those of grant sets.
 pub(super) fn find_grant(
     wanted: &TokenRequest,
-    is_connection: bool,
+    filter: GrantFilter<'_>,
     agent: &AgentEntry,
     directory: &Directory,
     now: u64,
@@ -326,7 +373,7 @@ pub(super) fn find_grant(
     // A grant that restricts the token is used only if no unrestricted grant matches.
     let mut narrow = None;
     for grant in &agent.terms.grants {
-        match missing(wanted, is_connection, grant, now) {
+        match missing(wanted, filter, grant, now) {
             None if grant.conditions().narrow_tokens() => {
                 narrow = narrow.or_else(|| Some(Granted::by(grant, None)));
             }
@@ -338,7 +385,7 @@ pub(super) fn find_grant(
         let Some(set) = directory.grant_set(name) else {
             continue;
         };
-        match find_in_set(wanted, is_connection, &set, now) {
+        match find_in_set(wanted, filter, &set, now) {
             Ok(granted) if granted.conditions().narrow_tokens() => {
                 narrow = narrow.or(Some(granted))
             }
@@ -350,7 +397,7 @@ pub(super) fn find_grant(
         let terms = &agent.terms;
         let own = terms.grants.iter().map(|grant| grant.audience.clone());
         let of_sets = (terms.grant_sets.iter()).flat_map(|name| audiences_of(name, directory));
-        closest.refusal(wanted, is_connection, own.chain(of_sets))
+        closest.refusal(wanted, filter, own.chain(of_sets))
     })
 }
 
@@ -362,14 +409,14 @@ fn audiences_of(name: &GrantSetName, directory: &Directory) -> Vec<AudiencePatte
 
 fn find_in_set(
     wanted: &TokenRequest,
-    is_connection: bool,
+    filter: GrantFilter<'_>,
     set: &GrantSetEntry,
     now: u64,
 ) -> Result<Granted, GrantMismatch> {
     let name = &set.record.name;
     let (mut closest, mut narrow) = (GrantMismatch::Audience, None);
     for grant in &set.record.grants {
-        match missing(wanted, is_connection, grant, now) {
+        match missing(wanted, filter, grant, now) {
             None if set.suspended => closest = GrantMismatch::Suspended(name.clone()),
             None if grant.conditions().narrow_tokens() => {
                 narrow = narrow.or_else(|| Some(Granted::by(grant, Some(name))));
@@ -384,16 +431,16 @@ fn find_in_set(
 /// Finds the grant in a person's grant set that covers the whole request.
 pub(super) fn find_for_person(
     wanted: &TokenRequest,
-    is_connection: bool,
+    filter: GrantFilter<'_>,
     name: &GrantSetName,
     directory: &Directory,
     now: u64,
 ) -> Result<Granted, MintRefusal> {
     let found = match directory.grant_set(name) {
-        Some(set) => find_in_set(wanted, is_connection, &set, now),
+        Some(set) => find_in_set(wanted, filter, &set, now),
         None => Err(GrantMismatch::Audience),
     };
-    found.map_err(|missing| missing.refusal(wanted, is_connection, audiences_of(name, directory)))
+    found.map_err(|missing| missing.refusal(wanted, filter, audiences_of(name, directory)))
 }
 
 /// Why a grant does not cover a request. Later variants are closer matches.
@@ -410,18 +457,27 @@ enum GrantMismatch {
 }
 
 /// Whether one grant covers a whole request for a connection.
-pub(super) fn covers_connection(grant: &Grant, wanted: &TokenRequest, now: u64) -> bool {
-    missing(wanted, true, grant, now).is_none()
+pub(super) fn covers_connection(
+    connection: &ConnectionRecord,
+    grant: &Grant,
+    wanted: &TokenRequest,
+    now: u64,
+) -> bool {
+    let filter = GrantFilter {
+        connection: Some(connection),
+        delegated: &[],
+    };
+    missing(wanted, filter, grant, now).is_none()
 }
 
 fn missing(
     wanted: &TokenRequest,
-    is_connection: bool,
+    filter: GrantFilter<'_>,
     grant: &Grant,
     now: u64,
 ) -> Option<GrantMismatch> {
     if !grant.audience.matches(&wanted.audience)
-        || is_connection && grant.connection_name().is_none()
+        || filter.connection.is_some() && grant.connection_name().is_none()
     {
         return Some(GrantMismatch::Audience);
     }
@@ -432,9 +488,18 @@ fn missing(
         let asked = &wanted.narrowed.tool_calls;
         let allowed = &conditions.tool_calls;
         if !allowed.is_empty()
-            && let Some(excess) = excess_tool_calls(allowed, asked)
+            && let Some(excess) = filter.rule_kind().excess(allowed, asked)
         {
             return Some(GrantMismatch::ToolCalls(excess));
+        }
+        if asked.is_empty()
+            && !filter.delegated.is_empty()
+            && filter
+                .rule_kind()
+                .intersect(allowed, filter.delegated)
+                .is_none()
+        {
+            return Some(GrantMismatch::Delegation);
         }
         if wanted.narrowed.may_act.is_some() && conditions.depth == Some(0) {
             return Some(GrantMismatch::Delegation);
@@ -450,7 +515,7 @@ impl GrantMismatch {
     fn refusal(
         self,
         wanted: &TokenRequest,
-        is_connection: bool,
+        filter: GrantFilter<'_>,
         granted: impl IntoIterator<Item = AudiencePattern>,
     ) -> MintRefusal {
         let audience = wanted.audience.to_string();
@@ -460,7 +525,7 @@ impl GrantMismatch {
             missing,
         };
         match self {
-            Self::Audience if is_connection => not_granted(format!(
+            Self::Audience if filter.connection.is_some() => not_granted(format!(
                 "a connection needs a grant with exactly its audience and at least one rule, such \
                  as `{audience} GET /PATH/` or `{audience} tool=NAME`; a wildcard does not count"
             )),

@@ -10,7 +10,10 @@ use chancery_records::Issued;
 use chancery_revocation::{Clock, Serving};
 
 use super::{
-    authorize::{Bearer, Granted, MintRefusal, TokenRequest, cap, check_authorization, find_grant},
+    authorize::{
+        Bearer, GrantFilter, Granted, MintRefusal, TokenRequest, cap, check_authorization,
+        find_grant,
+    },
     minter::{MintError, Minter, Requester},
 };
 use crate::{
@@ -56,7 +59,7 @@ pub(super) fn authorise_certificate(
             algorithm: Algorithm::default(),
             narrowed: Restrictions::default(),
         };
-        let granted = find_grant(&wanted, false, agent, directory, now)?;
+        let granted = find_grant(&wanted, GrantFilter::default(), agent, directory, now)?;
         allowed.ttl_seconds = allowed.ttl_seconds.min(cap(&granted, agent, settings, now));
         if let Some(set) = granted.set.filter(|set| !allowed.sets.contains(set)) {
             allowed.sets.push(set);

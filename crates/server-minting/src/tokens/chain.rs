@@ -1,8 +1,7 @@
 //! The limits on a token that an agent gets in exchange for a subject token. Pure.
 
 use chancery_credential::{
-    Claims, MAX_ACTORS, MAX_ANCESTORS, MAX_GRANT_SETS, MAX_OWNERS, SpiffeId, ToolCalls,
-    common_tool_calls, covers_tool_calls,
+    Claims, MAX_ACTORS, MAX_ANCESTORS, MAX_GRANT_SETS, MAX_OWNERS, RuleKind, SpiffeId, ToolCalls,
 };
 use chancery_revocation::Reason;
 use thiserror::Error;
@@ -131,9 +130,10 @@ pub fn act_by(
     claims: &mut Claims,
     parent: &Claims,
     wanted: &TokenRequest,
+    kind: RuleKind,
 ) -> Result<(), NotDelegated> {
-    narrow(claims, parent, wanted)?;
-    follow(claims, parent)?;
+    narrow(claims, parent, wanted, kind)?;
+    follow(claims, parent, kind)?;
     let own = claims.restrictions();
     if own.may_act.is_some() && own.depth == Some(0) {
         return Err(NotDelegated::TooDeep);
@@ -143,7 +143,12 @@ pub fn act_by(
 
 /// Rejects a request that exceeds the subject token's audience, scopes, tool calls or binding, and
 /// caps the new token's expiry at the subject token's.
-fn narrow(claims: &mut Claims, parent: &Claims, wanted: &TokenRequest) -> Result<(), NotDelegated> {
+fn narrow(
+    claims: &mut Claims,
+    parent: &Claims,
+    wanted: &TokenRequest,
+    kind: RuleKind,
+) -> Result<(), NotDelegated> {
     let former = parent.restrictions();
     if former.transaction.is_some() {
         return Err(NotDelegated::ForOneRequest);
@@ -158,7 +163,7 @@ fn narrow(claims: &mut Claims, parent: &Claims, wanted: &TokenRequest) -> Result
         return Err(NotDelegated::Scope(scope.to_string()));
     }
     let asked = &wanted.narrowed.tool_calls;
-    if !asked.is_empty() && !covers_tool_calls(&former.tool_calls, asked) {
+    if !asked.is_empty() && !kind.covers(&former.tool_calls, asked) {
         return Err(NotDelegated::ToolCalls);
     }
     if wanted.bearer != Bearer::No && !parent.is_bearer() {
@@ -170,7 +175,7 @@ fn narrow(claims: &mut Claims, parent: &Claims, wanted: &TokenRequest) -> Result
 
 /// Makes the claims inherit the subject token's subject, ancestors and restrictions, and adds the
 /// requester as the newest actor unless it already is.
-fn follow(claims: &mut Claims, parent: &Claims) -> Result<(), NotDelegated> {
+fn follow(claims: &mut Claims, parent: &Claims, kind: RuleKind) -> Result<(), NotDelegated> {
     let former = parent.restrictions();
     let requester = std::mem::replace(&mut claims.sub, parent.sub.clone());
     let depth = if requester == *parent.acting_agent() {
@@ -185,7 +190,7 @@ fn follow(claims: &mut Claims, parent: &Claims) -> Result<(), NotDelegated> {
             depth => depth.map(|depth| depth - 1),
         }
     };
-    restrict(claims, depth, &former.tool_calls)?;
+    restrict(claims, depth, &former.tool_calls, kind)?;
     claims.anc = [&*parent.anc, &[parent.jti]].concat();
     add_missing(&mut claims.own, &parent.own);
     add_missing(&mut claims.set, &parent.set);
@@ -197,11 +202,13 @@ pub(crate) fn restrict(
     claims: &mut Claims,
     depth: Option<u8>,
     tool_calls: &[ToolCalls],
+    kind: RuleKind,
 ) -> Result<(), NotDelegated> {
     let mut narrowed = claims.restrictions().clone();
     narrowed.depth = narrowed.depth.into_iter().chain(depth).min();
-    narrowed.tool_calls =
-        common_tool_calls(&narrowed.tool_calls, tool_calls).ok_or(NotDelegated::ToolCalls)?;
+    narrowed.tool_calls = kind
+        .intersect(&narrowed.tool_calls, tool_calls)
+        .ok_or(NotDelegated::ToolCalls)?;
     claims.narrowed = narrowed.boxed();
     Ok(())
 }

@@ -7,7 +7,7 @@ use chancery_credential::{CertificateThumbprint, Claims, GrantSetName, KeyId, Sp
 use chancery_revocation::{Clock, Facts, Limits, Reason, Verdict, judge_facts};
 
 use super::{
-    authorize::{Bearer, MintRefusal, TokenRequest, find_for_person},
+    authorize::{Bearer, GrantFilter, MintRefusal, TokenRequest, find_for_person},
     chain::{NotDelegated, act_by, add_missing, restrict},
     minter::{IssuingState, MintError, Minter, Requester},
 };
@@ -55,13 +55,7 @@ impl<C: Clock + Clone> Minter<C> {
         match delegator {
             Delegator::Person(person) => {
                 let certificate = requester.certificate;
-                self.act_for_person(
-                    claims,
-                    person,
-                    (certificate, wanted),
-                    connection.is_some(),
-                    issuing,
-                )?;
+                self.act_for_person(claims, person, (certificate, wanted), connection, issuing)?;
             }
             Delegator::Agent {
                 key_id,
@@ -79,7 +73,10 @@ impl<C: Clock + Clone> Minter<C> {
                     return Err(NotDelegated::MayNotAct(named).into());
                 }
                 self.check_parent(key_id, parent, issuing)?;
-                act_by(claims, parent, wanted)?;
+                let kind = connection
+                    .map(ConnectionRecord::rule_kind)
+                    .unwrap_or_default();
+                act_by(claims, parent, wanted, kind)?;
                 // A token that predates the connection may have been minted under a wildcard grant.
                 if let Some(connection) = connection.filter(|it| parent.rev < it.created_at) {
                     return Err(NotDelegated::NotInForce(Reason::Watermark {
@@ -118,21 +115,23 @@ impl<C: Clock + Clone> Minter<C> {
         claims: &mut Claims,
         person: &SignedIn<'_>,
         (certificate, wanted): (Option<CertificateThumbprint>, &TokenRequest),
-        is_connection: bool,
+        connection: Option<&ConnectionRecord>,
         issuing: &IssuingState,
     ) -> Result<(), MintError> {
         if (person.is_barred)() {
             return Err(NotDelegated::PersonBarred(person.id.clone()).into());
         }
         let directory = &self.directory;
-        let granted = find_for_person(
-            wanted,
-            is_connection,
-            &person.grant_set,
-            directory,
-            issuing.now,
-        )
-        .map_err(|refusal| NotDelegated::Person(Box::new(refusal)))?;
+        let filter = GrantFilter {
+            connection,
+            delegated: &claims.restrictions().tool_calls,
+        };
+        let kind = filter.rule_kind();
+        let granted = filter
+            .prefer_overlap(|it| {
+                find_for_person(wanted, it, &person.grant_set, directory, issuing.now)
+            })
+            .map_err(|refusal| NotDelegated::Person(Box::new(refusal)))?;
         if wanted.bearer == Bearer::AsGranted && !granted.bearer && claims.is_bearer() {
             claims.cnf = Some(certificate.ok_or(MintRefusal::BearerNotGranted)?);
         }
@@ -145,7 +144,7 @@ impl<C: Clock + Clone> Minter<C> {
             })
             .into());
         }
-        restrict(claims, conditions.depth, &conditions.tool_calls)?;
+        restrict(claims, conditions.depth, &conditions.tool_calls, kind)?;
         let agent = std::mem::replace(&mut claims.sub, person.id.clone());
         claims.act = vec![agent];
         add_missing(&mut claims.set, std::slice::from_ref(&person.grant_set));

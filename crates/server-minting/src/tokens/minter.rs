@@ -20,7 +20,7 @@ use chancery_wire::reasons;
 use thiserror::Error;
 
 use super::{
-    authorize::{MintRefusal, TokenRequest, authorize},
+    authorize::{MintRefusal, TokenRequest, authorize_delegated},
     certify::TrackError,
     chain::{NotDelegated, add_missing, check_length},
     delegate::Delegator,
@@ -312,7 +312,12 @@ impl<C: Clock + Clone> Minter<C> {
             now,
             ..
         } = &issuing;
-        let allowed = authorize(wanted, agent, &self.directory, settings, *now)?;
+        let delegated = match delegator {
+            Some(Delegator::Agent { claims, .. }) => claims.restrictions().tool_calls.as_slice(),
+            _ => &[],
+        };
+        let allowed =
+            authorize_delegated(wanted, delegated, agent, &self.directory, settings, *now)?;
         let is_bound_to_certificate = !allowed.bearer && allowed.narrowed.key.is_none();
         if is_bound_to_certificate && requester.certificate.is_none() {
             return Err(MintRefusal::BearerNotGranted.into());

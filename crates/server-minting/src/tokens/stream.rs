@@ -1,7 +1,7 @@
 //! Authorizes a gateway's open stream again: each party in its token's delegation chain must still
 //! have a grant for all of the token's rules. Pure.
 
-use chancery_authority::{AgentEntry, Directory, State};
+use chancery_authority::{AgentEntry, ConnectionRecord, Directory, State};
 use chancery_credential::{
     Algorithm, Claims, Grant, GrantSetName, InstanceNumber, OwnerName, Restrictions, SpiffeId,
     Subject,
@@ -45,11 +45,10 @@ pub fn authorize_stream(
     now_ms: u64,
 ) -> Result<StreamGrant, StreamRefusal> {
     let connection = directory.connection(&token.aud);
-    if connection.is_none_or(|it| it.current.is_none())
-        || token.restrictions().tool_calls.is_empty()
-    {
-        return Err(StreamRefusal::NoConnection);
-    }
+    let has_rules = !token.restrictions().tool_calls.is_empty();
+    let connection = connection
+        .filter(|it| it.current.is_some() && has_rules)
+        .ok_or(StreamRefusal::NoConnection)?;
     let reserved = token.set.iter().filter(|it| state.grant_set(it).is_none());
     for number in reserved.filter_map(InstanceNumber::from_set_name) {
         if state.current_instance(number).is_none() || state.is_suspended(&number.subject()) {
@@ -57,6 +56,7 @@ pub fn authorize_stream(
         }
     }
     let search = GrantSearch {
+        connection: &connection,
         wanted: request_for(token),
         state,
         now_ms,
@@ -134,6 +134,7 @@ const fn end_ms(seconds: u64) -> u64 {
 }
 
 struct GrantSearch<'a> {
+    connection: &'a ConnectionRecord,
     wanted: TokenRequest,
     state: &'a State,
     now_ms: u64,
@@ -163,7 +164,7 @@ impl<'a> GrantSearch<'a> {
 
     fn allowed_until(&self, grant: &Grant, depth: usize) -> Option<u64> {
         let conditions = grant.conditions();
-        let allows = covers_connection(grant, &self.wanted, self.now_ms / 1_000)
+        let allows = covers_connection(self.connection, grant, &self.wanted, self.now_ms / 1_000)
             && conditions.depth.is_none_or(|max| depth <= usize::from(max));
         allows.then(|| end_ms(conditions.until).min(self.after(grant.max_ttl_seconds.into())))
     }

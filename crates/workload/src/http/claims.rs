@@ -1,6 +1,6 @@
 //! The claims of a valid token, in the format of RFC 7662.
 
-use chancery_credential::{ArgumentValues, Claims, SpiffeId, ToolCalls};
+use chancery_credential::{Alternatives, ArgumentValues, Claims, SpiffeId, ToolCalls};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -61,7 +61,7 @@ fn tool_calls(allowed: &ToolCalls) -> Value {
     );
     let limits = allowed.arguments.iter().map(|limit| {
         let values = match &limit.values {
-            ArgumentValues::OneOf(values) => json!({ "one_of": values }),
+            ArgumentValues::OneOf(values) => json!(Alternatives::decode(values)),
             ArgumentValues::Between(least, most) => json!({ "minimum": least, "maximum": most }),
         };
         (limit.name.clone(), values)

@@ -123,6 +123,7 @@ fn opened_by(command: &Command) -> Option<Way> {
         | RemoveAudience(_)
         | RemoveBudget(_)
         | PutPrices(_)
+        | PutRoutes { .. }
         | RemoveConnection(_)
         | RemoveGateway(_)
         | RemoveGrantSet(_)

@@ -90,6 +90,7 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::RemoveGateway(_)
         | Command::PutConnection { .. }
         | Command::RemoveConnection(_)
+        | Command::PutRoutes { .. }
         | Command::PutBudget { .. }
         | Command::RemoveBudget(_)
         | Command::PutPrices(_)

@@ -228,6 +228,9 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
             .prop_map(Command::LeaseBudgets)
             .boxed(),
         price_list().prop_map(Command::PutPrices).boxed(),
+        (connection_name(), "[a-z]{0,9}")
+            .prop_map(|(connection, routes)| Command::PutRoutes { connection, routes })
+            .boxed(),
     ]
 }
 
@@ -314,5 +317,6 @@ pub(in crate::codec) fn command_kind(command: &Command) -> usize {
         Command::RemoveBudget(_) => 68,
         Command::LeaseBudgets(_) => 69,
         Command::PutPrices(_) => 70,
+        Command::PutRoutes { .. } => 71,
     }
 }

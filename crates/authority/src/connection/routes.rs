@@ -1,0 +1,68 @@
+//! Route files, which map an HTTP API's requests to operations. Nodes store them without parsing
+//! them, so that the format can grow without a cluster version.
+
+use std::sync::Arc;
+
+use chancery_credential::{ConnectionName, RuleKind, Subject};
+
+use super::ConnectionRecord;
+use crate::command::event::{Answer, Event};
+use crate::command::rejection::{Reason, Rejection};
+use crate::state::row::Row;
+use crate::transition::{Transition, refuse};
+
+/// Longest route file, in bytes.
+pub(super) const MAX_ROUTES_BYTES: usize = 32 << 10;
+/// The limit for all connections together, which are listed in one gRPC message.
+const MAX_TOTAL_BYTES: usize = 1 << 20;
+
+impl ConnectionRecord {
+    /// How gateways read the connection's rules. It never changes while the connection exists.
+    #[must_use]
+    pub fn rule_kind(&self) -> RuleKind {
+        match &self.current {
+            Some(connection) if connection.spec.mcp_path.is_empty() => RuleKind::Http,
+            _ => RuleKind::Tools,
+        }
+    }
+}
+
+impl Transition<'_> {
+    pub(crate) fn put_routes(
+        &mut self,
+        name: &ConnectionName,
+        routes: &str,
+    ) -> Result<Answer, Rejection> {
+        let record = self.state.connection(name.as_str());
+        let Some(record) = record.filter(|it| it.current.is_some()).cloned() else {
+            return refuse(Reason::ConnectionUnknown, name);
+        };
+        if record.rule_kind() != RuleKind::Http {
+            return refuse(
+                Reason::RoutesInvalid,
+                "an MCP server has tools instead of routes",
+            );
+        }
+        if routes.len() > MAX_ROUTES_BYTES {
+            return refuse(Reason::RoutesInvalid, "it is larger than 32 KiB");
+        }
+        let others = self.state.connections().filter(|it| it.name != *name);
+        if others.map(|it| it.routes.len()).sum::<usize>() + routes.len() > MAX_TOTAL_BYTES {
+            return refuse(
+                Reason::RoutesInvalid,
+                "those of all connections would exceed 1 MiB",
+            );
+        }
+        if *record.routes != *routes {
+            self.put(Row::Connection(Arc::new(ConnectionRecord {
+                routes: routes.into(),
+                changed_at: self.revision,
+                ..ConnectionRecord::clone(&record)
+            })));
+            self.emit(Event::ConnectionsChanged);
+            // An open stream may be allowed only by the previous routes.
+            self.revoke_tokens_of(Subject::GrantSet(name.set_name()));
+        }
+        Ok(Answer::Nothing)
+    }
+}
