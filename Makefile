@@ -40,7 +40,7 @@ rocksdb: compilers
 build: rocksdb ## Build the binaries
 	@cargo build --workspace $(BINARIES)
 
-demo: build ## Start three nodes, kill the leader under load, then revoke a token and check that it is refused
+demo: build ## Start three nodes, kill the leader under load, then run an isolated agent and stop it
 	@"$$CARGO_TARGET_DIR/debug/demo" $(ARGS)
 
 # The steps of each run, in the notation of tests/steps.sh. Cargo locks the target directory, so

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Checks the build dependencies besides Rust: a C and C++ compiler, libclang with its
-# headers, and CA certificates for downloading crates. As root on Debian or Ubuntu it
+# headers, CA certificates for downloading crates, and curl for the demo. As root on Debian or Ubuntu it
 # installs the missing packages; otherwise it prints the command to run.
 set -eu
 
@@ -61,6 +61,7 @@ missing=
 compiles_cxx20 || missing="$missing g++"
 { has_libclang && has_clang_headers; } || missing="$missing libclang-dev"
 has_certificates || missing="$missing ca-certificates"
+command -v curl >/dev/null 2>&1 || missing="$missing curl"
 [ -n "$missing" ] || exit 0
 missing=${missing# }
 

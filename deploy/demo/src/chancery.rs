@@ -57,6 +57,23 @@ impl Chancery {
         &self.binary
     }
 
+    /// A command of the operator. It keeps its files in the demo's directory, and uses no proxy.
+    pub fn command(&self, words: &[&str]) -> Command {
+        let mut command = Command::new(&self.binary);
+        command
+            .args(words)
+            .current_dir(&self.directory)
+            .env("CHANCERY_PROFILE", "profile")
+            .envs(
+                ["XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME"]
+                    .map(|name| (name, self.directory.join("user"))),
+            )
+            .envs([("NO_PROXY", "*"), ("no_proxy", "*")])
+            .stdin(Stdio::null())
+            .kill_on_drop(true);
+        command
+    }
+
     /// Prints a command and runs it. It must succeed.
     pub async fn run(&self, words: &[&str]) -> Outcome<Value> {
         say::command(words);
@@ -72,13 +89,9 @@ impl Chancery {
 
     /// Runs a command that may be refused. Any other failure ends the demo.
     pub async fn try_run(&self, words: &[&str]) -> Outcome<Answer> {
-        let output = Command::new(&self.binary)
-            .args(words)
+        let output = self
+            .command(words)
             .args(["--output", "json"])
-            .current_dir(&self.directory)
-            .env("CHANCERY_PROFILE", "profile")
-            .stdin(Stdio::null())
-            .kill_on_drop(true)
             .output()
             .await?;
         if output.status.success() {

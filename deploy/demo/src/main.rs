@@ -1,6 +1,6 @@
 //! `demo`: starts three nodes as an operator would, kills the leader under a load of mints, revokes
-//! a token and suspends an agent. All figures that it prints are measured, and its last line is
-//! `demo: ok` only if every check succeeded.
+//! a token and suspends an agent. It then runs an isolated agent through a gateway. All figures
+//! that it prints are measured, and its last line is `demo: ok` only if every check succeeded.
 //!
 //! Its arguments go to `chancery init`: `--key-token URI` keeps the root's key in an HSM.
 //!
@@ -14,8 +14,10 @@ mod chancery;
 mod cluster;
 mod failover;
 mod load;
+mod model;
 mod refusals;
 mod say;
+mod story;
 
 use std::{error::Error, process::ExitCode};
 
@@ -92,5 +94,7 @@ async fn run(directory: &std::path::Path) -> Outcome<()> {
     refusals::after_revoking(&chancery, &cluster).await?;
 
     say::title("The agent is suspended: every node refuses its tokens, and mints no new ones");
-    refusals::after_suspending(&chancery, &cluster).await
+    refusals::after_suspending(&chancery, &cluster).await?;
+
+    story::run(&chancery).await
 }
