@@ -11,7 +11,7 @@ spec:
   replicas: 2
   selector: { matchLabels: { app: helper } }
   template:
-    metadata: { labels: { app: helper } }
+    metadata: { labels: { app: helper, chancery-agent: "true" } }
     spec:
       serviceAccountName: helper
       automountServiceAccountToken: false # the agent does not call the Kubernetes API

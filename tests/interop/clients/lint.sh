@@ -18,7 +18,7 @@ set -- . ../../conformance ../../examples ../../../handbook ../../../released ..
 "$bin/mypy" --no-error-summary --cache-dir="$into/mypy" ./*.py ../../examples/*.py ../../../handbook/*.py \
     ../../../released/*.py ../../../compatibility/*.py ../../conformance/ocsf*.py \
     "$examples"/python-authlib/*.py "$examples"/python-verifier/*.py
-"$bin/kubernetes-validate" --strict "$examples/kubernetes/agent.yaml" >"$into/kubernetes.log" ||
+"$bin/kubernetes-validate" --strict "$examples"/kubernetes/*.yaml >"$into/kubernetes.log" ||
     fail "$(cat "$into/kubernetes.log")"
 
 cp "$here/../eslint.config.mjs" "$into/javascript/"
