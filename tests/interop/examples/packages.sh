@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the Python and TypeScript packages as the README, docs/python.md and docs/typescript.md say, in a copy of
+# Installs the Python and TypeScript packages as the manual says, in a copy of
 # the sources that it makes in the current directory, and imports both.
 set -eu
 sources=$(cd "$(dirname "$0")/../../.." && pwd)

@@ -1,4 +1,4 @@
-"""The README's example, typed into a shell as the README shows it, on other ports."""
+"""The example of "Protect your own service", typed into a shell as shown, on other ports."""
 
 from __future__ import annotations
 
@@ -13,14 +13,15 @@ from pathlib import Path
 from authority import CHANCERY, ROOT, free_port, wait_for
 
 
-def test_the_agent_of_the_readme_calls_the_ledger_until_it_is_stopped(tmp_path: Path) -> None:
+def test_the_agent_of_the_page_calls_the_ledger_until_it_is_stopped(tmp_path: Path) -> None:
     port = str(free_port())
     (tmp_path / "examples/quickstart").mkdir(parents=True)
     for source in (ROOT / "examples/quickstart").glob("*.py"):
         (tmp_path / source.relative_to(ROOT)).write_text(source.read_text().replace("8000", port))
     (tmp_path / "target/debug").mkdir(parents=True)
     (tmp_path / "target/debug/chancery").symlink_to(Path(CHANCERY).resolve())
-    transcript = (ROOT / "README.md").read_text().split("```console\n")[1].split("```")[0]
+    page = ROOT / "docs/getting-started/protect-a-service.md"
+    transcript = page.read_text().split("```console\n")[1].split("```")[0]
     ports = " ".join(f"--{name}-port={free_port()}" for name in ("api", "peer", "admin"))
     transcript = transcript.replace("8000", port).replace("chancery dev", f"chancery dev {ports}")
 
