@@ -10,7 +10,8 @@ export interface ToolCall {
   location?: string;
 }
 
-type Values = { one_of: string[] } | { minimum: number; maximum: number };
+type List = { one_of: string[]; patterns?: string[]; absent?: boolean };
+type Values = List | { minimum: number; maximum: number };
 
 interface Limit {
   tool: string;
@@ -21,6 +22,7 @@ interface Limit {
 
 /** A tool's name has the syntax of a scope. */
 const TOOL_NAME = /^[!#-)+-[\]-~]{1,128}$/;
+const DOT_SEGMENT = /(^|[/\\])\.\.?([/\\]|$)/;
 const JSON_NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$/;
 
 export function hasLimits(limits: unknown): boolean {
@@ -46,13 +48,19 @@ function excess(limit: Limit, call: ToolCall): string {
   if (!has(limit.locations, call.location)) return "the tool is not allowed at this location";
   for (const [name, values] of Object.entries(limit.arguments ?? {})) {
     if (isWithinAt(values, name, call.arguments)) continue;
-    const allowed =
-      "one_of" in values
-        ? `one of ${values.one_of.join(", ")}`
-        : `a number from ${values.minimum} to ${values.maximum}`;
+    const isOptional = "one_of" in values && values.absent;
+    if (isOptional && isAbsent(name, call.arguments)) continue;
+    const allowed = describe(values);
+    if (isOptional) return `the argument \`${name}\` must be ${allowed}`;
     return `the argument \`${name}\` is missing, or has a value that is not allowed: it must be ${allowed}`;
   }
   return "";
+}
+
+function describe(values: Values): string {
+  if (!("one_of" in values)) return `a number from ${values.minimum} to ${values.maximum}`;
+  const listed = [...values.one_of, ...(values.patterns ?? [])];
+  return listed.length ? `${values.absent ? "absent or " : ""}one of ${listed.join(", ")}` : "absent";
 }
 
 function matches(pattern: string, tool: string): boolean {
@@ -85,7 +93,30 @@ function isWithin(values: Values, value: unknown): boolean {
     return typeof value === "number" && values.minimum <= value && value <= values.maximum;
   }
   if (typeof value === "number") return values.one_of.some((text) => isSameNumber(text, value));
+  if (typeof value === "string" && values.patterns?.some((pattern) => fits(pattern, value))) return true;
   return (typeof value === "string" || typeof value === "boolean") && values.one_of.includes(String(value));
+}
+
+/** A final `*` matches any rest, and any other `*` the rest of one non-empty segment. */
+function fits(pattern: string, value: string): boolean {
+  const wanted = pattern.split("/");
+  const parts = value.split("/", wanted.length + 1);
+  if (DOT_SEGMENT.test(value) || (parts.length > wanted.length && !pattern.endsWith("*"))) return false;
+  return wanted.every((segment, index) => {
+    const part = parts[index];
+    if (part === undefined || !segment.endsWith("*")) return part === segment;
+    return part.startsWith(segment.slice(0, -1)) && (part !== "" || index === wanted.length - 1);
+  });
+}
+
+/** Whether no reading of `path` finds a value. Case is ignored, as some JSON decoders do. */
+function isAbsent(path: string, object: unknown): boolean {
+  if (!isObject(object)) return false;
+  const folded = path.toLowerCase().toUpperCase();
+  return Object.entries(object).every(([name, value]) => {
+    const key = `${name.toLowerCase().toUpperCase()}.`;
+    return folded.startsWith(key) ? isAbsent(folded.slice(key.length), value) : !key.startsWith(`${folded}.`);
+  });
 }
 
 /** From 2^53 on, floats are too coarse to compare, and the digits must be the same. */

@@ -15,6 +15,7 @@ Limits = Sequence[Mapping[str, Any]]
 TOOL_NAME = re.compile(r"[!#-)+-\[\]-~]{1,128}")
 """A scope-token (RFC 6749 §3.3) without `*`."""
 JSON_NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
+DOT_SEGMENT = re.compile(r"(\A|[/\\])\.\.?([/\\]|\Z)")
 EXACT_BELOW = 2**53
 
 
@@ -51,14 +52,18 @@ def _excess(
         if allowed and named not in allowed:
             return f"the {kind} of `{tool}` must be one of {', '.join(allowed)}"
     for name, values in limit.get("arguments", {}).items():
-        if not _has_at(values, name, arguments):
+        is_omitted = values.get("absent") and _is_absent(name, arguments)
+        if not is_omitted and not _has_at(values, name, arguments):
             return f"the argument `{name}` of `{tool}` must be {_describe(values)}"
     return ""
 
 
 def _describe(values: Mapping[str, Any]) -> str:
     if "one_of" in values:
-        return f"one of {', '.join(values['one_of'])}"
+        listed = [*values["one_of"], *values.get("patterns", ())]
+        if not listed:
+            return "absent"
+        return f"{'absent or ' if values.get('absent') else ''}one of {', '.join(listed)}"
     return f"a number from {values['minimum']} to {values['maximum']}"
 
 
@@ -88,11 +93,39 @@ def _has(values: Mapping[str, Any], value: object) -> bool:
     listed = values.get("one_of", ())
     if isinstance(value, bool):
         return json.dumps(value) in listed
+    if isinstance(value, str):
+        return value in listed or any(_fits(it, value) for it in values.get("patterns", ()))
     if not isinstance(value, (int, float)):
-        return isinstance(value, str) and value in listed
+        return False
     if "one_of" in values:
         return any(_is_same_number(text, value) for text in listed)
     return bool(values["minimum"] <= value <= values["maximum"])
+
+
+def _fits(pattern: str, value: str) -> bool:
+    """A final `*` matches any rest, and any other `*` the rest of one non-empty segment."""
+    wanted = pattern.split("/")
+    parts = value.split("/", len(wanted) - 1)
+    if len(parts) != len(wanted) or DOT_SEGMENT.search(value):
+        return False
+    pairs = list(zip(wanted, parts, strict=True))
+    return ("*", "") not in pairs[:-1] and all(
+        part.startswith(it[:-1]) if it.endswith("*") else part == it for it, part in pairs
+    )
+
+
+def _is_absent(path: str, arguments: object) -> bool:
+    """Whether no reading of `path` finds a value. Case is ignored, as some JSON decoders do."""
+    if not isinstance(arguments, Mapping):
+        return False
+    path = path.lower().upper()
+    for name, value in arguments.items():
+        key = f"{name}".lower().upper() + "."
+        if key.startswith(f"{path}."):
+            return False
+        if path.startswith(key) and not _is_absent(path[len(key) :], value):
+            return False
+    return True
 
 
 def _is_same_number(text: str, number: float) -> bool:
