@@ -27,6 +27,7 @@ pub fn normalized(mut spec: v1::AgentSpec) -> v1::AgentSpec {
     sort(&mut spec.grant_sets);
     for grant in &mut spec.grants {
         sort(&mut grant.scopes);
+        crate::grant::sort_arguments(grant);
     }
     spec.grants.sort_by_cached_key(Message::encode_to_vec);
     spec.grants.dedup();

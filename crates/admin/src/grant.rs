@@ -63,14 +63,20 @@ impl FromStr for Grant {
                     grant.depth = Some(depth.into());
                 }
                 Some(("tool", calls)) => grant.tool_calls.push(calls.parse::<ToolLimit>()?.0),
+                _ if is_connection && is_like_limit(word) => {
+                    return Err(format!(
+                        "`{word}` is not a grant option. A limit belongs inside a rule, without \
+                         spaces: `tool=OPERATION(ARGUMENT=VALUE)`. `chancery connection operations \
+                         NAME` lists the operations"
+                    ));
+                }
                 Some(_) => return Err(unknown_option(word)),
                 None if word == "bearer" => grant.bearer = true,
                 None if is_misspelt_bearer(word) => return Err(unknown_option(word)),
                 None if has_http_rules => {
                     return Err(format!(
                         "`{word}` is not part of a rule: write methods and then paths that begin \
-                         with `/`, as in `GET,POST /a/ /b`. If you meant a scope, write \
-                         `scope={word}`"
+                         with `/`, as in `GET,POST /a/ /b`, or name an operation with `tool=NAME`"
                     ));
                 }
                 None => grant.scopes.push(word.to_owned()),
@@ -98,7 +104,7 @@ fn check_rules(grant: &v1::Grant, has_http_rules: bool) -> Result<(), String> {
     if grant.tool_calls.is_empty() && grant.scopes.is_empty() {
         Err(
             "a grant for a connection needs at least one rule: `connection:NAME GET /PATH/`, or \
-             `connection:NAME tool=TOOL` for an MCP server"
+             `connection:NAME tool=NAME` for an operation or an MCP tool"
                 .to_owned(),
         )
     } else if grant.audience.contains('*') && (has_http_rules || grant.scopes.is_empty()) {
@@ -109,6 +115,18 @@ fn check_rules(grant: &v1::Grant, has_http_rules: bool) -> Result<(), String> {
         ))
     } else {
         Ok(())
+    }
+}
+
+/// Whether a word looks like a limit on an argument, such as `model=small`.
+pub(crate) fn is_like_limit(word: &str) -> bool {
+    word.contains(['=', '~', '<', '>', '('])
+}
+
+/// Puts each rule's arguments in the order in which nodes store them.
+pub(crate) fn sort_arguments(grant: &mut v1::Grant) {
+    for rule in &mut grant.tool_calls {
+        rule.arguments.sort_by(|a, b| a.name.cmp(&b.name));
     }
 }
 

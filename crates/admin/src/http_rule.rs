@@ -126,7 +126,11 @@ fn pattern(path: &str) -> Result<String, String> {
     };
     match pattern.parse::<ScopePattern>() {
         Ok(_) => Ok(pattern),
-        Err(ScopeError::Star) => Err("`*` can only end a path, after `/`, `.` or `:`".to_owned()),
+        Err(ScopeError::Star) => Err(
+            "`*` can only end a path, after `/`, `.` or `:`. For other patterns, \
+             limit an operation's argument: see `chancery connection routes --help`"
+                .to_owned(),
+        ),
         Err(ScopeError::TooLong) => Err("a rule's path has at most 128 bytes".to_owned()),
         Err(_) => Err("percent-encode each `\"` in the path".to_owned()),
     }
@@ -225,7 +229,8 @@ mod tests {
             ("GET, POST /a", "`GET,` is not part of a rule"),
             ("GET /a POST", "`POST` is not part of a rule"),
             ("GET /a b/", "`b/` is not part of a rule"),
-            ("GET /1 /2 /3 /4 /5 /6 /7 /8 /9", "at most 8"),
+            (&format!("GET{}", " /a".repeat(17)), "at most 16"),
+            ("POST /a model=small", "inside a rule"),
             (&format!("GET /{}", "a".repeat(128)), "128 bytes"),
         ] {
             let error = grant(typed).unwrap_err();

@@ -8,7 +8,7 @@ use chancery_admin::{
     connection::{
         Registry,
         definition::{Definition, settings_of},
-        delivery, grants, key_id_of, name_of,
+        delivery, key_id_of, name_of,
     },
 };
 use chancery_client::{Client, v1};
@@ -35,12 +35,11 @@ pub struct DesiredConnection {
 }
 
 /// Adds the changes of gateways and connections to a plan: additions first, because grants name
-/// connections, and removals last. Also checks the planned grants against their connections.
+/// connections, and removals last.
 pub async fn extend(
     client: &Client,
     desired: &DesiredState,
     planned: &mut Vec<Planned>,
-    notes: Notes,
 ) -> Result<(), Failure> {
     let complete = &desired.complete;
     let registry = if !desired.connections.is_empty() || !desired.gateways.is_empty() {
@@ -49,11 +48,8 @@ pub async fn extend(
         let registry = Registry::read_if_supported(client, String::new()).await?;
         registry.unwrap_or_default()
     } else {
-        return grants::check(client, planned.iter().flat_map(Planned::grants), notes).await;
+        return Ok(());
     };
-    let in_files = desired.connections.values().map(|it| &it.spec);
-    let specs: Vec<_> = in_files.chain(registry.specs()).collect();
-    grants::check_against(&specs, planned.iter().flat_map(Planned::grants), notes)?;
     let mut additions = gateways(&desired.gateways, &registry);
     additions.extend(connections(&desired.connections, &registry)?);
     planned.splice(..0, additions);
@@ -254,6 +250,10 @@ pub async fn check_keys(client: &Client, planned: &[Planned]) -> Result<(), Fail
 pub async fn confirm(client: &Client, planned: &[Planned], notes: Notes) -> Result<(), Failure> {
     let specs = written(planned).filter_map(|put| put.spec.as_ref());
     let mut names: Vec<_> = specs.map(|spec| spec.name.as_str()).collect();
+    let routes = planned
+        .iter()
+        .filter(|it| matches!(it.change, Change::PutRoutes(_)));
+    names.extend(routes.map(|it| it.view.name.as_str()));
     if names.is_empty() && !changes_gateways(planned) {
         return Ok(());
     }

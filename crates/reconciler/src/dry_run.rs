@@ -15,10 +15,11 @@ const MAX_BYTES: usize = 1_000_000;
 
 /// Fails with the first change that the cluster would refuse.
 pub async fn check(client: &Client, planned: &[Planned], notes: Notes) -> Result<(), Failure> {
-    let mut changes = planned
+    let (planned, changes): (Vec<_>, Vec<_>) = planned
         .iter()
-        .map(|it| message(it.change.clone()))
-        .peekable();
+        .filter_map(|it| Some((it, message(it.change.clone())?)))
+        .unzip();
+    let mut changes = changes.into_iter().peekable();
     let size = |change: &v1::RegistryChange| change.encoded_len() + 4;
     let mut done = 0;
     while let Some(first) = changes.next() {
@@ -66,7 +67,7 @@ pub async fn check(client: &Client, planned: &[Planned], notes: Notes) -> Result
     Ok(())
 }
 
-fn message(change: Change) -> v1::RegistryChange {
+fn message(change: Change) -> Option<v1::RegistryChange> {
     let kind = match change {
         Change::AddOwner { name, description } => Kind::AddOwner(v1::AddOwnerRequest {
             meta: None,
@@ -88,6 +89,8 @@ fn message(change: Change) -> v1::RegistryChange {
         Change::RemoveService(it) => Kind::RemoveService(it),
         Change::PutGateway(it) => Kind::PutGateway(it),
         Change::PutConnection(it) => Kind::PutConnection(it),
+        // Nodes do not parse route files, so planning has validated them.
+        Change::PutRoutes(_) => return None,
         Change::RemoveGateway(it) => Kind::RemoveGateway(it),
         Change::RemoveConnection(it) => Kind::RemoveConnection(it),
         Change::Budget { key, limit } => match limit {
@@ -99,5 +102,5 @@ fn message(change: Change) -> v1::RegistryChange {
             None => Kind::RemoveBudget(key),
         },
     };
-    v1::RegistryChange { kind: Some(kind) }
+    Some(v1::RegistryChange { kind: Some(kind) })
 }

@@ -189,6 +189,7 @@ async fn one(
         }
         Change::PutGateway(request) => send!(client, reason, put_gateway, request),
         Change::PutConnection(request) => send!(client, reason, put_connection, request),
+        Change::PutRoutes(request) => send!(client, reason, put_routes, request),
         Change::RemoveGateway(name) => {
             let request = v1::RemoveGatewayRequest { meta: None, name };
             send!(client, reason, remove_gateway, request)

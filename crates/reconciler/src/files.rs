@@ -9,7 +9,7 @@ use std::{
 
 use chancery_admin::{
     Failure,
-    connection::{check_address, definition::Definition},
+    connection::{check_address, definition::Definition, operations::read_routes},
     grant::Grant,
     key_file::public_key,
     time::Ending,
@@ -37,9 +37,13 @@ pub struct DesiredState {
     pub agents: BTreeMap<String, DesiredAgent>,
     pub gateways: BTreeMap<String, DesiredGateway>,
     pub connections: BTreeMap<String, DesiredConnection>,
+    /// The text of each listed connection's route file. Empty removes the file.
+    pub routes: BTreeMap<String, String>,
     pub complete: Complete,
     /// Ignored `*.toml.txt` files, which an editor has probably misnamed.
     pub unread: Vec<PathBuf>,
+    /// The canonical paths of the route files.
+    route_files: Vec<PathBuf>,
     /// The file that defines each object, keyed by the object's kind and name.
     origins: BTreeMap<(&'static str, String), PathBuf>,
 }
@@ -106,6 +110,8 @@ struct File {
     #[serde(default)]
     connection: BTreeMap<String, Definition>,
     #[serde(default)]
+    routes: BTreeMap<String, String>,
+    #[serde(default)]
     complete: Complete,
 }
 
@@ -169,13 +175,27 @@ pub fn read(path: &Path) -> Result<DesiredState, Failure> {
         unread,
         ..DesiredState::default()
     };
+    let mut failures = Vec::new();
     for file in files {
         let text = chancery_files::read(&file, MAX_FILE).map_err(Failure::local)?;
-        let parsed: File = toml::from_str(&text).map_err(|error| invalid(&file, &text, &error))?;
+        let parsed: File = match toml::from_str(&text) {
+            Ok(parsed) => parsed,
+            Err(error) => {
+                failures.push((invalid(&file, &text, &error), file));
+                continue;
+            }
+        };
         add(&mut desired, parsed, &file)
             .map_err(|why| Failure::usage(format_args!("`{}`: {why}", file.display())))?;
     }
-    Ok(desired)
+    // Route files have their own format, and may be in the same directory.
+    failures.retain(|(_, file)| {
+        !fs::canonicalize(file).is_ok_and(|it| desired.route_files.contains(&it))
+    });
+    match failures.into_iter().next() {
+        Some((failure, _)) => Err(failure),
+        None => Ok(desired),
+    }
 }
 
 /// The failure for a file that does not parse. In a connection it quotes neither the line nor the
@@ -239,6 +259,7 @@ fn add(desired: &mut DesiredState, file: File, path: &Path) -> Result<(), String
         agent,
         gateway,
         connection,
+        routes,
         complete,
     } = file;
     for (name, owner) in owner {
@@ -289,6 +310,16 @@ fn add(desired: &mut DesiredState, file: File, path: &Path) -> Result<(), String
         desired
             .connections
             .insert(name, DesiredConnection { spec, entry });
+    }
+    for (name, file) in routes {
+        once(desired, "the route file of", &name, path)?;
+        let mut text = String::new();
+        if !file.is_empty() {
+            let file = path.with_file_name(file);
+            text = read_routes(&file).map_err(|it| it.message)?;
+            desired.route_files.extend(fs::canonicalize(file));
+        }
+        desired.routes.insert(name, text);
     }
     desired.complete.connections.extend(complete.connections);
     desired.complete.gateways.extend(complete.gateways);

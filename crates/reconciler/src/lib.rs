@@ -11,6 +11,7 @@ mod connections;
 mod dry_run;
 mod execute;
 mod files;
+mod operations;
 mod plan;
 mod registered;
 mod removed_keys;
@@ -25,6 +26,7 @@ use chancery_client::{Client, v1};
 
 use crate::{
     files::{DesiredAgent, DesiredState},
+    operations::Operations,
     plan::Planned,
     registered::Registered,
     siblings::Siblings,
@@ -43,7 +45,8 @@ pub struct Plan {
 impl Plan {
     /// Compares the file or directory at `path` with the registry. Changes nothing.
     pub async fn compute(client: &Client, path: &Path, notes: Notes) -> Result<Self, Failure> {
-        let desired = with_full_ids(files::read(path)?, client).await?;
+        let mut desired = with_full_ids(files::read(path)?, client).await?;
+        let operations = Operations::expand(client, &mut desired).await?;
         let found = Registered::read(client, &desired).await?;
         let has_none = |owner: &String| {
             let mut agents = desired.agents.values();
@@ -52,7 +55,8 @@ impl Plan {
         let empties_owner = desired.complete.agents_of.iter().any(has_none);
         let mut planned = plan::plan(&desired, &found);
         removed_keys::mark(client, &mut planned).await?;
-        connections::extend(client, &desired, &mut planned, notes).await?;
+        operations.extend(&desired, &mut planned, notes).await?;
+        connections::extend(client, &desired, &mut planned).await?;
         budgets::extend(client, &desired, &mut planned).await?;
         if planned.iter().any(Planned::removes) {
             let siblings = Siblings::of(path, &desired);

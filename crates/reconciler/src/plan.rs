@@ -38,6 +38,7 @@ pub enum Change {
     RemoveService(String),
     PutGateway(v1::PutGatewayRequest),
     PutConnection(v1::PutConnectionRequest),
+    PutRoutes(v1::PutRoutesRequest),
     RemoveGateway(String),
     RemoveConnection(String),
     /// Sets a budget or, without a limit, removes it.

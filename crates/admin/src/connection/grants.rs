@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use chancery_client::{Client, v1};
-use chancery_connection::{AUDIENCE_PREFIX, Authority};
+use chancery_connection::{AUDIENCE_PREFIX, Authority, rule_from_message};
+use chancery_credential::{ToolCalls, are_extended_rules};
 
-use super::{Registry, definition::hosts_of};
+use super::{Registry, definition::hosts_of, delivery, operations::Catalog};
 use crate::{
     Failure, Notes,
-    grant::audience,
+    grant::{audience, is_like_limit, sort_arguments},
     http_rule::{is_methods, is_path},
 };
 
@@ -20,29 +21,72 @@ pub fn connection_of(grant: &v1::Grant) -> Option<&str> {
     audience(grant).strip_prefix(AUDIENCE_PREFIX)
 }
 
-/// Refuses grants that cannot work with their connections, and warns about unknown connections. It
-/// calls the cluster only if a grant names a connection.
-pub async fn check<'a>(
+/// Prepares grants for writing: expands their bundles, refuses those that cannot work with their
+/// connections, and warns about unknown connections and old gateways. It calls the cluster only if a
+/// grant names a connection.
+pub async fn resolve(
     client: &Client,
-    grants: impl IntoIterator<Item = &'a v1::Grant>,
+    grants: &mut [v1::Grant],
     notes: Notes,
 ) -> Result<(), Failure> {
-    let grants: Vec<_> = grants.into_iter().collect();
-    if grants.iter().all(|it| connection_of(it).is_none()) {
-        return check_against(&[], grants, notes);
-    }
-    let registry = Registry::read_if_supported(client, String::new()).await?;
+    let registry = match grants.iter().any(|it| connection_of(it).is_some()) {
+        true => Registry::read_if_supported(client, String::new()).await?,
+        false => None,
+    };
     let registry = registry.unwrap_or_default();
-    check_against(&registry.specs().collect::<Vec<_>>(), grants, notes)
+    let catalog = Catalog::of(&registry);
+    check_against(&catalog, grants.iter(), notes)?;
+    for grant in grants.iter_mut() {
+        catalog.expand(grant)?;
+        sort_arguments(grant);
+    }
+    warn_of_old_gateways(&registry, grants.iter(), notes).await;
+    Ok(())
 }
 
-/// Like [`check`], but compares with `specs` instead of calling the cluster.
+/// Names the reachable gateways that would refuse the calls that these grants allow.
+pub async fn warn_of_old_gateways<'a>(
+    registry: &Registry,
+    mut grants: impl Iterator<Item = &'a v1::Grant>,
+    notes: Notes,
+) {
+    let needs_operations = grants.any(|grant| {
+        let rules: Vec<_> = grant
+            .tool_calls
+            .iter()
+            .filter_map(rule_from_message)
+            .collect();
+        let spec = connection_of(grant).and_then(|name| registry.spec(name).ok());
+        spec.is_some_and(|spec| {
+            are_extended_rules(&rules)
+                || spec.mcp_path.is_empty() && rules.iter().any(ToolCalls::is_operation_rule)
+        })
+    });
+    if !needs_operations {
+        return;
+    }
+    for probe in delivery::probe(&registry.gateways).await {
+        if probe
+            .status
+            .is_ok_and(|it| !it.capabilities.iter().any(|it| it == "operations"))
+        {
+            notes.note_always(&format!(
+                "gateway {} at {} is too old for these rules, and refuses their calls until you \
+                 upgrade it",
+                probe.gateway.name, probe.address
+            ));
+        }
+    }
+}
+
+/// Refuses grants that cannot work with the connections of `catalog`, and warns about other ones.
 pub fn check_against<'a>(
-    specs: &[&v1::ConnectionSpec],
+    catalog: &Catalog,
     grants: impl IntoIterator<Item = &'a v1::Grant>,
     notes: Notes,
 ) -> Result<(), Failure> {
     let mut unknown = BTreeSet::new();
+    let mut ignored: BTreeSet<&String> = BTreeSet::new();
     for grant in grants {
         let Some(name) = connection_of(grant) else {
             if let Some(rule) = rule_in_scopes(&grant.scopes) {
@@ -54,7 +98,16 @@ pub fn check_against<'a>(
             }
             continue;
         };
-        let Some(spec) = specs.iter().find(|spec| spec.name == name) else {
+        let Some(spec) = catalog.spec(name) else {
+            if let Some(bundle) = grant.tool_calls.iter().find(|it| it.tool.starts_with('@')) {
+                return Err(Failure::usage(format_args!(
+                    "there is no connection `{name}` that defines the bundle `{}`",
+                    bundle.tool
+                ))
+                .next(
+                    "add the connection first; `chancery connection list` shows the connections",
+                ));
+            }
             unknown.insert(name);
             continue;
         };
@@ -62,6 +115,13 @@ pub fn check_against<'a>(
             return Err(Failure::usage(format_args!("connection `{name}` {why}"))
                 .next(format_args!("write a grant such as '{}'", example(spec))));
         }
+        catalog.expand(&mut grant.clone())?;
+        ignored.extend(&grant.scopes);
+    }
+    for scope in ignored {
+        notes.note_always(&format!(
+            "the scope `{scope}` has no effect: gateways check only rules"
+        ));
     }
     for name in unknown {
         notes.note_always(&format!(
@@ -87,6 +147,9 @@ fn near_miss(scopes: &[String]) -> Option<String> {
             "a path begins with a slash, as in `{methods} /{path}`"
         )),
         [methods] if is_methods(methods) => Some(format!("the path after `{methods}` is missing")),
+        [name] if name.contains(['@', '.']) => {
+            Some(format!("an operation is written `tool={name}`"))
+        }
         _ => None,
     }
 }
@@ -99,6 +162,11 @@ fn mismatch(spec: &v1::ConnectionSpec, grant: &v1::Grant) -> Option<String> {
         let hint = hint.map(|it| format!(": {it}")).unwrap_or_default();
         return Some(format!("needs a grant with at least one rule{hint}"));
     }
+    if let Some(scope) = grant.scopes.iter().find(|it| is_like_limit(it)) {
+        return Some(format!(
+            "cannot enforce `{scope}` as a scope: write `tool=NAME({scope})`"
+        ));
+    }
     let is_upstream = |origin: &&String| {
         let host = origin.strip_prefix("https://").map(str::parse::<Authority>);
         let mut upstreams = spec.upstreams.iter().map(Authority::of);
@@ -108,12 +176,8 @@ fn mismatch(spec: &v1::ConnectionSpec, grant: &v1::Grant) -> Option<String> {
         let is_path = rule.tool.starts_with('/');
         if !spec.mcp_path.is_empty() {
             let why = "is an MCP server, so its grants name tools, not methods and paths";
-            return is_path.then(|| why.to_owned());
-        }
-        if !(is_path || rule.tool == "*") || !rule.arguments.is_empty() {
-            let why =
-                "is an HTTP API, so its grants name methods and paths, not tools or arguments";
-            return Some(why.to_owned());
+            let is_http = is_path || !rule.actions.is_empty() || !rule.locations.is_empty();
+            return is_http.then(|| why.to_owned());
         }
         let other = rule.locations.iter().find(|it| !is_upstream(it))?;
         let hosts = hosts_of(spec).join(", ");
@@ -172,8 +236,8 @@ mod tests {
             (&http, "/user", Some("method is missing")),
             (&http, "* /", Some("`ANY`")),
             (&http, "GET", Some("path after")),
-            (&http, "GET /a tool=search", Some("HTTP API")),
-            (&http, "tool=/a(limit<=10)", Some("HTTP API")),
+            (&http, "GET /a scope=model=small", Some("cannot enforce")),
+            (&http, "@read", Some("`tool=@read`")),
             (
                 &http,
                 "GET https://github.com:8443/",

@@ -3,6 +3,7 @@
 pub mod definition;
 pub mod delivery;
 pub mod grants;
+pub mod operations;
 
 use std::{net::IpAddr, num::NonZeroU16};
 
@@ -57,6 +58,21 @@ impl Registry {
             Failure::refused(format_args!("there is no connection `{name}`"))
                 .next("`chancery connection list` shows the connections")
         })
+    }
+
+    pub fn spec(&self, name: &str) -> Result<&v1::ConnectionSpec, Failure> {
+        self.get(name)?
+            .spec
+            .as_ref()
+            .ok_or_else(|| Failure::unexpected("connection"))
+    }
+
+    /// A connection's route file, or an empty text.
+    pub fn routes(&self, name: &str) -> &str {
+        self.requirements
+            .iter()
+            .find(|it| it.connection == name)
+            .map_or("", |it| &it.routes)
     }
 
     /// The connections that budgets across all connections cover.

@@ -468,7 +468,7 @@ mod tests {
     fn tightened_by(change: impl FnOnce(&mut AgentSpec)) -> bool {
         let mut next = agent();
         change(&mut next);
-        next.tightens(&agent(), GATEWAYS_SINCE)
+        next.tightens(&agent(), &State::default())
     }
 
     #[test]
@@ -511,12 +511,12 @@ mod tests {
         unlimited.expires_at = 0;
         let mut slower = unlimited.clone();
         slower.terms_mut().limits.rate = u32::MAX;
-        assert!(slower.tightens(&unlimited, GATEWAYS_SINCE));
+        assert!(slower.tightens(&unlimited, &State::default()));
         let mut shorter = unlimited.clone();
         shorter.expires_at = u64::MAX;
         // An expiry of `u64::MAX` is equivalent to no expiry.
-        assert!(!shorter.tightens(&unlimited, GATEWAYS_SINCE));
+        assert!(!shorter.tightens(&unlimited, &State::default()));
         shorter.expires_at = u64::MAX - 1;
-        assert!(shorter.tightens(&unlimited, GATEWAYS_SINCE));
+        assert!(shorter.tightens(&unlimited, &State::default()));
     }
 }

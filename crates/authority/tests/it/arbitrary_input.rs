@@ -315,6 +315,7 @@ fn of_gateways() -> impl Strategy<Value = Command> {
             }
         ),
         name().prop_map(gateway::remove),
+        name().prop_map(|name| gateway::routes(name, "a")),
         (name(), number()).prop_map(|(name, limit)| budget::put("a", name, limit)),
         name().prop_map(|name| budget::remove("a", name)),
         (name(), number()).prop_map(|(name, price)| budget::prices(name, 0, &[("m", price)])),

@@ -17,6 +17,7 @@ mod laws;
 mod limits;
 mod narrator;
 mod nodes;
+mod operation_rules;
 mod permissions;
 mod persistent_keys;
 mod prices;

@@ -242,6 +242,7 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (Command::PutGateway(gateway_spec("g")), admins),
         (Command::RemoveGateway(principal("g")), admins),
         (gateway::create("pay"), admins),
+        (gateway::routes("pay", ""), admins),
         (gateway::remove("pay"), admins),
         (budget::put("a", "pay", 100), registrars),
         (budget::remove("a", "pay"), registrars),

@@ -8,6 +8,8 @@ use chancery_admin::{
     grant::{Grant, GrantView, audience},
 };
 use chancery_client::{Client, reasons, v1};
+use chancery_connection::rule_from_message;
+use chancery_credential::RuleKind;
 use clap::Args;
 use serde::Serialize;
 
@@ -25,8 +27,10 @@ pub struct AllowArgs {
     /// Grant to add to the agent's existing grants, as one argument: `AUDIENCE SCOPE...
     /// [OPTION...]`
     ///
-    /// A grant for a connection has rules in place of scopes: `connection:github GET /repos/acme/`,
-    /// or `connection:docs tool=search` for an MCP server.
+    /// A grant for a connection has rules in place of scopes. A rule names an operation or an MCP
+    /// tool (`tool=generate(model=gpt-5-mini)`), a bundle of operations
+    /// (`tool=@contribute(repo=acme/app)`), or methods and a path (`GET /repos/acme/`). `chancery
+    /// connection operations NAME` lists a connection's operations and bundles.
     ///
     /// If the audience begins with `http://`, this command adds the `bearer` option automatically,
     /// because a service without TLS cannot check a client certificate. The agent may then mint
@@ -57,20 +61,30 @@ struct AllowView {
 pub async fn run(args: &AllowArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let id = agent_id(&client, &args.agent).await?;
-    let grants: Vec<v1::Grant> = args.grants.iter().map(granted).collect();
-    grants::check(&client, &grants, output.notes()).await?;
+    let mut grants: Vec<v1::Grant> = args.grants.iter().map(granted).collect();
+    grants::resolve(&client, &mut grants, output.notes()).await?;
     let (agent, new) = match get_agent(&client, &id, String::new()).await {
         Ok(former) => (extend(args, &client, former, &grants).await?, false),
-        Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => {
-            (register(args, &client, &id, grants, output).await?, true)
-        }
+        Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => (
+            register(args, &client, &id, grants.clone(), output).await?,
+            true,
+        ),
         Err(failure) => return Err(failure),
     };
+    let held = agent.spec.iter().flat_map(|spec| &spec.grants);
+    let broader = held.filter(|held| grants.iter().any(|new| has_broader_rules(held, new)));
+    let broader = broader.cloned().map(GrantView::from).next();
     let view = AllowView {
         agent: AgentView::from(agent),
         new,
     };
     output.record(&view, &COLUMNS)?;
+    if let Some(broader) = broader {
+        output.note_always(&format!(
+            "these limits do not restrict the agent's broader grant `{broader}`; to replace its \
+             grants, use `chancery agent update --grant`"
+        ));
+    }
     let scopes = args.grants.iter().flat_map(|grant| &grant.0.scopes);
     if let Some(scope) = scopes.into_iter().find(|scope| scope.contains(',')) {
         output.note(&format!(
@@ -196,6 +210,18 @@ fn wider<'a>(grants: &'a [v1::Grant], new: &v1::Grant) -> Option<&'a v1::Grant> 
     grants
         .iter()
         .find(|grant| covers(grant) && has_fewer(grant))
+}
+
+/// Whether `held` allows more than `new`, and everything that its limits on arguments allow.
+fn has_broader_rules(held: &v1::Grant, new: &v1::Grant) -> bool {
+    let [wide, narrow] =
+        [held, new].map(|it| Vec::from_iter(it.tool_calls.iter().filter_map(rule_from_message)));
+    connection_of(new).is_some()
+        && audience(held) == audience(new)
+        && !wide.is_empty()
+        && narrow.iter().any(|rule| !rule.arguments.is_empty())
+        && RuleKind::Http.covers(&wide, &narrow)
+        && !RuleKind::Http.covers(&narrow, &wide)
 }
 
 /// Adds a grant, merging its scopes into a grant with the same audience and conditions, so that one

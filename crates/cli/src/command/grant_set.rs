@@ -177,14 +177,14 @@ impl GrantSetCommand {
 
 async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = v1::PutGrantSetRequest {
+    let mut request = v1::PutGrantSetRequest {
         meta: write.meta(),
         name: args.name.clone(),
         grants: args.grants.iter().map(|grant| grant.0.clone()).collect(),
         keep_held: args.keep_tokens,
     };
     let client = args.cluster.client()?;
-    grants::check(&client, &request.grants, output.notes()).await?;
+    grants::resolve(&client, &mut request.grants, output.notes()).await?;
     let put = write.send(client.put_grant_set(request)).await?;
     let view = PutView {
         grant_set: put.grant_set.map(GrantSetView::from),

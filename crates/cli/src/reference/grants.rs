@@ -40,7 +40,7 @@ const OPTIONS: [(&str, &str); 7] = [
 ];
 
 /// An example of each form of `tool=`, and the calls that it allows.
-const TOOL_LIMITS: [(&str, &str); 7] = [
+const TOOL_LIMITS: [(&str, &str); 12] = [
     ("search", "Any call of the tool `search`."),
     (
         "files.*",
@@ -59,6 +59,26 @@ const TOOL_LIMITS: [(&str, &str); 7] = [
         "Calls whose argument `payment` is an object with a member `amount` of at most 5.",
     ),
     (
+        "push(branch~dev|agent/*)",
+        "Calls whose `branch` is `dev` or begins with `agent/`. A value with a `.` or `..` segment matches no wildcard. After `=`, a `*` is literal.",
+    ),
+    (
+        "read(key~teams/*/report)",
+        "A `*` before a `/` matches within one non-empty segment.",
+    ),
+    (
+        "read(key~my%20files/*)",
+        "After `~`, percent-encode spaces, commas, vertical bars and `%`.",
+    ),
+    (
+        "push(!force)",
+        "Calls without the argument `force`, in any letter case.",
+    ),
+    (
+        "review(event?=COMMENT)",
+        "Calls whose `event` is absent or has that value. `?~` does the same for patterns.",
+    ),
+    (
         "pay.send(action:send|refund)",
         "Calls with one of those actions, if the service distinguishes actions.",
     ),
@@ -69,7 +89,7 @@ const TOOL_LIMITS: [(&str, &str); 7] = [
 ];
 
 /// An example of each form of rule, and the requests that it allows.
-const RULES: [(&str, &str); 8] = [
+const RULES: [(&str, &str); 10] = [
     (
         "GET /repos/acme/",
         "`GET` and `HEAD` requests for that path and everything below it. `/repos/acme/*` means the same.",
@@ -94,6 +114,14 @@ const RULES: [(&str, &str); 8] = [
     (
         "GET https://github.com/acme/",
         "Those requests at only one of the connection's hosts.",
+    ),
+    (
+        "tool=generate(model=gpt-5-mini)",
+        "At an HTTP API, that operation with that argument. No wildcard matches an operation that begins with `admin.`.",
+    ),
+    (
+        "tool=@contribute(repo=acme/app)",
+        "The rules of that bundle, which are stored in its place.",
     ),
     (
         "tool=search(limit<=10)",
@@ -139,7 +167,7 @@ fn the_reference_is_current() {
     let page = format!(
         "## Options\n{}\n## Tool limits\n\n\
          Separate the limits of one tool with commas, without spaces. A call must have every argument that \
-         a limit names. Its other arguments are not limited.\n{}\n## Rules for connections\n\n\
+         a limit names, except with `!` or `?`. Its other arguments are not limited.\n{}\n## Rules for connections\n\n\
          A grant for the audience `connection:NAME` needs at least one rule, and no scopes. No \
          wildcard matches a connection. Paths are compared byte for byte, have at most 128 bytes, and \
          cannot limit the query. The options above apply too.\n{}\n## Size limits\n{}",

@@ -1,10 +1,10 @@
 //! Property tests of parsing, signing and grants.
 
 use chancery_credential::{
-    ArgumentLimit, ArgumentValues, Audience, AudiencePattern, CertificateThumbprint, Claims,
-    ConsistencyToken, Ed25519PublicKey, Grant, KeyId, Lineage, PeerPublicKey, PeerSigningKey,
-    Restrictions, Revision, Scope, ScopePattern, Scopes, SigningKey, SpiffeId, Subject, TokenId,
-    ToolCalls, Transaction, UnverifiedToken,
+    Alternatives, ArgumentLimit, ArgumentValues, Audience, AudiencePattern, CertificateThumbprint,
+    Claims, ConsistencyToken, Ed25519PublicKey, Grant, KeyId, Lineage, PeerPublicKey,
+    PeerSigningKey, Restrictions, Revision, Scope, ScopePattern, Scopes, SigningKey, SpiffeId,
+    Subject, TokenId, ToolCalls, Transaction, UnverifiedToken,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -27,6 +27,17 @@ fn tool_calls() -> impl Strategy<Value = ToolCalls> {
     let text = r#"[ -~äß€]{1,12}"#;
     let values = prop_oneof![
         vec(text, 1..4).prop_map(ArgumentValues::OneOf),
+        (
+            vec(text, 0..3),
+            vec(r#"[a"]{0,2}\*(/b)?"#, 0..3),
+            any::<bool>()
+        )
+            .prop_map(|it| {
+                let mut all = Alternatives::default();
+                (all.one_of, all.patterns, all.absent) = it;
+                all.absent |= all.patterns.is_empty();
+                ArgumentValues::OneOf(all.encode().unwrap())
+            }),
         (any::<u32>(), any::<u32>()).prop_map(|(least, more)| {
             let least = u64::from(least);
             ArgumentValues::Between(least, least + u64::from(more))

@@ -158,6 +158,49 @@ fn minting_for_a_connection_needs_a_grant_with_its_exact_audience_and_a_rule() {
 }
 
 #[test]
+fn a_delegate_gets_the_overlap_with_whichever_of_its_grants_has_one() {
+    let mut node = node();
+    create_connection(&mut node);
+    let grant = |tool: &str, methods: &[&str]| {
+        let mut grant = with_rule(AUDIENCE);
+        let rule = &mut grant.limited.as_mut().unwrap().tool_calls[0];
+        rule.tool = tool.parse().unwrap();
+        rule.actions = methods.iter().map(|it| it.parse().unwrap()).collect();
+        grant
+    };
+    for (name, grants) in [
+        ("lead", vec![grant("/repos/acme/*", &["GET"])]),
+        (
+            "app",
+            vec![
+                grant("/a", &[]),
+                grant("/repos/acme/app/*", &["GET", "POST"]),
+            ],
+        ),
+        ("any", vec![grant("/*", &[])]),
+        ("keys", vec![grant("admin.keys", &[])]),
+        ("issues", vec![grant("issues.*", &[])]),
+    ] {
+        node.fixture
+            .order(Command::RegisterAgent(agent(name, grants)));
+    }
+    for (from, to, expected) in [
+        ("lead", "app", Ok(grant("/repos/acme/app/*", &["GET"]))),
+        ("any", "issues", Ok(grant("issues.*", &[]))),
+        ("lead", "issues", Err("TOOL_CALLS_NOT_DELEGATED")),
+        ("any", "keys", Err("TOOL_CALLS_NOT_DELEGATED")),
+    ] {
+        let token = exchange(&node, to, &mint(&node, from, None).unwrap());
+        let rules = token.map(|it| claims(&it).restrictions().tool_calls.clone());
+        assert_eq!(
+            rules,
+            expected.map(|it| it.conditions().tool_calls.clone()),
+            "{from} → {to}"
+        );
+    }
+}
+
+#[test]
 fn both_parties_of_an_exchange_need_a_grant_for_the_connection() {
     let mut node = node();
     let under_wildcard = mint(&node, "wild", None).unwrap();

@@ -119,6 +119,11 @@ fn sensitive_access(cluster: &Cluster) -> BTreeSet<String> {
             connection.secret.as_ref().map(|it| &it.ciphertext)
         ));
     }
+    access.extend(
+        state
+            .connections()
+            .map(|it| format!("{} routes {}", it.name, it.routes)),
+    );
     if let Some(list) = state.prices(&"pay".parse().unwrap()) {
         let enough = BUDGET_LIMITS
             .into_iter()

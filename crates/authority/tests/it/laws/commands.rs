@@ -609,6 +609,11 @@ impl<'a> Generator<'a> {
                 addresses: vec![self.pick(&["g.example:1", "g.example:2"]).to_owned()],
             }),
             2 => Command::RemoveGateway(gateway),
+            4 if self.cluster.state.version() >= chancery_authority::CAPABILITIES_SINCE
+                && self.one_in(2) =>
+            {
+                gateway::routes(name, self.pick(&["", "a", "b"]))
+            }
             3 | 4 => {
                 let mut connection = gateway::connection(name);
                 connection.spec.upstreams[0].port = self.pick(&[443, 8443]);

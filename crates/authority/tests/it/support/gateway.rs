@@ -58,6 +58,13 @@ pub fn remove(name: &str) -> Command {
     Command::RemoveConnection(name.parse().unwrap())
 }
 
+pub fn routes(name: &str, text: &str) -> Command {
+    Command::PutRoutes {
+        connection: name.parse().unwrap(),
+        routes: text.to_owned(),
+    }
+}
+
 /// A rule for every method at a path.
 pub fn rule(path: &str) -> ToolCalls {
     ToolCalls {

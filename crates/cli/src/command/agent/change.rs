@@ -93,10 +93,10 @@ pub async fn register(args: &RegisterArgs, output: Output) -> Result<(), Failure
     let keys = args.keys.read()?;
     let client = args.cluster.client()?;
     let id = agent_id(&client, &args.id).await?;
-    args.registration.check_grants(&client, output).await?;
+    let registration = args.registration.resolved(&client, output).await?;
     let request = v1::RegisterRequest {
         meta: write.meta(),
-        agent: Some(args.registration.spec(&id, keys, SystemTime::now())?),
+        agent: Some(registration.spec(&id, keys, SystemTime::now())?),
     };
     let registered = write.send(client.register(request)).await?;
     let view = ChangeView {
@@ -117,9 +117,8 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
         .spec
         .ok_or_else(|| Failure::unexpected("registration"))?;
     let write = args.write.request()?;
-    let next = args
-        .registration
-        .change(&spec, &args.update, SystemTime::now())?;
+    let registration = args.registration.resolved(&client, output).await?;
+    let next = registration.change(&spec, &args.update, SystemTime::now())?;
     // A retry with `--request-id` may have been applied already, and must still return its result.
     if next == spec && !write.is_repeated() {
         return Err(Failure::usage(format_args!(
@@ -131,7 +130,6 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
              lists the options",
         ));
     }
-    args.registration.check_grants(&client, output).await?;
     let request = v1::UpdateRequest {
         meta: write.meta(),
         agent: Some(next),

@@ -8,6 +8,7 @@ use std::{
 use chancery_admin::{
     Failure, Kind,
     agent::{MAX_AGENTS, MAX_BYTES, get_agent, normalized},
+    connection::grants,
     key_file::public_key,
     write::CommittedView,
 };
@@ -75,7 +76,16 @@ struct ListedAgent {
 }
 
 pub async fn register(args: &FleetArgs, output: Output) -> Result<(), Failure> {
-    let agents = args.agents()?;
+    let mut agents = args.agents()?;
+    let client = args.cluster.client()?;
+    let mut shared = agents
+        .first()
+        .map(|it| it.spec.grants.clone())
+        .unwrap_or_default();
+    grants::resolve(&client, &mut shared, output.notes()).await?;
+    for agent in &mut agents {
+        agent.spec.grants.clone_from(&shared);
+    }
     let count = agents.len();
     let capacity =
         MAX_BYTES.saturating_sub(request(args.write.request()?.meta(), &[]).encoded_len());
@@ -90,8 +100,6 @@ pub async fn register(args: &FleetArgs, output: Output) -> Result<(), Failure> {
             "run the command without --request-id; agents that are already registered are skipped",
         ));
     }
-    let client = args.cluster.client()?;
-    args.registration.check_grants(&client, output).await?;
     let mut view = FleetView {
         agents: count,
         already_registered: 0,

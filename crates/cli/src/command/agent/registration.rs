@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The owners, grants and limits of an agent.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct RegistrationArgs {
     /// Name of an owner who is accountable for the agent; repeat for up to 8 owners. Every agent
     /// needs at least one owner
@@ -40,11 +40,12 @@ pub struct RegistrationArgs {
     /// token exchange. N is 0 to 8, and 0 forbids token exchange.
     ///
     /// `tool=CALLS` restricts tokens to certain tool calls, such as
-    /// `tool=pay.send(amount<=100,currency=EUR|USD)`.
+    /// `tool=pay.send(amount<=100,currency=EUR|USD)`. `branch~agent/*` is a pattern, `!force`
+    /// forbids an argument, and `event?=COMMENT` makes one optional.
     ///
     /// A grant for a connection has rules in place of scopes, such as `connection:github GET,POST
     /// /repos/acme/`. A path that ends in `/` is a prefix, and `ANY` stands for every method. For an
-    /// MCP server, use `tool=CALLS`.
+    /// operation, a bundle or an MCP tool, use `tool=CALLS`.
     ///
     /// `scope=WORD` adds WORD as a scope, even if WORD looks like an option.
     ///
@@ -84,14 +85,14 @@ pub struct UpdateOnlyArgs {
 }
 
 impl RegistrationArgs {
-    /// Rejects `--grant` values that do not fit their connection, and warns of unknown connections.
-    pub async fn check_grants(&self, client: &Client, output: Output) -> Result<(), Failure> {
-        grants::check(
-            client,
-            self.grants.iter().map(|grant| &grant.0),
-            output.notes(),
-        )
-        .await
+    /// These options with each `--grant` checked against its connection, and its bundles expanded.
+    pub async fn resolved(&self, client: &Client, output: Output) -> Result<Self, Failure> {
+        let mut written: Vec<_> = self.grants.iter().map(|grant| grant.0.clone()).collect();
+        grants::resolve(client, &mut written, output.notes()).await?;
+        Ok(Self {
+            grants: written.into_iter().map(Grant).collect(),
+            ..self.clone()
+        })
     }
 
     /// A new registration with these options.

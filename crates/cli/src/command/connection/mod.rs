@@ -1,6 +1,7 @@
 //! `chancery connection`: the outside APIs whose keys gateways hold for agents.
 
 pub(super) mod confirmed;
+mod operations;
 mod options;
 mod put;
 mod read;
@@ -48,6 +49,14 @@ pub enum ConnectionCommand {
     /// Show a connection, without its secret
     #[command(alias = "get")]
     Show(read::ShowArgs),
+    /// List the operations, arguments and bundles that grants for a connection can name
+    Operations(operations::OperationsArgs),
+    /// Print or replace the route file that describes a connection's operations
+    ///
+    /// Replacing it needs the admin role, and ends the connection's open requests. It applies to
+    /// existing grants at once, and does not need the secret.
+    #[command(after_help = operations::ROUTES_HELP)]
+    Routes(operations::RoutesArgs),
     /// Remove a connection and revoke its tokens; its name cannot be used again
     Remove(RemoveArgs),
     /// List the presets for well-known APIs
@@ -80,6 +89,8 @@ impl ConnectionCommand {
             Self::Rotate(args) => put::rotate(args, output).await,
             Self::List(args) => read::list(args, output).await,
             Self::Show(args) => read::show(args, output).await,
+            Self::Operations(args) => operations::list(args, output).await,
+            Self::Routes(args) => operations::routes(args, output).await,
             Self::Remove(args) => remove(args, output).await,
             Self::Presets => read::presets(output),
             Self::Seal(args) => put::seal(args, output).await,

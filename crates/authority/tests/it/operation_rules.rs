@@ -1,0 +1,176 @@
+//! Rules on operations, and route files: cluster versions, approvals and teams.
+
+use chancery_authority::{
+    Answer, CAPABILITIES_SINCE, Command, OperatorSpec, Reason, Role, SettingsChange,
+};
+use chancery_credential::{Alternative, ArgumentLimit, ArgumentValues, Grant};
+
+use crate::support::{World, agent_spec, gateway, operator_spec, owner};
+
+/// The HTTP API `pay` and the MCP server `docs`.
+fn world(version: u32) -> World {
+    let mut world = World::with_owners_and_set();
+    world.must("root", Command::RaiseVersion(version));
+    world.must("root", gateway::create("pay"));
+    let mut docs = gateway::connection("docs");
+    docs.spec.mcp_path = "/mcp".to_owned();
+    world.must("root", gateway::put(docs, None));
+    world
+}
+
+/// A grant for `TOOL`, or for `TOOL PATTERN` with a pattern of branches.
+fn grant(connection: &str, rule: &str) -> Grant {
+    let mut words = rule.split(' ');
+    let mut grant = gateway::grant_with_rules(
+        &format!("connection:{connection}"),
+        &[words.next().unwrap()],
+    );
+    let limits = words.map(|pattern| ArgumentLimit {
+        name: "branch".to_owned(),
+        values: ArgumentValues::OneOf(vec![Alternative::Pattern(pattern).encode()]),
+    });
+    grant.limited.as_mut().unwrap().tool_calls[0].arguments = limits.collect();
+    grant
+}
+
+fn put_set(grant: Grant) -> Command {
+    Command::PutGrantSet {
+        name: "coders".parse().unwrap(),
+        grants: vec![grant],
+        keep_tokens: false,
+    }
+}
+
+fn require_approval(world: &mut World) {
+    for name in ["anna", "ben"] {
+        world.must(
+            "root",
+            Command::AddOperator(operator_spec(name, &Role::ALL)),
+        );
+    }
+    let settings = SettingsChange {
+        second_person: Some(true),
+        sensitive: Some(vec!["connection:*".parse().unwrap()]),
+        ..SettingsChange::default()
+    };
+    world.must("root", Command::SetSettings(settings));
+}
+
+/// A connection, a rule, its replacement, and whether that is a gain.
+const CHANGES: [(&str, &str, &str, bool); 10] = [
+    ("pay", "push agent/*", "push agent/a/*", false),
+    ("pay", "push agent/*", "push agent*", true),
+    ("pay", "/*", "push agent/*", false),
+    ("pay", "/repos/*", "push", true),
+    ("pay", "/*", "admin.keys", true),
+    ("pay", "admin.*", "admin.keys", true),
+    ("docs", "*", "admin.keys", false),
+    ("docs", "/*", "search", true),
+    ("later", "/*", "search", true),
+    ("later", "*", "admin.keys", true),
+];
+
+#[test]
+fn only_a_wider_rule_needs_approval() {
+    for (connection, before, after, is_gain) in CHANGES {
+        let mut world = world(CAPABILITIES_SINCE);
+        world.must("rita", put_set(grant(connection, before)));
+        require_approval(&mut world);
+        let answer = world.must("rita", put_set(grant(connection, after)));
+        assert_eq!(
+            answer.pending().is_some(),
+            is_gain,
+            "{connection}: {before} → {after}"
+        );
+    }
+}
+
+#[test]
+fn a_team_cannot_widen_a_rule() {
+    for (connection, before, after, is_gain) in CHANGES {
+        let mut world = world(CAPABILITIES_SINCE);
+        let tina = OperatorSpec {
+            owners: vec![owner("alice")],
+            ..operator_spec("tina", &[Role::Registrar])
+        };
+        world.must("root", Command::AddOperator(tina));
+        let mut spec = agent_spec("a");
+        spec.terms_mut().owners = [owner("alice")].into();
+        spec.terms_mut().grants = [grant(connection, before)].into();
+        world.must("rita", Command::RegisterAgent(spec.clone()));
+        spec.terms_mut().grants = [grant(connection, after)].into();
+        let update = Command::UpdateAgent {
+            spec,
+            keep_tokens: false,
+            changed_at: None,
+        };
+        if is_gain {
+            world.refused("tina", update);
+        } else {
+            world.must("tina", update);
+        }
+    }
+}
+
+#[test]
+fn version_14_keeps_the_outcomes_of_its_release() {
+    let mut world = world(CAPABILITIES_SINCE - 1);
+    for grant in [
+        grant("pay", "push a/*"),
+        gateway::grant_with_rules("connection:pay", &["a"; 9]),
+    ] {
+        let command = put_set(grant);
+        assert_eq!(command.needs_version(), CAPABILITIES_SINCE);
+        assert_eq!(world.refused("rita", command), Reason::GrantInvalid);
+    }
+    assert_eq!(
+        world.refused("root", gateway::routes("pay", "a")),
+        Reason::VersionTooLow
+    );
+    world.must("rita", put_set(grant("pay", "/*")));
+    require_approval(&mut world);
+    assert!(
+        world
+            .must("rita", put_set(grant("pay", "push")))
+            .pending()
+            .is_some()
+    );
+}
+
+#[test]
+fn routes_outlive_a_rotation_and_every_edit_needs_approval() {
+    let mut world = world(CAPABILITIES_SINCE);
+    for (name, bytes, reason) in [
+        ("docs", 1, Reason::RoutesInvalid),
+        ("pay", 32 * 1024 + 1, Reason::RoutesInvalid),
+        ("later", 1, Reason::ConnectionUnknown),
+    ] {
+        assert_eq!(
+            world.refused("root", gateway::routes(name, &"#".repeat(bytes))),
+            reason
+        );
+    }
+    assert_eq!(
+        world.must("root", gateway::routes("pay", "a")),
+        Answer::Nothing
+    );
+    let revision = world.state.connection("pay").unwrap().changed_at;
+    world.must(
+        "root",
+        gateway::put(gateway::connection("pay"), Some(revision)),
+    );
+    require_approval(&mut world);
+    for text in ["b", ""] {
+        assert!(
+            world
+                .must("root", gateway::routes("pay", text))
+                .pending()
+                .is_some()
+        );
+    }
+    let pay = world.state.requirements().pop().unwrap();
+    assert_eq!(
+        (&*pay.routes, &*pay.capabilities),
+        ("a", &["operations"][..])
+    );
+}
