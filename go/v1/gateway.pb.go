@@ -1795,7 +1795,9 @@ type ConnectionRequirements struct {
 	// Nodes withhold the connection from a gateway that lacks one of these, such as `money-budgets`.
 	Capabilities []string `protobuf:"bytes,2,rep,name=capabilities,proto3" json:"capabilities,omitempty"`
 	// Whether budgets across all connections cover it: it is a known model API, or has prices.
-	IsModelApi    bool `protobuf:"varint,3,opt,name=is_model_api,json=isModelApi,proto3" json:"is_model_api,omitempty"`
+	IsModelApi bool `protobuf:"varint,3,opt,name=is_model_api,json=isModelApi,proto3" json:"is_model_api,omitempty"`
+	// The route file that gateways apply, or empty.
+	Routes        string `protobuf:"bytes,4,opt,name=routes,proto3" json:"routes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1849,6 +1851,13 @@ func (x *ConnectionRequirements) GetIsModelApi() bool {
 		return x.IsModelApi
 	}
 	return false
+}
+
+func (x *ConnectionRequirements) GetRoutes() string {
+	if x != nil {
+		return x.Routes
+	}
+	return ""
 }
 
 // The request of `GatewayService.ListRequirements`.
@@ -2062,6 +2071,117 @@ func (x *WatchConfigurationResponse) GetRequirements() []*ConnectionRequirements
 	return nil
 }
 
+// The request of `GatewayService.PutRoutes`.
+type PutRoutesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The request id, the reason and how long to wait.
+	Meta *CommandMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
+	// The name of a connection to an HTTP API.
+	Connection string `protobuf:"bytes,2,opt,name=connection,proto3" json:"connection,omitempty"`
+	// The TOML text that maps requests to operations, at most 32 KiB. Empty removes the file. Nodes do
+	// not parse it; `chancery connection routes` does.
+	Routes        string `protobuf:"bytes,3,opt,name=routes,proto3" json:"routes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutRoutesRequest) Reset() {
+	*x = PutRoutesRequest{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutRoutesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutRoutesRequest) ProtoMessage() {}
+
+func (x *PutRoutesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutRoutesRequest.ProtoReflect.Descriptor instead.
+func (*PutRoutesRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *PutRoutesRequest) GetMeta() *CommandMeta {
+	if x != nil {
+		return x.Meta
+	}
+	return nil
+}
+
+func (x *PutRoutesRequest) GetConnection() string {
+	if x != nil {
+		return x.Connection
+	}
+	return ""
+}
+
+func (x *PutRoutesRequest) GetRoutes() string {
+	if x != nil {
+		return x.Routes
+	}
+	return ""
+}
+
+// The response of `GatewayService.PutRoutes`.
+type PutRoutesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The consistency token of the change, and how far it is enforced.
+	Committed     *Committed `protobuf:"bytes,1,opt,name=committed,proto3" json:"committed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutRoutesResponse) Reset() {
+	*x = PutRoutesResponse{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutRoutesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutRoutesResponse) ProtoMessage() {}
+
+func (x *PutRoutesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutRoutesResponse.ProtoReflect.Descriptor instead.
+func (*PutRoutesResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *PutRoutesResponse) GetCommitted() *Committed {
+	if x != nil {
+		return x.Committed
+	}
+	return nil
+}
+
 var File_chancery_v1_gateway_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_gateway_proto_rawDesc = "" +
@@ -2180,14 +2300,15 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\arefusal\x18\x02 \x01(\tR\arefusal\x12\x16\n" +
 	"\x06owners\x18\x03 \x03(\tR\x06owners\x12\x1d\n" +
 	"\n" +
-	"grant_sets\x18\x04 \x03(\tR\tgrantSets\"~\n" +
+	"grant_sets\x18\x04 \x03(\tR\tgrantSets\"\x96\x01\n" +
 	"\x16ConnectionRequirements\x12\x1e\n" +
 	"\n" +
 	"connection\x18\x01 \x01(\tR\n" +
 	"connection\x12\"\n" +
 	"\fcapabilities\x18\x02 \x03(\tR\fcapabilities\x12 \n" +
 	"\fis_model_api\x18\x03 \x01(\bR\n" +
-	"isModelApi\"<\n" +
+	"isModelApi\x12\x16\n" +
+	"\x06routes\x18\x04 \x01(\tR\x06routes\"<\n" +
 	"\x17ListRequirementsRequest\x12!\n" +
 	"\fmin_revision\x18\x01 \x01(\tR\vminRevision\"\x90\x01\n" +
 	"\x18ListRequirementsResponse\x12+\n" +
@@ -2198,13 +2319,22 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\x1aWatchConfigurationResponse\x12A\n" +
 	"\bregistry\x18\x01 \x01(\v2%.chancery.v1.WatchConnectionsResponseR\bregistry\x12.\n" +
 	"\x06prices\x18\x02 \x03(\v2\x16.chancery.v1.PriceListR\x06prices\x12G\n" +
-	"\frequirements\x18\x03 \x03(\v2#.chancery.v1.ConnectionRequirementsR\frequirements2\x8c\b\n" +
+	"\frequirements\x18\x03 \x03(\v2#.chancery.v1.ConnectionRequirementsR\frequirements\"x\n" +
+	"\x10PutRoutesRequest\x12,\n" +
+	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x02 \x01(\tR\n" +
+	"connection\x12\x16\n" +
+	"\x06routes\x18\x03 \x01(\tR\x06routes\"I\n" +
+	"\x11PutRoutesResponse\x124\n" +
+	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted2\xd8\b\n" +
 	"\x0eGatewayService\x12M\n" +
 	"\n" +
 	"PutGateway\x12\x1e.chancery.v1.PutGatewayRequest\x1a\x1f.chancery.v1.PutGatewayResponse\x12V\n" +
 	"\rRemoveGateway\x12!.chancery.v1.RemoveGatewayRequest\x1a\".chancery.v1.RemoveGatewayResponse\x12V\n" +
 	"\rPutConnection\x12!.chancery.v1.PutConnectionRequest\x1a\".chancery.v1.PutConnectionResponse\x12_\n" +
-	"\x10RemoveConnection\x12$.chancery.v1.RemoveConnectionRequest\x1a%.chancery.v1.RemoveConnectionResponse\x12\\\n" +
+	"\x10RemoveConnection\x12$.chancery.v1.RemoveConnectionRequest\x1a%.chancery.v1.RemoveConnectionResponse\x12J\n" +
+	"\tPutRoutes\x12\x1d.chancery.v1.PutRoutesRequest\x1a\x1e.chancery.v1.PutRoutesResponse\x12\\\n" +
 	"\x0fListConnections\x12#.chancery.v1.ListConnectionsRequest\x1a$.chancery.v1.ListConnectionsResponse\x12a\n" +
 	"\x10WatchConnections\x12$.chancery.v1.WatchConnectionsRequest\x1a%.chancery.v1.WatchConnectionsResponse0\x01\x12g\n" +
 	"\x12WatchConfiguration\x12&.chancery.v1.WatchConfigurationRequest\x1a'.chancery.v1.WatchConfigurationResponse0\x01\x12_\n" +
@@ -2226,7 +2356,7 @@ func file_chancery_v1_gateway_proto_rawDescGZIP() []byte {
 	return file_chancery_v1_gateway_proto_rawDescData
 }
 
-var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_chancery_v1_gateway_proto_goTypes = []any{
 	(*Gateway)(nil),                    // 0: chancery.v1.Gateway
 	(*ConnectionSpec)(nil),             // 1: chancery.v1.ConnectionSpec
@@ -2261,11 +2391,13 @@ var file_chancery_v1_gateway_proto_goTypes = []any{
 	(*ListRequirementsResponse)(nil),   // 30: chancery.v1.ListRequirementsResponse
 	(*WatchConfigurationRequest)(nil),  // 31: chancery.v1.WatchConfigurationRequest
 	(*WatchConfigurationResponse)(nil), // 32: chancery.v1.WatchConfigurationResponse
-	(*CommandMeta)(nil),                // 33: chancery.v1.CommandMeta
-	(*Committed)(nil),                  // 34: chancery.v1.Committed
-	(*Budget)(nil),                     // 35: chancery.v1.Budget
-	(*durationpb.Duration)(nil),        // 36: google.protobuf.Duration
-	(*PriceList)(nil),                  // 37: chancery.v1.PriceList
+	(*PutRoutesRequest)(nil),           // 33: chancery.v1.PutRoutesRequest
+	(*PutRoutesResponse)(nil),          // 34: chancery.v1.PutRoutesResponse
+	(*CommandMeta)(nil),                // 35: chancery.v1.CommandMeta
+	(*Committed)(nil),                  // 36: chancery.v1.Committed
+	(*Budget)(nil),                     // 37: chancery.v1.Budget
+	(*durationpb.Duration)(nil),        // 38: google.protobuf.Duration
+	(*PriceList)(nil),                  // 39: chancery.v1.PriceList
 }
 var file_chancery_v1_gateway_proto_depIdxs = []int32{
 	4,  // 0: chancery.v1.ConnectionSpec.upstreams:type_name -> chancery.v1.Upstream
@@ -2274,55 +2406,59 @@ var file_chancery_v1_gateway_proto_depIdxs = []int32{
 	5,  // 3: chancery.v1.Upstream.header:type_name -> chancery.v1.HeaderCredential
 	1,  // 4: chancery.v1.Connection.spec:type_name -> chancery.v1.ConnectionSpec
 	6,  // 5: chancery.v1.Connection.secret:type_name -> chancery.v1.SealedSecret
-	33, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	34, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
-	33, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	34, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
-	33, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	35, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	36, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
+	35, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	36, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
+	35, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
 	1,  // 11: chancery.v1.PutConnectionRequest.spec:type_name -> chancery.v1.ConnectionSpec
 	6,  // 12: chancery.v1.PutConnectionRequest.secret:type_name -> chancery.v1.SealedSecret
-	34, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
-	33, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
-	34, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
+	36, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
+	35, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	36, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
 	7,  // 16: chancery.v1.ListConnectionsResponse.connections:type_name -> chancery.v1.Connection
 	0,  // 17: chancery.v1.ListConnectionsResponse.gateways:type_name -> chancery.v1.Gateway
 	7,  // 18: chancery.v1.WatchConnectionsResponse.connections:type_name -> chancery.v1.Connection
-	35, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
-	36, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
-	36, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
+	37, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
+	38, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
+	38, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
 	25, // 22: chancery.v1.AuthorizeStreamsRequest.streams:type_name -> chancery.v1.OpenStream
 	27, // 23: chancery.v1.AuthorizeStreamsResponse.authorizations:type_name -> chancery.v1.StreamAuthorization
 	28, // 24: chancery.v1.ListRequirementsResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
 	19, // 25: chancery.v1.WatchConfigurationResponse.registry:type_name -> chancery.v1.WatchConnectionsResponse
-	37, // 26: chancery.v1.WatchConfigurationResponse.prices:type_name -> chancery.v1.PriceList
+	39, // 26: chancery.v1.WatchConfigurationResponse.prices:type_name -> chancery.v1.PriceList
 	28, // 27: chancery.v1.WatchConfigurationResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
-	8,  // 28: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
-	10, // 29: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
-	12, // 30: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
-	14, // 31: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
-	16, // 32: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
-	18, // 33: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
-	31, // 34: chancery.v1.GatewayService.WatchConfiguration:input_type -> chancery.v1.WatchConfigurationRequest
-	29, // 35: chancery.v1.GatewayService.ListRequirements:input_type -> chancery.v1.ListRequirementsRequest
-	22, // 36: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
-	20, // 37: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
-	24, // 38: chancery.v1.GatewayService.AuthorizeStreams:input_type -> chancery.v1.AuthorizeStreamsRequest
-	9,  // 39: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
-	11, // 40: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
-	13, // 41: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
-	15, // 42: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
-	17, // 43: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
-	19, // 44: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
-	32, // 45: chancery.v1.GatewayService.WatchConfiguration:output_type -> chancery.v1.WatchConfigurationResponse
-	30, // 46: chancery.v1.GatewayService.ListRequirements:output_type -> chancery.v1.ListRequirementsResponse
-	23, // 47: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
-	21, // 48: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
-	26, // 49: chancery.v1.GatewayService.AuthorizeStreams:output_type -> chancery.v1.AuthorizeStreamsResponse
-	39, // [39:50] is the sub-list for method output_type
-	28, // [28:39] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	35, // 28: chancery.v1.PutRoutesRequest.meta:type_name -> chancery.v1.CommandMeta
+	36, // 29: chancery.v1.PutRoutesResponse.committed:type_name -> chancery.v1.Committed
+	8,  // 30: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
+	10, // 31: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
+	12, // 32: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
+	14, // 33: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
+	33, // 34: chancery.v1.GatewayService.PutRoutes:input_type -> chancery.v1.PutRoutesRequest
+	16, // 35: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
+	18, // 36: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
+	31, // 37: chancery.v1.GatewayService.WatchConfiguration:input_type -> chancery.v1.WatchConfigurationRequest
+	29, // 38: chancery.v1.GatewayService.ListRequirements:input_type -> chancery.v1.ListRequirementsRequest
+	22, // 39: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
+	20, // 40: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
+	24, // 41: chancery.v1.GatewayService.AuthorizeStreams:input_type -> chancery.v1.AuthorizeStreamsRequest
+	9,  // 42: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
+	11, // 43: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
+	13, // 44: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
+	15, // 45: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
+	34, // 46: chancery.v1.GatewayService.PutRoutes:output_type -> chancery.v1.PutRoutesResponse
+	17, // 47: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
+	19, // 48: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
+	32, // 49: chancery.v1.GatewayService.WatchConfiguration:output_type -> chancery.v1.WatchConfigurationResponse
+	30, // 50: chancery.v1.GatewayService.ListRequirements:output_type -> chancery.v1.ListRequirementsResponse
+	23, // 51: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
+	21, // 52: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
+	26, // 53: chancery.v1.GatewayService.AuthorizeStreams:output_type -> chancery.v1.AuthorizeStreamsResponse
+	42, // [42:54] is the sub-list for method output_type
+	30, // [30:42] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_gateway_proto_init() }
@@ -2344,7 +2480,7 @@ func file_chancery_v1_gateway_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_gateway_proto_rawDesc), len(file_chancery_v1_gateway_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   33,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

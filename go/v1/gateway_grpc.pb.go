@@ -23,6 +23,7 @@ const (
 	GatewayService_RemoveGateway_FullMethodName      = "/chancery.v1.GatewayService/RemoveGateway"
 	GatewayService_PutConnection_FullMethodName      = "/chancery.v1.GatewayService/PutConnection"
 	GatewayService_RemoveConnection_FullMethodName   = "/chancery.v1.GatewayService/RemoveConnection"
+	GatewayService_PutRoutes_FullMethodName          = "/chancery.v1.GatewayService/PutRoutes"
 	GatewayService_ListConnections_FullMethodName    = "/chancery.v1.GatewayService/ListConnections"
 	GatewayService_WatchConnections_FullMethodName   = "/chancery.v1.GatewayService/WatchConnections"
 	GatewayService_WatchConfiguration_FullMethodName = "/chancery.v1.GatewayService/WatchConfiguration"
@@ -49,6 +50,9 @@ type GatewayServiceClient interface {
 	// Removes a connection, and revokes its tokens. Its name cannot be used again. Needs the admin
 	// role.
 	RemoveConnection(ctx context.Context, in *RemoveConnectionRequest, opts ...grpc.CallOption) (*RemoveConnectionResponse, error)
+	// Replaces a connection's route file, and revokes the connection's tokens if the file differs.
+	// Needs the admin role and cluster version 15.
+	PutRoutes(ctx context.Context, in *PutRoutesRequest, opts ...grpc.CallOption) (*PutRoutesResponse, error)
 	// Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
 	// agent those that its grants name.
 	ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (*ListConnectionsResponse, error)
@@ -111,6 +115,16 @@ func (c *gatewayServiceClient) RemoveConnection(ctx context.Context, in *RemoveC
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RemoveConnectionResponse)
 	err := c.cc.Invoke(ctx, GatewayService_RemoveConnection_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *gatewayServiceClient) PutRoutes(ctx context.Context, in *PutRoutesRequest, opts ...grpc.CallOption) (*PutRoutesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PutRoutesResponse)
+	err := c.cc.Invoke(ctx, GatewayService_PutRoutes_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -222,6 +236,9 @@ type GatewayServiceServer interface {
 	// Removes a connection, and revokes its tokens. Its name cannot be used again. Needs the admin
 	// role.
 	RemoveConnection(context.Context, *RemoveConnectionRequest) (*RemoveConnectionResponse, error)
+	// Replaces a connection's route file, and revokes the connection's tokens if the file differs.
+	// Needs the admin role and cluster version 15.
+	PutRoutes(context.Context, *PutRoutesRequest) (*PutRoutesResponse, error)
 	// Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
 	// agent those that its grants name.
 	ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error)
@@ -261,6 +278,9 @@ func (UnimplementedGatewayServiceServer) PutConnection(context.Context, *PutConn
 }
 func (UnimplementedGatewayServiceServer) RemoveConnection(context.Context, *RemoveConnectionRequest) (*RemoveConnectionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveConnection not implemented")
+}
+func (UnimplementedGatewayServiceServer) PutRoutes(context.Context, *PutRoutesRequest) (*PutRoutesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PutRoutes not implemented")
 }
 func (UnimplementedGatewayServiceServer) ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListConnections not implemented")
@@ -372,6 +392,24 @@ func _GatewayService_RemoveConnection_Handler(srv interface{}, ctx context.Conte
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(GatewayServiceServer).RemoveConnection(ctx, req.(*RemoveConnectionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _GatewayService_PutRoutes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PutRoutesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GatewayServiceServer).PutRoutes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: GatewayService_PutRoutes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GatewayServiceServer).PutRoutes(ctx, req.(*PutRoutesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -510,6 +548,10 @@ var GatewayService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveConnection",
 			Handler:    _GatewayService_RemoveConnection_Handler,
+		},
+		{
+			MethodName: "PutRoutes",
+			Handler:    _GatewayService_PutRoutes_Handler,
 		},
 		{
 			MethodName: "ListConnections",

@@ -156,6 +156,8 @@ type ArgumentLimit struct {
 	// The argument's name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The allowed values. A number or boolean is compared by its JSON representation.
+	// From cluster version 15, an entry that begins with U+001F is a pattern such as `agent/*`, and the
+	// entry U+001E allows a call to omit the argument. Other control characters are refused.
 	OneOf []string `protobuf:"bytes,2,rep,name=one_of,json=oneOf,proto3" json:"one_of,omitempty"`
 	// The lowest allowed number. Applies only if `one_of` is empty.
 	Minimum uint64 `protobuf:"varint,3,opt,name=minimum,proto3" json:"minimum,omitempty"`

@@ -940,10 +940,13 @@ class ConnectionRequirements(_message.Message):
     CONNECTION_FIELD_NUMBER: _builtins.int
     CAPABILITIES_FIELD_NUMBER: _builtins.int
     IS_MODEL_API_FIELD_NUMBER: _builtins.int
+    ROUTES_FIELD_NUMBER: _builtins.int
     connection: _builtins.str
     """The connection's name."""
     is_model_api: _builtins.bool
     """Whether budgets across all connections cover it: it is a known model API, or has prices."""
+    routes: _builtins.str
+    """The route file that gateways apply, or empty."""
     @_builtins.property
     def capabilities(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Nodes withhold the connection from a gateway that lacks one of these, such as `money-budgets`."""
@@ -954,10 +957,11 @@ class ConnectionRequirements(_message.Message):
         connection: _builtins.str = ...,
         capabilities: _abc.Iterable[_builtins.str] | None = ...,
         is_model_api: _builtins.bool = ...,
+        routes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "connection", b"connection", "is_model_api", b"is_model_api"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "connection", b"connection", "is_model_api", b"is_model_api", "routes", b"routes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1072,3 +1076,61 @@ class WatchConfigurationResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___WatchConfigurationResponse: _TypeAlias = WatchConfigurationResponse  # noqa: Y015
+
+@_typing.final
+class PutRoutesRequest(_message.Message):
+    """The request of `GatewayService.PutRoutes`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    META_FIELD_NUMBER: _builtins.int
+    CONNECTION_FIELD_NUMBER: _builtins.int
+    ROUTES_FIELD_NUMBER: _builtins.int
+    connection: _builtins.str
+    """The name of a connection to an HTTP API."""
+    routes: _builtins.str
+    """The TOML text that maps requests to operations, at most 32 KiB. Empty removes the file. Nodes do
+    not parse it; `chancery connection routes` does.
+    """
+    @_builtins.property
+    def meta(self) -> _consistency_pb2.CommandMeta:
+        """The request id, the reason and how long to wait."""
+
+    def __init__(
+        self,
+        *,
+        meta: _consistency_pb2.CommandMeta | None = ...,
+        connection: _builtins.str = ...,
+        routes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["connection", b"connection", "meta", b"meta", "routes", b"routes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PutRoutesRequest: _TypeAlias = PutRoutesRequest  # noqa: Y015
+
+@_typing.final
+class PutRoutesResponse(_message.Message):
+    """The response of `GatewayService.PutRoutes`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    COMMITTED_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def committed(self) -> _consistency_pb2.Committed:
+        """The consistency token of the change, and how far it is enforced."""
+
+    def __init__(
+        self,
+        *,
+        committed: _consistency_pb2.Committed | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["committed", b"committed"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["committed", b"committed"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PutRoutesResponse: _TypeAlias = PutRoutesResponse  # noqa: Y015

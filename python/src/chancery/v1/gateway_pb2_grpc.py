@@ -57,6 +57,11 @@ class GatewayServiceStub(object):
                 request_serializer=chancery_dot_v1_dot_gateway__pb2.RemoveConnectionRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_gateway__pb2.RemoveConnectionResponse.FromString,
                 _registered_method=True)
+        self.PutRoutes = channel.unary_unary(
+                '/chancery.v1.GatewayService/PutRoutes',
+                request_serializer=chancery_dot_v1_dot_gateway__pb2.PutRoutesRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_gateway__pb2.PutRoutesResponse.FromString,
+                _registered_method=True)
         self.ListConnections = channel.unary_unary(
                 '/chancery.v1.GatewayService/ListConnections',
                 request_serializer=chancery_dot_v1_dot_gateway__pb2.ListConnectionsRequest.SerializeToString,
@@ -124,6 +129,14 @@ class GatewayServiceServicer(object):
     def RemoveConnection(self, request, context):
         """Removes a connection, and revokes its tokens. Its name cannot be used again. Needs the admin
         role.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PutRoutes(self, request, context):
+        """Replaces a connection's route file, and revokes the connection's tokens if the file differs.
+        Needs the admin role and cluster version 15.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -204,6 +217,11 @@ def add_GatewayServiceServicer_to_server(servicer, server):
                     servicer.RemoveConnection,
                     request_deserializer=chancery_dot_v1_dot_gateway__pb2.RemoveConnectionRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_gateway__pb2.RemoveConnectionResponse.SerializeToString,
+            ),
+            'PutRoutes': grpc.unary_unary_rpc_method_handler(
+                    servicer.PutRoutes,
+                    request_deserializer=chancery_dot_v1_dot_gateway__pb2.PutRoutesRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_gateway__pb2.PutRoutesResponse.SerializeToString,
             ),
             'ListConnections': grpc.unary_unary_rpc_method_handler(
                     servicer.ListConnections,
@@ -352,6 +370,33 @@ class GatewayService(object):
             '/chancery.v1.GatewayService/RemoveConnection',
             chancery_dot_v1_dot_gateway__pb2.RemoveConnectionRequest.SerializeToString,
             chancery_dot_v1_dot_gateway__pb2.RemoveConnectionResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PutRoutes(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.GatewayService/PutRoutes',
+            chancery_dot_v1_dot_gateway__pb2.PutRoutesRequest.SerializeToString,
+            chancery_dot_v1_dot_gateway__pb2.PutRoutesResponse.FromString,
             options,
             channel_credentials,
             insecure,

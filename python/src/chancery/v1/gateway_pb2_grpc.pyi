@@ -46,6 +46,10 @@ class GatewayServiceStub:
     """Removes a connection, and revokes its tokens. Its name cannot be used again. Needs the admin
     role.
     """
+    PutRoutes: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.PutRoutesRequest, _gateway_pb2.PutRoutesResponse]
+    """Replaces a connection's route file, and revokes the connection's tokens if the file differs.
+    Needs the admin role and cluster version 15.
+    """
     ListConnections: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.ListConnectionsRequest, _gateway_pb2.ListConnectionsResponse]
     """Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
     agent those that its grants name.
@@ -86,6 +90,10 @@ class GatewayServiceAsyncStub(GatewayServiceStub):
     RemoveConnection: _aio.UnaryUnaryMultiCallable[_gateway_pb2.RemoveConnectionRequest, _gateway_pb2.RemoveConnectionResponse]  # type: ignore[assignment]
     """Removes a connection, and revokes its tokens. Its name cannot be used again. Needs the admin
     role.
+    """
+    PutRoutes: _aio.UnaryUnaryMultiCallable[_gateway_pb2.PutRoutesRequest, _gateway_pb2.PutRoutesResponse]  # type: ignore[assignment]
+    """Replaces a connection's route file, and revokes the connection's tokens if the file differs.
+    Needs the admin role and cluster version 15.
     """
     ListConnections: _aio.UnaryUnaryMultiCallable[_gateway_pb2.ListConnectionsRequest, _gateway_pb2.ListConnectionsResponse]  # type: ignore[assignment]
     """Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
@@ -148,6 +156,16 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_gateway_pb2.RemoveConnectionResponse, _abc.Awaitable[_gateway_pb2.RemoveConnectionResponse]]:
         """Removes a connection, and revokes its tokens. Its name cannot be used again. Needs the admin
         role.
+        """
+
+    @_abc_1.abstractmethod
+    def PutRoutes(
+        self,
+        request: _gateway_pb2.PutRoutesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_gateway_pb2.PutRoutesResponse, _abc.Awaitable[_gateway_pb2.PutRoutesResponse]]:
+        """Replaces a connection's route file, and revokes the connection's tokens if the file differs.
+        Needs the admin role and cluster version 15.
         """
 
     @_abc_1.abstractmethod

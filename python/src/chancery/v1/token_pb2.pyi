@@ -82,7 +82,10 @@ class ArgumentLimit(_message.Message):
     """The highest allowed number. Applies only if `one_of` is empty."""
     @_builtins.property
     def one_of(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The allowed values. A number or boolean is compared by its JSON representation."""
+        """The allowed values. A number or boolean is compared by its JSON representation.
+        From cluster version 15, an entry that begins with U+001F is a pattern such as `agent/*`, and the
+        entry U+001E allows a call to omit the argument. Other control characters are refused.
+        """
 
     def __init__(
         self,
