@@ -29,6 +29,7 @@ mod error;
 #[allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
 pub mod fuzz_targets;
 mod gateway;
+mod github;
 mod health;
 mod hygiene;
 mod listener;

@@ -15,6 +15,7 @@ use http::{HeaderValue, uri};
 
 use crate::{
     credential::{Credential, scrub_patterns},
+    github::NodeCache,
     hygiene::CredentialNames,
     mcp::SessionKeys,
     providers::Provider,
@@ -64,6 +65,7 @@ pub(crate) struct Secret {
     pub(crate) provider: Option<Arc<Provider>>,
     pub(crate) upstreams: Vec<Upstream>,
     pub(crate) scrubber: Scrubber,
+    pub(crate) github_nodes: NodeCache,
     /// The byte strings to scrub for this secret and for the previous one, which may still be
     /// valid.
     texts: [Vec<Text>; 2],
@@ -272,6 +274,7 @@ fn open(
         provider,
         upstreams,
         scrubber: scrubber.map_err(|error| error.to_string())?,
+        github_nodes: NodeCache::default(),
         texts,
     })
 }

@@ -1,5 +1,7 @@
 //! Installation tokens of a GitHub App, narrowed to what an agent's token allows.
 
+mod operations;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -174,10 +176,32 @@ impl Installation {
     /// "everything", so an empty result is refused.
     fn narrowing(&self, limits: &[ToolCalls]) -> Result<String, Refusal> {
         let most = github_permissions(&self.permissions).unwrap_or_default();
-        let (mut permissions, mut repositories) = (BTreeMap::new(), BTreeSet::new());
+        let (mut permissions, mut repositories) = (BTreeMap::<&str, &str>::new(), BTreeSet::new());
         let mut reaches_many = false;
-        // A rule with argument limits allows no call.
-        for limit in limits.iter().filter(|it| it.arguments.is_empty()) {
+        let (paths, others): (Vec<_>, Vec<_>) = (limits.iter()).partition(|it| {
+            it.is_path_rule() || it.arguments.is_empty() && it.tool.to_string() == "*"
+        });
+        for rule in others {
+            let names = operations::repositories(rule, &self.account);
+            if names
+                .as_ref()
+                .map_or(!self.covers_site(rule), Vec::is_empty)
+            {
+                continue;
+            }
+            for (name, highest) in &most {
+                let Some(level) = operations::level(rule, name, highest) else {
+                    continue;
+                };
+                if level != "read" || !permissions.contains_key(name) {
+                    permissions.insert(*name, level);
+                }
+                reaches_many |= names.is_none();
+                repositories.extend(names.iter().flatten().cloned());
+            }
+        }
+        // A path rule with argument limits allows no call.
+        for limit in paths.into_iter().filter(|it| it.arguments.is_empty()) {
             let pattern = limit.tool.to_string();
             let needed = match self.reach(&pattern) {
                 Reach::Many if self.covers_site(limit) => {
@@ -207,8 +231,8 @@ impl Installation {
         if !reaches_many && repositories.is_empty() {
             return Err(NOTHING_GRANTED.because(format!(
                 "no rule of this grant names a repository of {account}, so its GitHub token would \
-                 reach none. Put a rule such as `/graphql` into the same grant as a rule for \
-                 `/repos/{account}/REPOSITORY/`"
+                 reach none. Add `tool=@read(repo={account}/REPOSITORY)` or a rule for \
+                 `/repos/{account}/REPOSITORY/` to the same grant, and check the connection's permissions"
             )));
         }
         if permissions.is_empty() {

@@ -110,3 +110,27 @@ fn a_secondary_rate_limit_is_waited_out_for_a_minute() {
     }
     assert_eq!(refusal(403, "Forbidden").retry_after, None);
 }
+
+#[test]
+fn operation_rules_narrow_repositories_and_permissions() {
+    for (rules, expected) in [
+        (
+            "issues.*(repo=acme/app|other/lib) public.read",
+            Some(json!(["app"])),
+        ),
+        (
+            "*(repo=acme/app) contents.read(repo~other/*)",
+            Some(json!(["app"])),
+        ),
+        ("contents.read(repo~acme/app-*)", Some(Value::Null)),
+        ("contents.read", Some(Value::Null)),
+        ("contents.read(repo=acme/*)", None),
+        ("public.read", None),
+    ] {
+        assert_eq!(narrow(rules, "repositories"), expected, "{rules}");
+    }
+    let rules = "issues.comment(repo=acme/app) issues.read(repo=acme/app) \
+                 contents.read(repo=acme/app) contents.write(repo=other/lib)";
+    let expected = json!({ "checks": "read", "contents": "read", "issues": "write" });
+    assert_eq!(narrow(rules, "permissions"), Some(expected));
+}

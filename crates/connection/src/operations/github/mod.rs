@@ -1,0 +1,41 @@
+//! Classifies requests to GitHub, GitHub Enterprise Server and Gitea. An effect has the same
+//! operation over REST, GraphQL and git.
+
+#[cfg(any(test, fuzzing))]
+#[allow(clippy::indexing_slicing)]
+pub(crate) mod fuzz_targets;
+mod git;
+mod graphql;
+mod names;
+mod rest;
+mod search;
+#[cfg(test)]
+mod tests;
+
+use super::{Api, Operation, Request, Unclassified, operation::invalid};
+
+pub(super) const ROUTES: &str = include_str!("github.toml");
+
+/// Where self-hosted servers have their REST API.
+const BASE_PATHS: [&str; 3] = ["/api/v3", "/api/uploads", "/api/v1"];
+
+type Classified = Result<Vec<Operation>, Unclassified>;
+
+/// The host decides how a path is read: at `raw.githubusercontent.com`, `/repos/acme/app/readme` is
+/// a file of the repository `repos/acme`.
+pub(super) fn classify(api: &Api, request: &Request<'_>) -> Classified {
+    match (request.host.split('.').next(), request.path) {
+        (Some("api"), "/graphql") => graphql::classify(request),
+        (Some("api" | "uploads"), _) => rest::classify(api, request),
+        (Some("raw" | "codeload"), _) => git::classify_download(request),
+        _ if request.host == "github.com" => git::classify(request),
+        (_, "/api/graphql") => graphql::classify(request),
+        (_, path) => {
+            let mut paths = BASE_PATHS.iter().filter_map(|it| path.strip_prefix(it));
+            match paths.find(|it| it.starts_with('/')) {
+                Some(path) => rest::classify(api, &Request { path, ..*request }),
+                None => git::classify(request),
+            }
+        }
+    }
+}

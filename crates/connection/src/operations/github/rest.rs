@@ -1,0 +1,153 @@
+//! The REST requests whose operation depends on more than their route.
+
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+
+use super::{Api, Classified, Operation, Request, Unclassified, invalid, names, search};
+
+pub(super) fn classify(api: &Api, request: &Request<'_>) -> Classified {
+    match (request.method, request.path) {
+        ("GET", "/") => return Ok(vec![Operation::new("identity.read")]),
+        ("GET", "/search/issues") => return classify_search("issues.read", request),
+        ("GET", "/search/code" | "/search/commits") => {
+            return classify_search("contents.read", request);
+        }
+        _ => {}
+    }
+    let mut operations = Vec::new();
+    for operation in api.route(request)? {
+        let repo = operation.arguments.get("repo").and_then(Value::as_str);
+        match repo.map(str::to_owned) {
+            Some(repo) => {
+                names::check_repository(&repo)?;
+                operations.extend(refine(operation, &repo, request)?);
+            }
+            None => operations.push(operation),
+        }
+    }
+    Ok(operations)
+}
+
+fn classify_search(operation: &str, request: &Request<'_>) -> Classified {
+    let query = text(request, "query.q")?.unwrap_or_default();
+    Ok(search::classify(operation, &query))
+}
+
+fn refine(operation: Operation, repo: &str, request: &Request<'_>) -> Classified {
+    // The segments after `/repos/OWNER/NAME`.
+    let path: Vec<_> = request.path.split('/').skip(4).collect();
+    let refined = match (operation.name.as_str(), path.as_slice()) {
+        ("contents.read", ["compare", range @ ..]) if names_fork(&range.join("/"), repo) => {
+            let why = "the comparison names a fork";
+            return Ok(vec![
+                Operation::new("contents.read").with_unknown("repo", why),
+            ]);
+        }
+        ("contents.read", _) => return Ok(vec![operation.or_anonymously("public.read")]),
+        ("contents.write", ["merges"]) => {
+            names::branch(&text(request, "body.head")?.unwrap_or_default())?;
+            vec![commit_to(text(request, "body.base")?)?]
+        }
+        ("contents.write", _) => {
+            let mut writes = vec![commit_to(text(request, "body.branch")?)?];
+            // Gitea commits to `new_branch` if there is one. GitHub ignores it.
+            if let Some(branch) = text(request, "body.new_branch")? {
+                writes.push(commit_to(Some(branch))?);
+            }
+            writes
+        }
+        ("refs.write", [_, _, name @ ..]) => vec![change_ref(name, request)?],
+        ("pulls.create", _) => create_pull(repo, request)?,
+        ("pulls.review", [.., "reviews" | "events"]) => {
+            vec![names::review(request.field("body.event")?.as_ref())]
+        }
+        ("issues.create" | "issues.update", [_] | [_, _])
+            if has(request, "body.parent_issue_id")?
+                || has(request, "body.duplicate_issue_id")? =>
+        {
+            let why = "the linked issue may be in another repository";
+            return Ok(vec![
+                operation,
+                Operation::new("issues.update").with_unknown("repo", why),
+            ]);
+        }
+        _ => return Ok(vec![operation]),
+    };
+    Ok(refined
+        .into_iter()
+        .map(|it| it.with("repo", repo))
+        .collect())
+}
+
+fn commit_to(branch: Option<String>) -> Result<Operation, Unclassified> {
+    let write = Operation::new("contents.write");
+    Ok(match branch {
+        Some(branch) => write.with("branch", names::branch(&branch)?),
+        None => write.with_unknown(
+            "branch",
+            "the request changes the default branch: name a branch",
+        ),
+    })
+}
+
+/// `path` has the segments after `git/refs`.
+fn change_ref(path: &[&str], request: &Request<'_>) -> Result<Operation, Unclassified> {
+    let name = match path {
+        [] => text(request, "body.ref")?.unwrap_or_default(),
+        _ => format!(
+            "refs/{}",
+            percent_decode_str(&path.join("/")).decode_utf8_lossy()
+        ),
+    };
+    let is_deletion = request.method == "DELETE"
+        || text(request, "body.sha")?.is_some_and(|sha| sha.bytes().all(|it| it == b'0'));
+    names::ref_change(&name, is_deletion)
+}
+
+fn create_pull(repo: &str, request: &Request<'_>) -> Classified {
+    let head = text(request, "body.head")?.unwrap_or_default();
+    let head = without_owner(&head, repo);
+    let head_repo = text(request, "body.head_repo")?;
+    let is_fork = head.contains(':') || head_repo.is_some_and(|it| !it.eq_ignore_ascii_case(repo));
+    let base = text(request, "body.base")?.unwrap_or_default();
+    let mut operations = vec![match is_fork {
+        true => Operation::new("forks.propose"),
+        false => Operation::new("pulls.create")
+            .with("branch", names::branch(head)?)
+            .with("base", names::branch(&base)?),
+    }];
+    // This turns an existing issue into the pull request.
+    if has(request, "body.issue")? {
+        operations.push(Operation::new("issues.update"));
+    }
+    Ok(operations)
+}
+
+/// Whether a side of `BASE...HEAD` may have the form `OWNER:BRANCH` or `OWNER:NAME:BRANCH`.
+fn names_fork(range: &str, repo: &str) -> bool {
+    let range = percent_decode_str(range).decode_utf8_lossy();
+    range
+        .split("...")
+        .any(|it| without_owner(it, repo).contains([':', '%']))
+}
+
+/// Shortens `OWNER:BRANCH` to `BRANCH` if that is the repository's own owner.
+fn without_owner<'a>(head: &'a str, repo: &str) -> &'a str {
+    match head.split_once(':').zip(repo.split_once('/')) {
+        Some(((named, branch), (owner, _))) if named.eq_ignore_ascii_case(owner) => branch,
+        _ => head,
+    }
+}
+
+fn has(request: &Request<'_>, field: &str) -> Result<bool, Unclassified> {
+    Ok(request.field(field)?.is_some())
+}
+
+/// A string field. Servers treat an empty string and `null` as absent.
+fn text(request: &Request<'_>, field: &str) -> Result<Option<String>, Unclassified> {
+    match request.field(field)? {
+        None => Ok(None),
+        Some(Value::String(text)) => Ok(Some(text).filter(|it| !it.is_empty())),
+        Some(_) => Err(invalid(format!("`{field}` must be a string"))),
+    }
+}

@@ -1,0 +1,208 @@
+//! Resolves the opaque IDs in GitHub's GraphQL requests to their repository and branch.
+
+mod cache;
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    time::Duration,
+};
+
+use chancery_connection::{Refusal, Route, operations::Operation};
+use http::{HeaderMap, HeaderValue, Method, header};
+use http_body_util::{BodyExt, Limited};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+pub(crate) use self::cache::NodeCache;
+use crate::{
+    body::RequestBody,
+    connections::{Connection, Secret},
+    credential::Credential,
+    providers::Caller,
+    refusals::{self, NOT_GRANTED, UNREACHABLE},
+    shared::Shared,
+    upstream::{self, Destination, Head},
+};
+
+/// GitHub's limit for `nodes`.
+const MAX_IDS: usize = 100;
+const MAX_RESPONSE_BYTES: usize = 256 << 10;
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// An ID of any other type is refused. The classifier relies on that: it does not expect a file
+/// behind `node`.
+const QUERY: &str = "query ChanceryNodes($ids: [ID!]!) { nodes(ids: $ids) {
+    ... on Repository { nameWithOwner }
+    ... on Issue { repository { nameWithOwner } }
+    ... on IssueComment { repository { nameWithOwner } }
+    ... on Label { repository { nameWithOwner } }
+    ... on PullRequest { repository { nameWithOwner } }
+    ... on PullRequestReview { repository { nameWithOwner } }
+    ... on PullRequestReviewComment { repository { nameWithOwner } }
+    ... on PullRequestReviewThread { repository { nameWithOwner } }
+    ... on Ref { prefix name repository { nameWithOwner } }
+} }";
+
+/// Where an object is.
+#[derive(Clone)]
+struct Node {
+    /// `OWNER/NAME` in lower case.
+    repo: String,
+    /// Set if the object is a branch.
+    branch: Option<String>,
+}
+
+impl Node {
+    fn of(node: &Value) -> Option<Self> {
+        let text = |pointer: &str| node.pointer(pointer).and_then(Value::as_str);
+        let repo = text("/nameWithOwner").or(text("/repository/nameWithOwner"))?;
+        let full_name = ["/prefix", "/name"]
+            .map(|it| text(it).unwrap_or_default())
+            .concat();
+        Some(Self {
+            repo: repo.to_ascii_lowercase(),
+            branch: full_name.strip_prefix("refs/heads/").map(str::to_owned),
+        })
+    }
+}
+
+/// Replaces the lookups of `operations` with arguments, with at most one request to GitHub.
+pub(crate) async fn resolve(
+    shared: &Shared,
+    connection: &Connection,
+    caller: &Caller<'_>,
+    route: &Route<'_>,
+    operations: &mut [Operation],
+) -> Result<(), Refusal> {
+    let secret = connection.usable_secret()?;
+    let lookups = operations.iter().flat_map(|it| &it.lookups);
+    let ids: BTreeSet<_> = lookups.map(|it| it.id.clone()).collect();
+    if ids.len() > MAX_IDS {
+        return Err(NOT_GRANTED.because(format!(
+            "a GraphQL request may have at most {MAX_IDS} node IDs: split it"
+        )));
+    }
+    let (mut nodes, mut missing) = (HashMap::new(), Vec::new());
+    for id in ids {
+        if let Some(node) = secret.github_nodes.get(&route.upstream, &id) {
+            nodes.insert(id, node);
+        } else {
+            missing.push(id);
+        }
+    }
+    if !missing.is_empty() {
+        let fetched = timeout(TIMEOUT, fetch(shared, secret, caller, route, &missing)).await;
+        let fetched = fetched.map_err(|_| failed("the lookup timed out"))??;
+        for (id, node) in missing.into_iter().zip(fetched) {
+            let Some(node) = node else { continue };
+            secret.github_nodes.insert(&route.upstream, &id, &node);
+            nodes.insert(id, node);
+        }
+    }
+    for operation in operations {
+        for lookup in std::mem::take(&mut operation.lookups) {
+            let node = nodes.get(&lookup.id);
+            let (value, expected) = match lookup.argument.as_str() {
+                "branch" => (node.and_then(|it| it.branch.clone()), "branch"),
+                _ => (
+                    node.map(|it| it.repo.clone()),
+                    "repository, issue, pull request, comment or label",
+                ),
+            };
+            let value = value.ok_or_else(|| {
+                NOT_GRANTED.because(format!(
+                    "`{}` is refused: the ID {:.64} names no {expected} that this grant's GitHub \
+                     token can read. Check the ID, and that the grant names its repository",
+                    operation.name, lookup.id
+                ))
+            })?;
+            operation.arguments.insert(lookup.argument, value.into());
+        }
+    }
+    Ok(())
+}
+
+/// Asks the request's own endpoint, with the credential and the sockets that the request would use.
+/// Returns one entry for each ID.
+async fn fetch(
+    shared: &Shared,
+    secret: &Secret,
+    caller: &Caller<'_>,
+    route: &Route<'_>,
+    ids: &[String],
+) -> Result<Vec<Option<Node>>, Refusal> {
+    let upstream = secret
+        .upstreams
+        .iter()
+        .find(|it| *it.authority == route.upstream);
+    let upstream = upstream.ok_or_else(|| failed("the connection lacks this host"))?;
+    let issued = match &secret.provider {
+        Some(provider) => Some(provider.credential(caller).await?),
+        None => None,
+    };
+    let short_lived = (issued.as_ref().zip(upstream.placement.as_ref()))
+        .and_then(|(issued, placement)| Credential::new(placement, issued.answer.token.as_bytes()));
+    let mut headers = HeaderMap::new();
+    headers.insert(
+        header::CONTENT_TYPE,
+        HeaderValue::from_static("application/json"),
+    );
+    headers.insert(header::USER_AGENT, HeaderValue::from_static("chancery"));
+    for credential in upstream.credentials.iter().chain(&short_lived) {
+        if let Credential::Header(name, value) = credential {
+            headers.insert(name, value.clone());
+        }
+    }
+    let head = Head {
+        method: Method::POST,
+        target: route
+            .target
+            .path()
+            .parse()
+            .map_err(|_| failed("the path is invalid"))?,
+        headers,
+        is_websocket: false,
+        accepts_trailers: false,
+    };
+    let agent = shared.agents.get(caller.token.acting_agent());
+    let destination = Destination {
+        dialer: &shared.dialer,
+        verifier: &shared.verifier,
+        authorizer: &shared.authorizer,
+        bearer: caller.bearer,
+        token: caller.token,
+        pool: &agent.pool,
+        upstream,
+        is_grpc: false,
+    };
+    let body = json!({ "query": QUERY, "variables": { "ids": ids } }).to_string();
+    let sent = upstream::send(
+        &destination,
+        head,
+        RequestBody::Buffered(body.into()),
+        || (),
+    )
+    .await;
+    let scrubber = issued.as_ref().map_or(&secret.scrubber, |it| &it.scrubber);
+    let (response, _lease) = sent.map_err(|it| refusals::scrubbed(it, scrubber))?;
+    if let Some((provider, issued)) = secret.provider.as_ref().zip(issued.as_ref()) {
+        provider.observe(caller.token, issued, &response);
+    }
+    let status = response.status();
+    let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES)
+        .collect()
+        .await;
+    let body = body.map_err(|_| failed("the response is incomplete or too large"))?;
+    let body: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
+    match body.pointer("/data/nodes").and_then(Value::as_array) {
+        Some(nodes) if nodes.len() == ids.len() => Ok(nodes.iter().map(Node::of).collect()),
+        _ => Err(failed(&format!(
+            "GitHub answered {status} without them. Check the connection's credential and its rate limit"
+        ))),
+    }
+}
+
+fn failed(cause: &str) -> Refusal {
+    UNREACHABLE.because(format!(
+        "the request was not sent, because the gateway could not look up its node IDs: {cause}"
+    ))
+}
