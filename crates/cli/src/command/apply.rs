@@ -45,6 +45,9 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
   upstreams = [{ host = "s3.us-east-1.amazonaws.com", header = "Authorization: {}" }]
   error-format = "aws"
 
+  [routes]                         # the route file of each connection; "" removes it
+  payments = "payments-routes.toml"
+
   [complete]                       # remove anything that matches and is not in the files
   agents-of = ["payments"]         # agents that have no owners other than these
   grant-sets = ["payments-*"]

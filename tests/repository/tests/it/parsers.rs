@@ -380,6 +380,11 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ("credential/src/token.rs", "parse", By("token")),
     ("credential/src/token.rs", "decoded", By("token")),
     ("credential/src/token_id.rs", "TokenId", By("encoded_id")),
+    (
+        "credential/src/tool_call/alternative.rs",
+        "decode",
+        By("tool_calls_argument"),
+    ),
     ("files/src/text.rs", "decode", By("file_text")),
     ("keystore/src/uri.rs", "TokenUri", By("token_uri")),
     (
@@ -521,7 +526,11 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ("proxy/src/credentials.rs", "decoded", By("proxy_request")),
     ("proxy/src/credentials.rs", "parse", By("proxy_request")),
     ("proxy/src/egress/dns.rs", "parse", By("dns_query")),
-    ("proxy/src/egress/hosts.rs", "HostPattern", By("host_pattern")),
+    (
+        "proxy/src/egress/hosts.rs",
+        "HostPattern",
+        By("host_pattern"),
+    ),
     ("proxy/src/listener.rs", "parse", By("proxy_request")),
     ("proxy/src/peer.rs", "parse", By("socket_table_row")),
 ];

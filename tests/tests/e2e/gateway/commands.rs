@@ -6,6 +6,7 @@ mod budgets;
 mod kinds;
 mod prices;
 mod providers;
+mod rules;
 mod safeguards;
 
 use std::{
@@ -165,7 +166,7 @@ async fn invalid_gateway_and_connection_commands_are_explained_and_change_nothin
         (
             "agent update a --grant 'connection:api tool=search'",
             USAGE,
-            "is an HTTP API",
+            "no operation",
         ),
         (
             "grant-set put s --grant 'connection:docs POST /mcp'",

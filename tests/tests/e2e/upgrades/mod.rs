@@ -6,6 +6,7 @@ mod gateways;
 mod handover;
 mod money;
 mod rollback;
+mod rules;
 
 use std::{cell::RefCell, fs, sync::atomic::Ordering, time::Instant};
 

@@ -53,7 +53,7 @@ async fn apply_manages_connections_and_gateways() {
     write(&seal("--sealing-key spare/sealing-key.pub"));
     expect(&d, "apply -f files", REFUSED, "does not have sealing key");
     write(&set.replace("POST /v1/", "tool=search"));
-    expect(&d, "apply -f files", USAGE, "is an HTTP API");
+    expect(&d, "apply -f files", USAGE, "no operation");
 
     let spare = gateway("spare", d.gateways[0].address);
     let wider = seal("--add-host other.test --sealing-key g1/sealing-key.pub");
