@@ -18,6 +18,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("keystore", &["files"]),
     ("machine", &["revocation"]),
     ("outbound", &[]),
+    ("sandbox", &[]),
     ("storage", &["files"]),
     ("wire", &["credential"]),
     (
@@ -210,6 +211,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "credential",
             "files",
             "proxy",
+            "sandbox",
             "workload",
         ],
     ),

@@ -31,6 +31,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "parse",
         Not("splits at `=`, and hands both parts to libraries"),
     ),
+    ("sandbox/src/git/config.rs", "parse", By("git_config")),
     ("calls/src/index.rs", "decode", By("call_index")),
     ("calls/src/segment.rs", "decode", By("call_segment")),
     ("client/src/pin.rs", "ClusterId", Not("two numbers")),

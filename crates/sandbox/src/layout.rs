@@ -1,0 +1,318 @@
+//! Decides what is at each path inside. Nothing is visible unless it is listed.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env,
+    ffi::OsString,
+    path::{Path, PathBuf},
+};
+
+use crate::{
+    Error, Plan,
+    error::Context,
+    git::{self, Guard},
+    paths::{Identity, Resolved, identity, resolve},
+    scan::Found,
+    system::{self, User},
+    toolchains,
+};
+
+/// Where a node or a gateway may be installed, and how many levels are searched there.
+const INSTALLATIONS: [&str; 2] = ["/opt", "/usr/local/etc"];
+const INSTALLATION_LEVELS: usize = 3;
+
+#[derive(Clone, PartialEq)]
+pub(crate) enum Mount {
+    ReadOnly,
+    Writable,
+    /// Another path's content, read-only.
+    Replaced(PathBuf),
+    /// Another directory, writable.
+    Home(PathBuf),
+    Text(String),
+    Link(PathBuf),
+    Temporary,
+    Terminals,
+    /// An empty, read-only file or directory.
+    Hidden,
+}
+
+impl Mount {
+    /// Whether it shows what is at the same path outside.
+    pub(crate) const fn is_shared(&self) -> bool {
+        matches!(self, Self::ReadOnly | Self::Writable)
+    }
+}
+
+/// Its paths lead through no symbolic link.
+#[derive(Default)]
+pub(crate) struct Layout {
+    /// A directory sorts directly before its contents.
+    pub(crate) mounts: BTreeMap<PathBuf, Mount>,
+    /// Directories and links in writable directories that must not be renamed.
+    pub(crate) pinned: BTreeSet<PathBuf>,
+    /// What is protected inside writable directories.
+    pub(crate) protected: BTreeMap<PathBuf, Identity>,
+}
+
+impl Layout {
+    pub(crate) fn new(
+        plan: &Plan,
+        user: &User,
+        program: Option<&OsString>,
+    ) -> Result<(Self, Guard), Error> {
+        let mut layout = Self::default();
+        layout.add_system(plan, user);
+        let named = layout.add_named(plan)?;
+        let programs = toolchains::share(&mut layout, plan, program);
+        if let Ok(binary) = env::current_exe() {
+            layout.make_read_only(&binary);
+        }
+        let own = plan
+            .credentials
+            .iter()
+            .map(|it| layout.add_credentials(it, &named));
+        let own = own.collect::<Result<Vec<_>, _>>()?;
+        for given in &plan.hidden {
+            let path = resolve(given).path;
+            if !own.contains(&path) {
+                layout.hide(given, &named)?;
+                // Toolchains in it are hidden too.
+                layout.mounts.retain(|it, mount| {
+                    !mount.is_shared() || !it.starts_with(&path) || own.contains(it)
+                });
+            }
+        }
+        let mut found = Found::default();
+        found.search(Path::new("/etc"), usize::MAX, &layout, plan);
+        for root in INSTALLATIONS
+            .map(PathBuf::from)
+            .iter()
+            .chain(&programs)
+            .chain(&own)
+        {
+            found.search(root, INSTALLATION_LEVELS, &layout, plan);
+        }
+        // No program can have made those directories unreadable.
+        found.error = None;
+        for root in &named {
+            found.search(root, usize::MAX, &layout, plan);
+        }
+        found.error.take().map_or(Ok(()), Err)?;
+        found.add_bound_sockets(&layout);
+        for path in &found.secrets {
+            let is_wanted = own.contains(path) || named.contains(path) && path.is_file();
+            if !is_wanted {
+                layout.hide(path, named.iter().filter(|it| *it == path))?;
+            }
+        }
+        for path in &found.endpoints {
+            if !named.contains(path) && !own.iter().any(|it| path.parent() == Some(it)) {
+                layout.hide(path, [])?;
+                // Its server may exit during the run.
+                layout.protected.remove(path);
+            }
+        }
+        let guard = Guard::new(&found, &mut layout);
+        Ok((layout, guard))
+    }
+
+    fn add_credentials(&mut self, path: &Path, named: &[PathBuf]) -> Result<PathBuf, Error> {
+        let resolved = resolve(path);
+        let is_redirected = resolved
+            .links
+            .iter()
+            .any(|(link, _)| self.is_writable(link));
+        if is_redirected || self.is_reserved(&resolved.path) || named.contains(&resolved.path) {
+            return Err(Error::new(
+                format_args!("`{}` cannot hold the program's credentials", path.display()),
+                "use a directory that has no other purpose, and is not behind a symbolic link",
+            ));
+        }
+        self.add(&resolved, Mount::ReadOnly);
+        // It needs a mount of its own if a directory around it is hidden later.
+        self.mounts.insert(resolved.path.clone(), Mount::ReadOnly);
+        Ok(resolved.path)
+    }
+
+    fn add_system(&mut self, plan: &Plan, user: &User) {
+        for path in system::DIRECTORIES
+            .iter()
+            .map(Path::new)
+            .filter(|it| it.exists())
+        {
+            self.add(&resolve(path), Mount::ReadOnly);
+        }
+        self.mounts.extend(system::devices());
+        for path in system::TEMPORARY
+            .map(PathBuf::from)
+            .iter()
+            .chain(&plan.temporary)
+        {
+            self.add(&resolve(path), Mount::Temporary);
+        }
+        let texts = system::files(user).map(|(path, text)| (path.into(), Mount::Text(text)));
+        let replaced = plan.replaced.iter();
+        let replaced = replaced.map(|(path, by)| (path.clone(), Mount::Replaced(resolve(by).path)));
+        for (path, mount) in replaced.chain(texts) {
+            if path.exists() {
+                self.add(&resolve(&path), mount);
+            }
+        }
+        if let Some((home, private)) = &plan.home {
+            self.add(&resolve(home), Mount::Home(resolve(private).path));
+        }
+    }
+
+    /// Shares the paths that the user has chosen, and returns them.
+    fn add_named(&mut self, plan: &Plan) -> Result<Vec<PathBuf>, Error> {
+        let repository = git::outside_directory(&plan.directory);
+        let writable = [&plan.directory]
+            .into_iter()
+            .chain(&repository)
+            .chain(&plan.writable);
+        let named: Vec<_> = (writable.map(|it| (resolve(it), Mount::Writable)))
+            .chain(
+                plan.readable
+                    .iter()
+                    .map(|it| (resolve(it), Mount::ReadOnly)),
+            )
+            .collect();
+        for (resolved, _) in &named {
+            let path = &resolved.path;
+            path.metadata().at(path)?;
+            if self.is_reserved(path) {
+                return Err(Error::new(
+                    format_args!(
+                        "`{}` cannot be shared: it may hold your credentials, or other agents'",
+                        path.display()
+                    ),
+                    "start the run in a project's directory, and share only the subdirectories that the program needs",
+                ));
+            }
+        }
+        let is_in_writable = |path: &Path| {
+            named
+                .iter()
+                .any(|(it, mount)| *mount == Mount::Writable && path.starts_with(&it.path))
+        };
+        for (resolved, mount) in &named {
+            if let Some((link, _)) = resolved.links.iter().find(|(it, _)| is_in_writable(it)) {
+                return Err(Error::new(
+                    format_args!(
+                        "`{}` is a symbolic link that an earlier run could have made",
+                        link.display()
+                    ),
+                    &format!(
+                        "if you mean to share `{}`, name that path",
+                        resolved.path.display()
+                    ),
+                ));
+            }
+            // A path that is named both ways is writable, unless it is the working directory.
+            if self.mounts.get(&resolved.path) != Some(&Mount::Writable)
+                || resolved.path == plan.directory
+            {
+                self.add(resolved, mount.clone());
+            }
+        }
+        // These were added before it was known what is writable.
+        for (path, _) in self.mounts.clone().iter().filter(|it| !it.1.is_shared()) {
+            self.pin(path);
+        }
+        Ok(named.into_iter().map(|(it, _)| it.path).collect())
+    }
+
+    /// Whether the sandbox has its own version of this path.
+    pub(crate) fn is_reserved(&self, path: &Path) -> bool {
+        matches!(
+            self.mounts.get(path),
+            Some(Mount::Home(_) | Mount::Temporary | Mount::Terminals)
+        ) || Path::new("/dev").starts_with(path)
+            || path.starts_with("/proc")
+    }
+
+    fn mount_of(&self, path: &Path) -> Option<&Mount> {
+        path.ancestors().find_map(|it| self.mounts.get(it))
+    }
+
+    pub(crate) fn is_visible(&self, path: &Path) -> bool {
+        self.mount_of(path).is_some_and(Mount::is_shared)
+    }
+
+    pub(crate) fn is_writable(&self, path: &Path) -> bool {
+        self.mount_of(path) == Some(&Mount::Writable)
+    }
+
+    pub(crate) fn writable(&self) -> impl Iterator<Item = &PathBuf> {
+        let mounts = self.mounts.iter();
+        mounts.filter_map(|(path, mount)| (*mount == Mount::Writable).then_some(path))
+    }
+
+    /// Adds a mount, and the links that lead to it.
+    pub(crate) fn add(&mut self, resolved: &Resolved, mount: Mount) {
+        let path = &resolved.path;
+        for (link, target) in &resolved.links {
+            self.pin(link);
+            if !self.is_visible(link) {
+                self.mounts
+                    .insert(link.clone(), Mount::Link(target.clone()));
+            }
+        }
+        if !mount.is_shared() || self.mount_of(path) != Some(&mount) {
+            if self.is_writable(path) {
+                self.protected.insert(path.clone(), identity(path));
+            }
+            self.pin(path);
+            self.mounts.insert(path.clone(), mount);
+        }
+    }
+
+    /// Prevents the renaming of a path and of its parents.
+    fn pin(&mut self, path: &Path) {
+        for path in path.ancestors() {
+            if path.parent().is_some_and(|it| self.is_writable(it)) {
+                self.pinned.insert(path.to_owned());
+            }
+        }
+    }
+
+    /// Protects a path, and the links that lead to it, if the program could change them.
+    pub(crate) fn make_read_only(&mut self, path: &Path) {
+        let resolved = self.pin_links(path);
+        if self.is_writable(&resolved.path) && resolved.path.exists() {
+            self.add(&resolved, Mount::ReadOnly);
+        }
+    }
+
+    fn pin_links(&mut self, path: &Path) -> Resolved {
+        let mut resolved = resolve(path);
+        for (link, _) in resolved.links.drain(..) {
+            self.pin(&link);
+        }
+        resolved
+    }
+
+    /// Hides a path, which must not contain any of `named`.
+    fn hide<'a>(
+        &mut self,
+        path: &Path,
+        named: impl IntoIterator<Item = &'a PathBuf>,
+    ) -> Result<(), Error> {
+        let resolved = self.pin_links(path);
+        let path = &resolved.path;
+        if let Some(shared) = named.into_iter().find(|it| it.starts_with(path)) {
+            return Err(Error::new(
+                format_args!(
+                    "`{}` cannot be shared: it holds keys, or is hidden",
+                    shared.display()
+                ),
+                "use another directory, or move the keys to a subdirectory, which is then hidden",
+            ));
+        }
+        if self.is_visible(path) && path.exists() {
+            self.add(&resolved, Mount::Hidden);
+        }
+        Ok(())
+    }
+}

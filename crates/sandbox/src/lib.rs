@@ -1,0 +1,69 @@
+//! Isolates a program in its own user, network, mount, PID and IPC namespaces.
+//!
+//! The caller spawns a single-threaded helper, which calls [`enter`] and then executes the program.
+//!
+//! ```text
+//! caller               serves the sockets that were opened inside
+//! └─ monitor           the helper: guards git repositories, and exits like the program
+//!    ├─ init (PID 1)   reaps orphans; its death kills everything inside
+//!    └─ program        stays in the caller's process group
+//! ```
+
+#![deny(unsafe_code)]
+
+mod channel;
+mod error;
+mod git;
+mod layout;
+mod mounts;
+mod network;
+mod paths;
+mod process;
+mod scan;
+mod seccomp;
+#[expect(unsafe_code, reason = "system calls that the standard library lacks")]
+mod sys;
+mod system;
+mod toolchains;
+
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+pub mod fuzz_targets;
+
+use std::{net::IpAddr, path::PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+pub use self::{
+    channel::{Sandbox, Started},
+    error::Error,
+    process::enter,
+};
+
+/// What the program can see, in addition to the system's directories and the toolchains in `PATH`.
+/// All paths are absolute, and appear at the same place inside.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Plan {
+    /// The working directory, which is writable.
+    pub directory: PathBuf,
+    /// The user's home directory, and the directory that takes its place.
+    pub home: Option<(PathBuf, PathBuf)>,
+    pub writable: Vec<PathBuf>,
+    pub readable: Vec<PathBuf>,
+    /// Directories with the program's own credentials. They are read-only, and never hidden.
+    pub credentials: Vec<PathBuf>,
+    /// Directories that are replaced with empty, writable ones, as `/tmp` is.
+    pub temporary: Vec<PathBuf>,
+    /// Paths that are hidden even inside a shared directory.
+    pub hidden: Vec<PathBuf>,
+    /// A directory that has all the entries of one of these lists is hidden.
+    pub secret_directories: Vec<Vec<String>>,
+    /// A small private file near the top of a shared directory is hidden if it has such a text.
+    pub secret_texts: Vec<String>,
+    /// System files, each with the file that takes its place.
+    pub replaced: Vec<(PathBuf, PathBuf)>,
+    /// TCP ports to listen on inside, at every address.
+    pub ports: Vec<u16>,
+    /// Further addresses of the loopback interface.
+    pub addresses: Vec<IpAddr>,
+}

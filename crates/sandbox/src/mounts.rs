@@ -1,0 +1,240 @@
+//! Builds the file system that a [`Layout`] describes.
+//!
+//! Another run may be changing the private home or the working directory meanwhile. So each mount
+//! point is opened relative to the mount that contains it, and no symbolic link is followed.
+
+use std::{
+    fs::{self, File},
+    io::{self, ErrorKind},
+    os::{
+        fd::OwnedFd,
+        unix::fs::{MetadataExt, symlink},
+    },
+    path::Path,
+};
+
+use crate::{
+    Error,
+    error::Context,
+    layout::{Layout, Mount},
+    sys::fs::{attach, bind, create, open, path_of, pivot, set_read_only, unshare_mounts},
+    system::User,
+};
+
+/// Gives this process, which must be inside the PID namespace, its new root.
+pub(crate) fn enter(layout: &Layout, user: &User) -> Result<(), Error> {
+    unshare_mounts().during("creating a mount namespace")?;
+    let mut builder = Builder::new().during("creating the root directory")?;
+    builder.mount_proc(user).during("mounting /proc")?;
+    for (path, mount) in &layout.mounts {
+        match builder.add(path, mount, layout) {
+            // It was removed after the search.
+            Err(error) if error.kind() == ErrorKind::NotFound && !path.exists() => {}
+            added => added.at(path)?,
+        }
+    }
+    builder.finish().during("changing the root directory")
+}
+
+/// An attached mount.
+struct Parent<'a> {
+    path: &'a Path,
+    kind: &'a Mount,
+    mount: OwnedFd,
+}
+
+struct Builder<'a> {
+    /// Like a hidden directory, it becomes read-only once its mount points exist.
+    root: Parent<'a>,
+    /// The mounts that contain the latest path, outermost first.
+    parents: Vec<Parent<'a>>,
+    /// Holds generated files. `/proc` covers it.
+    scratch: OwnedFd,
+    files: usize,
+}
+
+impl<'a> Builder<'a> {
+    fn new() -> io::Result<Self> {
+        let (path, kind) = (Path::new("/"), &Mount::Hidden);
+        let root = Parent {
+            path,
+            kind,
+            mount: empty_directory()?,
+        };
+        // Absolute paths still start at the previous root, which is below this one.
+        attach(&root.mount, &open(None, path)?)?;
+        let scratch = root.mount_point(Path::new("/proc"), true)?;
+        Ok(Self {
+            root,
+            parents: Vec::new(),
+            scratch,
+            files: 0,
+        })
+    }
+
+    fn mount_proc(&mut self, user: &User) -> io::Result<()> {
+        let proc = create(c"proc", &[])?;
+        attach(&proc, &self.scratch)?;
+        if !user.is_root {
+            return Ok(());
+        }
+        // Root could change its cgroup through a new mount. The limit is this user namespace's.
+        fs::write(path_of(&proc).join("sys/user/max_cgroup_namespaces"), "0")?;
+        // Covering these also makes the kernel refuse a further, uncovered /proc.
+        for entry in fs::read_dir(path_of(&proc))? {
+            let entry = entry?;
+            let (name, metadata) = (entry.file_name(), entry.metadata()?);
+            if metadata.is_symlink() || name.as_encoded_bytes().iter().all(u8::is_ascii_digit) {
+                continue;
+            }
+            let target = open(Some(&proc), Path::new(&name))?;
+            let cover = match metadata.is_file() && metadata.mode() & 0o004 == 0 {
+                true => self.file("")?,
+                false => read_only(&target)?,
+            };
+            attach(&cover, &target)?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, path: &'a Path, kind: &'a Mount, layout: &Layout) -> io::Result<()> {
+        self.leave_for(path)?;
+        let mount = match kind {
+            Mount::ReadOnly if self.parent().kind == kind => return Ok(()),
+            Mount::Link(target) => return self.parent().link(path, target),
+            Mount::ReadOnly => read_only(&open(None, path)?)?,
+            Mount::Replaced(source) => read_only(&open(None, source)?)?,
+            Mount::Writable => {
+                self.pin(path, layout)?;
+                bind(&open(None, path)?)?
+            }
+            Mount::Home(source) => bind(&open(None, source)?)?,
+            Mount::Text(text) => self.file(text)?,
+            Mount::Temporary => create(c"tmpfs", &[])?,
+            Mount::Terminals => create(c"devpts", &[(c"ptmxmode", c"666"), (c"mode", c"620")])?,
+            Mount::Hidden if path.is_dir() => empty_directory()?,
+            Mount::Hidden => self.file("")?,
+        };
+        attach(
+            &mount,
+            &self.parent().mount_point(path, is_directory(&mount))?,
+        )?;
+        self.parents.push(Parent { path, kind, mount });
+        Ok(())
+    }
+
+    /// A mount point cannot be renamed, through any mount of the namespace. The pins go on a copy
+    /// of the directory that is then covered, so that files can still move across them.
+    fn pin(&mut self, directory: &Path, layout: &Layout) -> io::Result<()> {
+        let pinned = layout.pinned.iter().rev().filter(|it| *it != directory);
+        let pinned: Vec<_> = pinned
+            .filter_map(|it| it.strip_prefix(directory).ok())
+            .collect();
+        if pinned.is_empty() {
+            return Ok(());
+        }
+        let copy = read_only(&open(None, directory)?)?;
+        attach(&copy, &self.parent().mount_point(directory, true)?)?;
+        for path in pinned {
+            let target = match open(Some(&copy), path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                opened => opened?,
+            };
+            match is_directory(&target) {
+                true => attach(&empty_directory()?, &target)?,
+                false => attach(&self.file("")?, &target)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// A detached, read-only mount of a new file.
+    fn file(&mut self, text: &str) -> io::Result<OwnedFd> {
+        self.files += 1;
+        let name = self.files.to_string();
+        fs::write(path_of(&self.scratch).join(&name), text)?;
+        read_only(&open(Some(&self.scratch), Path::new(&name))?)
+    }
+
+    fn parent(&self) -> &Parent<'a> {
+        self.parents.last().unwrap_or(&self.root)
+    }
+
+    /// Completes the mounts that do not contain `path`.
+    fn leave_for(&mut self, path: &Path) -> io::Result<()> {
+        while let Some(left) = self.parents.pop_if(|it| !path.starts_with(it.path)) {
+            if *left.kind == Mount::Hidden {
+                set_read_only(&left.mount, false)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> io::Result<()> {
+        self.leave_for(self.root.path)?;
+        set_read_only(&self.root.mount, false)?;
+        pivot(&self.root.mount)
+    }
+}
+
+impl Parent<'_> {
+    /// Whether it belongs to the sandbox. Nothing is created or removed in any other mount.
+    const fn is_private(&self) -> bool {
+        matches!(self.kind, Mount::Hidden | Mount::Home(_) | Mount::Temporary)
+    }
+
+    fn mount_point(&self, path: &Path, is_directory: bool) -> io::Result<OwnedFd> {
+        let mut names = path.iter().skip(self.path.iter().count()).peekable();
+        let mut current = self.mount.try_clone()?;
+        while let Some(name) = names.next() {
+            if self.is_private() {
+                let entry = path_of(&current).join(name);
+                let needs_directory = is_directory || names.peek().is_some();
+                // An earlier run may have left anything here.
+                if entry.is_symlink() || entry.is_dir() != needs_directory {
+                    let _ = fs::remove_file(&entry).or_else(|_| fs::remove_dir(&entry));
+                }
+                unless_present(match needs_directory {
+                    true => fs::create_dir(entry),
+                    false => File::create_new(entry).map(drop),
+                })?;
+            }
+            current = open(Some(&current), Path::new(name))?;
+        }
+        Ok(current)
+    }
+
+    fn link(&self, path: &Path, target: &Path) -> io::Result<()> {
+        let (true, Some(parent), Some(name)) = (self.is_private(), path.parent(), path.file_name())
+        else {
+            return Ok(());
+        };
+        let parent = self.mount_point(parent, true)?;
+        let entry = path_of(&parent).join(name);
+        if !entry.read_link().is_ok_and(|it| it == target) {
+            let _ = fs::remove_file(&entry).or_else(|_| fs::remove_dir(&entry));
+        }
+        unless_present(symlink(target, entry))
+    }
+}
+
+fn unless_present(created: io::Result<()>) -> io::Result<()> {
+    match created {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        created => created,
+    }
+}
+
+fn empty_directory() -> io::Result<OwnedFd> {
+    create(c"tmpfs", &[(c"mode", c"755")])
+}
+
+fn read_only(source: &OwnedFd) -> io::Result<OwnedFd> {
+    let mount = bind(source)?;
+    set_read_only(&mount, true)?;
+    Ok(mount)
+}
+
+fn is_directory(file: &OwnedFd) -> bool {
+    path_of(file).is_dir()
+}

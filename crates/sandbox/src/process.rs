@@ -1,0 +1,202 @@
+//! The three processes of a sandbox: the monitor, init and the program.
+
+use std::{
+    env,
+    ffi::OsString,
+    fs::File,
+    io::{self, IsTerminal, Read},
+    os::{
+        fd::{OwnedFd, RawFd},
+        unix::{fs::chroot, net::UnixStream, process::parent_id},
+    },
+    path::Path,
+    process::{ExitStatus, exit},
+    time::{Duration, Instant},
+};
+
+use crate::{
+    Error, Plan,
+    channel::{STARTING, receive, send},
+    error::Context,
+    git::Guard,
+    layout::Layout,
+    mounts, network, seccomp,
+    sys::{self, process::BlockedSignals},
+    system::User,
+};
+
+/// How often the repositories that existed at the start are checked while the program runs.
+const GUARD_INTERVAL: Duration = Duration::from_millis(200);
+const SHELLS: [&str; 8] = ["ash", "bash", "dash", "fish", "ksh", "sh", "tcsh", "zsh"];
+
+/// Returns in a new, isolated process, which should execute `command` next. The calling process
+/// becomes the monitor and does not return. It must have only one thread.
+///
+/// # Errors
+/// If `channel` does not come from [`crate::Sandbox::attach`]. Other errors are sent through it.
+pub fn enter(channel: RawFd, command: &[OsString]) -> Result<(), Error> {
+    let channel = sys::net::inherited(channel).during(STARTING)?;
+    let plan = receive(&channel).during(STARTING)?;
+    match start(&plan, command) {
+        Ok(None) => Ok(()),
+        Ok(Some(monitor)) => monitor.run(&plan, &channel),
+        Err(error) => {
+            let _ = send(&channel, &Err::<i32, _>(error));
+            exit(1)
+        }
+    }
+}
+
+/// Returns `None` in the program's process.
+fn start(plan: &Plan, command: &[OsString]) -> Result<Option<Monitor>, Error> {
+    let (caller, user, terminal) = (parent_id(), User::current(), terminal_of_shell(command));
+    refuse_directory_streams()?;
+    user.enter_namespace().during("creating a user namespace")?;
+    // This process can now read all of the user's directories, whatever mode a program gave them.
+    let (layout, guard) = Layout::new(plan, &user, command.first())?;
+    let sockets = network::create(plan)?;
+    sys::process::unshare(libc::CLONE_NEWPID | libc::CLONE_NEWIPC)
+        .during("creating PID and IPC namespaces")?;
+    sys::process::set_undumpable().during(STARTING)?;
+    let signals = BlockedSignals::new();
+    let init = start_init()?;
+    let (to_program, to_monitor) = UnixStream::pair().during(STARTING)?;
+    let Some(program) = sys::process::fork().during(STARTING)? else {
+        drop(to_program);
+        let confined = confine(&layout, plan, &user);
+        let released = send(&to_monitor, &confined).and_then(|()| receive::<()>(&to_monitor));
+        if confined.is_err() || released.is_err() {
+            exit(1);
+        }
+        if let Some(terminal) = terminal {
+            let _ =
+                sys::process::start_group().and_then(|()| sys::process::take_foreground(&terminal));
+        }
+        return Ok(None);
+    };
+    drop(to_monitor);
+    receive::<Result<(), Error>>(&to_program).during(STARTING)??;
+    // The monitor has to survive both the caller and a signal to the program's process group.
+    sys::process::start_session().during(STARTING)?;
+    sys::process::on_parent_death(libc::SIGCONT).during(STARTING)?;
+    Ok(Some(Monitor {
+        caller,
+        init,
+        program,
+        to_program,
+        sockets,
+        signals,
+        layout,
+        guard,
+    }))
+}
+
+fn refuse_directory_streams() -> Result<(), Error> {
+    if (0..3).any(|fd| Path::new(&format!("/proc/self/fd/{fd}")).is_dir()) {
+        return Err(Error::new(
+            "a standard stream is a directory, through which the program could reach any file",
+            "redirect it to a file, a pipe or a terminal",
+        ));
+    }
+    Ok(())
+}
+
+/// The terminal, if the command is an interactive shell in the foreground. Such a shell returns to
+/// its first process group when it exits, and cannot name a group outside its PID namespace.
+fn terminal_of_shell(command: &[OsString]) -> Option<File> {
+    let (program, arguments) = command.split_first()?;
+    let is_option = |it: &OsString| it.as_encoded_bytes().starts_with(b"-");
+    let is_shell = SHELLS.contains(&Path::new(program).file_name()?.to_str()?);
+    if !(is_shell && arguments.iter().all(is_option) && io::stdin().is_terminal()) {
+        return None;
+    }
+    let terminal = File::open("/dev/tty").ok()?;
+    (sys::process::foreground_group(&terminal) == sys::process::group()).then_some(terminal)
+}
+
+fn start_init() -> Result<i32, Error> {
+    let (mut ready, notify) = UnixStream::pair().during(STARTING)?;
+    if let Some(init) = sys::process::fork().during(STARTING)? {
+        drop(notify);
+        receive::<Result<(), Error>>(&ready).during(STARTING)??;
+        // The stream ends once init has closed all of its descriptors.
+        return ready
+            .read_to_end(&mut Vec::new())
+            .map(|_| init)
+            .during(STARTING);
+    }
+    drop(ready);
+    // The program can see this process, so its root is an empty directory. Sending fails if the
+    // monitor died before the signal was set.
+    let prepared = sys::process::on_parent_death(libc::SIGKILL)
+        .and_then(|()| sys::process::start_session())
+        .and_then(|()| sys::fs::unshare_mounts())
+        .and_then(|()| sys::fs::create(c"tmpfs", &[]))
+        .and_then(|empty| chroot(sys::fs::path_of(&empty)))
+        .and_then(|()| env::set_current_dir("/"))
+        .during("starting init");
+    match (send(&notify, &prepared), prepared) {
+        (Ok(()), Ok(())) => sys::process::reap_forever(),
+        _ => exit(1),
+    }
+}
+
+fn confine(layout: &Layout, plan: &Plan, user: &User) -> Result<(), Error> {
+    mounts::enter(layout, user)?;
+    env::set_current_dir(&plan.directory).at(&plan.directory)?;
+    sys::process::close_others_on_exec().during("closing inherited descriptors")?;
+    sys::process::drop_privileges().during("dropping capabilities")?;
+    seccomp::install().during("installing a seccomp filter")
+}
+
+/// Keeps the user's view of the file system, and is invisible to the program.
+struct Monitor {
+    caller: u32,
+    init: i32,
+    program: i32,
+    to_program: UnixStream,
+    sockets: Vec<OwnedFd>,
+    signals: BlockedSignals,
+    layout: Layout,
+    guard: Guard,
+}
+
+impl Monitor {
+    fn run(mut self, plan: &Plan, channel: &UnixStream) -> ! {
+        let status = self.release(channel).ok().and_then(|()| self.wait());
+        // Init exits only after every other process inside has, so the last check has no race.
+        let _ = sys::process::kill(self.init, libc::SIGKILL);
+        while sys::process::reap(0).is_some() {}
+        let _ = send(channel, &self.guard.finish(&self.layout, plan));
+        match status {
+            Some(status) => sys::process::exit_like(status),
+            None => exit(1),
+        }
+    }
+
+    /// Hands the sockets to the caller, and lets the program start.
+    fn release(&mut self, channel: &UnixStream) -> io::Result<()> {
+        send(channel, &Ok::<_, Error>(self.program))?;
+        for socket in self.sockets.drain(..) {
+            sys::net::send(channel, &socket)?;
+        }
+        send(&self.to_program, &())
+    }
+
+    /// Returns the program's status, or `None` if the caller dies first.
+    fn wait(&mut self) -> Option<ExitStatus> {
+        let mut checked = Instant::now();
+        while parent_id() == self.caller {
+            match sys::process::reap(libc::WNOHANG) {
+                Some((pid, status)) if pid == self.program => return Some(status),
+                Some(_) => {}
+                None => self.signals.wait(GUARD_INTERVAL),
+            }
+            if checked.elapsed() >= GUARD_INTERVAL {
+                self.guard.check(&self.layout);
+                checked = Instant::now();
+            }
+        }
+        None
+    }
+}
