@@ -35,6 +35,8 @@ pub struct EnrolmentOptions {
     pub description: String,
     /// Whether child processes also use the instance's key.
     pub shares_key: bool,
+    /// Whether the program is kept from the operator's files.
+    pub is_isolated: bool,
     pub reason: String,
     pub cluster: ClusterAccess,
 }
@@ -241,11 +243,11 @@ async fn enrol_by_secret(
         set_key_aside(home)?;
     }
     enrolment::enrol_in(home, &enrolment, &options.description).await?;
-    if options.secret.is_none() && options.cluster.has_default_profile() {
+    if !options.is_isolated && options.secret.is_none() && options.cluster.has_default_profile() {
         notes.note(&format!(
             "`{agent}` runs under your user account, so it can read your operator key in \
-             ~/chancery/profile. If you do not fully trust the program, run it as another \
-             user with an enrolment secret: see `chancery agent secret --help`"
+             ~/chancery/profile. If you do not fully trust the program, use `agent run --isolate`, \
+             or run it as another user with an enrolment secret: see `chancery agent secret --help`"
         ));
     }
     Ok(())

@@ -9,13 +9,16 @@
 mod certificate_files;
 mod command_line;
 mod daemons;
+mod egress;
 pub mod enrolment;
 mod identity;
 mod instance_dir;
+mod isolation;
 mod last_run;
 pub mod program;
 mod proxy;
 mod renewer;
+mod replaced_keys;
 mod run;
 mod session;
 mod suspension;
@@ -23,9 +26,12 @@ pub mod svid;
 mod terminal;
 mod token_files;
 
+pub use chancery_proxy::HostPattern;
+
 pub use self::{
     identity::{EnrolmentOptions, describe},
     instance_dir::{Instance, InstanceDir},
+    isolation::{IsolationOptions, check_isolation},
     run::{RunError, RunOptions, as_instance, run},
     session::InstanceSession,
 };

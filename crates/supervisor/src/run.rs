@@ -14,12 +14,18 @@ use std::{
 
 use chancery_admin::{Failure, Kind, Notes, Silent};
 use chancery_client::{Client, RUN_VARIABLE};
+use chancery_sandbox::{Plan, Sandbox};
 use tokio::sync::oneshot;
 
 use crate::{
-    EnrolmentOptions, Instance, InstanceDir, daemons, identity, last_run,
+    EnrolmentOptions, Instance, InstanceDir, IsolationOptions, daemons,
+    egress::Egress,
+    identity,
+    isolation::cannot_isolate,
+    last_run,
     program::{Launcher, Program, Signals, endpoint_url},
     renewer::CredentialRenewer,
+    replaced_keys,
     terminal::SharedTerminal,
 };
 
@@ -43,6 +49,8 @@ pub struct RunOptions {
     pub token_files: bool,
     /// Whether to start a proxy if the agent has grants for connections.
     pub proxy: bool,
+    /// Runs the program in a sandbox.
+    pub isolation: Option<IsolationOptions>,
     pub terminate_on_suspension: bool,
     /// The time between SIGTERM and SIGKILL.
     pub grace_period: Duration,
@@ -112,16 +120,15 @@ async fn run_in(
     if let (Some(proxy), Some(program)) = (&prepared.proxy, options.command.first()) {
         proxy.report(program, notes).await;
     }
-    if let Some(warning) = daemons::warning(&options.command) {
+    if options.isolation.is_none()
+        && let Some(warning) = daemons::warning(&options.command)
+    {
         notes.note_always(&warning);
     }
     if options.terminate_on_suspension {
         Program::adopt_orphans()?;
     }
-    let command = command(options, instance, &prepared);
-    let temporary = [home, prepared.socket_directory()].map(InstanceDir::temporary_path);
-    let temporary: Vec<_> = temporary.into_iter().flatten().collect();
-    let mut program = Program::start(command, signals, &temporary).await?;
+    let (mut program, isolated) = start(options, home, instance, &prepared, signals, notes).await?;
     let (notify, terminate) = oneshot::channel();
     let suspension = prepared
         .proxy
@@ -141,6 +148,12 @@ async fn run_in(
     renewing.abort();
     // Waiting for the aborted task drops the renewer, which removes the socket's directory.
     let _ = renewing.await;
+    if let Some((sandbox, egress)) = isolated {
+        for warning in sandbox.finish() {
+            notes.note_always(&format!("warning: {warning}"));
+        }
+        egress.report(notes);
+    }
     // A program whose stream was cut knows only that a connection broke.
     if let (Ok(_), Some(check)) = (&ended, suspension)
         && let Ok(Some(cause)) = tokio::time::timeout(SUSPENSION_CHECK_TIMEOUT, check).await
@@ -148,6 +161,46 @@ async fn run_in(
         notes.note_always(&format!("the program lost its access: {}", cause.message));
     }
     ended
+}
+
+/// Starts the program. If it is isolated, also returns its sandbox and its network.
+async fn start(
+    options: &RunOptions,
+    home: &InstanceDir,
+    instance: &Instance,
+    renewer: &CredentialRenewer,
+    signals: Signals,
+    notes: Notes,
+) -> Result<(Program, Option<(Sandbox, Egress)>), Failure> {
+    let directories = [home, renewer.socket_directory()];
+    let temporary: Vec<_> = directories
+        .into_iter()
+        .filter_map(InstanceDir::temporary_path)
+        .collect();
+    let launcher = Launcher::new(options.json_errors);
+    let Some(isolation) = &options.isolation else {
+        let command = with_credentials(launcher.command(&options.command), instance, renewer);
+        replaced_keys::conceal(&command);
+        return Ok((Program::start(command, signals, &temporary).await?, None));
+    };
+    let mut egress = renewer
+        .egress()
+        .ok_or_else(|| Failure::local("isolation needs the proxy"))?;
+    let plan = Plan {
+        credentials: directories.map(|it| it.path.clone()).to_vec(),
+        replaced: egress.plan.replaced.clone(),
+        ports: egress.plan.ports.clone(),
+        addresses: egress.plan.addresses.clone(),
+        ..isolation.plan(&renewer.principal(), &options.enrolment, notes)?
+    };
+    let (mut command, sandbox) = launcher.isolated(&options.command)?;
+    isolation.filter_environment(&mut command);
+    let command = with_credentials(command, instance, renewer);
+    let mut program = Program::start(command, signals, &temporary).await?;
+    let started = sandbox.start(&plan).map_err(cannot_isolate)?;
+    program.redirect_signals(started.program);
+    egress.serve(started.listeners, started.dns)?;
+    Ok((program, Some((sandbox, egress))))
 }
 
 /// Runs `task` as an instance of an agent. Without `directory`, the instance is removed afterwards.
@@ -177,9 +230,12 @@ async fn remove_instance(instance: &Instance, number: u64) {
     }
 }
 
-/// Builds the program's command, with the environment variables that locate its credentials.
-fn command(options: &RunOptions, instance: &Instance, renewer: &CredentialRenewer) -> Command {
-    let mut command = Launcher::new(options.json_errors).command(&options.command);
+/// Sets the environment variables that locate the program's credentials.
+fn with_credentials(
+    mut command: Command,
+    instance: &Instance,
+    renewer: &CredentialRenewer,
+) -> Command {
     command
         .env("CHANCERY_PROFILE", &instance.home)
         .env("CHANCERY_TOKENS", renewer.tokens.directory())

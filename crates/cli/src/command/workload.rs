@@ -197,6 +197,7 @@ impl WorkloadArgs {
                 self.description.as_ref(),
                 self.command.first().or(Some(&"chancery workload".into())),
             ),
+            is_isolated: false,
             shares_key: false,
             reason: self.write.reason().to_owned(),
             cluster: ClusterAccess::clone(&self.cluster),

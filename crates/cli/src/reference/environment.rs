@@ -55,6 +55,10 @@ const VARIABLES: [(&str, &[(&str, &str)]); 5] = [
                 "Agents' saved isolation options are in its `chancery/isolation` directory. The default is `~/.config`.",
             ),
             (
+                "XDG_STATE_HOME",
+                "Isolated agents' home directories are in its `chancery/homes` directory. The default is `~/.local/state`.",
+            ),
+            (
                 "XDG_RUNTIME_DIR",
                 "Where `chancery agent run` creates the directory for a program's key and tokens. Ignored if it belongs to another user or is not writable.",
             ),

@@ -10,10 +10,13 @@ use std::{
 };
 
 use chancery_admin::Failure;
+use chancery_sandbox::Sandbox;
 use rustix::process::{
     DumpableBehavior, Resource, Signal, getpid, getppid, getrlimit, kill_process,
     set_dumpable_behavior, set_parent_process_death_signal, setrlimit,
 };
+
+use crate::isolation::cannot_isolate;
 
 /// This executable, even after an upgrade has replaced its file.
 const OWN_EXECUTABLE: &str = "/proc/self/exe";
@@ -49,7 +52,17 @@ impl Launcher {
     /// Builds the command that executes `program`, a program name and its arguments, through the
     /// helper.
     pub fn command(&self, program: &[OsString]) -> Command {
+        self.complete(command("exec"), program)
+    }
+
+    /// Like [`Self::command`], but the helper first waits for [`Sandbox::start`].
+    pub(crate) fn isolated(&self, program: &[OsString]) -> Result<(Command, Sandbox), Failure> {
         let mut command = command("exec");
+        let sandbox = Sandbox::attach(&mut command).map_err(cannot_isolate)?;
+        Ok((self.complete(command, program), sandbox))
+    }
+
+    fn complete(&self, mut command: Command, program: &[OsString]) -> Command {
         command
             .arg(format!("--parent={}", process::id()))
             .args(self.open_files.map(|limit| format!("--open-files={limit}")))
@@ -60,8 +73,14 @@ impl Launcher {
     }
 }
 
-/// Replaces this process with `command`, which the kernel kills when `parent` dies.
-pub fn exec(parent: i32, open_files: Option<u64>, command: &[OsString]) -> Result<(), Failure> {
+/// Replaces this process with `command`, which the kernel kills when `parent` dies. With
+/// `sandbox`, an isolated child executes it instead.
+pub fn exec(
+    parent: i32,
+    open_files: Option<u64>,
+    sandbox: Option<i32>,
+    command: &[OsString],
+) -> Result<(), Failure> {
     let Some((program, arguments)) = command.split_first() else {
         return Err(Failure::usage(
             "no program was given: put the command to run after `--`",
@@ -74,6 +93,9 @@ pub fn exec(parent: i32, open_files: Option<u64>, command: &[OsString]) -> Resul
             "the program was not started, because its parent process has exited",
         ));
     }
+    if let Some(channel) = sandbox {
+        chancery_sandbox::enter(channel, command).map_err(cannot_isolate)?;
+    }
     let mut limit = getrlimit(Resource::Nofile);
     if open_files.is_some() && open_files != limit.current {
         limit.current = open_files;
@@ -82,6 +104,9 @@ pub fn exec(parent: i32, open_files: Option<u64>, command: &[OsString]) -> Resul
     let error = Command::new(program).args(arguments).exec();
     let next = match error.kind() {
         ErrorKind::PermissionDenied => "make the program executable with `chmod +x`",
+        _ if sandbox.is_some() => {
+            "check that the program after `--` is installed. If it or its interpreter is outside PATH and the working directory, pass --allow-read DIR"
+        }
         _ => "check that the program after `--` is installed on this machine",
     };
     Err(Failure::local(format_args!("`{}`: {error}", program.display())).next(next))

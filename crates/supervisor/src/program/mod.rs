@@ -43,7 +43,10 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running program. The kernel kills it if this process dies.
 pub struct Program {
+    /// The child: the program, or a sandbox's monitor, which exits like it.
     pid: Pid,
+    /// The process that gets signals.
+    target: Pid,
     /// Set once the program is reaped. Its process ID may then belong to another process.
     status: Option<ExitStatus>,
     signals: Signals,
@@ -68,11 +71,17 @@ impl Program {
         signals.listen_to_all()?;
         Ok(Self {
             pid: Pid::from_child(&child),
+            target: Pid::from_child(&child),
             status: None,
             signals,
             child_exits,
             watchdog: Some(watchdog),
         })
+    }
+
+    /// Sends signals to the program in a sandbox, instead of to its monitor.
+    pub(crate) fn redirect_signals(&mut self, program: i32) {
+        self.target = Pid::from_raw(program).unwrap_or(self.pid);
     }
 
     /// Makes this process the parent of the program's orphans, so that [`Self::terminate`] finds
@@ -127,9 +136,11 @@ impl Program {
         let _ = self.reap();
         let watchdog = self.watchdog.as_ref().map(Watchdog::pid);
         let mut processes = descendants();
-        processes.retain(|&process| Some(process) != watchdog && process != self.pid);
+        processes.retain(|&process| {
+            Some(process) != watchdog && ![self.pid, self.target].contains(&process)
+        });
         // The program is signalled first. Otherwise it could see a child die, and exit without cleaning up.
-        processes.splice(..0, self.status.is_none().then_some(self.pid));
+        processes.splice(..0, self.status.is_none().then_some(self.target));
         processes
     }
 
@@ -158,9 +169,9 @@ impl Program {
             Some(watchdog) => watchdog.has_received(signal).await,
             None => false,
         };
-        if !was_for_group || has_left_group(self.pid) {
+        if !was_for_group || has_left_group(self.target) {
             // The error is ignored, because the program may have just exited.
-            let _ = kill_process(self.pid, signal);
+            let _ = kill_process(self.target, signal);
         }
     }
 }

@@ -45,6 +45,11 @@ impl Watchdog {
         let process = helper::command("watchdog")
             .arg("--")
             .args(temporary)
+            // The program can read this process's environment, which needs only the linker's settings.
+            .env_clear()
+            .envs(
+                std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"LD_")),
+            )
             .stdin(OwnedFd::from(theirs.into_std()?))
             .stdout(Stdio::null())
             .stderr(Stdio::null())

@@ -17,6 +17,9 @@ pub enum HelperCommand {
         /// Soft limit on open files
         #[arg(long)]
         open_files: Option<u64>,
+        /// Descriptor on which the parent describes a sandbox
+        #[arg(long)]
+        sandbox: Option<i32>,
         /// Program to execute, and its arguments
         #[arg(last = true, required = true)]
         command: Vec<OsString>,
@@ -40,8 +43,9 @@ impl HelperCommand {
             Self::Exec {
                 parent,
                 open_files,
+                sandbox,
                 command,
-            } => exec(*parent, *open_files, command),
+            } => exec(*parent, *open_files, *sandbox, command),
             Self::Watchdog { temporary } => run_watchdog(temporary).await,
             Self::Raise { signal } => raise(*signal),
         }

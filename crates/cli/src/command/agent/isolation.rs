@@ -23,7 +23,7 @@ pub struct IsolationArgs {
     /// directory. Your profiles, your other credentials and most environment variables are hidden.
     /// Blocked hosts are listed when the program exits. The agent's saved options apply too.
     #[arg(long, conflicts_with = "no_proxy")]
-    isolate: bool,
+    pub(super) isolate: bool,
     #[command(flatten)]
     access: Access,
     /// Save these options for the agent's later runs with --isolate, replacing its saved options

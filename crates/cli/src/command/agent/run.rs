@@ -101,6 +101,7 @@ impl RunArgs {
             platform: self.platform.clone(),
             description: describe(self.description.as_ref(), self.command.first()),
             shares_key: true,
+            is_isolated: self.isolation.isolate,
             reason: self.write.reason().to_owned(),
             cluster: ClusterAccess::clone(&self.cluster),
         }

@@ -66,6 +66,7 @@ pub async fn run(args: &TestArgs, output: Output) -> Result<(), Failure> {
         secret: args.secret.clone(),
         platform: None,
         description: describe(None, Some(&"connection test".into())),
+        is_isolated: false,
         shares_key: true,
         reason: args.write.reason().to_owned(),
         cluster: ClusterAccess::clone(&args.cluster),

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use chancery_admin::{Failure, Kind, time::DurationArg};
 use chancery_client::OTHER_CLUSTER;
+use chancery_supervisor::check_isolation;
 use clap::Args;
 use futures::future::join_all;
 
@@ -31,6 +32,7 @@ pub use self::examination::{NodeReport, examine};
 
 /// How long one node may take to answer.
 const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(3));
+const ISOLATION_WORKS: &str = "`agent run --isolate` works on this machine";
 
 /// Arguments of `doctor`.
 #[derive(Debug, Args)]
@@ -50,6 +52,9 @@ pub struct DoctorArgs {
     /// publish`, instead of from the issuer URL
     #[arg(long, value_name = "DESTINATION")]
     published: Option<Destination>,
+    /// Check only whether `agent run --isolate` works on this machine. Needs no cluster
+    #[arg(long, conflicts_with = "published")]
+    isolation: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -62,6 +67,17 @@ const COLUMNS: [Column; 4] = [
 ];
 
 pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
+    if args.isolation {
+        check_isolation().map_err(|failure| Failure {
+            kind: Kind::NeedsAttention,
+            ..failure
+        })?;
+        output.note(ISOLATION_WORKS);
+        return match output.is_json() {
+            true => output.list::<Finding>(&[], &COLUMNS),
+            false => Ok(()),
+        };
+    }
     let clients = args.cluster.refreshed().await?.client_per_node(TIMEOUT)?;
     let asked = clients
         .iter()
@@ -100,9 +116,16 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
     findings.sort_by_key(|finding| finding.severity);
     if findings.is_empty() {
         if output.is_json() {
-            output.list::<Finding>(&[], &COLUMNS)?;
+            return output.list::<Finding>(&[], &COLUMNS);
         }
         output.note(&format!("nothing is wrong: {} nodes answered", nodes.len()));
+        // Not a finding, because an operator's machine need not run agents.
+        output.note(match check_isolation() {
+            Ok(()) => ISOLATION_WORKS,
+            Err(_) => {
+                "`agent run --isolate` fails on this machine: see `chancery doctor --isolation`"
+            }
+        });
         return Ok(());
     }
     output.list(&findings, &COLUMNS)?;

@@ -1,0 +1,247 @@
+//! Decides which files and environment variables an isolated program gets.
+
+use std::{
+    env,
+    ffi::OsStr,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use chancery_admin::{
+    Failure, Notes,
+    profile::{IDENTITY_FILE, ROOT_FILE},
+};
+use chancery_admission::{create_private_directory, write_new_public};
+use chancery_client::{CLIENT_FILE, PlatformAccess};
+use chancery_proxy::HostPattern;
+use chancery_sandbox::Plan;
+
+use crate::{EnrolmentOptions, InstanceDir, program::Launcher};
+
+/// The variables that every program inherits: the user, the locale, the terminal and toolchains.
+const INHERITED: &str = "HOME LOGNAME PATH PWD SHELL USER \
+    LANG LANGUAGE LC_* TZ \
+    CI CLICOLOR* COLORFGBG COLORTERM COLUMNS EDITOR FORCE_COLOR LINES NO_COLOR PAGER TERM \
+    TERM_PROGRAM* VISUAL \
+    GIT_AUTHOR_* GIT_COMMITTER_* \
+    CONDA_PREFIX GOROOT JAVA_HOME LD_LIBRARY_PATH NVM_DIR PYENV_ROOT PYENV_VERSION PYTHONPATH \
+    PYTHONUNBUFFERED RUSTUP_HOME RUSTUP_TOOLCHAIN VIRTUAL_ENV VOLTA_HOME";
+
+/// The entries that mark a profile, a key pair, a CA, a node and a gateway.
+const SECRET_DIRECTORIES: [&[&str]; 8] = [
+    &[CLIENT_FILE, ROOT_FILE],
+    &[IDENTITY_FILE],
+    &["login.key"],
+    &["root.key", ROOT_FILE],
+    &["workload-root.key"],
+    &["peer.key", "server.key"],
+    &["sealing-keys"],
+    // The directory of `chancery dev` or `chancery start`.
+    &["ca", "node", "profile"],
+];
+/// The start of an enrolment secret in its file.
+const ENROLMENT_SECRET: &str = "\nsecret = \"chancery-enrolment-";
+
+/// What an isolated program may use besides its grants and the working directory.
+#[derive(Clone, Default)]
+pub struct IsolationOptions {
+    pub readable: Vec<PathBuf>,
+    pub writable: Vec<PathBuf>,
+    /// Paths to hide even inside a shared directory.
+    pub hidden: Vec<PathBuf>,
+    /// Names of variables to inherit. A final `*` matches any ending.
+    pub variables: Vec<String>,
+    pub hosts: Vec<HostPattern>,
+}
+
+impl IsolationOptions {
+    /// Whether the program inherits this variable.
+    pub(crate) fn passes(&self, name: &OsStr) -> bool {
+        let mut patterns = self
+            .variables
+            .iter()
+            .map(String::as_str)
+            .chain(INHERITED.split(' '));
+        patterns.any(|pattern| match pattern.strip_suffix('*') {
+            Some(prefix) => name.as_encoded_bytes().starts_with(prefix.as_bytes()),
+            None => name == pattern,
+        })
+    }
+
+    /// Limits what `command` inherits. Call it before setting any variable.
+    pub(crate) fn filter_environment(&self, command: &mut Command) {
+        command
+            .env_clear()
+            .envs(env::vars_os().filter(|(name, _)| self.passes(name)));
+        command.envs(env::home_dir().map(|home| ("HOME", home)));
+    }
+
+    /// Plans the file system. Creates the agent's home directory at its first run.
+    pub(crate) fn plan(
+        &self,
+        principal: &str,
+        enrolment: &EnrolmentOptions,
+        notes: Notes,
+    ) -> Result<Plan, Failure> {
+        let directory = env::current_dir()
+            .map_err(|error| Failure::local(format_args!("the working directory: {error}")))?;
+        let absolute = |paths: &[PathBuf]| -> Vec<PathBuf> {
+            paths.iter().map(|it| directory.join(it)).collect()
+        };
+        let home = env::home_dir()
+            .filter(|it| is_below_root(it))
+            .ok_or_else(|| {
+                Failure::usage("isolation needs a home directory")
+                    .next("set HOME to a directory that you own")
+            })?;
+        let state = directory_in("XDG_STATE_HOME").unwrap_or_else(|| home.join(".local/state"));
+        let homes = state.join("chancery/homes");
+        // A SPIFFE ID has no `+`.
+        let private = homes.join(
+            principal
+                .trim_start_matches("agent:")
+                .trim_start_matches("spiffe://")
+                .replace('/', "+"),
+        );
+        if !private.exists() {
+            create_private_directory(&private).map_err(|error| {
+                Failure::local(error)
+                    .next("set XDG_STATE_HOME to a directory that you can write to")
+            })?;
+            copy_git_identity(&private);
+        }
+        let temporary = ["TMPDIR", "XDG_RUNTIME_DIR"]
+            .into_iter()
+            .filter_map(directory_in);
+        let secret_directories = SECRET_DIRECTORIES
+            .iter()
+            .map(|names| names.iter().map(|&it| it.to_owned()).collect());
+        let plan = Plan {
+            directory: directory.clone(),
+            home: Some((home.clone(), private)),
+            writable: absolute(&self.writable),
+            readable: absolute(&self.readable),
+            // Other runs keep their keys there.
+            temporary: temporary.filter(|it| it.is_dir()).collect(),
+            hidden: absolute(
+                &[self.hidden.clone(), enrolment_files(enrolment), vec![homes]].concat(),
+            ),
+            secret_directories: secret_directories.collect(),
+            secret_texts: vec![ENROLMENT_SECRET.to_owned()],
+            ..Plan::default()
+        };
+        if let Some(top) = unshared_repository(&plan).filter(|it| !home.starts_with(it)) {
+            notes.note(&format!(
+                "the program sees only this part of the git repository. To let it use git, pass --allow-write {}",
+                top.display()
+            ));
+        }
+        Ok(plan)
+    }
+}
+
+fn is_below_root(path: &Path) -> bool {
+    path.is_absolute() && path.parent().is_some()
+}
+
+fn directory_in(variable: &str) -> Option<PathBuf> {
+    env::var_os(variable)
+        .map(PathBuf::from)
+        .filter(|it| is_below_root(it))
+}
+
+/// The files with which this process enrols the instance.
+fn enrolment_files(options: &EnrolmentOptions) -> Vec<PathBuf> {
+    let profile = options.cluster.try_profile().ok().flatten();
+    let access = options
+        .platform
+        .as_deref()
+        .and_then(|it| chancery_admission::read(it).ok());
+    let files = [
+        options.cluster.profile(),
+        profile.and_then(|it| it.identity),
+        env::var_os("CHANCERY_PASSPHRASE_FILE").map(PathBuf::from),
+        options.secret.clone(),
+        options.platform.clone(),
+        access.and_then(|it| Some(PlatformAccess::parse(&it).ok()?.token_file)),
+    ];
+    files
+        .into_iter()
+        .flatten()
+        .filter(|it| it.exists())
+        .collect()
+}
+
+/// The top of the repository around the working directory, if the program cannot see it.
+fn unshared_repository(plan: &Plan) -> Option<&Path> {
+    let top = plan
+        .directory
+        .ancestors()
+        .find(|it| it.join(".git").exists())?;
+    let named = plan.writable.iter().chain(&plan.readable);
+    let is_named = named
+        .filter_map(|it| it.canonicalize().ok())
+        .any(|it| top.starts_with(it));
+    (top != plan.directory && !is_named).then_some(top)
+}
+
+/// Lets `git commit` work in a new home. The rest of the user's configuration may hold credentials.
+fn copy_git_identity(home: &Path) {
+    // `PATH` may lead into a directory that an agent can write to.
+    let listed = Command::new("git")
+        .args([
+            "config",
+            "--global",
+            "--includes",
+            "--get-regexp",
+            r"^user\.(name|email)$",
+        ])
+        .env("PATH", "/usr/local/bin:/usr/bin:/bin")
+        .output();
+    let listed = listed.map(|it| it.stdout).unwrap_or_default();
+    let mut file = "[user]\n".to_owned();
+    for line in String::from_utf8_lossy(&listed).lines() {
+        if let Some((key, value)) = line.strip_prefix("user.").and_then(|it| it.split_once(' ')) {
+            let value = value.replace('\\', r"\\").replace('"', "\\\"");
+            file.push_str(&format!("\t{key} = \"{value}\"\n"));
+        }
+    }
+    // Without the file, git says what to set.
+    let _ = write_new_public(&home.join(".gitconfig"), file.as_bytes());
+}
+
+/// Finds out whether isolation works on this machine, by running this binary in a sandbox.
+pub fn check_isolation() -> Result<(), Failure> {
+    let directory = InstanceDir::for_socket()?;
+    let binary = env::current_exe().map_err(Failure::local)?;
+    let (mut command, sandbox) =
+        Launcher::new(false).isolated(&[binary.into(), "--version".into()])?;
+    let spawned = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn();
+    drop(command);
+    let mut helper = spawned.map_err(Failure::local)?;
+    let started = sandbox.start(&Plan {
+        directory: directory.path.clone(),
+        ports: vec![443],
+        ..Plan::default()
+    });
+    drop(sandbox);
+    let status = helper.wait().map_err(Failure::local)?;
+    started.map_err(cannot_isolate)?;
+    match status.success() {
+        true => Ok(()),
+        false => Err(Failure::local(format_args!(
+            "an isolated test program failed with {status}"
+        ))),
+    }
+}
+
+pub(crate) fn cannot_isolate(error: chancery_sandbox::Error) -> Failure {
+    let mut failure = Failure::local(format_args!(
+        "cannot isolate the program: {}",
+        error.message
+    ));
+    if error.is_unavailable {
+        failure.reason = "ISOLATION_UNAVAILABLE".into();
+    }
+    failure.next(error.remedy)
+}
