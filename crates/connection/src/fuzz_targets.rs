@@ -1,9 +1,14 @@
 //! A fuzz target for each parser of this crate (see `chancery-fuzzing`).
 
+use chancery_client::v1;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
-use crate::{Call, PublicSealingKey, Route, SealingKey, mcp::Message};
+use crate::{
+    Call, HttpCall, PublicSealingKey, Route, SealingKey, Target, advice,
+    mcp::Message,
+    operations::{Api, Request},
+};
 
 /// An accepted route reads back the same, and no decoding of its path has a dot segment.
 pub fn gateway_route(input: &[u8]) -> bool {
@@ -54,7 +59,94 @@ pub fn sealing_key(input: &[u8]) -> bool {
     true
 }
 
+/// Every operation of an accepted file can be named in a grant.
+pub fn route_file(input: &[u8]) -> bool {
+    let Ok(api) = Api::of(
+        &v1::ConnectionSpec::default(),
+        &String::from_utf8_lossy(input),
+    ) else {
+        return false;
+    };
+    for definition in api.definitions() {
+        let rule: chancery_client::ToolLimit = definition.name.parse().unwrap();
+        api.expand(&crate::rule_from_message(&rule.0).unwrap())
+            .unwrap();
+    }
+    true
+}
+
+/// The input is `FORMAT METHOD TARGET [HEADER:VALUE]…`, a line break, and the body. A suggested grant
+/// is one quoted word, and ordinary parsers find the same `channel` as the classifier.
+pub fn classified_request(input: &[u8]) -> bool {
+    check_classification(input).is_some()
+}
+
+fn check_classification(input: &[u8]) -> Option<()> {
+    let mut parts = input.splitn(2, |it| *it == b'\n');
+    let (mut words, body) = (
+        str::from_utf8(parts.next()?).ok()?.split(' '),
+        parts.next()?,
+    );
+    let (format, method, target) = (
+        words.next()?,
+        words.next()?,
+        Target::parse(words.next()?).ok()?,
+    );
+    let header = |word: &str| {
+        let (name, value) = word.split_once(':')?;
+        Some((
+            name.parse::<http::HeaderName>().ok()?,
+            value.parse::<http::HeaderValue>().ok()?,
+        ))
+    };
+    let headers: http::HeaderMap = words.filter_map(header).collect();
+    let spec = v1::ConnectionSpec {
+        error_format: format.to_owned(),
+        provider: Some(v1::Provider {
+            kind: format.to_owned(),
+            settings: Vec::new(),
+        }),
+        ..v1::ConnectionSpec::default()
+    };
+    let (api, upstream) = (Api::of(&spec, "").unwrap(), "api.test".parse().unwrap());
+    let http = HttpCall {
+        method,
+        upstream: &upstream,
+        target,
+    };
+    let inspection = api.inspect(&Request::new(http, &headers, body, true));
+    let advice = advice(
+        "agent",
+        "api",
+        &[],
+        &Call::Request {
+            http,
+            api: &api,
+            inspection: &inspection,
+        },
+    );
+    assert!(matches!(advice.matches('\'').count(), 0 | 2) && !advice.contains(char::is_control));
+    let operation = inspection.operations.ok()?.into_iter().next().unwrap();
+    operation.unknown.is_empty().then_some(())?;
+    if target.as_str() == "/api/chat.postMessage" {
+        let is_form = headers
+            .get("content-type")
+            .is_some_and(|it| it.as_bytes().ends_with(b"urlencoded"));
+        let plain = match serde_json::from_slice::<Value>(body) {
+            Ok(json) => json["channel"].as_str().map(str::to_owned),
+            Err(_) if is_form => {
+                let text = String::from_utf8_lossy(body).replace('+', " ");
+                let last = text.rsplit('&').find_map(|it| it.strip_prefix("channel="));
+                last.map(|it| percent_decode_str(it).decode_utf8_lossy().into_owned())
+            }
+            Err(_) => None,
+        };
+        assert!(plain.is_none_or(|it| operation.arguments["channel"] == it));
+    }
+    Some(())
+}
+
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { gateway_route, mcp_message, sealing_key }
+    chancery_fuzzing::exercise! { classified_request, gateway_route, mcp_message, route_file, sealing_key }
 }

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod mcp;
+pub mod operations;
 mod protocol;
 pub mod provider;
 mod refusal;
@@ -15,6 +16,7 @@ mod rule;
 mod seal;
 mod spec;
 mod status;
+mod suggestion;
 mod target;
 pub mod tls;
 mod transport;
@@ -31,6 +33,7 @@ pub use rule::{Call, Decision, Denial, HttpCall, WEBSOCKET, decide, rule_from_me
 pub use seal::{MAX_SECRET_BYTES, PublicSealingKey, SealError, SealingKey};
 pub use spec::{PLAIN_HTTP_PREFIX, has_credential, is_plain_http, secret_count, secret_indexes};
 pub use status::{ConnectionTest, GatewayStatus};
+pub use suggestion::advice;
 pub use target::{Authority, InvalidTarget, MAX_TARGET_BYTES, Route, Target};
 pub use transport::{Received, enable_keepalive, is_unprocessed};
 

@@ -30,6 +30,8 @@ struct Recording {
     /// Everything that was read from the source. `None` once something was not kept.
     chunks: Option<Vec<Bytes>>,
     bytes: usize,
+    /// Nothing more is kept once `bytes` exceeds this.
+    limit: usize,
     is_complete: bool,
     /// The number of the only attempt that may read.
     attempt: u32,
@@ -48,6 +50,7 @@ impl Replay {
             source: source.map_err(Into::into).boxed_unsync(),
             chunks: Some(Vec::new()),
             bytes: 0,
+            limit: MAX_REPLAY_BYTES,
             attempt: 0,
             waker: None,
         })))
@@ -83,6 +86,34 @@ impl Replay {
         }
         None
     }
+
+    /// Whether there is no body.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        let recording = self.0.lock();
+        recording.is_complete && recording.bytes == 0
+    }
+
+    /// Reads about `wanted` bytes from the beginning, even beyond [`MAX_REPLAY_BYTES`], and returns
+    /// them and whether they are the whole body. It can be sent afterwards.
+    pub async fn read_ahead(&self, wanted: usize) -> (Vec<u8>, bool) {
+        let (mut bytes, limit) = (Vec::new(), self.0.lock().limit.max(wanted));
+        self.0.lock().limit = limit;
+        let Some(mut attempt) = self.attempt() else {
+            return (bytes, false);
+        };
+        while bytes.len() < wanted && bytes.len() + attempt.position * CHUNK_OVERHEAD <= limit {
+            match attempt
+                .frame()
+                .await
+                .map(|frame| frame.ok()?.into_data().ok())
+            {
+                Some(Some(data)) => bytes.extend_from_slice(&data),
+                end => return (bytes, end.is_none()),
+            }
+        }
+        (bytes, attempt.is_end_stream())
+    }
 }
 
 impl Drop for Replay {
@@ -112,7 +143,7 @@ impl Recording {
             .map(|frame| frame.as_ref().map(Frame::data_ref))
         {
             None => self.is_complete = true,
-            Some(Ok(Some(data))) if self.bytes <= MAX_REPLAY_BYTES => {
+            Some(Ok(Some(data))) if self.bytes <= self.limit => {
                 self.bytes += data.len() + CHUNK_OVERHEAD;
                 if let Some(chunks) = &mut self.chunks {
                     chunks.push(match data.len() < MIN_SHARED_BYTES {

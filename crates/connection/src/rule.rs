@@ -1,7 +1,7 @@
 //! Decides whether rules allow a call. Tokens carry rules, and delegation narrows them.
 //!
-//! A rule is a tool limit ([`ToolCalls`]). In a rule for HTTP, the tool is a path or a path prefix,
-//! the actions are methods, and the locations are origins.
+//! A rule is a tool limit ([`ToolCalls`]). In a path rule, the tool is a path or a path prefix, the
+//! actions are methods, and the locations are origins. In an operation rule, the tool is an operation.
 
 use chancery_client::v1;
 use chancery_credential::{
@@ -9,7 +9,10 @@ use chancery_credential::{
 };
 use serde_json::{Map, Value};
 
-use crate::target::{Authority, Target};
+use crate::{
+    operations::{Api, Inspection, Operation, Unclassified, matching},
+    target::{Authority, Target},
+};
 
 /// The method that rules use for a WebSocket. Its handshake is a `GET`, but it can change data.
 pub const WEBSOCKET: &str = "WEBSOCKET";
@@ -17,8 +20,26 @@ pub const WEBSOCKET: &str = "WEBSOCKET";
 /// The parts of a request that rules are matched against.
 #[derive(Clone, Copy, Debug)]
 pub enum Call<'a> {
-    /// A request to an HTTP API.
+    /// A request to an HTTP API, for path rules alone.
     Http(HttpCall<'a>),
+    /// An inspected request to an HTTP API, for path rules and operation rules.
+    Request {
+        /// The method and URL.
+        http: HttpCall<'a>,
+        /// The connection's operations.
+        api: &'a Api,
+        /// What the request does.
+        inspection: &'a Inspection,
+    },
+    /// Operations that a user has typed, or that were recorded.
+    Operations {
+        /// The method and URL, if they are known.
+        http: Option<HttpCall<'a>>,
+        /// The connection's operations.
+        api: &'a Api,
+        /// Each of these must be allowed.
+        operations: &'a [Operation],
+    },
     /// A call of an MCP tool, or of another MCP method that needs a rule.
     Tool {
         /// The tool's name, or the JSON-RPC method if that is not `tools/call`.
@@ -37,6 +58,8 @@ pub enum Call<'a> {
 pub enum Decision<'a> {
     /// The call is allowed. This is the first rule that allows it.
     Allow(&'a ToolCalls),
+    /// The call is allowed only if it is sent without the connection's credential.
+    AllowAnonymously(&'a ToolCalls),
     /// No rule allows the call.
     Deny(Denial),
 }
@@ -50,6 +73,59 @@ pub enum Denial {
     /// The part of a tool call that the closest rule does not allow.
     #[error(transparent)]
     Tool(ToolCallRefusal),
+    /// The request's operations could not be determined.
+    #[error("no rule of the token allows this request: {0}")]
+    Unclassified(Unclassified),
+    /// A path rule allows the request, but not what it does outside that path.
+    #[error(
+        "no rule of the token allows the copy's source or the bucket's settings that this request names"
+    )]
+    OutsidePath,
+    /// No rule names this operation.
+    #[error("no rule of the token allows the operation `{0}`")]
+    Operation(String),
+    /// An argument is outside the closest rule's limit.
+    #[error("no rule of the token allows the operation `{operation}` with this `{argument}`")]
+    Argument {
+        /// The operation's name.
+        operation: String,
+        /// The argument's name.
+        argument: String,
+    },
+    /// The request lacks an argument that the closest rule limits.
+    #[error("no rule of the token allows the operation `{operation}` without `{argument}`")]
+    MissingArgument {
+        /// The operation's name.
+        operation: String,
+        /// The argument's name.
+        argument: String,
+    },
+    /// An argument that the closest rule limits could not be read.
+    #[error(
+        "the operation `{operation}` has a limit on `{argument}`, which cannot be checked: {why}"
+    )]
+    UnknownArgument {
+        /// The operation's name.
+        operation: String,
+        /// The argument's name.
+        argument: String,
+        /// The cause.
+        why: Unclassified,
+    },
+}
+
+impl Denial {
+    /// The operation that is not allowed, if the request was classified.
+    #[must_use]
+    pub fn operation(&self) -> Option<&str> {
+        match self {
+            Self::Operation(operation)
+            | Self::Argument { operation, .. }
+            | Self::MissingArgument { operation, .. }
+            | Self::UnknownArgument { operation, .. } => Some(operation),
+            Self::NoRule | Self::Tool(_) | Self::Unclassified(_) | Self::OutsidePath => None,
+        }
+    }
 }
 
 /// Decides whether one of `rules` allows `call`. An empty list allows nothing. The gateway enforces
@@ -57,6 +133,21 @@ pub enum Denial {
 pub fn decide<'a>(rules: &'a [ToolCalls], call: &Call<'_>) -> Decision<'a> {
     let allowing = match *call {
         Call::Http(http) => rules.iter().find(|rule| http.is_allowed_by(rule)),
+        Call::Request {
+            http,
+            api,
+            inspection,
+        } => return decide_request(rules, http, api, inspection),
+        Call::Operations {
+            http,
+            api,
+            operations,
+        } => {
+            let by_path = http.and_then(|http| rules.iter().find(|rule| http.is_allowed_by(rule)));
+            let by_operations =
+                || matching::decide(rules, api, http.map(|it| it.upstream), operations);
+            return by_path.map_or_else(by_operations, Decision::Allow);
+        }
         Call::McpSession => rules.first(),
         Call::Tool { name, arguments } => {
             let no_arguments = Map::new();
@@ -80,6 +171,39 @@ pub fn decide<'a>(rules: &'a [ToolCalls], call: &Call<'_>) -> Decision<'a> {
     allowing.map_or(Decision::Deny(Denial::NoRule), Decision::Allow)
 }
 
+fn decide_request<'a>(
+    rules: &'a [ToolCalls],
+    http: HttpCall<'_>,
+    api: &Api,
+    inspection: &Inspection,
+) -> Decision<'a> {
+    let by_path = rules.iter().find(|rule| http.is_allowed_by(rule));
+    let mut prerequisites = inspection.prerequisites.iter();
+    if let Some(rule) = by_path
+        && prerequisites.all(|it| rules.iter().any(|rule| it.is_allowed_by(rule)))
+    {
+        return Decision::Allow(rule);
+    }
+    let decision = match &inspection.operations {
+        Ok(operations) => matching::decide(rules, api, Some(http.upstream), operations),
+        Err(why @ Unclassified::Invalid(_)) => Decision::Deny(Denial::Unclassified(why.clone())),
+        Err(_) => Decision::Deny(Denial::NoRule),
+    };
+    match decision {
+        Decision::Deny(_) if by_path.is_some() => Decision::Deny(Denial::OutsidePath),
+        decision => decision,
+    }
+}
+
+/// Whether one of a rule's locations is this server.
+pub(crate) fn has_origin(rule: &ToolCalls, upstream: &Authority) -> bool {
+    let mut hosts = rule
+        .locations
+        .iter()
+        .filter_map(|it| it.as_str().strip_prefix("https://"));
+    hosts.any(|it| it.parse::<Authority>().as_ref() == Ok(upstream))
+}
+
 /// An HTTP request to an upstream server.
 #[derive(Clone, Copy, Debug)]
 pub struct HttpCall<'a> {
@@ -92,41 +216,20 @@ pub struct HttpCall<'a> {
 }
 
 impl HttpCall<'_> {
-    /// A grant that would allow this call, in the syntax of `chancery allow`.
-    #[must_use]
-    pub fn missing_grant(&self, connection: &str) -> String {
-        let (audience, path) = (crate::audience(connection), self.target.path());
-        // A rule has at most 128 bytes, and the text must be safe between single quotes.
-        let usable = path
-            .find(|it: char| !it.is_ascii() || "*\"'{}\\".contains(it))
-            .unwrap_or(path.len())
-            .min(127);
-        let path = match path.get(..usable) {
-            Some(start) if usable < path.len() => start.trim_end_matches(|it| it != '/'),
-            _ => path,
-        };
-        let method = self.method.replace('\'', "");
-        format!("{audience} {method} {path}")
-    }
-
     /// Whether the rule allows this call. `GET` also allows `HEAD`. Paths are compared byte for
     /// byte. A rule with argument limits allows no HTTP call, because the limits cannot be checked.
-    fn is_allowed_by(&self, rule: &ToolCalls) -> bool {
+    pub(crate) fn is_allowed_by(&self, rule: &ToolCalls) -> bool {
         let is_method =
             |method: &str| method == self.method || method == "GET" && self.method == "HEAD";
         let is_path = |pattern: &str| match pattern.strip_suffix('*') {
             Some(prefix) => self.target.path().starts_with(prefix),
             None => self.target.path() == pattern,
         };
-        let is_origin = |origin: &str| {
-            let authority = origin.strip_prefix("https://").map(str::parse::<Authority>);
-            matches!(authority, Some(Ok(authority)) if authority == *self.upstream)
-        };
         let (methods, origins) = (&rule.actions, &rule.locations);
         rule.arguments.is_empty()
             && (methods.is_empty() || methods.iter().any(|method| is_method(method.as_str())))
             && is_path(&rule.tool.to_string())
-            && (origins.is_empty() || origins.iter().any(|origin| is_origin(origin.as_str())))
+            && (origins.is_empty() || has_origin(rule, self.upstream))
     }
 }
 
@@ -223,14 +326,5 @@ mod tests {
                 assert_eq!(decide(&[], &call), Decision::Deny(Denial::NoRule));
             }
         });
-    }
-
-    #[test]
-    fn the_suggested_grant_is_safe_to_paste_and_has_no_query() {
-        let grant = |request: &str| with_call(request, |call| call.missing_grant("x"));
-        assert_eq!(grant("GET /a/b?key=1"), "connection:x GET /a/b");
-        assert_eq!(grant("GET /a/b';reboot;'/c"), "connection:x GET /a/");
-        let long = format!("GET /a/{}", "b".repeat(200));
-        assert_eq!(grant(&long), "connection:x GET /a/");
     }
 }

@@ -50,6 +50,8 @@ pub fn is_unprocessed(error: &hyper::Error) -> bool {
 pub struct Received {
     body: Incoming,
     is_http2: bool,
+    /// Data that was read and put back.
+    unread: Bytes,
 }
 
 impl Received {
@@ -57,7 +59,22 @@ impl Received {
     #[must_use]
     pub fn new(body: Incoming, version: Version) -> Self {
         let is_http2 = version == Version::HTTP_2;
-        Self { body, is_http2 }
+        Self {
+            body,
+            is_http2,
+            unread: Bytes::new(),
+        }
+    }
+
+    /// Makes `read`, which is everything that has been read, the next chunk.
+    pub fn put_back(&mut self, read: Bytes) {
+        self.unread = read;
+    }
+
+    /// What was put back.
+    #[must_use]
+    pub fn unread(&self) -> &[u8] {
+        &self.unread
     }
 }
 
@@ -69,6 +86,9 @@ impl Body for Received {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        if !self.unread.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.unread)))));
+        }
         Poll::Ready(match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
             None if self.is_http2 && !self.body.is_end_stream() => {
                 Some(Err("the stream was reset".into()))
@@ -78,11 +98,13 @@ impl Body for Received {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.unread.is_empty() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        let rest = self.body.size_hint().exact();
+        rest.map(|it| SizeHint::with_exact(it.saturating_add(self.unread.len() as u64)))
+            .unwrap_or_default()
     }
 }
 

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use chancery_client::{Ended, Rejected};
-use chancery_connection::Refusal;
+use chancery_connection::{
+    Call, Denial, Refusal, advice,
+    mcp::{is_optional_method, is_safe_to_paste},
+};
 use chancery_credential::Claims;
 use http::StatusCode;
 
@@ -84,10 +87,29 @@ pub(crate) fn scrubbed(mut refusal: Refusal, scrubber: &Scrubber) -> Refusal {
     refusal
 }
 
-/// The command that gives a grant to the token's acting agent. `grant` must have no single quote.
-pub(crate) fn allow_command(token: &Claims, grant: &str) -> String {
+/// The refusal of a denied call, with the command that would allow it.
+pub(crate) fn denied(token: &Claims, connection: &str, call: &Call<'_>, why: &Denial) -> Refusal {
     let agent = token.acting_agent().path().trim_start_matches('/');
-    format!("chancery allow {agent} '{grant}'")
+    let message = match why {
+        // The request has to change, or the limit has to go.
+        Denial::UnknownArgument { .. } | Denial::Unclassified(_) => why.to_string(),
+        _ => format!(
+            "{why}. {}",
+            advice(agent, connection, &token.restrictions().tool_calls, call)
+        ),
+    };
+    // A cause may quote the request, and is shown on a terminal.
+    let message = message.replace(char::is_control, "?");
+    match call {
+        Call::Tool { name, .. } if is_safe_to_paste(name) => Refusal {
+            hides_method: is_optional_method(name),
+            ..TOOL_CALL.because(message)
+        },
+        Call::Tool { .. } | Call::McpSession => {
+            TOOL_CALL.because("no rule of the token allows a tool or method of this name")
+        }
+        _ => NOT_GRANTED.because(message),
+    }
 }
 
 /// The refusal of a token that was not admitted.

@@ -7,8 +7,8 @@ use std::{
 
 use chancery_client::{Client, TokenPolicy, TokenSource, v1};
 use chancery_connection::{
-    Authority, Protocol, Route, Target, audience, mcp::is_endpoint, provider::Kind,
-    rule_from_message,
+    Authority, Protocol, Route, Target, audience, mcp::is_endpoint, operations::Api,
+    provider::Kind, rule_from_message,
 };
 use chancery_credential::ToolCalls;
 use parking_lot::Mutex;
@@ -42,6 +42,10 @@ pub(crate) struct Table {
 pub(crate) struct Connection {
     pub(crate) spec: v1::ConnectionSpec,
     pub(crate) protocol: Protocol,
+    pub(crate) api: Arc<Api>,
+    /// The text of the user's routes. It is fetched at the first refresh, which any call that no
+    /// grant seems to allow causes.
+    routes: String,
     /// The suffix that identifies this connection in a placeholder key.
     pub(crate) tag: String,
     /// Each host, and the header or query parameter in which it expects the API key.
@@ -83,9 +87,27 @@ impl Catalog {
         *table = Arc::new(Table::new(Arc::new(caller), who, listed, Some(&table)));
     }
 
-    pub(crate) fn update(&self, who: v1::WhoAmIResponse, listed: v1::ListConnectionsResponse) {
+    /// A connection that is not in `requirements` keeps its routes.
+    pub(crate) fn update(
+        &self,
+        who: v1::WhoAmIResponse,
+        listed: v1::ListConnectionsResponse,
+        requirements: &[v1::ConnectionRequirements],
+    ) {
         let mut table = self.table.lock();
-        *table = Arc::new(Table::new(table.caller.clone(), who, listed, Some(&table)));
+        let mut next = Table::new(table.caller.clone(), who, listed, Some(&table));
+        for connection in &mut next.connections {
+            let stored = requirements
+                .iter()
+                .find(|it| it.connection == connection.spec.name);
+            if let Some(stored) = stored.filter(|it| it.routes != connection.routes) {
+                let api = Api::of(&connection.spec, &stored.routes)
+                    .or_else(|_| Api::of(&connection.spec, ""));
+                (connection.api, connection.routes) =
+                    (api.unwrap_or_default(), stored.routes.clone());
+            }
+        }
+        *table = Arc::new(next);
     }
 
     pub(crate) async fn follow(&self) {
@@ -108,9 +130,41 @@ impl Catalog {
         let listed = client.list_connections(v1::ListConnectionsRequest::default());
         let both = async { tokio::try_join!(who.into_future(), listed.into_future()) };
         if let Ok(Ok((who, listed))) = tokio::time::timeout(REFRESH_TIMEOUT, both).await {
-            self.update(who, listed);
+            let requirements = requirements(&client, &who, &listed).await;
+            self.update(who, listed, &requirements);
         }
         *refreshed = began;
+    }
+}
+
+/// Fetches the connections' routes, if the agent has a rule for an operation.
+async fn requirements(
+    client: &Client,
+    who: &v1::WhoAmIResponse,
+    listed: &v1::ListConnectionsResponse,
+) -> Vec<v1::ConnectionRequirements> {
+    let has_operation_rule = |spec: &v1::ConnectionSpec| {
+        let grants = who
+            .grants
+            .iter()
+            .filter(|it| it.audience == audience(&spec.name));
+        spec.mcp_path.is_empty()
+            && grants
+                .flat_map(|it| &it.tool_calls)
+                .any(|it| !it.tool.starts_with('/'))
+    };
+    if !listed
+        .connections
+        .iter()
+        .flat_map(|it| &it.spec)
+        .any(has_operation_rule)
+    {
+        return Vec::new();
+    }
+    let call = client.list_requirements(v1::ListRequirementsRequest::default());
+    match tokio::time::timeout(REFRESH_TIMEOUT, call.into_future()).await {
+        Ok(Ok(response)) => response.requirements,
+        _ => Vec::new(),
     }
 }
 
@@ -132,6 +186,10 @@ impl Table {
         let specs = listed.connections.iter().filter_map(|it| it.spec.as_ref());
         let mut connections: Vec<_> = specs.filter_map(Connection::new).collect();
         for connection in &mut connections {
+            let mut earlier = previous.iter().flat_map(|table| &table.connections);
+            if let Some(same) = earlier.find(|it| it.spec == connection.spec) {
+                (connection.api, connection.routes) = (same.api.clone(), same.routes.clone());
+            }
             let grants = connection.grants_of(&who);
             let with_rules = grants.filter(|grant| !grant.tool_calls.is_empty());
             connection.grants = with_rules.map(&grant).collect();
@@ -192,6 +250,8 @@ impl Connection {
         is_name.then(|| Self {
             spec: spec.clone(),
             protocol: Protocol::of(spec),
+            api: Api::of(spec, "").unwrap_or_default(),
+            routes: String::new(),
             tag: tag(&spec.name),
             upstreams: spec.upstreams.iter().filter_map(upstream).collect(),
             plain_upstreams: plain.filter_map(|it| Authority::of(it).ok()).collect(),
@@ -271,7 +331,7 @@ mod tests {
         let catalog = Catalog::new(caller(), &who(&[("api", "/a")]), list());
         let grant = || catalog.table().connections[0].grants[0].clone();
         let (first, gateways) = (grant(), catalog.table().gateways.clone());
-        catalog.update(who(&[("api", "/a"), ("api", "/b")]), list());
+        catalog.update(who(&[("api", "/a"), ("api", "/b")]), list(), &[]);
         assert_eq!(catalog.table().connections[0].grants.len(), 2);
         assert!(Arc::ptr_eq(&first, &grant()));
         assert!(Arc::ptr_eq(&gateways, &catalog.table().gateways));
@@ -285,7 +345,7 @@ mod tests {
         let specs = [spec("api", "api.test"), spec("a/b", "other.test")];
         let catalog = Catalog::new(caller(), &who(&[("api", "/a")]), listed(&specs, &[]));
         for (grants, is_removed) in [(&[("api", "/a")][..], true), (&[], false)] {
-            catalog.update(who(grants), listed(&[], &[]));
+            catalog.update(who(grants), listed(&[], &[]), &[]);
             let table = catalog.table();
             let [connection] = &table.connections[..] else {
                 panic!("the connection with an invalid name is ignored");

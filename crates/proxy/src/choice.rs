@@ -3,21 +3,23 @@
 use std::cmp::Reverse;
 
 use chancery_connection::{
-    Call, Decision, HttpCall, Protocol, Refusal, audience, decide,
-    mcp::{Message, is_safe_to_paste},
+    Call, Decision, Denial, HttpCall, Protocol, Refusal, advice, decide, mcp::Message,
 };
+use chancery_credential::{ScopePattern, ToolCalls};
 use http::StatusCode;
 
 use crate::{
     catalog::{Connection, Grant, Table},
     credentials::Presented,
+    inspections::Inspections,
 };
 
-/// A JSON-RPC request to an MCP server that needs a rule.
+/// A JSON-RPC request to an MCP server that needs a rule, or lists the tools.
 pub(crate) enum ToolRequest {
     Parsed(Message),
     /// The tool in the `Mcp-Name` header, for a body that is too large to buffer.
     Named(String),
+    List,
 }
 
 impl ToolRequest {
@@ -25,13 +27,17 @@ impl ToolRequest {
     /// the gateway will refuse it as invalid.
     pub(crate) fn parse(body: &[u8]) -> Option<Self> {
         let message = Message::parse(body).ok()?;
+        if message.method() == Some("tools/list") {
+            return Some(Self::List);
+        }
         let needs_rule = matches!(message.call(), Call::Tool { .. });
         needs_rule.then_some(Self::Parsed(message))
     }
 
-    fn call(&self) -> Call<'_> {
+    pub(crate) fn call(&self) -> Call<'_> {
         match self {
             Self::Parsed(message) => message.call(),
+            Self::List => Call::McpSession,
             Self::Named(name) => Call::Tool {
                 name,
                 arguments: None,
@@ -44,23 +50,18 @@ impl ToolRequest {
         match self {
             Self::Parsed(message) => message.tool().or(message.method()).unwrap_or_default(),
             Self::Named(name) => name,
-        }
-    }
-
-    /// The tool's name if it is safe in a command that an operator pastes, or else a placeholder.
-    pub(crate) fn printable_tool(&self) -> &str {
-        match self.name() {
-            name if name.len() <= 128 && is_safe_to_paste(name) => name,
-            _ => "NAME",
+            Self::List => "",
         }
     }
 }
 
 /// The program's request, with the placeholder key or delegated token that it carried.
+#[derive(Clone, Copy)]
 pub(crate) struct ProgramCall<'a> {
     pub(crate) http: HttpCall<'a>,
     pub(crate) tool: Option<&'a ToolRequest>,
     pub(crate) presented: &'a Presented,
+    pub(crate) inspections: &'a Inspections,
 }
 
 /// The grant that allows a call. Failing that, the nearest one: the gateway refuses its token, and
@@ -95,16 +96,27 @@ impl ProgramCall<'_> {
             valid.map(move |grant| Choice {
                 connection,
                 grant: Some(grant),
-                is_allowed: self.is_allowed_by(connection, grant),
+                is_allowed: !matches!(self.decide(connection, grant), Decision::Deny(_)),
             })
         });
-        let allowing = choices.clone().find(|choice| choice.is_allowed);
-        allowing
+        let mut allowing = choices.clone().filter(|choice| choice.is_allowed);
+        let has_credential = |choice: &Choice<'_>| {
+            self.inspections.at(choice.connection).is_none()
+                || choice.grant.is_some_and(|it| {
+                    matches!(self.decide(choice.connection, it), Decision::Allow(_))
+                })
+        };
+        let preferred = allowing.clone().find(has_credential);
+        preferred
+            .or_else(|| allowing.next())
             .or_else(|| {
                 choices.min_by_key(|choice| {
                     let is_endpoint = choice.connection.has_mcp_endpoint(self.http.target);
                     Reverse((
                         is_endpoint,
+                        choice
+                            .grant
+                            .map(|grant| self.closeness(choice.connection, grant)),
                         choice.grant.map(|grant| self.shared_prefix_length(grant)),
                     ))
                 })
@@ -112,13 +124,62 @@ impl ProgramCall<'_> {
             .or_else(|| Some(without_grant(candidates.next()?, false)))
     }
 
-    fn is_allowed_by(&self, connection: &Connection, grant: &Grant) -> bool {
-        let call = match &connection.protocol {
-            Protocol::Http => Call::Http(self.http),
-            Protocol::Mcp { .. } if !connection.has_mcp_endpoint(self.http.target) => return false,
-            Protocol::Mcp { .. } => self.tool.map_or(Call::McpSession, ToolRequest::call),
-        };
-        matches!(decide(&grant.rules, &call), Decision::Allow(_))
+    /// The connection's other grants that allow the call.
+    pub(crate) fn alternatives<'a>(&self, chosen: &Choice<'a>, now: u64) -> Vec<Choice<'a>> {
+        let connection = chosen.connection;
+        let others = connection.grants.iter().filter(|it| {
+            chosen.grant.is_some_and(|chosen| chosen.grant != it.grant)
+                && it.is_valid_at(now)
+                && matches!(self.decide(connection, it), Decision::Allow(_))
+        });
+        others
+            .map(|it| Choice {
+                connection,
+                grant: Some(&**it),
+                is_allowed: true,
+            })
+            .collect()
+    }
+
+    /// The tools that the program may call, with any of its grants.
+    pub(crate) fn visible_tools(&self, connection: &Connection, now: u64) -> Vec<ScopePattern> {
+        let tool = |rule: &ToolCalls| rule.tool.clone();
+        let grants = connection.grants.iter().filter(|it| it.is_valid_at(now));
+        match &self.presented.delegated {
+            Some(delegated) => delegated.rules.iter().map(tool).collect(),
+            None => grants.flat_map(|it| &it.rules).map(tool).collect(),
+        }
+    }
+
+    fn call<'a>(&'a self, connection: &'a Connection) -> Call<'a> {
+        match (&connection.protocol, self.inspections.at(connection)) {
+            (Protocol::Http, Some(inspection)) => Call::Request {
+                http: self.http,
+                api: &connection.api,
+                inspection,
+            },
+            (Protocol::Http, None) => Call::Http(self.http),
+            (Protocol::Mcp { .. }, _) => self.tool.map_or(Call::McpSession, ToolRequest::call),
+        }
+    }
+
+    fn decide<'a>(&self, connection: &Connection, grant: &'a Grant) -> Decision<'a> {
+        match connection.protocol == Protocol::Http || connection.has_mcp_endpoint(self.http.target)
+        {
+            true => decide(&grant.rules, &self.call(connection)),
+            false => Decision::Deny(Denial::NoRule),
+        }
+    }
+
+    /// How much the gateway's refusal of this grant would tell the user.
+    fn closeness(&self, connection: &Connection, grant: &Grant) -> u8 {
+        match self.decide(connection, grant) {
+            Decision::Deny(Denial::UnknownArgument { .. }) => 3,
+            Decision::Deny(
+                Denial::Argument { .. } | Denial::MissingArgument { .. } | Denial::OutsidePath,
+            ) => 2,
+            _ => grant.rules.iter().any(ToolCalls::is_operation_rule).into(),
+        }
     }
 
     /// The length of the longest prefix that a rule of the grant shares with the requested path or
@@ -141,18 +202,25 @@ impl ProgramCall<'_> {
             let message = format!("the connection `{name}` was removed: ask an admin for another");
             return Refusal::new(StatusCode::NOT_FOUND, "UNKNOWN_CONNECTION", message);
         }
-        let (reason, grant) = match connection.protocol {
-            Protocol::Http => ("CALL_NOT_GRANTED", self.http.missing_grant(name)),
-            Protocol::Mcp { .. } => {
-                let tool = self.tool.map_or("NAME", ToolRequest::printable_tool);
-                (
-                    "TOOL_CALL_NOT_ALLOWED",
-                    format!("{} tool={tool}", audience(name)),
-                )
-            }
+        let (reason, call) = match self.call(connection) {
+            Call::McpSession => (
+                "TOOL_CALL_NOT_ALLOWED",
+                Call::Tool {
+                    name: "NAME",
+                    arguments: None,
+                },
+            ),
+            call @ Call::Tool { .. } => ("TOOL_CALL_NOT_ALLOWED", call),
+            call => ("CALL_NOT_GRANTED", call),
         };
+        let rules: Vec<_> = connection
+            .grants
+            .iter()
+            .flat_map(|it| it.rules.clone())
+            .collect();
         let message = format!(
-            "no grant allows this call. Ask a registrar to run: chancery allow {agent} '{grant}'"
+            "no grant allows this call. {}",
+            advice(agent, name, &rules, &call)
         );
         Refusal {
             request_id: match self.tool {
@@ -186,6 +254,7 @@ mod tests {
                 target: Target::parse(path).unwrap(),
             },
             tool,
+            inspections: &Inspections::default(),
             presented: &Presented {
                 tag: Some(tag.to_owned()),
                 delegated: None,

@@ -45,6 +45,7 @@ pub(crate) struct Presented {
 pub(crate) struct DelegatedToken {
     pub(crate) token: String,
     pub(crate) connection: String,
+    pub(crate) rules: Vec<chancery_credential::ToolCalls>,
 }
 
 impl RunSecret {
@@ -195,6 +196,7 @@ impl DelegatedToken {
         Some(Self {
             token: text.to_owned(),
             connection: connection.to_owned(),
+            rules: token.claims().restrictions().tool_calls.clone(),
         })
     }
 }

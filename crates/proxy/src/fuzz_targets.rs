@@ -48,7 +48,11 @@ pub fn proxy_tool_request(input: &[u8]) -> bool {
     let Some(request) = ToolRequest::parse(input) else {
         return false;
     };
-    assert!(!request.printable_tool().contains(['\'', ' ', '\n', '*']));
+    let advice = chancery_connection::advice("agent", "api", &[], &request.call());
+    let tool = advice
+        .split_once("tool=")
+        .map_or("", |it| it.1.strip_suffix('\'').unwrap());
+    assert!(!tool.contains(['\'', ' ', '\n', '*']));
     true
 }
 
@@ -96,7 +100,20 @@ pub fn dns_query(input: &[u8]) -> bool {
     true
 }
 
+/// Filtering an event stream gives the same result however it is split.
+pub fn tool_list(input: &[u8]) -> bool {
+    let filter = |input: &[u8], size: usize| {
+        let mut filter = crate::tool_list::Filter::new(vec!["search".parse().unwrap()], true);
+        let mut output: Vec<u8> = input.chunks(size).flat_map(|it| filter.push(it)).collect();
+        output.extend(filter.flush());
+        output
+    };
+    let output = filter(input, 1);
+    assert_eq!(output, filter(input, usize::MAX));
+    output != input
+}
+
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { dns_query, host_pattern, proxy_connection, proxy_request, proxy_tool_request, socket_table_row }
+    chancery_fuzzing::exercise! { dns_query, host_pattern, proxy_connection, proxy_request, proxy_tool_request, socket_table_row, tool_list }
 }

@@ -23,11 +23,13 @@ mod environment;
 mod escape;
 mod forward;
 mod gateways;
+mod inspections;
 mod listener;
 mod passthrough;
 mod peer;
 mod record;
 mod refusals;
+mod tool_list;
 mod tunnel;
 
 #[cfg(any(test, fuzzing))]

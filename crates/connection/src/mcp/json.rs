@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 /// A parsed value takes far more memory than its text, so their number is limited too.
 const MAX_VALUES: usize = 100_000;
 
-pub(super) fn parse(text: &[u8]) -> serde_json::Result<Value> {
+pub(crate) fn parse(text: &[u8]) -> serde_json::Result<Value> {
     let mut deserializer = serde_json::Deserializer::from_slice(text);
     let value = Strict(&Cell::new(0)).deserialize(&mut deserializer)?;
     deserializer.end()?;

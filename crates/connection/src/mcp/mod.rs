@@ -1,6 +1,6 @@
 //! Parses a JSON-RPC message from an MCP client, for the gateway and the proxy.
 
-mod json;
+pub(crate) mod json;
 
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value};

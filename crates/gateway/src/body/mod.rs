@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use chancery_client::{Ended, Reason};
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
-pub(crate) use self::request::{RequestBody, buffer};
+pub(crate) use self::request::{RequestBody, buffer, read_at_least};
 use crate::{
     connections::{Connection, Secret},
     peers::Busy,

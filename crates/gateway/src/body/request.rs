@@ -56,19 +56,32 @@ impl RequestBody {
 /// Reads a whole body. `admit` gets the length so far and that of the next chunk, and may refuse it.
 pub(crate) async fn buffer(
     body: &mut Received,
+    admit: impl FnMut(usize, usize) -> Result<(), Refusal>,
+) -> Result<Bytes, Refusal> {
+    read_at_least(body, usize::MAX, admit).await
+}
+
+/// Reads at least `wanted` bytes, or else the whole body.
+pub(crate) async fn read_at_least(
+    body: &mut Received,
+    wanted: usize,
     mut admit: impl FnMut(usize, usize) -> Result<(), Refusal>,
 ) -> Result<Bytes, Refusal> {
     let read = async {
         // A copy, because each chunk would keep a whole read buffer alive.
-        let mut whole =
-            Vec::with_capacity(body.size_hint().lower().min(MAX_PREALLOCATED_BYTES) as usize);
+        let mut whole = Vec::with_capacity(
+            body.size_hint()
+                .lower()
+                .min(MAX_PREALLOCATED_BYTES)
+                .min(wanted as u64) as usize,
+        );
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|_| INCOMPLETE.because("the request's body broke off"))?;
             if let Some(chunk) = frame.data_ref() {
                 admit(whole.len(), chunk.len())?;
                 whole.extend_from_slice(chunk);
             }
-            if body.is_end_stream() {
+            if body.is_end_stream() || whole.len() >= wanted {
                 break;
             }
         }

@@ -53,19 +53,21 @@ struct Sources {
     keys_read_at: Instant,
     key_problem: Option<String>,
     latest: Option<v1::WatchConnectionsResponse>,
+    requirements: Vec<v1::ConnectionRequirements>,
 }
 
 impl Connections {
     pub(crate) fn new(directory: PathBuf, telemetry: Arc<Telemetry>) -> Result<Self, Error> {
         let keys = read_sealing_keys(&directory)?;
         Ok(Self {
-            table: watch::Sender::new(Table::default().next(None, &keys, &telemetry)),
+            table: watch::Sender::new(Table::default().next(None, &[], &keys, &telemetry)),
             budgets: Budgets::default(),
             sources: Mutex::new(Sources {
                 keys,
                 keys_read_at: Instant::now(),
                 key_problem: None,
                 latest: None,
+                requirements: Vec::new(),
             }),
             directory,
             telemetry,
@@ -178,6 +180,7 @@ impl Connections {
         tracing::info!(count, budgets, "received the connections");
         // Update the budgets first, so that no request finds a connection without its budgets.
         self.budgets.update(&configuration, &self.telemetry);
+        sources.requirements = configuration.requirements;
         sources.latest = configuration
             .registry
             .map(|message| v1::WatchConnectionsResponse {
@@ -229,8 +232,12 @@ impl Connections {
     }
 
     fn publish(&self, sources: &Sources) {
-        let next =
-            (self.table.borrow()).next(sources.latest.as_ref(), &sources.keys, &self.telemetry);
+        let next = (self.table.borrow()).next(
+            sources.latest.as_ref(),
+            &sources.requirements,
+            &sources.keys,
+            &self.telemetry,
+        );
         self.table.send_replace(next);
     }
 }

@@ -8,7 +8,7 @@ use std::{
 use chancery_client::{Expectations, v1};
 use chancery_connection::{
     Authority, GatewayStatus, Protocol, Refusal, SealingKey, has_credential, is_plain_http,
-    secret_count, secret_indexes,
+    operations::Api, secret_count, secret_indexes,
 };
 use chancery_credential::ConsistencyToken;
 use http::{HeaderValue, uri};
@@ -37,6 +37,9 @@ pub(super) struct Table {
 pub(crate) struct Connection {
     pub(crate) spec: v1::ConnectionSpec,
     pub(crate) protocol: Protocol,
+    pub(crate) api: Arc<Api>,
+    /// The text of the user's routes.
+    routes: String,
     pub(crate) created_revision: u64,
     changed_revision: u64,
     pub(crate) expected: Expectations,
@@ -107,12 +110,17 @@ impl Table {
     pub(super) fn next(
         &self,
         message: Option<&v1::WatchConnectionsResponse>,
+        requirements: &[v1::ConnectionRequirements],
         keys: &[SealingKey],
         telemetry: &Telemetry,
     ) -> Self {
         let mut connections = HashMap::new();
         if let Some(message) = message {
-            let prepare = |it| self.prepare(it, &message.trust_domain, keys, telemetry);
+            let routes: HashMap<_, _> = requirements
+                .iter()
+                .map(|it| (it.connection.as_str(), it.routes.as_str()))
+                .collect();
+            let prepare = |it| self.prepare(it, &routes, &message.trust_domain, keys, telemetry);
             for connection in message.connections.iter().filter_map(prepare) {
                 connections.insert(connection.spec.name.clone(), Arc::new(connection));
             }
@@ -128,6 +136,7 @@ impl Table {
     fn prepare(
         &self,
         registered: &v1::Connection,
+        routes: &HashMap<&str, &str>,
         trust_domain: &str,
         keys: &[SealingKey],
         telemetry: &Telemetry,
@@ -158,7 +167,17 @@ impl Table {
                 "cannot open a secret"
             );
         }
+        let routes = routes.get(spec.name.as_str()).copied().unwrap_or_default();
+        let api = match previous.filter(|it| it.routes == routes) {
+            Some(previous) => previous.api.clone(),
+            None => Api::of(spec, routes).unwrap_or_else(|error| {
+                tracing::error!(connection = spec.name, %error, "ignoring invalid routes, whose operations are refused");
+                Api::of(spec, "").unwrap_or_default()
+            }),
+        };
         Some(Connection {
+            api,
+            routes: routes.to_owned(),
             spec: spec.clone(),
             protocol: Protocol::of(spec),
             created_revision: registered.created_revision,

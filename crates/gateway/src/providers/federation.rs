@@ -46,6 +46,20 @@ impl Source for OpenAi {
                     audience, and maps this agent to the service account";
         problem(response, hint)
     }
+
+    fn is_credential_path(&self, path: &str) -> bool {
+        const ENDS: [&str; 8] = [
+            "/client_secrets",
+            "/realtime/sessions",
+            "/realtime/transcription_sessions",
+            "/chatkit/sessions",
+            "/admin_api_keys",
+            "/api_keys",
+            "/service_accounts",
+            "/rotate_secret",
+        ];
+        ENDS.iter().any(|it| path.ends_with(it))
+    }
 }
 
 impl Source for Anthropic {
@@ -70,6 +84,16 @@ impl Source for Anthropic {
         let hint = "check that the federation issuer at Anthropic has this cluster's current JWKS, \
                     and that the rule matches this agent and the audience";
         problem(response, hint)
+    }
+
+    fn is_credential_path(&self, path: &str) -> bool {
+        [
+            "/reveal_token",
+            "/rotate_token",
+            "/regenerate_signing_secret",
+        ]
+        .iter()
+        .any(|it| path.ends_with(it))
     }
 
     fn add_headers(&self, headers: &mut HeaderMap) {

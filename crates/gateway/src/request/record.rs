@@ -1,7 +1,7 @@
 //! The call record of an admitted request. Each request gets exactly one.
 
 use chancery_client::{Accepted, Verifier};
-use chancery_connection::Refusal;
+use chancery_connection::{Refusal, operations::Operation};
 use http::Method;
 use serde_json::Value;
 
@@ -21,6 +21,8 @@ pub(super) struct Summary {
     pub(super) method: String,
     /// The matched rule or the MCP tool, and never a path.
     pub(super) tool: String,
+    /// The operations of an HTTP request that no path rule allows.
+    pub(super) operations: Vec<Operation>,
     /// The id of a JSON-RPC request, for its refusal.
     pub(super) request_id: Option<Box<Value>>,
 }

@@ -3,6 +3,7 @@
 pub(crate) mod frames;
 pub(crate) mod messages;
 mod responses;
+mod rules;
 mod session;
 
 use std::{io, pin::pin, sync::Arc, time::Duration};
@@ -18,7 +19,7 @@ use tokio::{
 };
 
 use self::frames::Frames;
-pub(crate) use self::session::Session;
+pub(crate) use self::{rules::MessageRules, session::Session};
 use crate::{
     body::{Cut, Stream},
     hygiene::{has_only, members},

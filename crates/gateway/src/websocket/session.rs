@@ -36,6 +36,8 @@ pub(crate) struct Session {
     pub(crate) is_uncountable: bool,
     /// Whether this is the Responses API.
     pub(crate) has_responses: bool,
+    /// Set if an operation rule allowed the handshake.
+    pub(crate) rules: Option<super::MessageRules>,
     pub(crate) responses: Mutex<Responses>,
 }
 
@@ -96,12 +98,19 @@ impl Session {
     /// Reserves for an agent's message that is about to be sent. The error is the event to answer
     /// with instead.
     pub(super) async fn admit(&self, message: &[u8]) -> Result<(), String> {
+        let permitted = self
+            .rules
+            .as_ref()
+            .map(|it| it.check(&self.connection, &self.token, message));
         let message = Object::parse(message);
         let stream_id = message
             .as_ref()
             .ok()
             .and_then(|it| it.string("stream_id").ok());
         let stream_id = stream_id.unwrap_or_default();
+        if let Some(Err(refusal)) = permitted {
+            return Err(self.refuse(&refusal, &stream_id));
+        }
         let kind = message.as_ref().ok().and_then(|it| it.string("type").ok());
         let estimate = match kind.as_deref() {
             Some("response.create") | None => message.and_then(|message| {

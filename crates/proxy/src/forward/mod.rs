@@ -20,8 +20,10 @@ use crate::{
     choice::{Choice, ProgramCall, ToolRequest},
     credentials::Presented,
     gateways::{Failure, Outgoing},
+    inspections::Inspections,
     record::record,
     refusals::ClientKind,
+    tool_list,
 };
 
 /// How many tokens are tried for one request.
@@ -175,7 +177,7 @@ impl Prepared {
         let mut tool = None;
         // Parse the tool even if there is only one grant: if that grant does not allow it, a
         // refresh may find a new grant that does.
-        if is_mcp && head.method == Method::POST && presented.delegated.is_none() {
+        if is_mcp && head.method == Method::POST {
             let name = head.headers.get("mcp-name").and_then(|it| it.to_str().ok());
             tool = match body.peek().await {
                 Some(message) => ToolRequest::parse(&message),
@@ -206,7 +208,12 @@ impl Prepared {
             },
             tool: self.tool.as_ref(),
             presented: &self.presented,
+            inspections: &Inspections::default(),
         };
+        // A client lists the tools once, so the list must reflect a grant that was just added.
+        if matches!(self.tool, Some(ToolRequest::List)) {
+            shared.catalog.refresh().await;
+        }
         let mut sent = self
             .choose_and_send(&shared.catalog.table(), &call, false)
             .await;
@@ -233,6 +240,14 @@ impl Prepared {
         call: &ProgramCall<'_>,
         is_fresh: bool,
     ) -> Option<Response<Body>> {
+        let inspections = match self.presented.delegated {
+            Some(_) => Inspections::default(),
+            None => Inspections::of(table, call.http, &self.headers, &self.body, now()).await,
+        };
+        let call = &ProgramCall {
+            inspections: &inspections,
+            ..*call
+        };
         let Some(choice) = call.choose(table, now()) else {
             let upstream = call.http.upstream;
             let mut refusal = unknown_host(upstream);
@@ -252,7 +267,7 @@ impl Prepared {
         if !choice.is_allowed && !is_fresh {
             return None;
         }
-        let refusal = match self.send_with_grant(table, call, &choice).await {
+        let refusal = match self.send_with_choice(table, call, &choice).await {
             Ok(response) => return Some(response),
             Err(refusal) => refusal,
         };
@@ -263,6 +278,52 @@ impl Prepared {
             false => call.not_granted(&table.agent, choice.connection),
         };
         (is_fresh || !is_outdated).then(|| refuse(&refusal, Some(&choice.connection.spec)))
+    }
+
+    /// Sends the request with the chosen grant, or with each that may allow its opaque IDs.
+    async fn send_with_choice(
+        &self,
+        table: &Table,
+        call: &ProgramCall<'_>,
+        choice: &Choice<'_>,
+    ) -> Result<Response<Body>, Refusal> {
+        let connection = choice.connection;
+        let has_later_arguments = call
+            .inspections
+            .at(connection)
+            .is_some_and(|it| it.operations.iter().flatten().any(|it| !it.any.is_empty()));
+        if self.websocket.is_some()
+            && has_later_arguments
+            && !call.alternatives(choice, now()).is_empty()
+        {
+            // At this status, Codex falls back to HTTP.
+            let message =
+                "a WebSocket can use only one grant: use HTTP, or name all models in one grant";
+            return Err(Refusal::new(
+                StatusCode::UPGRADE_REQUIRED,
+                "UPGRADE_NOT_ALLOWED",
+                message,
+            ));
+        }
+        let mut response = self.send_with_grant(table, call, choice).await?;
+        if call.inspections.has_lookups {
+            for other in call.alternatives(choice, now()) {
+                let is_refused = response
+                    .headers()
+                    .get(REASON_HEADER)
+                    .is_some_and(|it| it == "CALL_NOT_GRANTED");
+                if is_refused && self.body.attempt().is_some() {
+                    response = self.send_with_grant(table, call, &other).await?;
+                }
+            }
+        }
+        // A resumed stream may repeat the answer to `tools/list`.
+        let may_list_tools = matches!(self.tool, Some(ToolRequest::List))
+            || self.headers.contains_key("last-event-id");
+        if may_list_tools && connection.has_mcp_endpoint(call.http.target) {
+            response = tool_list::filter(response, call.visible_tools(connection, now()));
+        }
+        Ok(response)
     }
 
     /// Sends the request, and sends it again with a new token if the gateway asks for one.

@@ -507,6 +507,36 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "parse",
         Not("looks up names, and hands URLs to what `gateway_route` runs"),
     ),
+    (
+        "connection/src/operations/expand.rs",
+        "parse",
+        By("route_file"),
+    ),
+    (
+        "connection/src/operations/fields/form.rs",
+        "decoded",
+        By("classified_request"),
+    ),
+    (
+        "connection/src/operations/fields/mod.rs",
+        "Field",
+        By("route_file"),
+    ),
+    (
+        "connection/src/operations/file.rs",
+        "parse",
+        By("route_file"),
+    ),
+    (
+        "connection/src/operations/template.rs",
+        "Template",
+        By("route_file"),
+    ),
+    (
+        "connection/src/operations/template.rs",
+        "parse",
+        By("route_file"),
+    ),
     ("connection/src/target.rs", "Authority", By("gateway_route")),
     ("connection/src/target.rs", "parse", By("gateway_route")),
     (

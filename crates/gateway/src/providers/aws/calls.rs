@@ -43,7 +43,10 @@ const BY_SERVICE: &[(&str, &str)] = &[
     ),
     ("acm", "exportcertificate"),
     ("airflow", "/clitoken/* /webtoken/*"),
+    ("amplifygen3", "get/branches/api-keys/*"),
     ("amplifyuibuilder", "/tokens/* /tokens/*/refresh"),
+    ("appmonetization", "/apps/*/users/*/billing-portal-sessions"),
+    ("appsync", "/v1/apis/*/apikeys post/v1/apis/*/apikeys/*"),
     (
         "athena",
         "/sessions/*/endpoint /sessions/*/presigned-notebook-url",
@@ -59,23 +62,39 @@ const BY_SERVICE: &[(&str, &str)] = &[
         "codepipeline",
         "getjobdetails getthirdpartyjobdetails pollforjobs",
     ),
-    ("connect", "/user/federate/*"),
+    ("connect", "/user/federate/* /auth/code/*"),
+    ("credentialbroker", "getapikey startoauthsession"),
     ("credentialbroker amazoncognito", "/oauth2/token"),
     (
         "datazone",
         "/v2/domains/*/environments/*/credentials get/v2/domains/*/connections/*",
     ),
-    ("ec2 lightsail", "createkeypair"),
+    ("ec2 lightsail", "createkeypair getpassworddata"),
     ("emr-serverless", "/applications/*/sessions/*/endpoint"),
     (
         "iot iotsecuredtunneling",
         "/keys-and-certificate /provisioning-templates/*/provisioning-claim opentunnel \
          rotatetunnelaccesstoken",
     ),
-    ("oidc sso-oauth", "/token"),
+    ("iotmanagedintegrations", "post/provisioning-profiles"),
+    (
+        "lightsail",
+        "createcontainerserviceregistrylogin downloaddefaultkeypair \
+         getrelationaldatabasemasteruserpassword",
+    ),
+    ("oidc sso-oauth", "/token /client/register"),
+    (
+        "pca-connector-scep",
+        "post/challenges /challengepasswords/*",
+    ),
     ("rolesanywhere", "/sessions"),
+    (
+        "route53domains",
+        "retrievedomainauthcode transferdomaintoanotherawsaccount",
+    ),
     ("route53globalresolver", "get/tokens/* post/tokens/*"),
     ("signin", "/v1/token"),
+    ("ssm", "createactivation"),
     ("ssm sagemaker", "startsession resumesession"),
     ("sso awsssoportal", "/federation/credentials"),
 ];
@@ -352,6 +371,9 @@ mod tests {
             ("iot", "/ x-amz-target:A.RotateTunnelAccessToken"),
             ("ssm", "/ x-amz-target:A.StartSession"),
             ("ssm", "/ x-amz-target:A.ResumeSession"),
+            ("ssm", "/ x-amz-target:A.CreateActivation"),
+            ("lightsail", "/ x-amz-target:A.DownloadDefaultKeyPair"),
+            ("appsync", "/v1/apis/a/apikeys"),
             ("ec2", "/?Action=CreateKeyPair"),
             ("acm", "/ x-amz-target:A.ExportCertificate"),
             ("rolesanywhere", "/sessions"),

@@ -103,6 +103,8 @@ impl<'a> Admitted<'a> {
             agent,
             stream,
             is_websocket,
+            checks_messages: false,
+            is_anonymous: false,
             upgrade: upgrade.filter(|_| is_websocket),
             accepts_trailers,
             accepted_codings,

@@ -51,10 +51,12 @@ impl<'a> Reserved<'a> {
         if state.is_websocket {
             websocket::announce(&mut state.head.headers);
         }
-        for credential in &state.upstream.credentials {
-            credential.attach(&mut state.head.headers, &mut target);
+        if !state.is_anonymous {
+            for credential in &state.upstream.credentials {
+                credential.attach(&mut state.head.headers, &mut target);
+            }
         }
-        if let Some(provider) = state.provider {
+        if let Some(provider) = state.provider.filter(|_| !state.is_anonymous) {
             let issued = credentials.fetch(provider).await?;
             let issued = attach_issued(&mut state, provider, issued, &mut target)?;
             state.stream.issued.get_or_init(|| issued);

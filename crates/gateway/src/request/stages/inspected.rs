@@ -1,16 +1,20 @@
 //! Stage 2: finds out which call a request makes, according to the connection's protocol.
 
-use chancery_connection::{Call, HttpCall, Protocol, Refusal, Target, WEBSOCKET, mcp::Message};
+use chancery_connection::{
+    Call, Protocol, Refusal, Target,
+    mcp::Message,
+    operations::{Inspection, Operation},
+};
 use http::Method;
 
 use super::{
     admitted::Admitted,
+    classify::{self, ResolveIds},
     state::{BodyNeed, State},
 };
 use crate::{mcp, refusals::INVALID_MCP, request::record::Summary};
 
-/// A request whose [`Call`] is known. Its body has been read only if the rules need it, so a denied
-/// HTTP request takes no buffer memory.
+/// A request whose [`Call`] is known. Its body has been read only if the rules need it.
 pub(super) struct Inspected<'a> {
     state: Box<State<'a>>,
     content: Content,
@@ -18,18 +22,22 @@ pub(super) struct Inspected<'a> {
 
 /// What was parsed from the body.
 enum Content {
-    /// Nothing: the method, host and path identify the call.
-    Http,
+    /// The request's operations, unless a path rule allows it.
+    Http(Option<Inspection>),
     /// The JSON-RPC message of a `POST`. A `GET` or `DELETE` has none.
     Mcp(Option<Message>),
 }
 
 impl<'a> Admitted<'a> {
-    pub(super) async fn inspect(self, summary: &mut Summary) -> Result<Inspected<'a>, Refusal> {
+    pub(super) async fn inspect(
+        self,
+        ids: &dyn ResolveIds,
+        summary: &mut Summary,
+    ) -> Result<Inspected<'a>, Refusal> {
         let mut state = self.into_state();
         let connection = state.context.connection;
         let content = match &connection.protocol {
-            Protocol::Http => Content::Http,
+            Protocol::Http => Content::Http(classify::inspect(&mut state, ids).await?),
             Protocol::Mcp { path } => Content::Mcp(read_mcp(&mut state, path, summary).await?),
         };
         Ok(Inspected { state, content })
@@ -40,15 +48,8 @@ impl<'a> Inspected<'a> {
     pub(super) fn call(&self) -> Call<'_> {
         let state = &self.state;
         match &self.content {
-            Content::Http => Call::Http(HttpCall {
-                method: if state.is_websocket {
-                    WEBSOCKET
-                } else {
-                    state.head.method.as_str()
-                },
-                upstream: &state.route.upstream,
-                target: state.route.target,
-            }),
+            Content::Http(None) => Call::Http(state.http()),
+            Content::Http(Some(inspection)) => state.call(inspection),
             Content::Mcp(Some(message)) => message.call(),
             Content::Mcp(None) => Call::McpSession,
         }
@@ -58,8 +59,13 @@ impl<'a> Inspected<'a> {
         &self.state
     }
 
-    pub(super) fn into_state(self) -> Box<State<'a>> {
-        self.state
+    pub(super) fn into_parts(self) -> (Box<State<'a>>, Vec<Operation>) {
+        match self.content {
+            Content::Http(Some(inspection)) => {
+                (self.state, inspection.operations.unwrap_or_default())
+            }
+            _ => (self.state, Vec::new()),
+        }
     }
 }
 

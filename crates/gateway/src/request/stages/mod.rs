@@ -11,6 +11,7 @@
 
 mod admitted;
 mod aws;
+mod classify;
 mod credentialed;
 mod inspected;
 mod permitted;
@@ -25,7 +26,7 @@ use std::sync::Arc;
 use chancery_connection::{Received, Refusal};
 use http::{Response, request::Parts};
 
-use self::{admitted::Admitted, state::Context};
+use self::{admitted::Admitted, classify::UpstreamResolver, state::Context};
 use super::record::Record;
 use crate::{
     connections::Connection, peers::Peer, providers::Caller, response::ResponseBody, shared::Shared,
@@ -51,7 +52,12 @@ pub(super) async fn forward(
         token: caller.token,
     };
     let admitted = Admitted::new(context, &uri, head, body, &mut record.summary)?;
-    let inspected = admitted.inspect(&mut record.summary).await?;
+    let ids = UpstreamResolver {
+        shared,
+        connection,
+        caller,
+    };
+    let inspected = admitted.inspect(&ids, &mut record.summary).await?;
     let permitted = inspected.permit(&mut record.summary).await?;
     let reserved = permitted.reserve().await?;
     let credentialed = reserved.attach_credential(caller).await?;

@@ -1,10 +1,7 @@
 //! Stage 3: checks the call against the token's rules, and refuses what no rule may allow: another
 //! agent's MCP session, or an AWS call that returns credentials.
 
-use chancery_connection::{
-    Call, Decision, Denial, Protocol, Refusal, decide,
-    mcp::{is_optional_method, is_safe_to_paste},
-};
+use chancery_connection::{Call, Decision, Protocol, Refusal, decide};
 use chancery_credential::SpiffeId;
 
 use super::{
@@ -14,7 +11,8 @@ use super::{
 };
 use crate::{
     mcp::Session,
-    refusals::{NOT_GRANTED, TOOL_CALL, allow_command},
+    metering::Endpoint,
+    refusals::{self, UPGRADE},
     request::record::Summary,
 };
 
@@ -24,8 +22,15 @@ pub(super) struct Permitted<'a>(Box<State<'a>>);
 
 impl<'a> Inspected<'a> {
     pub(super) async fn permit(self, summary: &mut Summary) -> Result<Permitted<'a>, Refusal> {
-        check_rules(self.state(), &self.call(), summary)?;
-        let mut state = self.into_state();
+        let checked = check_rules(self.state(), &self.call(), summary);
+        let (mut state, operations) = self.into_parts();
+        summary.operations = operations;
+        state.is_anonymous = checked?;
+        state.checks_messages =
+            state.is_websocket && summary.operations.iter().any(|it| !it.any.is_empty());
+        if state.checks_messages && state.endpoint != Endpoint::ResponsesSocket {
+            return Err(UPGRADE.because("the models of this WebSocket cannot be checked: use HTTP"));
+        }
         let connection = state.context.connection;
         if state.budgeted_operation().is_some() {
             state.read_body(BodyNeed::ModelRequest).await?;
@@ -48,38 +53,28 @@ impl<'a> Permitted<'a> {
     }
 }
 
-fn check_rules(state: &State<'_>, call: &Call<'_>, summary: &mut Summary) -> Result<(), Refusal> {
-    match decide(&state.context.token.restrictions().tool_calls, call) {
-        Decision::Allow(rule) => {
-            // The call log gets the rule instead of the path, which may contain a secret.
-            if let Call::Http(_) = call {
-                summary.tool = rule.tool.to_string();
+/// Returns whether the call must be sent without a credential.
+fn check_rules(state: &State<'_>, call: &Call<'_>, summary: &mut Summary) -> Result<bool, Refusal> {
+    let decision = decide(state.rules(), call);
+    // The call log gets the operation or the rule instead of the path, which may contain a secret.
+    match (&decision, call) {
+        (Decision::Deny(why), _) => {
+            if let Some(operation) = why.operation() {
+                operation.clone_into(&mut summary.tool);
             }
-            Ok(())
+            return Err(refusals::denied(
+                state.context.token,
+                state.route.connection,
+                call,
+                why,
+            ));
         }
-        Decision::Deny(why) => Err(denied(state, call, &why)),
-    }
-}
-
-/// The refusal of a denied call, with the command that would allow it.
-fn denied(state: &State<'_>, call: &Call<'_>, why: &Denial) -> Refusal {
-    let token = state.context.token;
-    match call {
-        Call::Http(http) => {
-            let command = allow_command(token, &http.missing_grant(state.route.connection));
-            NOT_GRANTED.because(format!("{why}. To allow it, run: {command}"))
-        }
-        Call::Tool { name, .. } if is_safe_to_paste(name) => {
-            let command = allow_command(token, &format!("{} tool={name}", token.aud));
-            Refusal {
-                hides_method: is_optional_method(name),
-                ..TOOL_CALL.because(format!("{why}. To allow every call of it, run: {command}"))
-            }
-        }
-        Call::Tool { .. } | Call::McpSession => {
-            TOOL_CALL.because("no rule of the token allows a tool or method of this name")
+        (_, Call::Tool { .. } | Call::McpSession) => {}
+        (Decision::Allow(rule) | Decision::AllowAnonymously(rule), _) => {
+            summary.tool = rule.tool.to_string()
         }
     }
+    Ok(matches!(decision, Decision::AllowAnonymously(_)))
 }
 
 /// Checks that the request's MCP session belongs to this connection and delegation chain.

@@ -167,6 +167,9 @@ impl Sent<'_> {
                 host: state.route.upstream.host().to_owned(),
                 is_uncountable: state.endpoint == Endpoint::Uncountable,
                 has_responses: state.endpoint == Endpoint::ResponsesSocket,
+                rules: state
+                    .checks_messages
+                    .then(|| websocket::MessageRules::new(&state.route)),
                 responses: Default::default(),
             };
             let relay = Box::pin(websocket::relay(

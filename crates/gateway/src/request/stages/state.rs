@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chancery_connection::{Refusal, Route};
-use chancery_credential::Claims;
+use chancery_connection::{Call, HttpCall, Refusal, Route, WEBSOCKET, operations::Inspection};
+use chancery_credential::{Claims, ToolCalls};
 use http::{HeaderValue, request::Parts};
 use http_body::Body;
 use hyper::upgrade::OnUpgrade;
@@ -12,7 +12,7 @@ use hyper::upgrade::OnUpgrade;
 use crate::{
     Limits,
     agents::{Agent, Agents, Reservation},
-    body::{RequestBody, Stream, buffer},
+    body::{RequestBody, Stream, buffer, read_at_least},
     budgets::CoveringBudgets,
     connections::{Connection, Connections, Upstream},
     mcp::Session,
@@ -59,6 +59,10 @@ pub(super) struct State<'a> {
     pub(super) agent: Arc<Agent>,
     pub(super) stream: Arc<Stream>,
     pub(super) is_websocket: bool,
+    /// Whether the rules have yet to see the arguments in a WebSocket's messages.
+    pub(super) checks_messages: bool,
+    /// Whether the rules allow the request only without a credential.
+    pub(super) is_anonymous: bool,
     pub(super) upgrade: Option<OnUpgrade>,
     pub(super) accepts_trailers: bool,
     pub(super) accepted_codings: AcceptedCodings,
@@ -87,6 +91,54 @@ pub(super) enum BodyNeed {
 }
 
 impl<'a> State<'a> {
+    pub(super) fn rules(&self) -> &'a [ToolCalls] {
+        &self.context.token.restrictions().tool_calls
+    }
+
+    pub(super) fn http(&self) -> HttpCall<'_> {
+        HttpCall {
+            method: if self.is_websocket {
+                WEBSOCKET
+            } else {
+                self.head.method.as_str()
+            },
+            upstream: &self.route.upstream,
+            target: self.route.target,
+        }
+    }
+
+    pub(super) fn call<'s>(&'s self, inspection: &'s Inspection) -> Call<'s> {
+        Call::Request {
+            http: self.http(),
+            api: &self.context.connection.api,
+            inspection,
+        }
+    }
+
+    /// Reads at least `wanted` bytes of the body, or else all of it. The rest is still streamed.
+    pub(super) async fn read_ahead(&mut self, wanted: usize) -> Result<(), Refusal> {
+        let RequestBody::Streamed(body, _) = &mut self.body else {
+            return Ok(());
+        };
+        let limit = self.context.limits.buffered_body_bytes;
+        // What was read before is counted again.
+        self.memory = Reservation::default();
+        let admit_chunk = |read: usize, next: usize| {
+            check_size(
+                "the part of a body that rules have to check",
+                read as u64,
+                limit,
+            )?;
+            self.agent.reserve(&mut self.memory, next)
+        };
+        let bytes = read_at_least(body, wanted, admit_chunk).await?;
+        match bytes.len() < wanted || body.is_end_stream() {
+            true => self.body = RequestBody::Buffered(bytes),
+            false => body.put_back(bytes),
+        }
+        Ok(())
+    }
+
     /// Buffers the body if `need` requires it. A body that is already in memory is not read again.
     pub(super) async fn read_body(&mut self, need: BodyNeed) -> Result<(), Refusal> {
         let RequestBody::Streamed(body, _) = &mut self.body else {
@@ -101,7 +153,7 @@ impl<'a> State<'a> {
             BodyNeed::Nothing if !matches!(size.exact(), Some(..=SMALL_BYTES)) => return Ok(()),
             BodyNeed::Whole(what) => Some((what, limits.buffered_body_bytes)),
             BodyNeed::ModelRequest => Some((
-                "under a token or money budget, a model request",
+                "a model request that a rule or a budget has to check",
                 limits.model_request_bytes(),
             )),
             BodyNeed::Nothing | BodyNeed::Empty => None,

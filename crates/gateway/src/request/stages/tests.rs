@@ -11,7 +11,7 @@ use chancery_client::{
     ToolLimit,
     v1::{self, BudgetUnit},
 };
-use chancery_connection::rule_from_message;
+use chancery_connection::{Route, operations::Operation, rule_from_message};
 use chancery_credential::{Claims, Restrictions, Revision};
 use futures::future::BoxFuture;
 use http::Request;
@@ -155,7 +155,7 @@ impl Fixture {
         };
         let mut summary = Summary::default();
         let admitted = Admitted::new(context, &uri, head, body, &mut summary)?;
-        let inspected = admitted.inspect(&mut summary).await?;
+        let inspected = admitted.inspect(self, &mut summary).await?;
         let reserved = inspected.permit(&mut summary).await?.reserve().await?;
         let (state, mut charge, target) = reserved.attach_credential(self).await?.into_parts();
         assert_eq!(target.as_str(), "/responses");
@@ -179,6 +179,16 @@ impl Fixture {
             self.has_fetched.load(Ordering::Relaxed),
             self.connections.budgets.spent(),
         )
+    }
+}
+
+impl classify::ResolveIds for Fixture {
+    fn resolve<'a>(
+        &'a self,
+        _: &'a Route<'_>,
+        _: &'a mut Vec<Operation>,
+    ) -> BoxFuture<'a, Result<(), Refusal>> {
+        Box::pin(std::future::ready(Ok(())))
     }
 }
 

@@ -1,0 +1,88 @@
+//! Reads fields from `multipart/form-data` (RFC 7578). It accepts only what ordinary clients send,
+//! because parsers disagree on everything else.
+
+use std::borrow::Cow;
+
+use memchr::memmem;
+
+use super::{Field, Found, form};
+
+pub(super) fn read(content_type: &str, body: &[u8], fields: &[Field]) -> Result<Found, String> {
+    let malformed = || "the multipart form is malformed or ambiguous".to_owned();
+    let delimiter = format!("--{}", boundary(content_type).ok_or_else(malformed)?);
+    let finder = memmem::Finder::new(&delimiter);
+    let mut rest = body
+        .strip_prefix(delimiter.as_bytes())
+        .ok_or_else(malformed)?;
+    let mut found = Found::new();
+    while !rest
+        .strip_prefix(b"--")
+        .is_some_and(|it| it.trim_ascii().is_empty())
+    {
+        let (part, tail) = finder
+            .find(rest)
+            .and_then(|at| rest.split_at_checked(at))
+            .ok_or_else(malformed)?;
+        let (name, is_plain, value) = split(part).ok_or_else(malformed)?;
+        let before = found.len();
+        form::take(name, || Cow::Borrowed(value), fields, &mut found)?;
+        if !is_plain && found.len() > before {
+            return Err(format!("`{name:.64}` must be a plain text field"));
+        }
+        rest = tail.get(delimiter.len()..).unwrap_or_default();
+    }
+    Ok(found)
+}
+
+fn boundary(content_type: &str) -> Option<&str> {
+    let mut parameters = content_type.split(';').map(str::trim);
+    let value = unquoted(parameters.find_map(|it| it.strip_prefix("boundary="))?);
+    let is_plain = value
+        .bytes()
+        .all(|it| it.is_ascii_alphanumeric() || b"-_.+".contains(&it));
+    let is_only = content_type
+        .to_ascii_lowercase()
+        .matches("boundary=")
+        .count()
+        == 1;
+    (is_plain && is_only && !value.is_empty()).then_some(value)
+}
+
+fn unquoted(text: &str) -> &str {
+    text.strip_prefix('"')
+        .and_then(|it| it.strip_suffix('"'))
+        .unwrap_or(text)
+}
+
+/// A part's name, whether it is plain text as opposed to a file, and its content.
+fn split(part: &[u8]) -> Option<(&str, bool, &[u8])> {
+    let part = part.strip_prefix(b"\r\n")?.strip_suffix(b"\r\n")?;
+    let (head, rest) = part.split_at_checked(memmem::find(part, b"\r\n\r\n")?)?;
+    let (mut name, mut is_plain) = (None, true);
+    for line in str::from_utf8(head).ok()?.split("\r\n") {
+        let (header, value) = line
+            .split_once(':')
+            .filter(|_| !line.contains(char::is_control))?;
+        let value = value.trim();
+        match header.to_ascii_lowercase().as_str() {
+            "content-disposition" if name.is_none() => {
+                let mut parameters = value.strip_prefix("form-data;")?.split(';').map(str::trim);
+                name = Some(unquoted(parameters.next()?.strip_prefix("name=")?));
+                for parameter in parameters {
+                    parameter.strip_prefix("filename")?;
+                    is_plain = false;
+                }
+            }
+            "content-type" => {
+                is_plain &= ["text/plain", "text/plain; charset=utf-8"]
+                    .iter()
+                    .any(|it| value.eq_ignore_ascii_case(it));
+            }
+            "content-transfer-encoding" => is_plain &= matches!(value, "binary" | "8bit"),
+            "content-length" => {}
+            _ => return None,
+        }
+    }
+    let name = name.filter(|it| !it.is_empty() && !it.contains(['"', '\\', '%', '=', ' ', ',']))?;
+    Some((name, is_plain, rest.get(4..)?))
+}

@@ -1,0 +1,294 @@
+//! The TOML format of routes, which `docs/guides/describe-an-api.md` documents.
+
+use std::collections::BTreeMap;
+
+use chancery_credential::is_reserved_operation;
+use serde::Deserialize;
+
+use super::{
+    catalog::{Argument, Bundle, Catalog, Definition, Kind, Part, Route, Source},
+    fields::{self, Field, MAX_FIELDS},
+    template::Template,
+};
+
+/// As many as one rule can limit.
+const MAX_ARGUMENTS: usize = 16;
+
+/// Why a file of routes is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidRoutes(pub(super) String);
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+struct File {
+    base_paths: Option<Vec<String>>,
+    content_types: Vec<String>,
+    query_parameters: Option<Vec<String>>,
+    arguments: BTreeMap<String, ArgumentEntry>,
+    operations: BTreeMap<String, OperationEntry>,
+    bundles: BTreeMap<String, Bundle>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+struct OperationEntry {
+    description: String,
+    reads_only: Option<bool>,
+    implicit: bool,
+    implied_by: Vec<String>,
+    uses: Vec<String>,
+    arguments: BTreeMap<String, ArgumentEntry>,
+    routes: Vec<RouteEntry>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+struct ArgumentEntry {
+    description: String,
+    from: Option<String>,
+    also: Vec<String>,
+    #[serde(rename = "type")]
+    kind: Kind,
+    resource: bool,
+    ignore_case: bool,
+    strip_prefix: String,
+}
+
+#[derive(Deserialize)]
+#[serde(
+    untagged,
+    deny_unknown_fields,
+    expecting = "a route is a string, or a table with `route` and `from`"
+)]
+enum RouteEntry {
+    Plain(String),
+    One {
+        route: String,
+        from: BTreeMap<String, String>,
+    },
+    Several {
+        route: Vec<String>,
+        from: BTreeMap<String, String>,
+    },
+}
+
+pub(super) fn parse(text: &str) -> Result<Catalog, InvalidRoutes> {
+    let file: File = toml::from_str(text).map_err(|why| InvalidRoutes(why.to_string()))?;
+    compile(file).map_err(InvalidRoutes)
+}
+
+fn compile(file: File) -> Result<Catalog, String> {
+    let mut catalog = Catalog {
+        base_paths: file.base_paths.unwrap_or_else(|| vec![String::new()]),
+        content_types: file.content_types,
+        parameters: file.query_parameters,
+        ..Catalog::default()
+    };
+    let is_base = |it: &String| it.is_empty() || it.starts_with('/') && !it.ends_with('/');
+    if !catalog.base_paths.iter().all(is_base) {
+        return Err("a base path is empty, or begins with `/` and does not end with it".to_owned());
+    }
+    catalog
+        .base_paths
+        .sort_by_key(|it| std::cmp::Reverse(it.len()));
+    let is_readable =
+        |it: &str| fields::is_json(it) || it == fields::FORM || it == fields::MULTIPART;
+    if let Some(other) = catalog.content_types.iter().find(|it| !is_readable(it)) {
+        return Err(format!(
+            "arguments can be read from JSON and forms, but not from `{other}`"
+        ));
+    }
+    for (name, entry) in &file.operations {
+        if let Some(other) = entry
+            .implied_by
+            .iter()
+            .find(|it| !file.operations.contains_key(*it))
+        {
+            return Err(format!(
+                "`{name}` is implied by `{other}`, which is not in this file"
+            ));
+        }
+        let definition = add_operation(&mut catalog.routes, name, entry, &file.arguments)
+            .map_err(|why| format!("the operation `{name}`: {why}"))?;
+        catalog.definitions.insert(name.clone(), definition);
+    }
+    catalog
+        .routes
+        .sort_by(|one, other| other.template.rank.cmp(&one.template.rank));
+    for (name, bundle) in file.bundles {
+        check_name(&name, "_-.")?;
+        catalog.bundles.push(Bundle {
+            name: format!("@{name}"),
+            ..bundle
+        });
+    }
+    Ok(catalog)
+}
+
+fn check_name(name: &str, punctuation: &str) -> Result<(), String> {
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || punctuation.contains(it);
+    match name.len() <= 64
+        && name.starts_with(|it: char| it.is_ascii_alphabetic())
+        && name.chars().all(is_allowed)
+    {
+        true => Ok(()),
+        false => Err(format!(
+            "the name `{name}` must begin with a letter, and have at most 64 letters, digits or any of `{punctuation}`"
+        )),
+    }
+}
+
+fn add_operation(
+    routes: &mut Vec<Route>,
+    name: &str,
+    entry: &OperationEntry,
+    shared: &BTreeMap<String, ArgumentEntry>,
+) -> Result<Definition, String> {
+    check_name(name, "_-.")?;
+    if (entry.implicit || !entry.implied_by.is_empty()) && is_reserved_operation(name) {
+        return Err("a reserved operation cannot be implicit or implied".to_owned());
+    }
+    let mut arguments: BTreeMap<_, _> = entry.arguments.iter().collect();
+    for used in &entry.uses {
+        let argument = shared
+            .get(used)
+            .ok_or_else(|| format!("there is no `[arguments.{used}]`"))?;
+        arguments.entry(used).or_insert(argument);
+    }
+    arguments.keys().try_for_each(|it| check_name(it, "_-"))?;
+    if arguments.len() > MAX_ARGUMENTS {
+        return Err(format!("it may have at most {MAX_ARGUMENTS} arguments"));
+    }
+    let (mut written, mut is_get, none) = (Vec::new(), !entry.routes.is_empty(), BTreeMap::new());
+    for route in &entry.routes {
+        let (texts, from) = match route {
+            RouteEntry::Plain(route) => (std::slice::from_ref(route), &none),
+            RouteEntry::One { route, from } => (std::slice::from_ref(route), from),
+            RouteEntry::Several { route, from } => (route.as_slice(), from),
+        };
+        if let Some(unknown) = from.keys().find(|it| !arguments.contains_key(it)) {
+            return Err(format!(
+                "a route's `from` names `{unknown}`, which is not one of its arguments"
+            ));
+        }
+        for text in texts {
+            let template: Template = text.parse().map_err(|why| format!("`{text}`: {why}"))?;
+            let sources = arguments.iter().map(|(&name, argument)| {
+                source(name, argument, from.get(name), &template)
+                    .map_err(|why| format!("the argument `{name}`: {why}"))
+            });
+            let sources = sources.collect::<Result<_, _>>()?;
+            is_get &= template.is_get();
+            written.push(text.clone());
+            routes.push(Route {
+                operation: name.to_owned(),
+                template,
+                sources,
+            });
+        }
+    }
+    let arguments = arguments.into_iter().map(|(name, entry)| Argument {
+        name: name.clone(),
+        description: entry.description.clone(),
+        kind: entry.kind,
+        is_resource: entry.resource,
+        ignores_case: entry.ignore_case,
+    });
+    Ok(Definition {
+        name: name.to_owned(),
+        description: entry.description.clone(),
+        reads_only: entry.reads_only.unwrap_or(is_get),
+        implicit: entry.implicit,
+        implied_by: entry.implied_by.clone(),
+        arguments: arguments.collect(),
+        routes: written,
+    })
+}
+
+/// A route's own `from` replaces both the argument's `from` and its `also`.
+fn source(
+    name: &str,
+    entry: &ArgumentEntry,
+    of_route: Option<&String>,
+    template: &Template,
+) -> Result<Source, String> {
+    let from = match of_route.or(entry.from.as_ref()) {
+        Some(from) if from.parse::<Field>().is_ok() => {
+            return Err(format!("write `{{{from}}}`, with braces"));
+        }
+        Some(from) => from.clone(),
+        None if template.variable(name).is_some() => format!("{{{name}}}"),
+        None if template.is_get() => format!("{{query.{name}}}"),
+        None => format!("{{body.{name}}}"),
+    };
+    let (mut parts, mut fields, mut rest) = (Vec::new(), Vec::<Field>::new(), from.as_str());
+    while !rest.is_empty() {
+        let Some(inner) = rest.strip_prefix('{') else {
+            let (text, tail) = rest.split_at(rest.find('{').unwrap_or(rest.len()));
+            parts.push(Some(Part::Text(text.to_owned())));
+            rest = tail;
+            continue;
+        };
+        let (inner, tail) = inner
+            .split_once('}')
+            .ok_or("`from` has a `{` without a `}`")?;
+        if inner.contains('.') {
+            parts.push(Some(Part::Field(fields.len())));
+            fields.push(inner.parse()?);
+        } else {
+            parts.push(template.variable(inner).map(Part::Variable));
+        }
+        rest = tail;
+    }
+    if fields
+        .iter()
+        .any(|it| it.is_in_list() || it.is_list() && parts.len() > 1)
+    {
+        return Err(
+            "in `from`, `[]` can only end the only field: put other lists in `also`".to_owned(),
+        );
+    }
+    let first_also = fields.len();
+    for field in entry.also.iter().filter(|_| of_route.is_none()) {
+        fields.push(field.parse()?);
+    }
+    if fields.len() > MAX_FIELDS {
+        return Err(format!("it may be read from at most {MAX_FIELDS} fields"));
+    }
+    Ok(Source {
+        argument: name.to_owned(),
+        kind: entry.kind,
+        strip_prefix: entry.strip_prefix.clone(),
+        parts: parts.into_iter().collect::<Option<_>>().unwrap_or_default(),
+        fields,
+        first_also,
+    })
+}
+
+/// Refuses what no request can match. Built-in catalogs are exempt, because code supplies some of
+/// their operations and arguments.
+pub(super) fn check_reachable(catalog: &Catalog) -> Result<(), InvalidRoutes> {
+    for (name, definition) in &catalog.definitions {
+        if definition.routes.is_empty() {
+            return Err(InvalidRoutes(format!(
+                "the operation `{name}` needs `routes`"
+            )));
+        }
+        for Argument { name: argument, .. } in &definition.arguments {
+            let routes = catalog.routes.iter().filter(|it| it.operation == *name);
+            let sources = routes
+                .flat_map(|it| &it.sources)
+                .filter(|it| it.argument == *argument);
+            let mut parts = sources.flat_map(|it| &it.parts);
+            let first = parts.clone().next();
+            if parts.all(|it| matches!((it, first), (Part::Text(one), Some(Part::Text(other))) if one == other)) {
+                return Err(InvalidRoutes(format!(
+                    "no route of `{name}` has the argument `{argument}`: its `from` must name a \
+                     `{{variable}}` of the path, or a field such as `{{body.{argument}}}`"
+                )));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,220 @@
+//! Classifies HTTP requests as operations with arguments, such as `generate(model=gpt-5-mini)`.
+//!
+//! A [`catalog`] is a TOML file of operations and their routes. An [`Api`] combines the built-in
+//! catalogs that apply to a connection with the user's own. Nothing here does I/O: a classifier that
+//! needs more of the body says so, and is called again.
+
+mod catalog;
+mod expand;
+pub(crate) mod fields;
+mod file;
+pub mod github;
+pub(crate) mod matching;
+mod operation;
+mod request;
+mod s3;
+mod template;
+#[cfg(test)]
+mod tests;
+
+use std::sync::{Arc, LazyLock};
+
+use chancery_client::v1;
+use serde_json::Value;
+
+use self::catalog::Catalog;
+pub use self::{
+    catalog::{Argument, Bundle, Definition, Kind},
+    expand::InvalidRule,
+    file::InvalidRoutes,
+    operation::{Lookup, Operation, Unclassified},
+    request::Request,
+};
+use crate::{Authority, WEBSOCKET, provider};
+
+type BuiltIn = LazyLock<Result<Catalog, InvalidRoutes>>;
+
+static GITHUB: BuiltIn = LazyLock::new(|| file::parse(github::ROUTES));
+static MODELS: BuiltIn = LazyLock::new(|| file::parse(include_str!("models.toml")));
+static S3: BuiltIn = LazyLock::new(|| file::parse(include_str!("s3/s3.toml")));
+static SLACK: BuiltIn = LazyLock::new(|| file::parse(include_str!("slack.toml")));
+
+/// The operations of one connection. The default has none.
+#[derive(Debug, Default)]
+pub struct Api {
+    family: Family,
+    built_in: Option<&'static Catalog>,
+    /// Set for a connection that signs requests to AWS.
+    s3: Option<&'static Catalog>,
+    custom: Catalog,
+    /// Where a compatible server mounts a model API.
+    base_path: Option<String>,
+    upstreams: Vec<Authority>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Family {
+    GitHub,
+    Models,
+    Aws,
+    #[default]
+    Other,
+}
+
+/// Everything besides a request's method and URL that rules are matched against.
+#[derive(Clone, Debug)]
+pub struct Inspection {
+    /// The request's operations, of which there is at least one.
+    pub operations: Result<Vec<Operation>, Unclassified>,
+    pub(crate) prerequisites: Vec<Prerequisite>,
+}
+
+/// A further request that path rules must allow, such as the `GET` of an S3 copy's source.
+#[derive(Clone, Debug)]
+pub(crate) struct Prerequisite {
+    pub(crate) method: String,
+    /// Equivalent hosts and paths. Without any, only a rule for every host and path will do.
+    pub(crate) urls: Vec<(Authority, String)>,
+}
+
+impl Api {
+    /// The built-in operations of a connection, and those in `routes`, which may be empty.
+    ///
+    /// # Errors
+    /// [`InvalidRoutes`].
+    pub fn of(spec: &v1::ConnectionSpec, routes: &str) -> Result<Arc<Self>, InvalidRoutes> {
+        if !spec.mcp_path.is_empty() {
+            let why = "an MCP server has tools instead of routes";
+            return (routes.is_empty().then(Arc::default)).ok_or(InvalidRoutes(why.to_owned()));
+        }
+        let is_signed = provider::Kind::of(spec) == Some(provider::Kind::Aws);
+        let (family, built_in) = match spec.error_format.as_str() {
+            format if is_signed || format == "aws" => (Family::Aws, Some(&MODELS)),
+            "github" => (Family::GitHub, Some(&GITHUB)),
+            "openai" | "anthropic" | "gemini" => (Family::Models, Some(&MODELS)),
+            "slack" => (Family::Other, Some(&SLACK)),
+            _ => (Family::Other, None),
+        };
+        let load = |it: &'static BuiltIn| LazyLock::force(it).as_ref().map_err(Clone::clone);
+        let upstreams = spec.upstreams.iter();
+        let mut api = Self {
+            family,
+            built_in: built_in.map(load).transpose()?,
+            s3: is_signed.then_some(&S3).map(load).transpose()?,
+            custom: Catalog::default(),
+            base_path: (family == Family::Models)
+                .then(|| spec.base_url_path.trim_end_matches('/').to_owned()),
+            upstreams: upstreams.filter_map(|it| Authority::of(it).ok()).collect(),
+        };
+        let custom = file::parse(routes)?;
+        file::check_reachable(&custom)?;
+        let mut names = (custom.definitions.keys()).chain(custom.bundles.iter().map(|it| &it.name));
+        let is_taken = |name: &&String| {
+            api.definition(name).is_some() || api.bundles().any(|it| it.name == **name)
+        };
+        if let Some(name) = names.find(is_taken) {
+            return Err(InvalidRoutes(format!(
+                "`{name}` is built in: choose another name"
+            )));
+        }
+        api.custom = custom;
+        for bundle in &api.custom.bundles {
+            api.check_bundle(bundle)
+                .map_err(|why| InvalidRoutes(format!("the bundle `{}`: {why}", bundle.name)))?;
+        }
+        Ok(Arc::new(api))
+    }
+
+    fn catalogs(&self) -> impl Iterator<Item = &Catalog> {
+        [self.s3, self.built_in, Some(&self.custom)]
+            .into_iter()
+            .flatten()
+    }
+
+    /// Every operation.
+    pub fn definitions(&self) -> impl Iterator<Item = &Definition> {
+        self.catalogs().flat_map(|it| it.definitions.values())
+    }
+
+    /// The operation with this name.
+    #[must_use]
+    pub fn definition(&self, name: &str) -> Option<&Definition> {
+        self.catalogs().find_map(|it| it.definitions.get(name))
+    }
+
+    /// Every bundle.
+    pub fn bundles(&self) -> impl Iterator<Item = &Bundle> {
+        self.catalogs().flat_map(|it| &it.bundles)
+    }
+
+    /// Whether a path rule can allow the request without an [`Inspection`].
+    #[must_use]
+    pub fn is_described_by_path(&self, request: &Request<'_>) -> bool {
+        s3::prerequisites(self, request).is_empty()
+    }
+
+    pub(crate) fn is_s3(&self, upstream: &Authority) -> bool {
+        self.s3.is_some()
+            && provider::is_aws_host(upstream.host())
+            && s3::bucket_in_host(self, upstream.host()).is_some()
+    }
+
+    /// Prepares a request for [`decide`](crate::decide).
+    #[must_use]
+    pub fn inspect(&self, request: &Request<'_>) -> Inspection {
+        Inspection {
+            operations: self.classify(request),
+            prerequisites: s3::prerequisites(self, request),
+        }
+    }
+
+    /// The operations of a request. The user's routes apply only where no built-in route does.
+    ///
+    /// # Errors
+    /// [`Unclassified`].
+    pub fn classify(&self, request: &Request<'_>) -> Result<Vec<Operation>, Unclassified> {
+        let mut operations = match self.classify_built_in(request) {
+            Ok(operations) if !operations.is_empty() => operations,
+            Ok(_) | Err(Unclassified::NoRoute) => self.custom.route(request, None)?,
+            Err(why) => return Err(why),
+        };
+        for operation in &mut operations {
+            let definition = self
+                .definition(&operation.name)
+                .ok_or(Unclassified::NoRoute)?;
+            for argument in definition.arguments.iter().filter(|it| it.ignores_case) {
+                if let Some(Value::String(text)) = operation.arguments.get_mut(&argument.name) {
+                    text.make_ascii_lowercase();
+                }
+            }
+        }
+        Ok(operations)
+    }
+
+    fn classify_built_in(&self, request: &Request<'_>) -> Result<Vec<Operation>, Unclassified> {
+        match self.family {
+            Family::GitHub => github::classify(self, request),
+            Family::Aws if self.s3.is_some() && !s3::is_bedrock(request) => {
+                s3::classify(self, request)
+            }
+            // The Responses API. The gateway checks each message as it would a `POST`.
+            Family::Aws | Family::Models if request.method == WEBSOCKET => {
+                let defer = |it: Operation| {
+                    if it.name == "generate" {
+                        it.with_any("model")
+                    } else {
+                        it
+                    }
+                };
+                Ok(self.route(request)?.into_iter().map(defer).collect())
+            }
+            _ => self.route(request),
+        }
+    }
+
+    /// Classifies a request by the built-in routes alone.
+    pub(crate) fn route(&self, request: &Request<'_>) -> Result<Vec<Operation>, Unclassified> {
+        let catalog = self.built_in.ok_or(Unclassified::NoRoute)?;
+        catalog.route(request, self.base_path.as_deref())
+    }
+}

@@ -1,0 +1,139 @@
+//! The part of stage 2 that finds an HTTP request's operations.
+
+use chancery_connection::{
+    Call, Decision, Refusal, Route, decide,
+    operations::{Inspection, Operation, Request},
+    provider::AWS_SCOPE_HEADER,
+};
+use chancery_credential::ToolCalls;
+use futures::future::BoxFuture;
+use http_body::Body;
+
+use super::state::{BodyNeed, State};
+use crate::{
+    body::RequestBody, connections::Connection, github, metering::Endpoint, providers::Caller,
+    shared::Shared,
+};
+
+/// The largest body that is read only to suggest a narrower grant.
+const MAX_BYTES_FOR_ADVICE: u64 = 1 << 20;
+
+/// Resolves the opaque IDs in operations. Tests implement it without a network.
+pub(super) trait ResolveIds: Sync {
+    fn resolve<'a>(
+        &'a self,
+        route: &'a Route<'_>,
+        operations: &'a mut Vec<Operation>,
+    ) -> BoxFuture<'a, Result<(), Refusal>>;
+}
+
+pub(super) struct UpstreamResolver<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) connection: &'a Connection,
+    pub(super) caller: &'a Caller<'a>,
+}
+
+impl ResolveIds for UpstreamResolver<'_> {
+    fn resolve<'a>(
+        &'a self,
+        route: &'a Route<'_>,
+        operations: &'a mut Vec<Operation>,
+    ) -> BoxFuture<'a, Result<(), Refusal>> {
+        Box::pin(github::resolve(
+            self.shared,
+            self.connection,
+            self.caller,
+            route,
+            operations,
+        ))
+    }
+}
+
+/// Inspects a request, reading only as much of its body as the rules need. Returns `None` if a path
+/// rule allows the request.
+pub(super) async fn inspect(
+    state: &mut State<'_>,
+    ids: &dyn ResolveIds,
+) -> Result<Option<Inspection>, Refusal> {
+    // The classifier needs the signing scope, which must not be sent.
+    let scope = state.aws.as_ref().and_then(|it| it.scope.clone());
+    state
+        .head
+        .headers
+        .extend(scope.map(|it| (AWS_SCOPE_HEADER, it)));
+    let is_settled = is_allowed(state, &Call::Http(state.http()))
+        && state
+            .context
+            .connection
+            .api
+            .is_described_by_path(&request(state));
+    let inspection = match is_settled {
+        true => None,
+        false => Some(classify(state, ids).await?),
+    };
+    if state.aws.is_some() {
+        state.head.headers.remove(AWS_SCOPE_HEADER);
+    }
+    Ok(inspection)
+}
+
+async fn classify(state: &mut State<'_>, ids: &dyn ResolveIds) -> Result<Inspection, Refusal> {
+    let connection = state.context.connection;
+    let has_operation_rules = state.rules().iter().any(ToolCalls::is_operation_rule);
+    let max_bytes = MAX_BYTES_FOR_ADVICE.min(state.context.limits.buffered_body_bytes as u64);
+    let may_read = has_operation_rules
+        || state
+            .body
+            .size_hint()
+            .exact()
+            .is_some_and(|it| it <= max_bytes);
+    if has_operation_rules {
+        // A small body is read anyway, and having it now saves a second classification.
+        state.read_body(BodyNeed::Nothing).await?;
+    }
+    let mut inspection = loop {
+        let request = request(state);
+        let inspection = connection.api.inspect(&request);
+        let wanted = inspection
+            .wanted_bytes(request.body.len())
+            .filter(|_| may_read && !request.is_complete);
+        let need = match wanted.filter(|_| !is_allowed(state, &state.call(&inspection))) {
+            None => break inspection,
+            Some(usize::MAX) if is_model_call(state, &inspection) => BodyNeed::ModelRequest,
+            Some(usize::MAX) => BodyNeed::Whole("a body that rules have to check"),
+            Some(bytes) => {
+                state.read_ahead(bytes).await?;
+                continue;
+            }
+        };
+        state.read_body(need).await?;
+    };
+    let is_worth_resolving = inspection
+        .assuming_lookups()
+        .is_some_and(|it| is_allowed(state, &state.call(&it)));
+    if is_worth_resolving && let Ok(operations) = &mut inspection.operations {
+        ids.resolve(&state.route, operations).await?;
+    }
+    Ok(inspection)
+}
+
+fn is_model_call(state: &State<'_>, inspection: &Inspection) -> bool {
+    matches!(state.endpoint, Endpoint::Countable(_))
+        || inspection
+            .operations
+            .iter()
+            .flatten()
+            .any(|it| it.why_unknown("model").is_some())
+}
+
+fn is_allowed(state: &State<'_>, call: &Call<'_>) -> bool {
+    matches!(decide(state.rules(), call), Decision::Allow(_))
+}
+
+fn request<'a>(state: &'a State<'_>) -> Request<'a> {
+    let (body, is_complete) = match &state.body {
+        RequestBody::Streamed(body, _) => (body.unread(), body.is_end_stream()),
+        other => (other.buffered(), true),
+    };
+    Request::new(state.http(), &state.head.headers, body, is_complete)
+}
