@@ -6,6 +6,8 @@
 
 #![forbid(unsafe_code)]
 
+#[cfg(test)]
+mod delegation_tests;
 pub mod mcp;
 pub mod operations;
 mod protocol;

@@ -1,13 +1,18 @@
 //! `agent can`: checks whether a node would mint a token, without minting it.
 
 use chancery_admin::{
-    Failure, Kind, caller::agent_id, connection::Registry, grant::Grant, http_rule,
+    Failure, Kind,
+    caller::agent_id,
+    connection::{Registry, operations::Catalog},
+    grant::Grant,
+    http_rule, tool_calls,
 };
 use chancery_client::{Client, v1};
-use chancery_connection::AUDIENCE_PREFIX;
+use chancery_connection::{AUDIENCE_PREFIX, Denial};
 use clap::Args;
 use serde::Serialize;
 
+use super::single_call::{SingleCall, grants_at};
 use crate::{
     cluster_args::ClusterArgs,
     command::token::request_options::TokenRequestArgs,
@@ -26,7 +31,8 @@ pub struct CanArgs {
     /// Audience of the token, such as `https://ledger.example/v1`
     audience: String,
     /// Scopes of the token, separated by spaces [default: none]. For a connection, a rule as in a
-    /// grant, such as `GET /repos/acme/app` or `tool=search`
+    /// grant, such as `GET /repos/acme/app` or `tool=issues.read(repo=acme/app)`. A single call is
+    /// decided as a gateway would decide it; a pattern, a range or a bundle must be covered by one grant
     #[arg(value_name = "SCOPE")]
     scopes: Vec<String>,
     #[command(flatten)]
@@ -74,19 +80,116 @@ impl CanArgs {
         Ok((grant.scopes, grant.tool_calls))
     }
 
-    /// Warns if the audience names an unknown connection, because a node would still mint for it.
-    /// Callers who may not list connections get no warning.
-    async fn warn_of_unknown_connection(&self, client: &Client, output: Output) {
-        if let Some(name) = self.audience.strip_prefix(AUDIENCE_PREFIX)
-            && let Ok(registry) = Registry::read(client, self.read.min_revision()).await
-            && registry.find(name).is_none()
-        {
+    /// Asks about a token for a connection.
+    async fn ask_connection(
+        &self,
+        client: &Client,
+        (agent, name): (&str, &str),
+        mut wanted: v1::MintRequest,
+        output: Output,
+    ) -> Result<v1::CanResponse, Failure> {
+        let typed = wanted.tool_calls.iter().map(|it| {
+            http_rule::text(it).unwrap_or_else(|| format!("tool={}", tool_calls::text(it)))
+        });
+        let (audience, typed) = (&self.audience, typed.collect::<Vec<_>>().join(" "));
+        // A caller who may not list connections gets the node's answer alone.
+        let registry = Registry::read(client, self.read.min_revision()).await;
+        if registry.as_ref().is_ok_and(|it| it.find(name).is_none()) {
             output.note_always(&format!(
                 "there is no connection `{name}`, so no gateway accepts this token; `chancery \
                  connection list` shows the connections"
             ));
         }
+        let registry = registry.unwrap_or_default();
+        let mut expanded = v1::Grant {
+            audience: audience.clone(),
+            tool_calls: wanted.tool_calls,
+            ..v1::Grant::default()
+        };
+        Catalog::of(&registry).expand(&mut expanded)?;
+        wanted.tool_calls = expanded.tool_calls;
+        let answer = ask(client, agent, wanted.clone()).await?;
+        if answer
+            .refusal
+            .as_ref()
+            .is_some_and(|it| it.reason != RULES_NOT_GRANTED)
+        {
+            return Ok(answer);
+        }
+        let mut message = format!("no grant for {audience} allows the request `{typed}`");
+        if let Some(call) = SingleCall::of(&registry, name, &wanted.tool_calls)
+            && let Ok(grants) = grants_at(client, agent, name, &answer.consistency_token).await
+        {
+            if let Some(answer) =
+                ask_for_call(client, agent, &wanted, (&call, &grants), output).await?
+            {
+                return Ok(answer);
+            }
+            let rules: Vec<_> = grants.into_iter().flat_map(|it| it.tool_calls).collect();
+            if let Err(why) = call.check(&rules)
+                && why != Denial::NoRule
+            {
+                message = format!("{message}: {why}");
+            }
+        } else if answer.allowed {
+            return Ok(answer);
+        }
+        let quoted = typed.replace('\'', r"'\''");
+        let mut refusal = answer.refusal.unwrap_or_default();
+        (refusal.reason, refusal.message) = (RULES_NOT_GRANTED.to_owned(), message);
+        refusal.remedy = format!(
+            "to allow it, run: chancery allow {} '{audience} {quoted}'",
+            self.id
+        );
+        Ok(v1::CanResponse {
+            refusal: Some(refusal),
+            ..v1::CanResponse::default()
+        })
     }
+}
+
+async fn ask(
+    client: &Client,
+    agent: &str,
+    wanted: v1::MintRequest,
+) -> Result<v1::CanResponse, Failure> {
+    let request = v1::CanRequest {
+        agent: agent.to_owned(),
+        request: Some(wanted),
+    };
+    Ok(client.can_mint(request).await?)
+}
+
+/// Asks for the token of each grant that allows the call, until a node would mint one. `None` if no
+/// grant allows the call.
+async fn ask_for_call(
+    client: &Client,
+    agent: &str,
+    wanted: &v1::MintRequest,
+    (call, grants): (&SingleCall, &[v1::Grant]),
+    output: Output,
+) -> Result<Option<v1::CanResponse>, Failure> {
+    let mut refused = None;
+    for has_credential in [true, false] {
+        for grant in grants
+            .iter()
+            .filter(|it| call.check(&it.tool_calls) == Ok(has_credential))
+        {
+            let request = v1::MintRequest {
+                tool_calls: grant.tool_calls.clone(),
+                ..wanted.clone()
+            };
+            let answer = ask(client, agent, request).await?;
+            if answer.allowed {
+                if !has_credential {
+                    output.note_always("the call is sent without the connection's credential");
+                }
+                return Ok(Some(answer));
+            }
+            refused = Some(answer);
+        }
+    }
+    Ok(refused)
 }
 
 pub async fn run(args: &CanArgs, output: Output) -> Result<(), Failure> {
@@ -98,25 +201,15 @@ pub async fn run(args: &CanArgs, output: Output) -> Result<(), Failure> {
         .request(&client, &args.audience, &scopes)
         .await?;
     wanted.tool_calls.extend(rules);
-    let requests: Option<Vec<_>> = wanted.tool_calls.iter().map(http_rule::text).collect();
-    let requests =
-        requests.filter(|it| !it.is_empty() && args.audience.starts_with(AUDIENCE_PREFIX));
     wanted.min_revision = args.read.min_revision();
-    let request = v1::CanRequest {
-        agent,
-        request: Some(wanted),
+    let answer = match args.audience.strip_prefix(AUDIENCE_PREFIX) {
+        Some(name) => {
+            args.ask_connection(&client, (&agent, name), wanted, output)
+                .await?
+        }
+        None => ask(&client, &agent, wanted).await?,
     };
-    let answer = client.can_mint(request).await?;
-    let mut refusal = answer.refusal.filter(|_| !answer.allowed);
-    // The node's refusal describes HTTP rules as tool calls, so reword it.
-    if let (Some(refusal), Some(requests)) = (&mut refusal, requests)
-        && refusal.reason == RULES_NOT_GRANTED
-    {
-        let (agent, audience, requests) = (&args.id, &args.audience, requests.join(" "));
-        refusal.message = format!("no grant for {audience} allows the request `{requests}`");
-        refusal.remedy =
-            format!("to allow it, run: chancery allow {agent} '{audience} {requests}'");
-    }
+    let refusal = answer.refusal.filter(|_| !answer.allowed);
     let text = |text: String| Some(text).filter(|text| !text.is_empty());
     let view = CanView {
         allowed: answer.allowed,
@@ -126,7 +219,6 @@ pub async fn run(args: &CanArgs, output: Output) -> Result<(), Failure> {
         message: refusal.as_ref().map(|refusal| refusal.message.clone()),
     };
     output.record(&view, &COLUMNS)?;
-    args.warn_of_unknown_connection(&client, output).await;
     match refusal {
         None => Ok(()),
         Some(refusal) => Err(Failure {

@@ -11,6 +11,7 @@ mod public_key;
 pub(crate) mod read;
 pub(crate) mod registration;
 pub(crate) mod run;
+mod single_call;
 
 use chancery_admin::Failure;
 use clap::Subcommand;
