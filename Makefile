@@ -263,6 +263,11 @@ conformance: binary install-conformance ## Run the MCP, FAPI 2.0, JOSE cookbook 
 differential: binary install-differential ## Compare real clients' results with and without the gateway: ARGS='--seed 7 --only ranges'
 	@$(WITH_BINARY) tests/differential/run.sh "$(TARGET)/differential" --silence 300 $(ARGS)
 
+github: binary install-oauth ## Test rules on GitHub operations with gh, git and Gitea, including a 1 GiB push: ARGS='-k lfs'
+	@tests/github/install.sh "$(TARGET)/github"
+	@tests/github/lint.sh "$(TARGET)/clients/oauth"
+	@PUSH_MIB=1024 $(WITH_BINARY) tests/github/run.sh "$(TARGET)/github" $(ARGS)
+
 differential-quick: binary install-differential
 	@tests/differential/lint.sh "$(TARGET)/differential"
 	@$(WITH_BINARY) tests/differential/run.sh "$(TARGET)/differential" --seed 1 --rounds 1

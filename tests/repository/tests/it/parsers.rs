@@ -537,6 +537,16 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "parse",
         By("route_file"),
     ),
+    (
+        "connection/src/operations/github/git.rs",
+        "parse_command",
+        By("git_push"),
+    ),
+    (
+        "connection/src/operations/github/graphql/document.rs",
+        "parse",
+        By("github_graphql"),
+    ),
     ("connection/src/target.rs", "Authority", By("gateway_route")),
     ("connection/src/target.rs", "parse", By("gateway_route")),
     (
