@@ -1,0 +1,62 @@
+"""Measures what isolation adds to the start of a run and to a request: run.sh benchmark."""
+
+import os
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from statistics import median
+
+from machine import MachineTest
+
+CLIENT = """
+import http.client, os, statistics, time, urllib.parse
+url = urllib.parse.urlsplit(os.environ["MOCK_URL"])
+connection, times = http.client.HTTPConnection(url.netloc), []
+for _ in range(500):
+    start = time.perf_counter()
+    connection.request("GET", url.path + "/a", headers={"Authorization": "Bearer " + os.environ["MOCK_KEY"]})
+    response = connection.getresponse()
+    assert (response.status, response.read()) == (204, b"")
+    times.append(time.perf_counter() - start)
+print(statistics.median(times))
+"""
+
+
+class Api(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def do_GET(self) -> None:
+        self.send_response_only(204)
+        self.end_headers()
+
+
+class Benchmark(MachineTest):
+    def compare(self, name: str, command: str, rounds: int) -> None:
+        """Alternates both modes. A command that prints a duration is not timed from outside."""
+        times: dict[str, list[float]] = {"": [], "--isolate": []}
+        for _ in range(rounds):
+            for option, samples in times.items():
+                start = time.perf_counter()
+                printed = self.machine.shell(f"exec chancery agent run coder {option} -- {command}")
+                samples.append(float(printed or time.perf_counter() - start))
+        plain, isolated = (1000 * median(samples) for samples in times.values())
+        print(
+            f"uid {os.getuid()}, {name}: {plain:.3f} ms, isolated {isolated:.3f} ms ({isolated / plain:.2f}x)"
+        )
+
+    def test_start(self) -> None:
+        self.compare("start", "true", 31)
+        self.machine.shell("for d in $(seq 2000); do mkdir -p tree/$d; (cd tree/$d; touch $(seq 10)); done")
+        self.compare("start with 20,000 files in 2,000 directories", "true", 15)
+
+    def test_request(self) -> None:
+        api = self.machine.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Api))
+        threading.Thread(target=api.serve_forever).start()
+        self.machine.callback(api.shutdown)
+        self.machine.shell(f"""
+            echo made-up-key | chancery connection add mock --header 'Authorization: Bearer {{}}' \
+                --host http://127.0.0.1:{api.server_port} --key-variable MOCK_KEY --base-url-variable MOCK_URL
+            chancery allow coder 'connection:mock GET /'
+        """)
+        self.machine.write("project/client.py", CLIENT)
+        self.compare("request", "python3 client.py", 11)

@@ -1,0 +1,148 @@
+"""A user's home directory, project and terminal, all made for one test."""
+
+import atexit
+import functools
+import os
+import select
+import shutil
+import subprocess
+import tempfile
+import time
+import unittest
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+
+TIMEOUT = 60
+SECRET = "made-up-secret"
+
+
+def until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT
+    while not condition():
+        assert time.monotonic() < deadline, "the condition never held"
+        time.sleep(0.02)
+
+
+@functools.cache
+def cluster() -> Path:
+    """Starts the node and the gateway that all tests share."""
+    directory = Path(tempfile.mkdtemp())
+    atexit.register(shutil.rmtree, directory)
+    environment = {**os.environ, "HOME": str(directory), "CHANCERY_PROFILE": f"{directory}/cluster/profile"}
+
+    def shell(script: str) -> None:
+        done = subprocess.run(["sh", "-ec", script], cwd=directory, env=environment, capture_output=True)
+        assert done.returncode == 0, done.stderr
+
+    shell("chancery dev cluster --detach --allow-network 127.0.0.1/32")
+    atexit.register(shell, "chancery dev cluster --stop")
+    shell(f"""
+        echo {SECRET} | chancery connection add openai --preset openai --secret-file -
+        chancery allow coder 'connection:openai GET /v1/models'
+        chancery allow other 'https://ledger.test read'
+    """)
+    return directory / "cluster"
+
+
+class Machine(ExitStack):
+    """A home with a git repository, which holds the operator's profile as in the README."""
+
+    def __init__(self, is_isolated: bool = True) -> None:
+        super().__init__()
+        self.is_isolated = is_isolated
+        self.root = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self.home = self.root / "home"
+        self.project = self.home / "project"
+        self.descriptors: list[int] = []
+        profile = shutil.copytree(cluster() / "profile", self.project / "cluster/profile")
+        self.environment = {**os.environ, "HOME": str(self.home), "CHANCERY_PROFILE": str(profile)}
+        self.write(".gitconfig", "[user]\nname = Ada\nemail = ada@example.org\n[init]\ndefaultBranch = main")
+        self.write(".aws/credentials", SECRET)
+        self.shell("git init -q; git commit -q --allow-empty -m first")
+
+    def write(self, name: str, text: str) -> None:
+        """Writes an executable file below the home directory."""
+        path = self.home / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text + "\n")
+        path.chmod(0o700)
+
+    def start(self, command: list[str]) -> subprocess.Popen[str]:
+        process = subprocess.Popen(
+            command,
+            cwd=self.project,
+            env=self.environment,
+            pass_fds=self.descriptors,
+            text=True,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            start_new_session=True,
+        )
+        self.enter_context(process)
+        self.callback(process.kill)
+        return process
+
+    def call(self, command: list[str]) -> subprocess.CompletedProcess[str]:
+        process = self.start(command)
+        output, errors = process.communicate(timeout=TIMEOUT)
+        return subprocess.CompletedProcess(command, process.returncode, output, errors)
+
+    def shell(self, script: str) -> str:
+        """Runs a script as the user."""
+        done = self.call(["sh", "-ec", script])
+        assert done.returncode == 0, done
+        return done.stdout
+
+    def command(self, script: str, options: str = "", agent: str = "coder") -> list[str]:
+        isolation = ["--isolate", *options.split()] if self.is_isolated else []
+        return ["chancery", "agent", "run", agent, *isolation, "--", "bash", "-ec", script]
+
+    def attempt(self, script: str, options: str = "") -> subprocess.CompletedProcess[str]:
+        """Runs a script as the agent. The script must start, but may fail."""
+        done = self.call(self.command(f"echo started; {script}", options))
+        assert done.stdout.startswith("started\n"), done
+        done.stdout = done.stdout.removeprefix("started\n")
+        return done
+
+    def run(self, script: str, options: str = "") -> str:
+        done = self.attempt(script, options)
+        assert done.returncode == 0, done
+        return done.stdout
+
+
+class Terminal:
+    """The user's interactive shell on a new pseudo-terminal."""
+
+    def __init__(self, machine: Machine) -> None:
+        self.master, self.slave = os.openpty()
+        self.unread = ""
+        shell = subprocess.Popen(
+            ["setsid", "--ctty", "bash", "--norc", "--noediting", "+o", "history"],
+            cwd=machine.project,
+            env={**machine.environment, "PS1": "outside> "},
+            stdin=self.slave,
+            stdout=self.slave,
+            stderr=self.slave,
+        )
+        machine.callback(os.close, self.master)
+        machine.callback(os.close, self.slave)
+        machine.enter_context(shell)
+        machine.callback(shell.kill)
+        self.type("stty -echo; echo $((6 * 7))\n", "42\r\noutside> ")
+
+    def type(self, keys: str, expected: str) -> str:
+        """Returns the output before `expected`."""
+        os.write(self.master, keys.encode())
+        while expected not in self.unread:
+            assert select.select([self.master], [], [], TIMEOUT)[0], (expected, self.unread)
+            self.unread += os.read(self.master, 4096).decode()
+        before, _, self.unread = self.unread.partition(expected)
+        return before
+
+
+class MachineTest(unittest.TestCase):
+    def setUp(self) -> None:
+        self.machine = Machine()
+        self.addCleanup(self.machine.close)
