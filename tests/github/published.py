@@ -13,7 +13,7 @@ API = "https://api.github.com"
 Request = tuple[str, str, Any]
 
 
-def graphql(query: str, **variables: Any) -> Request:
+def graphql(query: str, **variables: object) -> Request:
     return "POST", f"{API}/graphql", {"query": query, "variables": variables}
 
 
@@ -22,7 +22,7 @@ def mutations(repo: str) -> Iterator[Request]:
     schema = json.loads((PACKAGES / "graphql-schema/schema.json").read_text())
     types = {it["name"]: it for it in schema.get("data", schema)["__schema"]["types"]}
 
-    def example(of: dict[str, Any]) -> Any:
+    def example(of: dict[str, Any]) -> object:
         if of["kind"] == "NON_NULL":
             return example(of["ofType"])
         if of["kind"] == "LIST":

@@ -96,6 +96,7 @@ class Scenarios(unittest.TestCase):
         for command, operation in MAINTENANCE.items():
             for agent in "stored", "app":
                 result = self.refused(agent, f"gh {command}", f"tool={operation}(")
+                self.assertIn("repo=acme/app", result.output)
                 writes = [it for it in result.forwarded if re.search("mutation|tag_name", it["body"])]
                 self.assertEqual(writes, [])
         self.allowed("maintainer", "set -x\n" + "\n".join(f"gh {it}" for it in MAINTENANCE))
@@ -172,11 +173,20 @@ class Scenarios(unittest.TestCase):
             if site != GITEA:
                 self.assertEqual({it["authorized"] for it in public.forwarded + secret.forwarded}, {False})
 
+    def test_a_new_grant_applies_to_a_running_agent(self) -> None:
+        allow = f"env -i PATH=$PATH CHANCERY_PROFILE={os.environ['CHANCERY_PROFILE']} chancery allow late"
+        run(f"{allow} 'connection:github tool=public.read'")
+        self.allowed(
+            "late",
+            f"{allow} 'connection:github tool=contents.read(repo=acme/secret)';"
+            "git ls-remote https://github.com/acme/secret",
+        )
+
     def test_lfs(self) -> None:
         self.allowed(
             "gitea",
             f"git lfs install --skip-repo; git clone {GITEA}/acme/app lfs; cd lfs; git lfs track '*.bin';"
-            "head -c 300000 /dev/urandom >a.bin; git add .; git commit -m lfs; git push origin HEAD:agent/lfs;"
+            "head -c 300K /dev/urandom >a.bin; git add .; git commit -m lfs; git push origin HEAD:agent/lfs;"
             f"git clone --branch agent/lfs {GITEA}/acme/app copy; cmp a.bin copy/a.bin",
         )
 

@@ -4,6 +4,7 @@ use chancery_client::v1;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
+pub use crate::operations::github::fuzz_targets::{git_push, github_graphql, github_search};
 use crate::{
     Call, HttpCall, PublicSealingKey, Route, SealingKey, Target, advice,
     mcp::Message,
@@ -148,5 +149,5 @@ fn check_classification(input: &[u8]) -> Option<()> {
 
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { classified_request, gateway_route, mcp_message, route_file, sealing_key }
+    chancery_fuzzing::exercise! { classified_request, gateway_route, git_push, github_graphql, github_search, mcp_message, route_file, sealing_key }
 }

@@ -32,6 +32,8 @@ const MAX_RECENT: usize = 100;
 pub(crate) enum ClientKind {
     /// Shows the body of an error only if it is plain text.
     Git,
+    /// Git, while it sends a pack. It shows only what comes in its own protocol, with status 200.
+    GitPush,
     /// Waits after a 429, for up to the whole `Retry-After`, and gives up after a 402.
     CodingAgent,
     /// A coding agent that also gives up at a broken stream, and so never learns of a suspension.
@@ -46,7 +48,10 @@ impl ClientKind {
         let name = request
             .get(header::USER_AGENT)
             .and_then(|it| it.to_str().ok());
+        let is_push = (request.get(header::CONTENT_TYPE))
+            .is_some_and(|it| it == "application/x-git-receive-pack-request");
         match name.unwrap_or_default() {
+            name if name.starts_with("git/") && is_push => Self::GitPush,
             name if name.starts_with("git/") => Self::Git,
             name if name.contains("@slack:web-api/") => Self::SlackForNode,
             name if name.starts_with("GeminiCLI") => Self::GeminiCli,
@@ -56,6 +61,17 @@ impl ClientKind {
             _ => Self::Other,
         }
     }
+}
+
+/// A message on git's progress channel, and the report of a failed push (gitprotocol-pack(5)).
+fn failed_push(message: &str) -> String {
+    let packet = |data: &str| format!("{:04x}{data}", data.len() + 4);
+    let progress = packet(&format!("\x02Chancery: {message:.8000}\n"));
+    let report = packet(&format!(
+        "\x01{}0000",
+        packet("unpack refused by Chancery\n")
+    ));
+    format!("{progress}{report}0000")
 }
 
 /// Reports refusals to the user, at a limited rate.
@@ -127,6 +143,13 @@ impl Refusals {
                     .headers_mut()
                     .insert("retry-after-ms", HeaderValue::from_static("100"));
                 return response;
+            }
+            ClientKind::GitPush => {
+                let result = HeaderValue::from_static("application/x-git-receive-pack-result");
+                head.status = StatusCode::OK;
+                head.headers.insert(header::CONTENT_TYPE, result);
+                head.headers.remove(header::CONTENT_LENGTH);
+                return Response::from_parts(head, full(failed_push(message).into()));
             }
             ClientKind::SlackForNode
                 if json.get("ok").is_some() && !head.status.is_server_error() =>

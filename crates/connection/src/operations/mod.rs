@@ -8,7 +8,7 @@ mod catalog;
 mod expand;
 pub(crate) mod fields;
 mod file;
-pub mod github;
+pub(crate) mod github;
 pub(crate) mod matching;
 mod operation;
 mod request;

@@ -111,6 +111,12 @@ pub(crate) fn unknown_host(upstream: &Authority) -> Refusal {
     Refusal::new(StatusCode::FORBIDDEN, "HOST_NOT_IN_CONNECTION", message)
 }
 
+fn grants_differ(old: &Table, new: &Table, upstream: &Authority) -> bool {
+    let old = old.serving(upstream).flat_map(|it| &it.grants);
+    let new = new.serving(upstream).flat_map(|it| &it.grants);
+    old.map(|it| &it.grant).ne(new.map(|it| &it.grant))
+}
+
 /// A request without its credentials and hop-by-hop headers.
 struct Prepared {
     method: Method,
@@ -214,13 +220,19 @@ impl Prepared {
         if matches!(self.tool, Some(ToolRequest::List)) {
             shared.catalog.refresh().await;
         }
-        let mut sent = self
-            .choose_and_send(&shared.catalog.table(), &call, false)
-            .await;
-        if sent.is_none() {
+        let known = shared.catalog.table();
+        let mut sent = self.choose_and_send(&known, &call, false).await;
+        // Only a gateway can tell that a grant misses an opaque ID, or that a repository is private.
+        let reason = sent.as_ref().and_then(|it| it.headers().get(REASON_HEADER));
+        let is_not_granted = reason.is_some_and(|it| it == "CALL_NOT_GRANTED");
+        if sent.is_none() || is_not_granted {
             shared.catalog.refresh().await;
             let table = shared.catalog.table();
-            sent = self.choose_and_send(&table, &call, true).await;
+            if sent.is_none()
+                || grants_differ(&known, &table, upstream) && self.body.attempt().is_some()
+            {
+                sent = self.choose_and_send(&table, &call, true).await;
+            }
         }
         let mut response = sent.unwrap_or_else(|| refuse(&unknown_host(upstream), None));
         let is_upgraded = response.status() == StatusCode::SWITCHING_PROTOCOLS;

@@ -108,11 +108,17 @@ async fn classify(state: &mut State<'_>, ids: &dyn ResolveIds) -> Result<Inspect
         };
         state.read_body(need).await?;
     };
-    let is_worth_resolving = inspection
-        .assuming_lookups()
-        .is_some_and(|it| is_allowed(state, &state.call(&it)));
-    if is_worth_resolving && let Ok(operations) = &mut inspection.operations {
-        ids.resolve(&state.route, operations).await?;
+    // IDs are resolved even for a call that will be refused, so that the advice names the repository.
+    if has_operation_rules
+        && let Some(assumed) = inspection.assuming_lookups()
+        && let Ok(operations) = &mut inspection.operations
+        && let Err(refusal) = ids.resolve(&state.route, operations).await
+    {
+        let is_denied = matches!(
+            decide(state.rules(), &state.call(&assumed)),
+            Decision::Deny(_)
+        );
+        return is_denied.then_some(assumed).ok_or(refusal);
     }
     Ok(inspection)
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chancery_connection::{Received, Refusal, has_credential};
+use chancery_connection::{Call, Denial, Received, Refusal, has_credential};
 use http::{Method, Response, StatusCode, response::Parts};
 use http_body::Body;
 use http_body_util::{Either, Full};
@@ -97,6 +97,23 @@ impl<'a> Credentialed<'a> {
             provider.observe(caller.token, issued, &response);
         }
         caller.meters.upstream_seconds.record(sent_at.elapsed());
+        // The resource is not public. At 401, git would ask for a password.
+        if state.is_anonymous && response.status() == StatusCode::UNAUTHORIZED {
+            let operations = &record.summary.operations;
+            let name = operations.first().map(|it| it.name.clone());
+            let call = Call::Operations {
+                http: None,
+                api: &state.context.connection.api,
+                operations,
+            };
+            let why = Denial::Operation(name.unwrap_or_default());
+            let mut refusal =
+                refusals::denied(state.context.token, state.route.connection, &call, &why);
+            refusal
+                .message
+                .insert_str(0, "the repository is private or does not exist, and ");
+            return Err(refusal);
+        }
         Ok(Sent {
             state,
             charge,
