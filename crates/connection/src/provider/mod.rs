@@ -62,6 +62,10 @@ const AWS: &[Setting] = &[
         "the region of the STS endpoint, such as us-east-1",
     ),
     optional(
+        "session-policy",
+        "an IAM policy, as JSON on one line, that narrows the role",
+    ),
+    optional(
         "token-url",
         "the STS endpoint; the default is the region's own",
     ),
@@ -378,6 +382,11 @@ fn check(name: &str, value: &str) -> Result<(), &'static str> {
                 && !value.contains(char::is_uppercase)
                 && value.rsplit_once('-').is_some_and(|(_, it)| is_number(it)),
             "must look like us-east-1",
+        ),
+        "session-policy" => (
+            serde_json::from_str::<serde_json::Value>(value)
+                .is_ok_and(|it| it.get("Statement").is_some()),
+            "must be an IAM policy in JSON",
         ),
         "account" => (is_label(), "must consist of letters, digits and hyphens"),
         "installation-id" => (is_number(value), "must be a number"),

@@ -19,6 +19,7 @@ use super::{CredentialRequest, FetchedCredential, ProviderError, Source, with_fo
 
 pub(super) struct Sts {
     role: String,
+    session_policy: Option<String>,
     /// The prefix of the SPIFFE IDs in this cluster's trust domain.
     own_prefix: String,
 }
@@ -61,6 +62,7 @@ impl Sts {
     pub(super) fn new(settings: &Settings, trust_domain: &str) -> Self {
         Self {
             role: settings.get("role-arn").unwrap_or_default().to_owned(),
+            session_policy: settings.get("session-policy").map(str::to_owned),
             own_prefix: format!("spiffe://{trust_domain}/"),
         }
     }
@@ -91,7 +93,8 @@ impl Source for Sts {
             ("RoleSessionName", &name),
             ("WebIdentityToken", requested.assertion),
         ];
-        Ok(with_form(post, form))
+        let policy = self.session_policy.as_deref().map(|it| ("Policy", it));
+        Ok(with_form(post, form.into_iter().chain(policy)))
     }
 
     fn answer(&self, body: &[u8]) -> Option<FetchedCredential> {
@@ -151,11 +154,28 @@ pub(super) fn is_expired(headers: &HeaderMap) -> bool {
 mod tests {
     use super::*;
 
+    #[test]
+    fn the_session_policy_is_sent_to_sts() {
+        let sts = Sts {
+            role: String::new(),
+            session_policy: Some("{}".to_owned()),
+            own_prefix: String::new(),
+        };
+        let requested = CredentialRequest {
+            agent: &"spiffe://own/a".parse().unwrap(),
+            narrowing: "",
+            assertion: "",
+        };
+        let (_, form) = sts.request(Builder::new(), &requested).unwrap();
+        assert!(form.ends_with("&Policy=%7B%7D"), "{form}");
+    }
+
     /// <https://docs.aws.amazon.com/STS/latest/APIReference/API_AssumeRoleWithWebIdentity.html>
     #[test]
     fn session_names_are_valid_and_distinct() {
         let sts = Sts {
             role: String::new(),
+            session_policy: None,
             own_prefix: "spiffe://own/".to_owned(),
         };
         let long = format!("own/{0}/{0}", "a".repeat(40));
