@@ -7,7 +7,7 @@ from mcp import Client, MCPError
 
 async def main() -> None:
     async with Client("https://mcp.test/mcp") as client:
-        assert "search" in [tool.name for tool in (await client.list_tools()).tools]
+        assert [tool.name for tool in (await client.list_tools()).tools] == ["search"]
         for tool, arguments in ("search", {"limit": 11}), ("erase", {}):
             try:
                 await client.call_tool(tool, arguments)

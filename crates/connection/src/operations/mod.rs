@@ -1,6 +1,6 @@
 //! Classifies HTTP requests as operations with arguments, such as `generate(model=gpt-5-mini)`.
 //!
-//! A [`catalog`] is a TOML file of operations and their routes. An [`Api`] combines the built-in
+//! A catalog is a TOML file of operations and their routes. An [`Api`] combines the built-in
 //! catalogs that apply to a connection with the user's own. Nothing here does I/O: a classifier that
 //! needs more of the body says so, and is called again.
 

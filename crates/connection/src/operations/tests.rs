@@ -196,6 +196,7 @@ fn a_model_limit_holds_at_every_provider_and_for_nested_models() {
         POST /v1/responses $json | {"model":"small","input":[{"tools":[{"model":"big"}]}]} | with this `model`
         POST /api/v1/chat/completions $json | {"model":"small","models":["big"]} | with this `model`
         POST /api/v1/chat/completions $json | {"models":["small"]} | without `model`
+        POST /v1/messages $json | {"model":"small","fallbacks":"default"} | with this `model`
         POST /v1/embeddings $json | {"model":"small","input":[[1,2]]} | ok
         POST /openai/deployments/small/chat/completions $json | {} | ok
         POST /openai/deployments/big/chat/completions $json | {"model":"small"} | with this `model`

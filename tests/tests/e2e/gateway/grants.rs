@@ -248,10 +248,10 @@ async fn a_refusal_has_the_error_format_of_its_api() {
             program.connect(host).await,
         ] {
             caller.get("/echo").await.assert_ok();
-            let answer = caller.post("/v1/files?private=1", "").await;
+            let answer = caller.post("/v1/other?private=1", "").await;
             let error = answer.assert_refused(403, "CALL_NOT_GRANTED").json();
             let message = error.pointer(pointer).unwrap().as_str().unwrap();
-            let grant = format!("'connection:{name} POST /v1/files'");
+            let grant = format!("'connection:{name} POST /v1/other'");
             assert!(message.contains(&grant), "{message}");
         }
     }

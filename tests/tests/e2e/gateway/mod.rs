@@ -3,6 +3,7 @@
 mod assertions;
 mod budget_api;
 mod budgets;
+mod classified;
 mod commands;
 mod enforcement;
 mod failover;

@@ -238,6 +238,11 @@ async fn an_agent_sees_a_providers_error_but_never_a_credential() {
 
     let before = deployment.upstream.requests().len();
     for (connection, path, reason) in [
+        (
+            OPENAI,
+            "/v1/realtime/client_secrets",
+            "CREDENTIAL_CALL_REFUSED",
+        ),
         (OAUTH, "/token", "CREDENTIAL_CALL_REFUSED"),
         (ANTHROPIC, "/v1/oauth/token", "CREDENTIAL_CALL_REFUSED"),
         (

@@ -82,11 +82,12 @@ impl Select<'_> {
     fn scalar<E: Error>(self, value: impl Fn(&Field) -> Result<Value, String>) -> Result<(), E> {
         for (index, field, rest) in self.0.each() {
             match rest {
-                [] | [Step::EachElement] => {
+                // A string in place of a list, such as `"fallbacks": "default"`, may select values too.
+                [] | [Step::EachElement] | [Step::EachElement, _] => {
                     let value = value(field).map_err(E::custom)?;
                     field.keep(index, value, self.1).map_err(E::custom)?;
                 }
-                // APIs often take a string instead of a list of objects.
+                // A prompt in place of a list of messages has no nested fields.
                 [Step::EachElement, ..] => {}
                 _ => return Err(wrong_type(field)),
             }

@@ -55,7 +55,7 @@ impl Clients<'_> {
             ("anthropic_client.py", ANTHROPIC_REFUSAL),
             (
                 "slack_client.py",
-                &["connection:slack POST /api/chat.delete"],
+                &["connection:slack tool=chat.delete(channel=C1)"],
             ),
             ("mcp_client.py", MCP_REFUSALS),
         ] {
@@ -119,8 +119,8 @@ impl Clients<'_> {
     }
 }
 
-const OPENAI_REFUSAL: &[&str] = &["connection:openai GET /v1/models"];
-const ANTHROPIC_REFUSAL: &[&str] = &["connection:anthropic GET /v1/models"];
+const OPENAI_REFUSAL: &[&str] = &["connection:openai tool=models.list"];
+const ANTHROPIC_REFUSAL: &[&str] = &["connection:anthropic tool=models.list"];
 const MCP_REFUSALS: &[&str] = &["Chancery: ", "search", "erase"];
 
 #[tokio::test]
