@@ -83,7 +83,10 @@ impl Clients<'_> {
         let list = [text(gh), "api", "repos/acme/app/issues", "--jq=.[].title"];
         self.run(&list, true, &["Hello, agent"]);
         let delete = [text(gh), "api", "repos/acme/app", "--method=DELETE"];
-        let refusal = ["gh: Chancery: ", "connection:github DELETE /repos/acme/app"];
+        let refusal = [
+            "gh: Chancery: ",
+            "connection:github tool=admin.repository(repo=acme/app)",
+        ];
         self.run(&delete, false, &refusal);
     }
 
@@ -91,10 +94,10 @@ impl Clients<'_> {
         let clone = "git clone https://github.com/acme/app.git && cat app/README";
         self.run(&["sh", "-c", clone], true, &["Hello, agent"]);
         let other = ["git", "clone", "https://github.com/acme/other.git"];
-        let refusal = "connection:github GET /acme/other.git/info/refs";
+        let refusal = "connection:github tool=contents.read(repo=acme/other)";
         self.run(&other, false, &[refusal]);
         let push = ["git", "-C", "app", "push", "origin", "main:topic"];
-        let refusal = "connection:github POST /acme/app.git/git-receive-pack";
+        let refusal = "connection:github tool=contents.write(branch=topic,repo=acme/app)";
         self.run(&push, false, &[refusal]);
         let requests = self.deployment.upstream.requests();
         assert!(
@@ -114,8 +117,8 @@ impl Clients<'_> {
             true,
             &["Bearer "],
         );
-        let refusal = ["connection:github GET /user"];
-        self.run(&["sh", "-c", curl, "/user"], false, &refusal);
+        let refusal = ["connection:github GET /other"];
+        self.run(&["sh", "-c", curl, "/other"], false, &refusal);
     }
 }
 
