@@ -42,7 +42,7 @@ const READERS: [&str; 33] = [
     "whoami --root --identity",
 ];
 /// Options that share their file-reading code with an entry of [`READERS`].
-const ALIKE: [&str; 30] = [
+const ALIKE: [&str; 31] = [
     "agent public-key FILE",
     "connection rotate --secret-file",
     "connection seal --secret-file",
@@ -62,6 +62,7 @@ const ALIKE: [&str; 30] = [
     "platform operators --roots",
     "platform people --key-set",
     "platform people --roots",
+    "price import FILE",
     "restore --key",
     "start --join-token",
     "token exchange --dpop-key",
