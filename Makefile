@@ -272,13 +272,13 @@ differential-quick: binary install-differential
 	@tests/differential/lint.sh "$(TARGET)/differential"
 	@$(WITH_BINARY) tests/differential/run.sh "$(TARGET)/differential" --seed 1 --rounds 1
 
-agents: $(BUILD_DEPLOYED) install-oauth ## Run real agents with the recipes of docs/guides/agent-recipes.md: ARGS='codex-openai --only stop'
+agents: $(BUILD_DEPLOYED) ## Run real agents with the recipes of docs/guides/agent-recipes.md: ARGS='codex-openai --only stop'
 	@tests/agents/install.sh "$(TARGET)-agents" all
-	@tests/agents/lint.sh "$(TARGET)-agents" "$(TARGET)/clients/oauth" all
+	@tests/agents/lint.sh "$(TARGET)-agents" all
 	@CHANCERY_BIN="$(DEPLOYED)" tests/agents/run.sh "$(TARGET)-agents" $(ARGS)
 
-agents-quick: binary install-agents install-oauth
-	@tests/agents/lint.sh "$(TARGET)-agents" "$(TARGET)/clients/oauth" quick
+agents-quick: binary install-agents
+	@tests/agents/lint.sh "$(TARGET)-agents" quick
 	@$(WITH_BINARY) tests/agents/run.sh "$(TARGET)-agents" codex-openai vercel-ai-sdk-anthropic
 
 console: binary install-console ## Test the web console in Chromium; PICTURES=docs/operations regenerates the screenshots

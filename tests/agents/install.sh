@@ -7,8 +7,6 @@ here=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=tests/interop/suite.sh
 . "$here/../interop/suite.sh"
 need curl:curl git:git ip:iproute2 openssl:openssl
-# Without micromamba, run.sh reports a skip.
-command -v micromamba >/dev/null 2>&1 || exit 0
 
 # part NAME conda|npm|pip PACKAGE…: installs the packages into $into/NAME, unless it has exactly those.
 part() {
@@ -25,11 +23,20 @@ part() {
     echo "$*" >"$directory/installed"
 }
 
+clients=$tests/interop/clients
+part python-linters pip "$(grep ^mypy= "$clients/python/linters.txt")" "$(grep ^ruff= "$clients/python/linters.txt")"
+# Without micromamba, run.sh reports a skip.
+command -v micromamba >/dev/null 2>&1 || exit 0
+
 part conda conda nodejs=24.16.0 ripgrep=15.2.0
 part codex npm @openai/codex@0.177.3
 part vercel npm ai@7.1.5 @ai-sdk/anthropic@4.0.119 @ai-sdk/mcp@2.0.108 @ai-sdk/openai@4.0.133 zod@4.6.7
 [ "$which" = all ] || exit 0
 
+linters=$("$into/conda/bin/node" -p 'Object.entries(require(process.argv[1]).devDependencies).map(it => it.join("@")).join(" ")' \
+    "$clients/javascript/package.json")
+# shellcheck disable=SC2086
+part javascript-linters npm $linters
 part gemini npm @google/gemini-cli@0.72.0
 opencode=opencode-linux-$("$into/conda/bin/node" -p process.arch)
 part opencode npm "$opencode@1.19.5"

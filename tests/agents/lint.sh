@@ -1,21 +1,22 @@
 #!/bin/sh
-# Checks the types and style of this directory against what install.sh installed into DIR, with the linters of
-# ../interop/clients: lint.sh DIR LINTERS quick|all
+# Checks the types and style of this directory, with what install.sh installed into DIR: lint.sh DIR quick|all
 set -eu
+which=${2:?usage: lint.sh DIR quick|all}
 tools=$(cd "$1" && pwd)
-linters=$(cd "$2" && pwd)
+linters=$tools/javascript-linters
+PATH=$tools/python-linters/bin:$linters/node_modules/.bin:$tools/conda/bin:$PATH
 cd "$(dirname "$0")"
 settings=../interop/clients/python/pyproject.toml
-mypy() { "$linters/python/bin/mypy" --no-error-summary --config-file "$settings" --cache-dir="$tools/cache/mypy" "$@"; }
 
-"$linters/python/bin/ruff" check --quiet --no-cache --config "$settings" .
-"$linters/python/bin/ruff" format --quiet --no-cache --check --config "$settings" .
-mypy ./*.py
-[ "$3" = all ] && [ -d "$tools/python" ] || exit 0
+ruff check --quiet --no-cache --config "$settings" .
+ruff format --quiet --no-cache --check --config "$settings" .
+mypy --no-error-summary --config-file "$settings" --cache-dir="$tools/cache/mypy-harness" ./*.py
+[ "$which" = all ] && [ -d "$tools/python" ] || exit 0
 
-mypy --python-executable "$tools/python/bin/python" programs/*.py
-modules=$linters/javascript/node_modules
+mypy --no-error-summary --config-file "$settings" --cache-dir="$tools/cache/mypy" \
+    --python-executable "$tools/python/bin/python" programs/*.py
+cp ../interop/eslint.config.mjs "$linters/"
 cp programs/*.mjs ../interop/clients/javascript/tsconfig.json "$tools/vercel/"
 cd "$tools/vercel"
-"$modules/.bin/tsc" --typeRoots "$modules/@types" --types node
-"$modules/.bin/eslint" --config "$linters/javascript/eslint.config.mjs" ./*.mjs
+tsc --typeRoots "$linters/node_modules/@types" --types node
+eslint --config "$linters/eslint.config.mjs" ./*.mjs
