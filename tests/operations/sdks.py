@@ -221,7 +221,7 @@ class Operations(unittest.TestCase):
                 with self.refused("tool=erase"):
                     await client.call_tool("erase")
                 for name in names:
-                    self.assertEqual((await client.call_tool(name)).content[0].text, "done")
+                    self.assertEqual((await client.call_tool(name)).structured_content, {"result": "done"})
 
         for host in "events.test", "json.test":
             for mode in "legacy", "auto":

@@ -51,7 +51,7 @@ pub fn proxy_tool_request(input: &[u8]) -> bool {
     let advice = chancery_connection::advice("agent", "api", &[], &request.call());
     let tool = advice
         .split_once("tool=")
-        .map_or("", |it| it.1.strip_suffix('\'').unwrap());
+        .map_or("", |it| it.1.strip_suffix('\'').unwrap_or(it.1));
     assert!(!tool.contains(['\'', ' ', '\n', '*']));
     true
 }
@@ -103,7 +103,7 @@ pub fn dns_query(input: &[u8]) -> bool {
 /// Filtering an event stream gives the same result however it is split.
 pub fn tool_list(input: &[u8]) -> bool {
     let filter = |input: &[u8], size: usize| {
-        let mut filter = crate::tool_list::Filter::new(vec!["search".parse().unwrap()], true);
+        let mut filter = crate::tool_list::Filter::new(Vec::from_iter("search".parse().ok()), true);
         let mut output: Vec<u8> = input.chunks(size).flat_map(|it| filter.push(it)).collect();
         output.extend(filter.flush());
         output

@@ -147,6 +147,22 @@ fn a_limited_field_is_read_in_only_one_way() {
 }
 
 #[test]
+fn a_query_argument_allows_any_body_that_cannot_override_it() {
+    let routes =
+        "[operations.load]\nroutes = ['POST /load']\narguments.table.from = '{query.table}'";
+    check(
+        &api("", routes),
+        "load(table=a)",
+        r#"
+        POST /load?table=a $json | [{"table":"b"}] | ok
+        POST /load?table=a content-type:text/csv | table | ok
+        POST /load?table=a $json | {"table":"b"} | both the query and the body
+        POST /load $form | table=a | must be in the query
+    "#,
+    );
+}
+
+#[test]
 fn members_lists_and_absence_work_in_json_and_forms() {
     check(
         &api("", PAYMENTS),

@@ -201,12 +201,16 @@ fn in_body(
         [] => media_type == JSON || media_type == FORM,
         listed => listed.contains(&media_type),
     };
-    // An upload has no fields that could override the query.
-    let is_upload = !media_type.is_empty()
-        && !["json", "form", "multipart"]
+    // An upload or a list of records has no fields that could override the query.
+    let may_have_fields = match media_type.as_str() {
+        "" => true,
+        "application/x-ndjson" => false,
+        JSON => !request.body.starts_with(b"["),
+        other => ["json", "www-form", "multipart"]
             .iter()
-            .any(|it| media_type.contains(it));
-    if is_upload
+            .any(|it| other.contains(it)),
+    };
+    if !may_have_fields
         && fields
             .iter()
             .all(|it| matches!(it.place, Place::Query | Place::Header))
