@@ -329,6 +329,7 @@ async fn a_gateways_agent_port_serves_no_metrics_or_management_api() {
         assert_eq!(
             fields,
             [
+                "capabilities",
                 "key_ids",
                 "ready",
                 "revision",
