@@ -52,7 +52,7 @@ INSTALL := install-test-tools,install-packages
 INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console,install-differential,install-agents
 SCRIPTED := beside:handbook beside:typescript python
 BOTH_TIERS := binary released wait idle:build-tests,build-sim-smoke,loom \
-	oauth-clients examples conformance differential-quick agents-quick $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo test-docs
+	oauth-clients examples conformance differential-quick agents-quick isolation $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo test-docs
 
 test: rocksdb ## Run the Rust tests, the commands in the docs, and the tests of the Python and TypeScript packages
 	@tests/steps.sh binary idle:build-tests install-test-tools $(SCRIPTED) wait test-rust test-docs
@@ -280,6 +280,13 @@ agents: $(BUILD_DEPLOYED) ## Run real agents with the recipes of docs/guides/age
 agents-quick: binary install-agents
 	@tests/agents/lint.sh "$(TARGET)-agents" quick
 	@$(WITH_BINARY) tests/agents/run.sh "$(TARGET)-agents" codex-openai vercel-ai-sdk-anthropic
+
+isolation: binary install-oauth ## Try each way out of `agent run --isolate`, and check that ordinary work succeeds inside
+	@tests/isolation/lint.sh "$(TARGET)/clients/oauth"
+	@$(WITH_BINARY) tests/isolation/run.sh
+
+bench-isolation: $(BUILD_DEPLOYED) ## Measure what isolation adds to the start of a run and to a request
+	@CHANCERY_BIN="$(DEPLOYED)" tests/isolation/run.sh benchmark
 
 console: binary install-console ## Test the web console in Chromium; PICTURES=docs/operations regenerates the screenshots
 	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" $(WITH_BINARY) tests/rust.sh extended console:: --workspace
