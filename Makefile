@@ -277,9 +277,17 @@ agents: $(BUILD_DEPLOYED) ## Run real agents with the recipes of docs/guides/age
 	@tests/agents/lint.sh "$(TARGET)-agents" all
 	@CHANCERY_BIN="$(DEPLOYED)" tests/agents/run.sh "$(TARGET)-agents" $(ARGS)
 
+agents-isolated: $(BUILD_DEPLOYED) ## Run the same agents under --isolate, as root and as an ordinary user
+	@tests/agents/install.sh "$(TARGET)-agents" all
+	@CHANCERY_BIN="$(DEPLOYED)" tests/agents/run.sh "$(TARGET)-agents" test_network test_codex
+	@for user in '' 54321; do \
+		AS_USER=$$user CHANCERY_BIN="$(DEPLOYED)" tests/agents/run.sh "$(TARGET)-agents" $(ARGS) --isolate || exit; \
+	done
+
 agents-quick: binary install-agents
 	@tests/agents/lint.sh "$(TARGET)-agents" quick
 	@$(WITH_BINARY) tests/agents/run.sh "$(TARGET)-agents" codex-openai vercel-ai-sdk-anthropic
+	@$(WITH_BINARY) tests/agents/run.sh "$(TARGET)-agents" test_network test_codex.Codex.test_readme
 
 isolation: binary install-oauth ## Try each way out of `agent run --isolate`, and check that ordinary work succeeds inside
 	@tests/isolation/lint.sh "$(TARGET)/clients/oauth"

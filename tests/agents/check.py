@@ -12,6 +12,7 @@ from pathlib import Path
 
 from apis import HOSTS, SECRET, Apis, Traffic
 from home import QUIET_ENVIRONMENT, create_project
+from isolation import isolated, prepare_home
 from models import ANSWER
 from recipes import AGENT, Recipe, read_page
 from terminal import Terminal
@@ -55,6 +56,8 @@ class Run:
         if scenario == "task":
             shell(f"chancery price set {recipe.connection} '*' {INPUT_PRICE} {OUTPUT_PRICE}")
             shell(f"chancery budget set {self.agent} 20 usd/month")
+        if "--isolate" in recipe.command:
+            prepare_home(self.agent, project)
         environment = os.environ | QUIET_ENVIRONMENT | {"HOME": str(project.parent)}
         self.terminal = Terminal(recipe.command.replace(AGENT, self.agent), project, environment)
 
@@ -149,7 +152,10 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="run.sh DIR")
     parser.add_argument("recipes", nargs="*", default=names, help=" ".join(names))
     parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=SCENARIOS)
+    parser.add_argument("--isolate", action="store_true")
     arguments = parser.parse_args()
+    if arguments.isolate:
+        recipes = [isolated(recipe) for recipe in recipes]
     if unknown := set(arguments.recipes) - set(names):
         parser.error(f"no such recipe: {unknown}. There are: {' '.join(names)}")
     apis, failures = Apis(), 0

@@ -32,6 +32,7 @@ class Terminal:
             stderr=device,
         )
         os.close(device)
+        self._terminal = terminal
         self._reader = threading.Thread(target=self._read, args=[terminal], daemon=True)
         self._reader.start()
 
@@ -41,6 +42,10 @@ class Terminal:
                 self._output += data
                 os.write(terminal, b"".join(reply for query, reply in REPLIES.items() if query in data))
         os.close(terminal)
+
+    def submit(self, line: str) -> None:
+        """Pastes a line into a full-screen program, and presses Enter."""
+        os.write(self._terminal, f"\x1b[200~{line}\x1b[201~\r".encode())
 
     def text(self) -> str:
         """Everything that was written so far, without escape sequences."""
