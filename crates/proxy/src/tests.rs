@@ -354,7 +354,10 @@ async fn the_proxy_requires_the_run_secret_and_tunnels_other_hosts_unchanged() {
     for (uri, expected) in [
         ("/api.test/a", (403, "PROXY_SECRET_REQUIRED")),
         ("/~wrong/api.test/a", (403, "PROXY_SECRET_REQUIRED")),
-        ("http://other.test/api.test/a", (400, "INVALID_TARGET")),
+        (
+            "http://other.test/api.test/a",
+            (407, "PROXY_SECRET_REQUIRED"),
+        ),
     ] {
         let response = send(running.socket().await, Request::get(uri), "").await;
         assert_eq!(refusal_of(&response), expected, "{uri}");
