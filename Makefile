@@ -52,7 +52,7 @@ INSTALL := install-test-tools,install-packages
 INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console,install-differential,install-agents
 SCRIPTED := beside:handbook beside:typescript python
 BOTH_TIERS := binary released wait idle:build-tests,build-sim-smoke,loom \
-	oauth-clients examples conformance differential-quick agents-quick isolation $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo test-docs
+	oauth-clients examples conformance differential-quick beside:agents-quick isolation $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo test-docs
 
 test: rocksdb ## Run the Rust tests, the commands in the docs, and the tests of the Python and TypeScript packages
 	@tests/steps.sh binary idle:build-tests install-test-tools $(SCRIPTED) wait test-rust test-docs
