@@ -263,6 +263,11 @@ conformance: binary install-conformance ## Run the MCP, FAPI 2.0, JOSE cookbook 
 differential: binary install-differential ## Compare real clients' results with and without the gateway: ARGS='--seed 7 --only ranges'
 	@$(WITH_BINARY) tests/differential/run.sh "$(TARGET)/differential" --silence 300 $(ARGS)
 
+operations: binary install-oauth $(if $(ARGS),,github) ## Test operation rules with real SDKs and MinIO, after `make github`: ARGS='-k slack' or ARGS=benchmark
+	@tests/operations/install.sh "$(TARGET)/operations"
+	@tests/operations/lint.sh "$(TARGET)/clients/oauth"
+	@$(WITH_BINARY) tests/operations/run.sh "$(TARGET)/operations" $(ARGS)
+
 github: binary install-oauth ## Test rules on GitHub operations with gh, git and Gitea, including a 1 GiB push: ARGS='-k lfs'
 	@tests/github/install.sh "$(TARGET)/github"
 	@tests/github/lint.sh "$(TARGET)/clients/oauth"
