@@ -5,6 +5,7 @@
 #![cfg(test)]
 
 mod forged_tokens;
+mod interop;
 mod memory;
 mod memory_search;
 mod released_tables;

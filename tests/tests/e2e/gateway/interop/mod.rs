@@ -5,7 +5,6 @@ mod clients;
 mod github_app;
 mod oauth;
 mod outbound_proxy;
-mod prices;
 mod providers;
 mod runner;
 mod secret_search;

@@ -8,8 +8,6 @@ use chancery_client::v1;
 use chancery_tests::{cluster::Cluster, gateway::Deployment, interop::tool};
 use serde_json::Value;
 
-use super::runner::program;
-
 const SEED: &str = "1";
 const CALLS: usize = 1_000;
 
@@ -53,7 +51,12 @@ async fn costs_agree_with_the_genai_prices_package() {
     let deployment = Deployment::on(Cluster::of(1).await, 1, &[]).await;
     let directory = deployment.cluster.path();
     let mut oracle = Command::new(tool("gateway/python/bin/python"));
-    oracle.arg(program("price_oracle.py")).arg(&directory);
+    oracle
+        .arg(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../interop/gateway/price_oracle.py"
+        ))
+        .arg(&directory);
     assert!(
         oracle
             .args([SEED, &CALLS.to_string()])
