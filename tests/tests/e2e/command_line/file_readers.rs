@@ -42,9 +42,10 @@ const READERS: [&str; 33] = [
     "whoami --root --identity",
 ];
 /// Options that share their file-reading code with an entry of [`READERS`].
-const ALIKE: [&str; 31] = [
+const ALIKE: [&str; 32] = [
     "agent public-key FILE",
     "connection rotate --secret-file",
+    "connection routes --file",
     "connection seal --secret-file",
     "connection test --secret",
     "dev --upstream-ca",
