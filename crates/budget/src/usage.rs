@@ -26,6 +26,8 @@ pub struct Usage {
     pub output_image: u64,
     /// Web searches that the provider ran.
     pub web_searches: u64,
+    /// What the provider says that it bills, in nanodollars, or 0.
+    pub billed: u64,
     /// The same tokens, split by model run, if the provider reports that. Each run can have its own
     /// model and context tier.
     pub iterations: Vec<Self>,

@@ -157,7 +157,7 @@ impl Prices {
 
 impl Quote {
     /// The cost in nanodollars. The response's model and tier take precedence over the request's,
-    /// because providers route calls.
+    /// because providers route calls. It is never less than what the provider says that it bills.
     #[must_use]
     pub fn cost(&self, usage: &Usage) -> Option<u64> {
         let tier = match usage.service_tier.as_str() {
@@ -165,7 +165,10 @@ impl Quote {
             reported => reported,
         };
         if usage.iterations.is_empty() {
-            return self.cost_at(&usage.model, tier, usage, 1);
+            return Some(
+                self.cost_at(&usage.model, tier, usage, 1)?
+                    .max(usage.billed),
+            );
         }
         let fees = Usage {
             web_searches: usage.web_searches,
@@ -179,7 +182,7 @@ impl Quote {
             };
             total = total.saturating_add(self.cost_at(model, tier, iteration, 0)?);
         }
-        Some(total)
+        Some(total.max(usage.billed))
     }
 
     /// A price set by hand also covers its model's dated snapshots.

@@ -104,6 +104,17 @@ fn each_iteration_has_its_own_model_and_context_tier() {
 }
 
 #[test]
+fn a_call_costs_at_least_what_the_provider_bills() {
+    let prices = Arc::new(Prices::new(&imported()).unwrap());
+    let mut call = usage("big", "", [1, 0, 0, 0]);
+    let (quote, _) = prices.quote(&call, 0).unwrap();
+    for (billed, expected) in [(1, 2_000), (9_000, 9_000)] {
+        call.billed = billed;
+        assert_eq!(quote.cost(&call), Some(expected));
+    }
+}
+
+#[test]
 fn manual_prices_keep_other_tiers_and_survive_an_import() {
     let mut models = imported();
     for (name, price) in [("big", 7), ("big-2", 8), ("x*", 6), ("*", 9)] {

@@ -399,6 +399,14 @@ fn every_token_is_counted_once_whatever_names_a_server_uses() {
 }
 
 #[test]
+fn only_openrouters_cost_is_read() {
+    for (marker, billed) in [("is_byok", 250_000_000), ("other", 0)] {
+        let body = format!(r#"{{"usage":{{"prompt_tokens":1,"cost":0.25,"{marker}":false}}}}"#);
+        assert_eq!(exact("", body).billed, billed);
+    }
+}
+
+#[test]
 fn a_streamed_response_has_its_model_tier_and_searches() {
     let usage = exact(
         EVENTS,

@@ -135,6 +135,16 @@ pub(super) fn usage(object: &Value) -> Option<Usage> {
         })?;
     // Some servers include reasoning only in the total.
     usage.output += total.unwrap_or(0).saturating_sub(usage.tokens());
+    // OpenRouter's cost includes its tools, which can run other models. Only it sends these members,
+    // and another server's `cost` may not be in dollars.
+    if object
+        .get("is_byok")
+        .or(object.get("cost_details"))
+        .is_some()
+        && let Some(dollars) = object.get("cost").and_then(Value::as_f64)
+    {
+        usage.billed = (dollars * 1e9).round() as u64;
+    }
     Some(usage)
 }
 
