@@ -125,6 +125,7 @@ pub(super) struct Source {
     pub(super) argument: String,
     pub(super) kind: Kind,
     pub(super) strip_prefix: String,
+    pub(super) separator: Option<char>,
     /// What is joined to form the value. Empty if the route does not reveal it.
     pub(super) parts: Vec<Part>,
     /// Those of `parts`, and then from `first_also` on those that hold further values.
@@ -295,7 +296,7 @@ impl Source {
             let joined: Option<String> = self.parts.iter().map(text).collect();
             let joined =
                 joined.ok_or_else(|| invalid("a part of it is missing, or is not UTF-8 text"))?;
-            values.push(Some(self.convert(joined.into())?));
+            self.add(joined.into(), &mut values)?;
         }
         for (index, value) in found {
             let is_value = if index < self.first_also {
@@ -304,13 +305,26 @@ impl Source {
                 !value.is_null()
             };
             if is_value {
-                let value = Some(self.convert(value)?);
-                if !values.contains(&value) {
-                    values.push(value);
-                }
+                self.add(value, &mut values)?;
             }
         }
         Ok(values)
+    }
+
+    fn add(&self, value: Value, values: &mut Vec<Option<Value>>) -> Result<(), Unclassified> {
+        if let Some((text, separator)) = value.as_str().zip(self.separator)
+            && text.contains(separator)
+        {
+            return text
+                .split(separator)
+                .try_for_each(|it| self.add(it.into(), values));
+        }
+        let value = Some(self.convert(value)?);
+        if values.len() == MAX_VALUES {
+            return Err(invalid(format!("it has more than {MAX_VALUES} values")));
+        }
+        values.push(value);
+        Ok(())
     }
 
     fn convert(&self, value: Value) -> Result<Value, Unclassified> {

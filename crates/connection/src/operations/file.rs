@@ -53,24 +53,31 @@ struct ArgumentEntry {
     resource: bool,
     ignore_case: bool,
     strip_prefix: String,
+    separator: Option<char>,
 }
 
 #[derive(Deserialize)]
 #[serde(
     untagged,
     deny_unknown_fields,
-    expecting = "a route is a string, or a table with `route` and `from`"
+    expecting = "a route is a string, or a table with `route`, `from` and `also`"
 )]
 enum RouteEntry {
     Plain(String),
-    One {
-        route: String,
+    Table {
+        route: Templates,
+        #[serde(default)]
         from: BTreeMap<String, String>,
+        #[serde(default)]
+        also: BTreeMap<String, Vec<String>>,
     },
-    Several {
-        route: Vec<String>,
-        from: BTreeMap<String, String>,
-    },
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Templates {
+    One(String),
+    Several(Vec<String>),
 }
 
 pub(super) fn parse(text: &str) -> Result<Catalog, InvalidRoutes> {
@@ -92,8 +99,9 @@ fn compile(file: File) -> Result<Catalog, String> {
     catalog
         .base_paths
         .sort_by_key(|it| std::cmp::Reverse(it.len()));
-    let is_readable =
-        |it: &str| fields::is_json(it) || it == fields::FORM || it == fields::MULTIPART;
+    let is_readable = |it: &str| {
+        it.is_empty() || fields::is_json(it) || it == fields::FORM || it == fields::MULTIPART
+    };
     if let Some(other) = catalog.content_types.iter().find(|it| !is_readable(it)) {
         return Err(format!(
             "arguments can be read from JSON and forms, but not from `{other}`"
@@ -160,22 +168,29 @@ fn add_operation(
     if arguments.len() > MAX_ARGUMENTS {
         return Err(format!("it may have at most {MAX_ARGUMENTS} arguments"));
     }
-    let (mut written, mut is_get, none) = (Vec::new(), !entry.routes.is_empty(), BTreeMap::new());
+    let (mut written, mut is_get) = (Vec::new(), !entry.routes.is_empty());
+    let (no_from, no_also) = (BTreeMap::new(), BTreeMap::new());
     for route in &entry.routes {
-        let (texts, from) = match route {
-            RouteEntry::Plain(route) => (std::slice::from_ref(route), &none),
-            RouteEntry::One { route, from } => (std::slice::from_ref(route), from),
-            RouteEntry::Several { route, from } => (route.as_slice(), from),
+        let (texts, from, also) = match route {
+            RouteEntry::Plain(route) => (std::slice::from_ref(route), &no_from, &no_also),
+            RouteEntry::Table { route, from, also } => match route {
+                Templates::One(route) => (std::slice::from_ref(route), from, also),
+                Templates::Several(routes) => (routes.as_slice(), from, also),
+            },
         };
-        if let Some(unknown) = from.keys().find(|it| !arguments.contains_key(it)) {
+        if let Some(unknown) = from
+            .keys()
+            .chain(also.keys())
+            .find(|it| !arguments.contains_key(it))
+        {
             return Err(format!(
-                "a route's `from` names `{unknown}`, which is not one of its arguments"
+                "a route names `{unknown}`, which is not one of its arguments"
             ));
         }
         for text in texts {
             let template: Template = text.parse().map_err(|why| format!("`{text}`: {why}"))?;
             let sources = arguments.iter().map(|(&name, argument)| {
-                source(name, argument, from.get(name), &template)
+                source(name, argument, from.get(name), also.get(name), &template)
                     .map_err(|why| format!("the argument `{name}`: {why}"))
             });
             let sources = sources.collect::<Result<_, _>>()?;
@@ -206,14 +221,15 @@ fn add_operation(
     })
 }
 
-/// A route's own `from` replaces both the argument's `from` and its `also`.
+/// `from` and `also` are the route's own, which replace those of `entry`.
 fn source(
     name: &str,
     entry: &ArgumentEntry,
-    of_route: Option<&String>,
+    from: Option<&String>,
+    also: Option<&Vec<String>>,
     template: &Template,
 ) -> Result<Source, String> {
-    let from = match of_route.or(entry.from.as_ref()) {
+    let from = match from.or(entry.from.as_ref()) {
         Some(from) if from.parse::<Field>().is_ok() => {
             return Err(format!("write `{{{from}}}`, with braces"));
         }
@@ -250,7 +266,7 @@ fn source(
         );
     }
     let first_also = fields.len();
-    for field in entry.also.iter().filter(|_| of_route.is_none()) {
+    for field in also.unwrap_or(&entry.also) {
         fields.push(field.parse()?);
     }
     if fields.len() > MAX_FIELDS {
@@ -259,6 +275,7 @@ fn source(
     Ok(Source {
         argument: name.to_owned(),
         kind: entry.kind,
+        separator: entry.separator,
         strip_prefix: entry.strip_prefix.clone(),
         parts: parts.into_iter().collect::<Option<_>>().unwrap_or_default(),
         fields,

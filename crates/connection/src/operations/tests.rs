@@ -120,7 +120,7 @@ fn a_limited_field_is_read_in_only_one_way() {
         POST /refunds $json | {"amount":[1]} | wrong JSON type
         POST /refunds $json | [{"amount":1}] | wrong JSON type
         POST /refunds $json | {"amount":1,"\u0061mount":999} | exactly once
-        POST /refunds $json | {"amount":1,"AMOUNT":999} | exactly once
+        POST /refunds $json | {"amount":1,"Amount":999} | exactly once
         POST /refunds $json | {"amount":1,"amount\u0000x":999} | exactly once
         POST /refunds $json | {"amount":1}{"amount":999} | not valid JSON
         POST /refunds $json | {"amount":1,"a":"&amount=999&"} | read as a form
@@ -213,6 +213,13 @@ fn a_model_limit_holds_at_every_provider_and_for_nested_models() {
         POST /api/v1/chat/completions $json | {"model":"small","models":["big"]} | with this `model`
         POST /api/v1/chat/completions $json | {"models":["small"]} | without `model`
         POST /v1/messages $json | {"model":"small","fallbacks":"default"} | with this `model`
+        POST /v1/messages $json | {"model":"small","messages":[{"content":"a"},{"content":[{"tool":{"definition":{"model":"big"}}}]}]} | with this `model`
+        POST /v1/responses $json | {"model":"small","tools":[{"parameters":null},{"parameters":{"properties":{"model":{}}}}]} | ok
+        POST /v1/responses $json | {"model":"small","tools":[{"parameters":{"model":"big"}}]} | with this `model`
+        POST /v1beta/interactions $json | {"model":"small","agent":"research"} | with this `model`
+        POST /model/small/invoke | {"tools":[{"model":"big"}]} | with this `model`
+        POST /model/small/converse $json | {"additionalModelRequestFields":{"tools":[{"model":"big"}]}} | with this `model`
+        POST /v1/projects/a/locations/b/publishers/google/models/small:generateContent | | ok
         POST /v1/embeddings $json | {"model":"small","input":[[1,2]]} | ok
         POST /openai/deployments/small/chat/completions $json | {} | ok
         POST /openai/deployments/big/chat/completions $json | {"model":"small"} | with this `model`
@@ -262,13 +269,13 @@ fn a_multipart_form_must_be_unambiguous() {
 fn a_slack_channel_is_found_wherever_slack_reads_it() {
     check(
         &api("slack", ""),
-        "@post(channel=C1)",
+        "@post(channel~C1*)",
         r#"
         POST /api/chat.postMessage $json | {"channel":"C1","text":"?a&channel=b"} | ok
         POST /api/chat.postMessage $form | channel=C1&text=a | ok
         GET /api/chat.postMessage?channel=C2 | | tool=chat.postMessage(channel=C2)'
         POST /api/chat.postMessage?channel=C2 $form | channel=C1 | both the query and the body
-        POST /api/files.completeUploadExternal $form | channel_id=C1&channels=C2 | with this `channel`
+        POST /api/files.completeUploadExternal $form | channel_id=C1&channels=C1,C2 | with this `channel`
         POST /api/auth.test | | ok
     "#,
     );

@@ -89,6 +89,7 @@ impl Select<'_> {
                 }
                 // A prompt in place of a list of messages has no nested fields.
                 [Step::EachElement, ..] => {}
+                _ if field.is_list() && value(field) == Ok(Value::Null) => {}
                 _ => return Err(wrong_type(field)),
             }
         }

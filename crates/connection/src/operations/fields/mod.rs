@@ -227,7 +227,7 @@ fn in_body(
         }
         _ if !is_accepted => Err(format!(
             "the content type must be `{}`",
-            content_types.join("` or `")
+            content_types.join("` or `").trim_end_matches("` or `")
         )),
         FORM => form::read_body(body, fields),
         MULTIPART => multipart::read(
