@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use chancery_client::{Client, v1};
 use chancery_connection::{AUDIENCE_PREFIX, Authority, rule_from_message};
-use chancery_credential::{ToolCalls, are_extended_rules};
+use chancery_credential::{Alternatives, ToolCalls, are_extended_rules};
 
 use super::{Registry, definition::hosts_of, delivery, operations::Catalog};
 use crate::{
@@ -86,6 +86,7 @@ pub fn check_against<'a>(
     notes: Notes,
 ) -> Result<(), Failure> {
     let mut unknown = BTreeSet::new();
+    let mut stars = BTreeSet::new();
     let mut ignored: BTreeSet<&String> = BTreeSet::new();
     for grant in grants {
         let Some(name) = connection_of(grant) else {
@@ -117,6 +118,19 @@ pub fn check_against<'a>(
         }
         catalog.expand(&mut grant.clone())?;
         ignored.extend(&grant.scopes);
+        for limit in grant.tool_calls.iter().flat_map(|rule| &rule.arguments) {
+            let literals = Alternatives::decode(&limit.one_of).one_of.into_iter();
+            stars.extend(
+                literals
+                    .filter(|it| it.contains('*'))
+                    .map(|it| (&limit.name, it)),
+            );
+        }
+    }
+    for (name, value) in stars {
+        notes.note_always(&format!(
+            "the `*` in `{name}={value}` is literal; for a pattern, write `{name}~{value}`"
+        ));
     }
     for scope in ignored {
         notes.note_always(&format!(

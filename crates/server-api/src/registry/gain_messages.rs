@@ -112,6 +112,11 @@ fn kind_and_value(gain: &Gain) -> (&'static str, String) {
             name: name @ ("budget" | "price"),
             value,
         } => (*name, value.clone()),
+        // Tables join lines, which would hide where a comment ends.
+        Gain::Setting {
+            name: "routes",
+            value,
+        } => ("setting", format!("routes={value:?}")),
         Gain::Setting { name, value } => ("setting", format!("{name}={value}")),
     }
 }

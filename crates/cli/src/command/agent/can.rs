@@ -117,6 +117,11 @@ impl CanArgs {
             return Ok(answer);
         }
         let mut message = format!("no grant for {audience} allows the request `{typed}`");
+        let quoted = typed.replace('\'', r"'\''");
+        let mut remedy = format!(
+            "to allow it, run: chancery allow {} '{audience} {quoted}'",
+            self.id
+        );
         if let Some(call) = SingleCall::of(&registry, name, &wanted.tool_calls)
             && let Ok(grants) = grants_at(client, agent, name, &answer.consistency_token).await
         {
@@ -126,21 +131,31 @@ impl CanArgs {
                 return Ok(answer);
             }
             let rules: Vec<_> = grants.into_iter().flat_map(|it| it.tool_calls).collect();
-            if let Err(why) = call.check(&rules)
-                && why != Denial::NoRule
-            {
-                message = format!("{message}: {why}");
+            let denial = call.check(&rules).err().filter(|it| *it != Denial::NoRule);
+            // A rule for the path could allow far more than the operation.
+            if denial.is_some() && !typed.starts_with("tool=") {
+                let operation = denial
+                    .as_ref()
+                    .and_then(Denial::operation)
+                    .unwrap_or("NAME");
+                remedy = format!(
+                    "ask about `tool={operation}(ARGUMENT=VALUE)`; `chancery connection operations \
+                     {name}` lists the operations and their arguments"
+                );
+            }
+            match denial {
+                Some(Denial::Unclassified(_) | Denial::UnknownArgument { .. }) => {
+                    message.push_str(" by its path alone")
+                }
+                Some(why) => message = format!("{message}: {why}"),
+                None => {}
             }
         } else if answer.allowed {
             return Ok(answer);
         }
-        let quoted = typed.replace('\'', r"'\''");
         let mut refusal = answer.refusal.unwrap_or_default();
         (refusal.reason, refusal.message) = (RULES_NOT_GRANTED.to_owned(), message);
-        refusal.remedy = format!(
-            "to allow it, run: chancery allow {} '{audience} {quoted}'",
-            self.id
-        );
+        refusal.remedy = remedy;
         Ok(v1::CanResponse {
             refusal: Some(refusal),
             ..v1::CanResponse::default()

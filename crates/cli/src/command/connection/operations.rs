@@ -64,14 +64,27 @@ const COLUMNS: [Column; 4] = [
     ("description", "/description"),
 ];
 
-const DETAILS: [Column; 6] = [
-    ("name", "/name"),
-    ("kind", "/kind"),
+const ARGUMENT_COLUMNS: [Column; 3] = [
+    ("argument", "/name"),
+    ("type", "/type"),
     ("description", "/description"),
-    ("arguments", "/argument_details"),
-    ("routes", "/routes"),
-    ("rules", "/rules"),
 ];
+
+fn show(view: &Value, output: Output) -> Result<(), Failure> {
+    output.record(view, &COLUMNS)?;
+    for (key, columns) in [
+        ("argument_details", &ARGUMENT_COLUMNS[..]),
+        ("routes", &[("route", "")][..]),
+        ("rules", &[("rule", "")][..]),
+    ] {
+        let rows = view.get(key).and_then(Value::as_array);
+        if let Some(rows) = rows.filter(|it| !it.is_empty() && !output.is_json()) {
+            print("")?;
+            output.list(rows, columns)?;
+        }
+    }
+    Ok(())
+}
 
 fn views(api: &Api) -> Vec<Value> {
     let bundles = api.bundles().map(|it| {
@@ -117,7 +130,7 @@ pub async fn list(args: &OperationsArgs, output: Output) -> Result<(), Failure> 
                 "`chancery connection operations {name}` lists them"
             ))
         })?;
-        return output.record(view, &DETAILS);
+        return show(view, output);
     }
     output.list(&views, &COLUMNS)?;
     output.note(&match views.is_empty() {

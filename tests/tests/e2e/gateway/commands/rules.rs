@@ -52,6 +52,19 @@ async fn grants_are_expanded_and_validated_and_agent_can_agrees_with_the_gateway
         .await;
     expect(&d, "agent show a", 0, "search(limit<=10,package~@acme/*)");
 
+    expect(
+        &d,
+        "allow b 'connection:api tool=search(package=a/*)'",
+        0,
+        "`package~a/*`",
+    );
+    expect(
+        &d,
+        "agent can b connection:api GET /npm/x",
+        REFUSED,
+        "`tool=packages.read(",
+    );
+
     let caller = d.caller(0, &agent, "api").await;
     for (path, status, code) in [
         ("/npm/@acme%2fui", 200, 0),
