@@ -24,7 +24,7 @@ CONTRIBUTIONS = [
     "issue view 1 --comments",
     "issue comment 1 --body hello",
     "pr list",
-    "pr status",
+    "pr status --repo acme/app",
     "pr view 1",
     "pr checks 1",
     "pr diff 1",
@@ -90,7 +90,7 @@ class Scenarios(unittest.TestCase):
         for agent in "stored", "app":
             result = self.allowed(agent, "set -x\n" + "\n".join(f"gh {it} >/dev/null" for it in commands))
             # gh ignores the failure of some requests.
-            self.assertNotIn("NOT_GRANTED", result.output)
+            self.assertNotIn("refused", result.output)
 
     def test_gh_needs_further_operations_to_merge_approve_or_close(self) -> None:
         for command, operation in MAINTENANCE.items():
@@ -134,6 +134,15 @@ class Scenarios(unittest.TestCase):
         self.assertEqual(
             send("any-issue", [graphql(read, id=it) for it in ("Issue_app", "Blob_app")])[0], [200, 403]
         )
+
+    def test_ambiguous_requests_are_refused_with_the_cause(self) -> None:
+        query = "gh api graphql -f query={__typename}"
+        self.allowed("stored", query)
+        self.refused("stored", f"{query} -H 'Content-Type: application/x+json'", "content type")
+        self.refused("stored", f"{query} -H 'Sudo: root'", "another user")
+        self.refused("stored", f"gh api graphql -f query={'{a' * 5000}", "too deep")
+        fields = 'repository(owner: "acme", name: "app") { parent { owner { repository { name } } } }'
+        self.refused("stored", f"gh api graphql -f query='{{ {fields} }}'", "owner.repository")
 
     def test_a_path_rule_keeps_its_meaning(self) -> None:
         self.allowed("paths", "gh repo list; gh pr merge 1 --merge")
@@ -187,6 +196,7 @@ class Scenarios(unittest.TestCase):
             "gitea",
             f"git lfs install --skip-repo; git clone {GITEA}/acme/app lfs; cd lfs; git lfs track '*.bin';"
             "head -c 300K /dev/urandom >a.bin; git add .; git commit -m lfs; git push origin HEAD:agent/lfs;"
+            "git lfs lock a.bin; git lfs unlock a.bin;"
             f"git clone --branch agent/lfs {GITEA}/acme/app copy; cmp a.bin copy/a.bin",
         )
 
@@ -207,6 +217,7 @@ class Scenarios(unittest.TestCase):
             ("POST", f"{app}/pulls/1/merge", {"Do": "merge"}),
             ("POST", f"{app}/pulls/1/reviews", {"event": "APPROVED"}),
             ("GET", f"{GITEA}/api/v1/repos/acme/secret/issues", None),
+            ("GET", f"{app}/commits/other:main/status", None),
             ("GET", f"{GITEA}/api/v1/repositories/2", None),
         ]
         statuses, result = send("gitea", allowed + refused)

@@ -60,6 +60,11 @@ fn lfs(request: &Request<'_>, path: &[&str]) -> Result<Operation, Unclassified> 
             }
         }
         ("GET" | "HEAD", ["objects", _, ..]) => download(),
+        ("POST", ["locks", _, "unlock"]) if is_forced(request)? => {
+            return Err(invalid(
+                "no operation removes another user's lock: unlock without `--force`",
+            ));
+        }
         ("GET", ["locks"]) => Operation::new("contents.read"),
         ("PUT", ["objects", _, _])
         | ("POST", ["verify" | "locks"] | ["locks", "verify"] | ["locks", _, "unlock"]) => {
@@ -67,6 +72,13 @@ fn lfs(request: &Request<'_>, path: &[&str]) -> Result<Operation, Unclassified> 
         }
         _ => return Err(Unclassified::NoRoute),
     })
+}
+
+/// Whether an unlock has anything other than a `ref` and `"force": false`.
+fn is_forced(request: &Request<'_>) -> Result<bool, Unclassified> {
+    let body = request.json()?;
+    let mut members = body.as_object().into_iter().flatten();
+    Ok(members.any(|(name, value)| name != "ref" && value.as_bool() != Some(false)))
 }
 
 /// One operation for each ref of a push (gitprotocol-pack(5), "Reference Update Request").

@@ -24,6 +24,11 @@ type Classified = Result<Vec<Operation>, Unclassified>;
 /// The host decides how a path is read: at `raw.githubusercontent.com`, `/repos/acme/app/readme` is
 /// a file of the repository `repos/acme`.
 pub(super) fn classify(api: &Api, request: &Request<'_>) -> Classified {
+    // With an administrator's token, Gitea would act as that user.
+    let mut parameters = form_urlencoded::parse(request.query.as_bytes());
+    if request.headers.contains_key("sudo") || parameters.any(|(name, _)| name == "sudo") {
+        return Err(invalid("`sudo` acts as another user: leave it out"));
+    }
     match (request.host.split('.').next(), request.path) {
         (Some("api"), "/graphql") => graphql::classify(request),
         (Some("api" | "uploads"), _) => rest::classify(api, request),

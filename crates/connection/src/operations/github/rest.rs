@@ -37,8 +37,8 @@ fn refine(operation: Operation, repo: &str, request: &Request<'_>) -> Classified
     // The segments after `/repos/OWNER/NAME`.
     let path: Vec<_> = request.path.split('/').skip(4).collect();
     let refined = match (operation.name.as_str(), path.as_slice()) {
-        ("contents.read", ["compare", range @ ..]) if names_fork(&range.join("/"), repo) => {
-            let why = "the comparison names a fork";
+        ("contents.read", _) if reads_fork(&path, request.query, repo) => {
+            let why = "the revision may name a fork";
             return Ok(vec![
                 Operation::new("contents.read").with_unknown("repo", why),
             ]);
@@ -123,7 +123,22 @@ fn create_pull(repo: &str, request: &Request<'_>) -> Classified {
     Ok(operations)
 }
 
-/// Whether a side of `BASE...HEAD` may have the form `OWNER:BRANCH` or `OWNER:NAME:BRANCH`.
+/// Whether a revision in the path or in the query may belong to a fork.
+fn reads_fork(path: &[&str], query: &str, repo: &str) -> bool {
+    let in_path = match path {
+        [
+            "compare" | "commits" | "branches" | "tarball" | "zipball",
+            rest @ ..,
+        ] => rest.join("/"),
+        _ => String::new(),
+    };
+    let mut parameters = form_urlencoded::parse(query.as_bytes());
+    names_fork(&in_path, repo)
+        || parameters
+            .any(|(name, value)| (name == "ref" || name == "sha") && names_fork(&value, repo))
+}
+
+/// Whether a revision or a side of `BASE...HEAD` may have the form `OWNER:BRANCH` or `OWNER:NAME:BRANCH`.
 fn names_fork(range: &str, repo: &str) -> bool {
     let range = percent_decode_str(range).decode_utf8_lossy();
     range

@@ -100,6 +100,11 @@ fn rest_requests_are_classified_by_host_route_and_body() {
         GET /repos/a/b/issues/1/timeline => issues.read(?)
         GET /repos/a/b/compare/main...a:x => contents.read(a/b)
         GET /repos/a/b/compare/main...a%3Afork%3Ax => contents.read(?)
+        GET /repos/a/b/commits/c:main => contents.read(?)
+        GET /repos/a/b/contents/f?ref=c:main => contents.read(?)
+        GET git.example/api/v1/user?sud%6f=root => !another user
+        POST github.com/a/b/info/lfs/locks/1/unlock | {"Force":true} => !another user
+        POST github.com/a/b/info/lfs/locks/1/unlock | {"force":false} => push.prepare(a/b)
         PUT /repos/a/b/contents/f | {} => contents.write(?,a/b)
         PUT /repos/a/b/contents/f | {"branch":"x","new_branch":"y"} => contents.write(a/b,x) contents.write(a/b,y)
         PUT /repos/a/b/contents/f | {"branch":"x/y:main"} => !invalid

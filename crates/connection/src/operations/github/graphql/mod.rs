@@ -20,6 +20,9 @@ pub(super) fn classify(request: &Request<'_>) -> Classified {
             "a GraphQL request must be a POST without URL parameters",
         ));
     }
+    if request.media_type()? != "application/json" {
+        return Err(invalid("the content type must be `application/json`"));
+    }
     let document = Document::parse(request.json()?, request.body.len())?;
     let mut operations = Vec::new();
     for root in &document.roots {
