@@ -62,6 +62,11 @@ impl FromStr for Grant {
                         depth.ok_or("a grant's depth must be a whole number from 0 to 8")?;
                     grant.depth = Some(depth.into());
                 }
+                Some(("tool", calls)) if calls.contains('(') && !calls.ends_with(')') => {
+                    return Err(format!(
+                        "`{word}` must end with `)`: write its limits without spaces"
+                    ));
+                }
                 Some(("tool", calls)) => grant.tool_calls.push(calls.parse::<ToolLimit>()?.0),
                 _ if is_connection && is_like_limit(word) => {
                     return Err(format!(

@@ -86,7 +86,7 @@ pub fn check_against<'a>(
     notes: Notes,
 ) -> Result<(), Failure> {
     let mut unknown = BTreeSet::new();
-    let mut stars = BTreeSet::new();
+    let mut suspect = BTreeSet::new();
     let mut ignored: BTreeSet<&String> = BTreeSet::new();
     for grant in grants {
         let Some(name) = connection_of(grant) else {
@@ -119,18 +119,16 @@ pub fn check_against<'a>(
         catalog.expand(&mut grant.clone())?;
         ignored.extend(&grant.scopes);
         for limit in grant.tool_calls.iter().flat_map(|rule| &rule.arguments) {
-            let literals = Alternatives::decode(&limit.one_of).one_of.into_iter();
-            stars.extend(
+            let literals = Alternatives::decode(&limit.one_of).one_of;
+            suspect.extend(
                 literals
-                    .filter(|it| it.contains('*'))
-                    .map(|it| (&limit.name, it)),
+                    .iter()
+                    .filter_map(|it| likely_mistake(spec, &limit.name, it)),
             );
         }
     }
-    for (name, value) in stars {
-        notes.note_always(&format!(
-            "the `*` in `{name}={value}` is literal; for a pattern, write `{name}~{value}`"
-        ));
+    for warning in suspect {
+        notes.note_always(&warning);
     }
     for scope in ignored {
         notes.note_always(&format!(
@@ -144,6 +142,19 @@ pub fn check_against<'a>(
         ));
     }
     Ok(())
+}
+
+/// A warning about a literal value that probably matches no call.
+fn likely_mistake(spec: &v1::ConnectionSpec, name: &str, value: &str) -> Option<String> {
+    if value.contains('*') {
+        return Some(format!(
+            "the `*` in `{name}={value}` is literal; for a pattern, write `{name}~{value}`"
+        ));
+    }
+    let is_repository = spec.error_format == "github" && spec.mcp_path.is_empty() && name == "repo";
+    let is_full_name = value.split('/').count() == 2 && !value.ends_with(".git");
+    (is_repository && !is_full_name)
+        .then(|| format!("`repo={value}` matches no repository; write `repo=OWNER/NAME`"))
 }
 
 /// Finds two adjacent scopes that look like an HTTP rule, such as `GET /a`, and joins them.
@@ -202,9 +213,12 @@ fn mismatch(spec: &v1::ConnectionSpec, grant: &v1::Grant) -> Option<String> {
 /// An example grant for this connection, for hints.
 pub fn example(spec: &v1::ConnectionSpec) -> String {
     let audience = chancery_connection::audience(&spec.name);
-    match spec.mcp_path.is_empty() {
-        true => format!("{audience} GET,POST {}/PATH/", spec.base_url_path),
-        false => format!("{audience} tool=NAME"),
+    match spec.error_format.as_str() {
+        _ if !spec.mcp_path.is_empty() => format!("{audience} tool=NAME"),
+        "github" => format!("{audience} tool=@contribute(repo=OWNER/NAME)"),
+        "slack" => format!("{audience} tool=chat.postMessage(channel=ID)"),
+        "openai" | "anthropic" | "gemini" => format!("{audience} tool=generate(model=NAME)"),
+        _ => format!("{audience} GET,POST {}/PATH/", spec.base_url_path),
     }
 }
 

@@ -9,7 +9,7 @@ use chancery_admin::{
 };
 use chancery_client::{Client, reasons, v1};
 use chancery_connection::rule_from_message;
-use chancery_credential::RuleKind;
+use chancery_credential::ToolCalls;
 use clap::Args;
 use serde::Serialize;
 
@@ -71,9 +71,16 @@ pub async fn run(args: &AllowArgs, output: Output) -> Result<(), Failure> {
         ),
         Err(failure) => return Err(failure),
     };
-    let held = agent.spec.iter().flat_map(|spec| &spec.grants);
-    let broader = held.filter(|held| grants.iter().any(|new| has_broader_rules(held, new)));
-    let broader = broader.cloned().map(GrantView::from).next();
+    let held = agent.spec.as_ref().map_or(&[][..], |spec| &spec.grants);
+    let broader = held
+        .iter()
+        .flat_map(|held| {
+            grants
+                .iter()
+                .flat_map(move |new| [(held, new), (new, held)])
+        })
+        .find(|(broad, limited)| may_bypass_limits(broad, limited))
+        .map(|(it, _)| GrantView::from(it.clone()));
     let view = AllowView {
         agent: AgentView::from(agent),
         new,
@@ -81,8 +88,8 @@ pub async fn run(args: &AllowArgs, output: Output) -> Result<(), Failure> {
     output.record(&view, &COLUMNS)?;
     if let Some(broader) = broader {
         output.note_always(&format!(
-            "these limits do not restrict the agent's broader grant `{broader}`; to replace its \
-             grants, use `chancery agent update --grant`"
+            "rules only add access, so one rule's limits do not restrict what another in \
+             `{broader}` allows; to replace the agent's grants, use `chancery agent update --grant`"
         ));
     }
     let scopes = args.grants.iter().flat_map(|grant| &grant.0.scopes);
@@ -212,16 +219,21 @@ fn wider<'a>(grants: &'a [v1::Grant], new: &v1::Grant) -> Option<&'a v1::Grant> 
         .find(|grant| covers(grant) && has_fewer(grant))
 }
 
-/// Whether `held` allows more than `new`, and everything that its limits on arguments allow.
-fn has_broader_rules(held: &v1::Grant, new: &v1::Grant) -> bool {
-    let [wide, narrow] =
-        [held, new].map(|it| Vec::from_iter(it.tool_calls.iter().filter_map(rule_from_message)));
-    connection_of(new).is_some()
-        && audience(held) == audience(new)
-        && !wide.is_empty()
-        && narrow.iter().any(|rule| !rule.arguments.is_empty())
-        && RuleKind::Http.covers(&wide, &narrow)
-        && !RuleKind::Http.covers(&narrow, &wide)
+/// Whether `broad` has a path rule, or a wider rule, beside which the argument limits of `limited`
+/// may have no effect.
+fn may_bypass_limits(broad: &v1::Grant, limited: &v1::Grant) -> bool {
+    let [wide, narrow] = [broad, limited]
+        .map(|it| Vec::from_iter(it.tool_calls.iter().filter_map(rule_from_message)));
+    let is_bypassed = |narrow: &ToolCalls| {
+        wide.iter()
+            .any(|wide| wide.is_path_rule() || wide.covers(narrow) && !narrow.covers(wide))
+    };
+    connection_of(limited).is_some()
+        && audience(broad) == audience(limited)
+        && narrow
+            .iter()
+            .filter(|rule| !rule.arguments.is_empty())
+            .any(is_bypassed)
 }
 
 /// Adds a grant, merging its scopes into a grant with the same audience and conditions, so that one

@@ -81,7 +81,11 @@ enum Templates {
 }
 
 pub(super) fn parse(text: &str) -> Result<Catalog, InvalidRoutes> {
-    let file: File = toml::from_str(text).map_err(|why| InvalidRoutes(why.to_string()))?;
+    let file: File = toml::from_str(text).map_err(|why| {
+        let start = why.span().map_or(0, |span| span.start);
+        let line = text.bytes().take(start).filter(|it| *it == b'\n').count() + 1;
+        InvalidRoutes(format!("line {line}: {}", why.message()))
+    })?;
     compile(file).map_err(InvalidRoutes)
 }
 

@@ -1,6 +1,6 @@
 //! `connection operations` and `connection routes`.
 
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use chancery_admin::{
     Failure,
@@ -9,8 +9,8 @@ use chancery_admin::{
         operations::{api_of, read_routes},
     },
 };
-use chancery_client::v1;
-use chancery_connection::operations::Api;
+use chancery_client::{ToolLimit, v1};
+use chancery_connection::{operations::Api, rule_from_message};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -89,11 +89,24 @@ fn show(view: &Value, output: Output) -> Result<(), Failure> {
 fn views(api: &Api) -> Vec<Value> {
     let bundles = api.bundles().map(|it| {
         let rules: Vec<_> = it.rules.iter().chain(&it.fixed).collect();
+        let limited = it
+            .rules
+            .iter()
+            .filter_map(|it| rule_from_message(&it.parse::<ToolLimit>().ok()?.0));
+        let named = limited.flat_map(|rule| {
+            api.definitions()
+                .filter(move |it| rule.names_operation(&it.name))
+        });
+        let arguments: BTreeSet<_> = named
+            .flat_map(|it| &it.arguments)
+            .map(|it| &it.name)
+            .collect();
         json!({
             "name": it.name,
             "kind": "bundle",
             "description": it.description,
-            "arguments": it.required,
+            "arguments": arguments,
+            "required": it.required,
             "rules": rules,
         })
     });

@@ -64,6 +64,12 @@ async fn grants_are_expanded_and_validated_and_agent_can_agrees_with_the_gateway
         REFUSED,
         "`tool=packages.read(",
     );
+    expect(
+        &d,
+        "allow b 'connection:api GET /search'",
+        0,
+        "rules only add access",
+    );
 
     let caller = d.caller(0, &agent, "api").await;
     for (path, status, code) in [
