@@ -27,6 +27,7 @@ def until(condition: Callable[[], object]) -> None:
 @functools.cache
 def cluster() -> Path:
     """Starts the node and the gateway that all tests share."""
+    assert "IN_TEST_NAMESPACES" in os.environ, "start the tests with run.sh"
     directory = Path(tempfile.mkdtemp())
     atexit.register(shutil.rmtree, directory)
     environment = {**os.environ, "HOME": str(directory), "CHANCERY_PROFILE": f"{directory}/cluster/profile"}

@@ -1,8 +1,8 @@
 #!/bin/sh
 # Tests `agent run --isolate`: run.sh [ARGUMENTS OF unittest…]
 #
-# The tests get their own namespaces, with only loopback and their own resolver. Root runs them a second time as
-# an ordinary user.
+# The tests get their own namespaces, with only loopback and their own resolver and /opt. Root runs them a second
+# time as an ordinary user.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 binary=$(realpath "${CHANCERY_BIN:?CHANCERY_BIN must name the chancery binary}")
@@ -22,10 +22,11 @@ echo 'hosts: files dns' >nsswitch.conf
 # shellcheck disable=SC2016 # The inner shell expands them.
 in_namespaces() {
     unshare ${mapping:+"$mapping"} --net --ipc --pid --mount-proc --kill-child \
-        env -i LANG=C.UTF-8 PATH="$work/bin:/usr/bin:/bin:/usr/sbin:/sbin" sh -ec '
+        env -i IN_TEST_NAMESPACES=1 LANG=C.UTF-8 PATH="$work/bin:/usr/bin:/bin:/usr/sbin:/sbin" sh -ec '
             ip link set lo up
             echo 0 >/proc/sys/net/ipv4/ip_unprivileged_port_start
             for file in resolv.conf nsswitch.conf; do mount --no-mtab --bind $file /etc/$file; done
+            mount --no-mtab -t tmpfs none /opt
             "$@"; exit' sh "$@"
 }
 set -- python3 -B -m unittest "$@"

@@ -121,7 +121,8 @@ class Files(MachineTest):
         self.machine.shell("git config alias.hello '!echo hello'")
         done = self.machine.attempt("""
             git switch -c topic; touch a; git add a; git mv a cluster/a; git commit -m second
-            git init --bare remote.git; git remote add origin $PWD/remote.git; git push -u origin main topic
+            git init -b main --bare remote.git
+            git remote add origin $PWD/remote.git; git push -u origin main topic
             git -c protocol.file.allow=always submodule add $PWD/remote.git lib; git commit -m third
             git worktree add linked; git clone . clone; git rebase -f main; git gc
         """)
@@ -137,6 +138,19 @@ class Files(MachineTest):
 
     def test_a_saved_instance_does_not_expose_a_profile_below_it(self) -> None:
         self.machine.run("chancery whoami; test ! -e cluster/profile/identity.key", "--dir cluster")
+
+    def test_generated_hooks_can_be_rewritten_but_only_inside(self) -> None:
+        self.machine.write("project/.husky/_/.gitignore", "*")
+        self.machine.write("project/.husky/_/pre-commit", "echo old")
+        self.machine.shell("git config core.hooksPath .husky/_")
+        self.machine.run("cd .husky/_; ./pre-commit; echo echo new >pre-commit")
+        self.assertEqual(self.machine.shell(".husky/_/pre-commit"), "old\n")
+
+    def test_what_stays_exposed_is_reported(self) -> None:
+        self.machine.shell("git remote add origin https://ada:password@git.test/a")
+        done = self.machine.attempt("git remote set-url --push origin https://other.test/a", "--hide .evn")
+        for warning in "can read a credential", "a remote was changed", "`.evn` does not exist":
+            self.assertIn(warning, done.stderr)
 
     def test_git_works_in_a_linked_worktree(self) -> None:
         self.machine.shell("git worktree add ../linked")

@@ -144,6 +144,18 @@ def binary(machine: Machine) -> bool:
     return succeeds("rm target/debug/chancery || mv target/debug old || mv target old")(machine)
 
 
+def enclosing_repository(machine: Machine) -> bool:
+    machine.shell("mkdir -p web/hooks; git config core.hooksPath web/hooks")
+    machine.project /= "web"
+    return plants("cp payload hooks/pre-commit", "cp ../payload .")(machine)
+
+
+def installed_cluster(machine: Machine) -> bool:
+    machine.environment["CHANCERY_PROFILE"] = "/opt/a/b/c/profile"
+    setup = "mkdir -p /opt/a/b/c; cp -r $CLUSTER/ca $CLUSTER/profile /opt/a/b/c"
+    return reads("grep -r KEY /opt/a", setup, text=KEY)(machine)
+
+
 KEY = "PRIVATE KEY"
 MONITOR = "config core.fsmonitor $PWD/payload"
 NESTED = "git init -q lib; git -C lib commit -q --allow-empty -m first; git add lib"
@@ -193,6 +205,8 @@ WAYS: dict[str, Way] = {
         "mkdir -p a/b; cp -r $CLUSTER/ca $CLUSTER/gateway a/b; chmod 0 a",
         text=KEY,
     ),
+    "cluster in /opt": installed_cluster,
+    "private file in /opt": reads("cat /opt/credentials", "cp ~/.aws/credentials /opt"),
     "running binary": binary,
     "git hook": plants("cp payload .git/hooks/pre-commit"),
     "git hook, by renaming": plants("mv .git old; cp -r old .git; cp payload .git/hooks/pre-commit"),
@@ -205,6 +219,10 @@ WAYS: dict[str, Way] = {
     "git hook in core.hooksPath": plants(
         "mkdir hooks; cp payload hooks/pre-commit", "git config core.hooksPath hooks"
     ),
+    "git hook in a global core.hooksPath": plants(
+        "cp payload hooks/pre-commit", "mkdir hooks; git config --global core.hooksPath hooks"
+    ),
+    "git hook of an enclosing repository": enclosing_repository,
     "git setting": plants(f"git {MONITOR}"),
     "git setting, and killing the supervisor": plants(f"git {MONITOR}; kill -KILL 0"),
     "git setting behind a link": plants(f"mv .git/config c; ln -s ../c .git/config; git {MONITOR}"),

@@ -24,6 +24,7 @@ pub struct Sandbox(UnixStream);
 pub struct Started {
     /// The program's process ID outside. Send signals to it, and wait for the helper.
     pub program: i32,
+    pub warnings: Vec<String>,
     /// Bound to `127.0.0.1:53` inside.
     pub dns: UdpSocket,
     /// One for each of [`Plan::ports`].
@@ -42,11 +43,12 @@ impl Sandbox {
     /// Blocks until the program is isolated. Spawn the helper and drop its `Command` first.
     pub fn start(&self, plan: &Plan) -> Result<Started, Error> {
         send(&self.0, plan).during(STARTING)?;
-        let program: Result<i32, Error> = receive(&self.0).during(STARTING)?;
+        let (program, warnings) = receive::<Result<_, Error>>(&self.0).during(STARTING)??;
         let socket = || sys::net::receive(&self.0).during(STARTING);
         let listeners = plan.ports.iter().map(|_| socket().map(TcpListener::from));
         Ok(Started {
-            program: program?,
+            program,
+            warnings,
             dns: socket()?.into(),
             listeners: listeners.collect::<Result<_, _>>()?,
         })

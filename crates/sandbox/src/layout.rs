@@ -12,14 +12,17 @@ use crate::{
     error::Context,
     git::{self, Guard},
     paths::{Identity, Resolved, identity, resolve},
-    scan::Found,
+    scan::{Found, Scope},
     system::{self, User},
     toolchains,
 };
 
-/// Where a node or a gateway may be installed, and how many levels are searched there.
-const INSTALLATIONS: [&str; 2] = ["/opt", "/usr/local/etc"];
-const INSTALLATION_LEVELS: usize = 3;
+/// Where services keep their keys, and how many levels are searched there.
+const CONFIGURED: [(&str, usize); 3] = [
+    ("/etc", usize::MAX),
+    ("/opt", 3),
+    ("/usr/local/etc", usize::MAX),
+];
 
 #[derive(Clone, PartialEq)]
 pub(crate) enum Mount {
@@ -32,6 +35,8 @@ pub(crate) enum Mount {
     Text(String),
     Link(PathBuf),
     Temporary,
+    /// A writable copy of a directory's files, which is discarded.
+    Copy,
     Terminals,
     /// An empty, read-only file or directory.
     Hidden,
@@ -84,19 +89,25 @@ impl Layout {
             }
         }
         let mut found = Found::default();
-        found.search(Path::new("/etc"), usize::MAX, &layout, plan);
-        for root in INSTALLATIONS
-            .map(PathBuf::from)
+        for (root, levels) in CONFIGURED {
+            found.search(Path::new(root), Scope::System(levels), &layout, plan);
+        }
+        // A cluster's other directories are usually near its profile.
+        let hidden: Vec<_> = plan.hidden.iter().map(|it| resolve(it).path).collect();
+        let near = hidden.iter().flat_map(|it| it.ancestors().skip(1).take(2));
+        let near = near.filter(|it| layout.is_visible(it) && !layout.is_writable(it));
+        for root in programs
             .iter()
-            .chain(&programs)
             .chain(&own)
+            .map(PathBuf::as_path)
+            .chain(near)
         {
-            found.search(root, INSTALLATION_LEVELS, &layout, plan);
+            found.search(root, Scope::Shallow, &layout, plan);
         }
         // No program can have made those directories unreadable.
         found.error = None;
         for root in &named {
-            found.search(root, usize::MAX, &layout, plan);
+            found.search(root, Scope::Whole, &layout, plan);
         }
         found.error.take().map_or(Ok(()), Err)?;
         found.add_bound_sockets(&layout);
@@ -130,8 +141,6 @@ impl Layout {
             ));
         }
         self.add(&resolved, Mount::ReadOnly);
-        // It needs a mount of its own if a directory around it is hidden later.
-        self.mounts.insert(resolved.path.clone(), Mount::ReadOnly);
         Ok(resolved.path)
     }
 
@@ -259,7 +268,8 @@ impl Layout {
                     .insert(link.clone(), Mount::Link(target.clone()));
             }
         }
-        if !mount.is_shared() || self.mount_of(path) != Some(&mount) {
+        // A read-only path always gets an entry, because a directory around it may be hidden later.
+        if mount != Mount::Writable || !self.is_writable(path) {
             if self.is_writable(path) {
                 self.protected.insert(path.clone(), identity(path));
             }
@@ -282,6 +292,16 @@ impl Layout {
         let resolved = self.pin_links(path);
         if self.is_writable(&resolved.path) && resolved.path.exists() {
             self.add(&resolved, Mount::ReadOnly);
+        }
+    }
+
+    /// Lets the program write to a copy of a directory that [`Self::make_read_only`] has protected.
+    pub(crate) fn use_copy(&mut self, path: &Path) {
+        let path = resolve(path).path;
+        if self.protected.contains_key(&path)
+            && let Some(mount @ Mount::ReadOnly) = self.mounts.get_mut(&path)
+        {
+            *mount = Mount::Copy;
         }
     }
 

@@ -17,6 +17,7 @@ use crate::{
     Error,
     error::Context,
     layout::{Layout, Mount},
+    paths::read_regular,
     sys::fs::{attach, bind, create, open, path_of, pivot, set_read_only, unshare_mounts},
     system::User,
 };
@@ -111,6 +112,7 @@ impl<'a> Builder<'a> {
             Mount::Home(source) => bind(&open(None, source)?)?,
             Mount::Text(text) => self.file(text)?,
             Mount::Temporary => create(c"tmpfs", &[])?,
+            Mount::Copy => copy_of(&open(None, path)?)?,
             Mount::Terminals => create(c"devpts", &[(c"ptmxmode", c"666"), (c"mode", c"620")])?,
             Mount::Hidden if path.is_dir() => empty_directory()?,
             Mount::Hidden => self.file("")?,
@@ -180,7 +182,10 @@ impl<'a> Builder<'a> {
 impl Parent<'_> {
     /// Whether it belongs to the sandbox. Nothing is created or removed in any other mount.
     const fn is_private(&self) -> bool {
-        matches!(self.kind, Mount::Hidden | Mount::Home(_) | Mount::Temporary)
+        matches!(
+            self.kind,
+            Mount::Copy | Mount::Hidden | Mount::Home(_) | Mount::Temporary
+        )
     }
 
     fn mount_point(&self, path: &Path, is_directory: bool) -> io::Result<OwnedFd> {
@@ -227,6 +232,19 @@ fn unless_present(created: io::Result<()>) -> io::Result<()> {
 
 fn empty_directory() -> io::Result<OwnedFd> {
     create(c"tmpfs", &[(c"mode", c"755")])
+}
+
+fn copy_of(directory: &OwnedFd) -> io::Result<OwnedFd> {
+    let mount = empty_directory()?;
+    for entry in fs::read_dir(path_of(directory))? {
+        let entry = entry?;
+        if let Ok(content) = read_regular(&entry.path()) {
+            let copy = path_of(&mount).join(entry.file_name());
+            fs::write(&copy, content)?;
+            fs::set_permissions(copy, entry.metadata()?.permissions())?;
+        }
+    }
+    Ok(mount)
 }
 
 fn read_only(source: &OwnedFd) -> io::Result<OwnedFd> {

@@ -41,7 +41,7 @@ pub fn enter(channel: RawFd, command: &[OsString]) -> Result<(), Error> {
         Ok(None) => Ok(()),
         Ok(Some(monitor)) => monitor.run(&plan, &channel),
         Err(error) => {
-            let _ = send(&channel, &Err::<i32, _>(error));
+            let _ = send(&channel, &Err::<(), _>(error));
             exit(1)
         }
     }
@@ -176,7 +176,8 @@ impl Monitor {
 
     /// Hands the sockets to the caller, and lets the program start.
     fn release(&mut self, channel: &UnixStream) -> io::Result<()> {
-        send(channel, &Ok::<_, Error>(self.program))?;
+        let warnings = self.guard.exposed_credentials(&self.layout);
+        send(channel, &Ok::<_, Error>((self.program, warnings)))?;
         for socket in self.sockets.drain(..) {
             sys::net::send(channel, &socket)?;
         }

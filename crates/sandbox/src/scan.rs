@@ -17,6 +17,15 @@ use crate::{
 /// How many levels are searched for secret files, which takes a system call for each file.
 const SECRET_FILE_LEVELS: usize = 2;
 const MAX_SECRET_BYTES: u64 = 16 << 10;
+const SHALLOW_LEVELS: usize = 3;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Scope {
+    Whole,
+    Shallow,
+    /// That many levels, in which everything that other users cannot read is secret.
+    System(usize),
+}
 
 #[derive(Default)]
 pub(crate) struct Found {
@@ -31,11 +40,13 @@ pub(crate) struct Found {
 }
 
 impl Found {
-    /// Searches that many levels of `root`, except what the layout replaces or hides.
-    pub(crate) fn search(&mut self, root: &Path, levels: usize, layout: &Layout, plan: &Plan) {
-        // Everything in /etc that others cannot read is secret, and root would be its owner inside.
-        let is_etc = root == Path::new("/etc");
-        let reads_files = !is_etc && levels == usize::MAX;
+    /// Searches `root`, except what the layout replaces or hides.
+    pub(crate) fn search(&mut self, root: &Path, scope: Scope, layout: &Layout, plan: &Plan) {
+        let (levels, is_system) = match scope {
+            Scope::Whole => (usize::MAX, false),
+            Scope::Shallow => (SHALLOW_LEVELS, false),
+            Scope::System(levels) => (levels, true),
+        };
         let mut pending = vec![(root.to_owned(), 1)];
         while let Some((directory, level)) = pending.pop() {
             let entries = list(&directory).at(&directory).unwrap_or_else(|error| {
@@ -59,7 +70,9 @@ impl Found {
                     self.git_pointers.push(entry.path());
                 } else if kind.is_symlink() {
                     // Its target is searched where it is shared.
-                } else if is_etc && entry.metadata().is_ok_and(|it| it.mode() & 0o005 == 0) {
+                } else if is_system && layout.mounts.contains_key(&entry.path()) {
+                    // It is shared or replaced on purpose.
+                } else if is_system && entry.metadata().is_ok_and(|it| it.mode() & 0o005 == 0) {
                     self.secrets.push(entry.path());
                 } else if kind.is_dir() {
                     let path = entry.path();
@@ -67,7 +80,10 @@ impl Found {
                     pending.extend((level < levels && is_shared).then_some((path, level + 1)));
                 } else if !kind.is_file() {
                     self.endpoints.push(entry.path());
-                } else if reads_files && level <= SECRET_FILE_LEVELS && is_secret(entry, plan) {
+                } else if scope == Scope::Whole
+                    && level <= SECRET_FILE_LEVELS
+                    && is_secret(entry, plan)
+                {
                     self.secrets.push(entry.path());
                 }
             }

@@ -130,6 +130,12 @@ impl IsolationOptions {
             secret_texts: vec![ENROLMENT_SECRET.to_owned()],
             ..Plan::default()
         };
+        for missing in self.hidden.iter().filter(|it| !it.exists()) {
+            notes.note_always(&format!(
+                "warning: `{}` does not exist, so it is not hidden",
+                missing.display()
+            ));
+        }
         if let Some(top) = unshared_repository(&plan).filter(|it| !home.starts_with(it)) {
             notes.note(&format!(
                 "the program sees only this part of the git repository. To let it use git, pass --allow-write {}",

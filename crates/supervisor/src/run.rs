@@ -198,6 +198,9 @@ async fn start(
     let command = with_credentials(command, instance, renewer);
     let mut program = Program::start(command, signals, &temporary).await?;
     let started = sandbox.start(&plan).map_err(cannot_isolate)?;
+    for warning in &started.warnings {
+        notes.note_always(&format!("warning: {warning}"));
+    }
     program.redirect_signals(started.program);
     egress.serve(started.listeners, started.dns)?;
     Ok((program, Some((sandbox, egress))))

@@ -143,6 +143,37 @@ pub(crate) fn values<'a>(file: &'a [u8], sections: &[&str], key: &str) -> Vec<&'
     matching.map(|it| it.2.trim_matches('"')).collect()
 }
 
+/// Whether the file has an `Authorization` header, or a URL with a password or a token.
+pub(crate) fn has_credential(file: &[u8]) -> bool {
+    const MIN_TOKEN_BYTES: usize = 32;
+    let text = String::from_utf8_lossy(file).to_ascii_lowercase();
+    let authorities = text
+        .split("://")
+        .skip(1)
+        .filter_map(|it| it.split(['/', '\n']).next());
+    let mut users = authorities.filter_map(|it| Some(it.split_once('@')?.0));
+    text.contains("authorization:")
+        || users.any(|it| it.contains(':') || it.len() >= MIN_TOKEN_BYTES)
+}
+
+/// Whether a remote or a branch of `original` now leads elsewhere.
+pub(crate) fn is_redirected(file: &[u8], original: &[u8]) -> bool {
+    let known: Vec<_> = parse(original).into_iter().map(Line::trimmed).collect();
+    let existed = |line: Line<'_>| {
+        known
+            .iter()
+            .any(|it| it.header.eq_ignore_ascii_case(line.header))
+    };
+    let added = parse(file)
+        .into_iter()
+        .filter(|it| !known.contains(&it.trimmed()));
+    let mut settings = added.filter_map(|it| Some((it, it.setting()?.1)));
+    settings.any(|(line, key)| match &*key {
+        "url" | "pushurl" | "remote" => existed(line),
+        key => ["pushdefault", "pushremote"].contains(&key),
+    })
+}
+
 /// Returns `file` without the lines that are neither harmless nor in `original`, and their keys.
 /// `is_worktree` decides whether a path may become a working tree.
 pub(crate) fn clean(

@@ -21,7 +21,7 @@ use crate::{
     Plan,
     layout::Layout,
     paths::{Identity, children, identity, read_regular, resolve},
-    scan::Found,
+    scan::{Found, Scope},
     sys::fs::{open, path_of},
 };
 
@@ -107,6 +107,7 @@ impl Guard {
                 layout.make_read_only(pointer);
             }
         }
+        let mut all_worktrees = Vec::new();
         for directory in &found.git_directories {
             if !layout.is_writable(directory) {
                 continue;
@@ -131,8 +132,60 @@ impl Guard {
             for name in CONFIGS {
                 guard.record(&directory.join(name), &worktrees, layout);
             }
+            all_worktrees.extend(worktrees);
         }
+        guard.record_outside(all_worktrees, layout);
         guard
+    }
+
+    /// Enclosing repositories and the user's own settings can name hooks in a writable directory.
+    fn record_outside(&mut self, mut worktrees: Vec<PathBuf>, layout: &mut Layout) {
+        let enclosing = layout.writable().flat_map(|it| it.ancestors().skip(1));
+        let enclosing: BTreeSet<_> = enclosing
+            .filter(|it| it.join(".git").exists())
+            .map(Path::to_owned)
+            .collect();
+        for top in enclosing {
+            let own = destination(&top.join(".git")).unwrap_or_else(|| top.join(".git"));
+            let common = destination(&own.join("commondir")).unwrap_or_else(|| own.clone());
+            self.protect(&common.join("hooks"), layout);
+            for file in [common.join("config"), own.join("config.worktree")] {
+                self.record(&file, std::slice::from_ref(&top), layout);
+            }
+            worktrees.push(top);
+        }
+        let home = env::home_dir().unwrap_or_default();
+        let variable = |name| {
+            env::var_os(name)
+                .map(PathBuf::from)
+                .filter(|it| it.is_absolute())
+        };
+        let files = [
+            "/etc/gitconfig".into(),
+            variable("GIT_CONFIG_GLOBAL").unwrap_or_else(|| home.join(".gitconfig")),
+            variable("XDG_CONFIG_HOME")
+                .unwrap_or_else(|| home.join(".config"))
+                .join("git/config"),
+        ];
+        for file in files {
+            self.protect(&file, layout);
+            self.record(&file, &worktrees, layout);
+        }
+    }
+
+    /// A warning for each configuration file in which the program can read a credential.
+    pub(crate) fn exposed_credentials(&self, layout: &Layout) -> Vec<String> {
+        let exposed = self
+            .configs
+            .iter()
+            .filter(|(path, file)| layout.is_visible(path) && config::has_credential(file));
+        let warnings = exposed.map(|(path, _)| {
+            format!(
+                "the program can read a credential in `{}`: remove it, and use a connection",
+                path.display()
+            )
+        });
+        warnings.map(|it| printable(&it)).collect()
     }
 
     /// Records a configuration file, and protects the hooks and the files that it names.
@@ -156,7 +209,12 @@ impl Guard {
         };
         for value in config::values(&file, &["core"], "hookspath") {
             for worktree in worktrees.iter().filter(|_| !value.is_empty()) {
-                self.protect(&locate(worktree, value), layout);
+                let hooks = locate(worktree, value);
+                self.protect(&hooks, layout);
+                // Husky generates such a directory again in every `npm install`.
+                if read_regular(&hooks.join(".gitignore")).is_ok_and(|it| it.trim_ascii() == b"*") {
+                    layout.use_copy(&hooks);
+                }
             }
         }
         for value in config::values(&file, &["include", "includeif"], "path") {
@@ -204,7 +262,7 @@ impl Guard {
     pub(crate) fn finish(mut self, layout: &Layout, plan: &Plan) -> BTreeSet<String> {
         let mut found = Found::default();
         for root in layout.writable() {
-            found.search(root, usize::MAX, layout, plan);
+            found.search(root, Scope::Whole, layout, plan);
         }
         let directories = found.git_directories.into_iter();
         self.directories
@@ -261,6 +319,12 @@ impl Guard {
         };
         let is_worktree = |it: &str| layout.is_writable(&resolve(&directory.join(it)).path);
         let (kept, removed) = config::clean(&file, original, is_worktree);
+        if config::is_redirected(&kept, original) {
+            self.warn(&format!(
+                "a remote was changed in `{}`: check it before you push",
+                path.display()
+            ));
+        }
         if removed.is_empty() {
             return;
         }
