@@ -13,6 +13,7 @@ use chancery_benches::{
 };
 use chancery_testing::free_port;
 use chancery_tests::{
+    agent::Agent,
     cluster::Cluster,
     gateway::{Caller, Deployment, Upstream},
     until::until,
@@ -44,14 +45,28 @@ struct Route {
     name: &'static str,
     pid: u32,
     callers: Vec<Caller>,
+    /// `None` for nginx.
+    agent: Option<Agent>,
 }
 
 impl Route {
     /// Microseconds of CPU time for a call. Each connection makes `calls`.
-    async fn measure(&self, path: &str, body: &Bytes, calls: usize) -> f64 {
+    async fn measure(
+        &self,
+        deployment: &Deployment,
+        path: &str,
+        body: &Bytes,
+        calls: usize,
+    ) -> f64 {
+        // The whole benchmark can outlast a token.
+        let token = match &self.agent {
+            Some(agent) => deployment.token(agent, "api").await,
+            None => String::new(),
+        };
+        let callers = self.callers.iter().map(|it| it.with_token(&token));
         let pid = self.pid.to_string();
         let before = cpu_time(&pid);
-        let each = self.callers.iter().map(|caller| async move {
+        let each = callers.map(|caller| async move {
             for _ in 0..calls {
                 let request = caller
                     .request("POST", path)
@@ -93,6 +108,7 @@ pub async fn model_traffic() -> Vec<Ratio> {
         name: "nginx",
         pid: nginx.0.id(),
         callers: join_all(callers).await,
+        agent: None,
     }];
     deployment.succeed(&["price", "set", "api", "model", "1.25", "10"]);
     for [name, limit, unit] in BUDGETS {
@@ -115,10 +131,18 @@ pub async fn model_traffic() -> Vec<Ratio> {
             name,
             pid: gateway.pid().unwrap(),
             callers,
+            agent: Some(agent),
         });
     }
-    let prompts = compare(&routes, PROMPT_PATH, request(PROMPT_BYTES, false), 100).await;
-    let streams = compare(&routes, STREAM_PATH, request(1, true), 8).await;
+    let prompts = compare(
+        &deployment,
+        &routes,
+        PROMPT_PATH,
+        request(PROMPT_BYTES, false),
+        100,
+    )
+    .await;
+    let streams = compare(&deployment, &routes, STREAM_PATH, request(1, true), 8).await;
     let calls = BUDGETS.len() * CONNECTIONS * (2 + ROUNDS * (100 + 8));
     let metered = gateway.counter("chancery_gateway_model_tokens_total").await;
     assert_eq!(metered as usize, calls * (INPUT_TOKENS + EVENTS));
@@ -154,12 +178,23 @@ pub async fn model_traffic() -> Vec<Ratio> {
 }
 
 /// The cost on each route in each round, after one call on each connection to warm up.
-async fn compare(routes: &[Route], path: &str, body: Bytes, calls: usize) -> Vec<Vec<f64>> {
-    join_all(routes.iter().map(|route| route.measure(path, &body, 1))).await;
+async fn compare(
+    deployment: &Deployment,
+    routes: &[Route],
+    path: &str,
+    body: Bytes,
+    calls: usize,
+) -> Vec<Vec<f64>> {
+    join_all(
+        routes
+            .iter()
+            .map(|route| route.measure(deployment, path, &body, 1)),
+    )
+    .await;
     let mut rounds = vec![Vec::new(); ROUNDS];
     for round in &mut rounds {
         for route in routes {
-            let cost = route.measure(path, &body, calls).await;
+            let cost = route.measure(deployment, path, &body, calls).await;
             println!("  {path}, {}: {cost:.0} µs of CPU", route.name);
             round.push(cost);
         }
