@@ -220,6 +220,7 @@ fn a_model_limit_holds_at_every_provider_and_for_nested_models() {
         POST /model/small/invoke | {"tools":[{"model":"big"}]} | with this `model`
         POST /model/small/converse $json | {"additionalModelRequestFields":{"tools":[{"model":"big"}]}} | with this `model`
         POST /v1/projects/a/locations/b/publishers/google/models/small:generateContent | | ok
+        POST /v1beta/models/small:generateContent $json | {"model":"big"} | with this `model`
         POST /v1/embeddings $json | {"model":"small","input":[[1,2]]} | ok
         POST /openai/deployments/small/chat/completions $json | {} | ok
         POST /openai/deployments/big/chat/completions $json | {"model":"small"} | with this `model`
