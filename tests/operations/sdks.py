@@ -184,12 +184,10 @@ class Operations(unittest.TestCase):
         stripe.ca_bundle_path = os.environ["SSL_CERT_FILE"]
         client = stripe.StripeClient(os.environ["PAYMENTS_KEY"], base_addresses={"api": "https://pay.test"})
         client.v1.refunds.create({"charge": "ch_1", "amount": 100, "metadata": {"amount": "999"}})
-        before = forwarded()
-        for amount in {"amount": 101}, {}:
-            with self.assertRaises(stripe.StripeError) as raised:
-                client.v1.refunds.create({"charge": "ch_1", **amount})
-            self.assertIn("`amount`", raised.exception.http_body)
-        self.assertEqual(forwarded(), before)
+        with self.refused("with this `amount`"):
+            client.v1.refunds.create({"charge": "ch_1", "amount": 101})
+        with self.refused("without `amount`"):
+            client.v1.refunds.create({"charge": "ch_1"})
 
     def test_refunds_in_json(self) -> None:
         def post(body: str, query: str = "", content_type: str = "application/json") -> None:

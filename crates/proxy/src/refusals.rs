@@ -40,6 +40,8 @@ pub(crate) enum ClientKind {
     GeminiCli,
     /// Slack's SDK for Node.js retries for half an hour unless an error has status 200.
     SlackForNode,
+    /// Stripe's SDKs fail to parse an `error` that is not an object.
+    Stripe,
     Other,
 }
 
@@ -54,6 +56,7 @@ impl ClientKind {
             name if name.starts_with("git/") && is_push => Self::GitPush,
             name if name.starts_with("git/") => Self::Git,
             name if name.contains("@slack:web-api/") => Self::SlackForNode,
+            name if name.starts_with("Stripe/") => Self::Stripe,
             name if name.starts_with("GeminiCLI") => Self::GeminiCli,
             name if ["codex", "opencode/"].iter().any(|it| name.starts_with(it)) => {
                 Self::CodingAgent
@@ -110,7 +113,8 @@ impl Refusals {
             let text = HeaderValue::from_static("text/plain");
             response.headers_mut().insert(header::CONTENT_TYPE, text);
         }
-        if !needs_user(response.status(), &reason) {
+        let is_reported = needs_user(response.status(), &reason);
+        if !is_reported && client != ClientKind::Stripe {
             return response;
         }
         let (mut head, body) = response.into_parts();
@@ -130,8 +134,16 @@ impl Refusals {
             // "Method not found": an MCP client continues without an optional method.
             None => return Response::from_parts(head, full(body)),
         };
-        self.report(&reason, message, Instant::now());
+        if is_reported {
+            self.report(&reason, message, Instant::now());
+        }
         match client {
+            ClientKind::Stripe => {
+                let (code, message) = (reason.to_ascii_lowercase(), format!("Chancery: {message}"));
+                let body = serde_json::json!({ "error": { "code": code, "message": message } });
+                head.headers.remove(header::CONTENT_LENGTH);
+                return Response::from_parts(head, full(body.to_string().into()));
+            }
             ClientKind::CodingAgent | ClientKind::GeminiCli
                 if reason == BUDGET_EXHAUSTED && json.get("jsonrpc").is_none() =>
             {
