@@ -192,6 +192,10 @@ class Scenarios(unittest.TestCase):
         )
 
     def test_lfs(self) -> None:
+        batch = ("POST", f"{GITEA}/acme/app.git/info/lfs/objects/batch", {"operation": "upload"})
+        grant = "'connection:gitea tool=lfs.upload(repo=acme/app)'"
+        self.assertIn(grant, send("gitea", [batch])[1].output)
+        run(f"chancery allow gitea {grant}")
         self.allowed(
             "gitea",
             f"git lfs install --skip-repo; git clone {GITEA}/acme/app lfs; cd lfs; git lfs track '*.bin';"
@@ -206,6 +210,7 @@ class Scenarios(unittest.TestCase):
         file = {"content": "YQ==", "branch": "agent/rest"}
         allowed: list[Request] = [
             ("POST", f"{app}/contents/a", file),
+            ("POST", f"{app}/contents/c", file | {"branch": "main", "new_branch": "agent/new"}),
             ("POST", f"{app}/pulls", {"title": "a", "head": "agent/rest", "base": "main"}),
             ("POST", f"{app}/issues/1/comments", {"body": "a"}),
         ]

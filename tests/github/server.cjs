@@ -42,6 +42,7 @@ function fieldResolver(source, args, token, { fieldName, parentType, returnType 
   if (field === "Query.node") return lookUp(args.id, token);
   if (field === "Query.nodes") return args.ids.map((id) => lookUp(id, token));
   if (field === "Repository.issues") return { repo, hasNextPage: !args.after };
+  if (field === "CheckRun.status") return "COMPLETED";
   if (fieldName === "pageInfo") return source;
   const known = {
     ...FIELDS,

@@ -51,11 +51,17 @@ fn split(path: &str) -> Result<(&str, &str), Unclassified> {
 }
 
 fn lfs(request: &Request<'_>, path: &[&str]) -> Result<Operation, Unclassified> {
+    // Gitea completes an upload without its content if another repository has the object.
+    let upload = Operation::new(match request.host {
+        "github.com" => "push.prepare",
+        _ => "lfs.upload",
+    });
     Ok(match (request.method, path) {
+        ("PUT", ["objects", _, _]) | ("POST", ["verify"]) => upload,
         ("POST", ["objects", "batch"]) => {
             match request.json()?.get("operation").and_then(|it| it.as_str()) {
                 Some("download") => download(),
-                Some("upload") => Operation::new("push.prepare"),
+                Some("upload") => upload,
                 _ => return Err(invalid("an LFS batch must be a `download` or an `upload`")),
             }
         }
@@ -66,8 +72,7 @@ fn lfs(request: &Request<'_>, path: &[&str]) -> Result<Operation, Unclassified> 
             ));
         }
         ("GET", ["locks"]) => Operation::new("contents.read"),
-        ("PUT", ["objects", _, _])
-        | ("POST", ["verify" | "locks"] | ["locks", "verify"] | ["locks", _, "unlock"]) => {
+        ("POST", ["locks"] | ["locks", "verify"] | ["locks", _, "unlock"]) => {
             Operation::new("push.prepare")
         }
         _ => return Err(Unclassified::NoRoute),
@@ -104,7 +109,9 @@ fn push(request: &Request<'_>) -> Classified {
             changes.push(parse_command(line)?);
         }
     }
-    Ok(changes)
+    (!changes.is_empty())
+        .then_some(changes)
+        .ok_or_else(malformed)
 }
 
 /// The pkt-lines before the first flush packet.

@@ -31,14 +31,18 @@ pub(super) fn classify(api: &Api, request: &Request<'_>) -> Classified {
     }
     match (request.host.split('.').next(), request.path) {
         (Some("api"), "/graphql") => graphql::classify(request),
-        (Some("api" | "uploads"), _) => rest::classify(api, request),
+        (Some("api" | "uploads"), _) => rest::classify(api, request, false),
         (Some("raw" | "codeload"), _) => git::classify_download(request),
         _ if request.host == "github.com" => git::classify(request),
         (_, "/api/graphql") => graphql::classify(request),
         (_, path) => {
             let mut paths = BASE_PATHS.iter().filter_map(|it| path.strip_prefix(it));
             match paths.find(|it| it.starts_with('/')) {
-                Some(path) => rest::classify(api, &Request { path, ..*request }),
+                Some(path) => rest::classify(
+                    api,
+                    &Request { path, ..*request },
+                    request.path.starts_with("/api/v1/"),
+                ),
                 None => git::classify(request),
             }
         }

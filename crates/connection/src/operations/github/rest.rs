@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{Api, Classified, Operation, Request, Unclassified, invalid, names, search};
 
-pub(super) fn classify(api: &Api, request: &Request<'_>) -> Classified {
+pub(super) fn classify(api: &Api, request: &Request<'_>, is_gitea: bool) -> Classified {
     match (request.method, request.path) {
         ("GET", "/") => return Ok(vec![Operation::new("identity.read")]),
         ("GET", "/search/issues") => return classify_search("issues.read", request),
@@ -20,7 +20,7 @@ pub(super) fn classify(api: &Api, request: &Request<'_>) -> Classified {
         match repo.map(str::to_owned) {
             Some(repo) => {
                 names::check_repository(&repo)?;
-                operations.extend(refine(operation, &repo, request)?);
+                operations.extend(refine(operation, &repo, request, is_gitea)?);
             }
             None => operations.push(operation),
         }
@@ -33,7 +33,7 @@ fn classify_search(operation: &str, request: &Request<'_>) -> Classified {
     Ok(search::classify(operation, &query))
 }
 
-fn refine(operation: Operation, repo: &str, request: &Request<'_>) -> Classified {
+fn refine(operation: Operation, repo: &str, request: &Request<'_>, is_gitea: bool) -> Classified {
     // The segments after `/repos/OWNER/NAME`.
     let path: Vec<_> = request.path.split('/').skip(4).collect();
     let refined = match (operation.name.as_str(), path.as_slice()) {
@@ -52,6 +52,9 @@ fn refine(operation: Operation, repo: &str, request: &Request<'_>) -> Classified
             let mut writes = vec![commit_to(text(request, "body.branch")?)?];
             // Gitea commits to `new_branch` if there is one. GitHub ignores it.
             if let Some(branch) = text(request, "body.new_branch")? {
+                if is_gitea {
+                    writes.clear();
+                }
                 writes.push(commit_to(Some(branch))?);
             }
             writes

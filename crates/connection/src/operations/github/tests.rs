@@ -117,6 +117,8 @@ fn rest_requests_are_classified_by_host_route_and_body() {
         POST /repos/a/b/pulls/1/reviews/2/events | {"event":"approve"} => pulls.approve(a/b)
         POST /repos/a/b/issues | {"parent_issue_id":1} => issues.create(a/b) issues.update(?)
         POST github.com/a/b.git/info/lfs/objects/batch | {"operation":"upload"} => push.prepare(a/b)
+        PUT git.example/a/b.git/info/lfs/objects/0a/1 => lfs.upload(a/b)
+        PUT git.example/api/v1/repos/a/b/contents/f | {"branch":"x","new_branch":"y"} => contents.write(a/b,y)
         POST /graphql | [{"query":"{__typename}"}] => !batches
         POST /graphql | {"query":"{__typename}","variables":"{}"} => !`variables` object
         POST /graphql?query=x | {"query":"{__typename}"} => !URL parameters
@@ -230,6 +232,7 @@ fn every_ref_of_a_push_is_an_operation() {
         OLD OLD refs/tags/v1;OLD OLD refs/for/main => tags.write(a/b,v1) refs.write(a/b,refs/for/main)
         OLD OLD refs/heads/x;OLD OLD refs/heads/y\0push-options => !push options
         OLD OLD refs/heads/x/../main => !invalid
+        shallow OLD => !valid list
         OLD OLD HEAD => !full name
         push-cert\0 atomic => !signed
     ";

@@ -4,11 +4,12 @@ use chancery_credential::{Alternative, ArgumentValues, ToolCalls};
 
 /// Each operation with the permissions that it reads, and those that it writes. A pull request is
 /// also an issue. `public.read` is missing because it uses no token.
-const PERMISSIONS: [(&str, &str, &str); 28] = [
+const PERMISSIONS: [(&str, &str, &str); 29] = [
     ("metadata.read", "issues", ""),
     ("contents.read", "contents checks statuses", ""),
     ("contents.write", "", "contents workflows"),
     ("push.prepare", "", "contents workflows"),
+    ("lfs.upload", "", "contents"),
     ("branches.delete", "", "contents"),
     ("tags.write", "", "contents workflows"),
     ("tags.delete", "", "contents"),
