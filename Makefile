@@ -49,10 +49,10 @@ demo: build ## Start three nodes, kill the leader under load, then run an isolat
 QUICK_CHECKS := check-format check-scripts check-workflows check-protos check-dependencies
 SLOW_CHECKS := check-clippy check-docs
 INSTALL := install-test-tools,install-packages
-INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console,install-differential,install-agents
+INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console,install-differential,install-github,install-agents
 SCRIPTED := beside:handbook beside:typescript python
 BOTH_TIERS := binary released wait idle:build-tests,build-sim-smoke,loom \
-	oauth-clients examples conformance differential-quick beside:agents-quick isolation $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo test-docs
+	oauth-clients examples conformance differential-quick github-quick beside:agents-quick isolation $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo test-docs
 
 test: rocksdb ## Run the Rust tests, the commands in the docs, and the tests of the Python and TypeScript packages
 	@tests/steps.sh binary idle:build-tests install-test-tools $(SCRIPTED) wait test-rust test-docs
@@ -121,6 +121,9 @@ install-oauth:
 
 install-conformance:
 	@tests/interop/conformance/install.sh "$(TARGET)/conformance"
+
+install-github:
+	@tests/github/install.sh "$(TARGET)/github"
 
 install-differential:
 	@tests/differential/install.sh "$(TARGET)/differential"
@@ -268,10 +271,13 @@ operations: binary install-oauth $(if $(ARGS),,github) ## Test operation rules w
 	@tests/operations/lint.sh "$(TARGET)/clients/oauth"
 	@$(WITH_BINARY) tests/operations/run.sh "$(TARGET)/operations" $(ARGS)
 
-github: binary install-oauth ## Test rules on GitHub operations with gh, git and Gitea, including a 1 GiB push: ARGS='-k lfs'
-	@tests/github/install.sh "$(TARGET)/github"
+github: binary install-github install-oauth ## Test rules on GitHub operations with gh, git and Gitea, including a 1 GiB push: ARGS='-k lfs'
 	@tests/github/lint.sh "$(TARGET)/clients/oauth"
 	@PUSH_MIB=1024 $(WITH_BINARY) tests/github/run.sh "$(TARGET)/github" $(ARGS)
+
+github-quick: binary install-github install-oauth
+	@tests/github/lint.sh "$(TARGET)/clients/oauth"
+	@$(WITH_BINARY) tests/github/run.sh "$(TARGET)/github" -k test_ids -k gh_reads -k git_pushes -k public_clones
 
 differential-quick: binary install-differential
 	@tests/differential/lint.sh "$(TARGET)/differential"
