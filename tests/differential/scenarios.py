@@ -21,6 +21,7 @@ from fixtures import (
     AMBIGUOUS_WORDS,
     GITEA,
     GRPC,
+    NGINX_FEW_STREAMS,
     NGINX_HTTP1,
     NGINX_HTTP2,
     NGINX_NO_SECRET,
@@ -138,6 +139,8 @@ def uploads(generate: Generator) -> Cases:
     for _ in range(15):
         request = generate.upload(generate.request("/origin", [*NGINX, ORIGIN]))
         request.headers = generate.choice([{}, {"Expect": "100-continue"}, {"Content-Encoding": "gzip"}])
+        # Without a gateway, curl can hang on an empty chunked body with `Expect`.
+        request.is_chunked &= request.upload != 0 or "Expect" not in request.headers
         yield request, request.send()
 
 
@@ -162,8 +165,9 @@ def early_responses(generate: Generator) -> Cases:
 
 
 def declined_requests(generate: Generator) -> Cases:
-    """The gateway puts these on one HTTP/2 connection, which nginx limits and then closes."""
-    requests = [generate.upload(Request("urllib", f"{NGINX_HTTP2}/origin")) for _ in range(40)]
+    """The gateway puts these on one HTTP/2 connection, which nginx limits or closes."""
+    servers = [NGINX_FEW_STREAMS] * 20 + [NGINX_HTTP2] * 20
+    requests = [generate.upload(Request("urllib", f"{server}/origin")) for server in servers]
     with ThreadPoolExecutor(20) as pool:
         yield from zip(requests, pool.map(Request.send, requests), strict=True)
 

@@ -83,7 +83,7 @@ def start_web() -> dict[str, str]:
     shutil.copy(HERE / "nginx.conf", ".")
     serve("nginx -e stderr -p . -c nginx.conf", 8442)
     serve(shlex.join([sys.executable, str(HERE / "origin.py")]), 8446)
-    hosts = f"--host web.test:8441 --host web.test:8442 --host web.test:8443 --host {GRPC}"
+    hosts = " ".join(f"--host web.test:{port}" for port in (8441, 8442, 8443, 8447)) + f" --host {GRPC}"
     connect("web", f"{hosts} {BEARER} --key-variable WEB_KEY", SECRET)
     return {"WEB_KEY": SECRET}
 
