@@ -14,6 +14,7 @@ trap 'exit 1' INT TERM
 chmod 755 "$work"
 cd "$work"
 mkdir bin
+mkdir -m 1777 tmp
 ln "$binary" bin/chancery 2>/dev/null || cp "$binary" bin/chancery
 cp "$here"/*.py .
 echo 'nameserver 127.0.0.1' >resolv.conf
@@ -22,7 +23,8 @@ echo 'hosts: files dns' >nsswitch.conf
 # shellcheck disable=SC2016 # The inner shell expands them.
 in_namespaces() {
     unshare ${mapping:+"$mapping"} --net --ipc --pid --mount-proc --kill-child \
-        env -i IN_TEST_NAMESPACES=1 LANG=C.UTF-8 PATH="$work/bin:/usr/bin:/bin:/usr/sbin:/sbin" sh -ec '
+        env -i IN_TEST_NAMESPACES=1 LANG=C.UTF-8 TMPDIR="$work/tmp" \
+        PATH="$work/bin:/usr/bin:/bin:/usr/sbin:/sbin" sh -ec '
             ip link set lo up
             echo 0 >/proc/sys/net/ipv4/ip_unprivileged_port_start
             for file in resolv.conf nsswitch.conf; do mount --no-mtab --bind $file /etc/$file; done
