@@ -213,6 +213,7 @@ fn modes(directory: &Path) -> BTreeMap<PathBuf, u32> {
         "node/checkpoint.key",
         "ca/workload-root.key",
         "ca/workload-root.pem",
+        ".gitignore",
         "dev.pid",
         "gateway.log",
         "profile/connections",
@@ -233,6 +234,23 @@ fn modes(directory: &Path) -> BTreeMap<PathBuf, u32> {
             )
         })
         .collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn git_ignores_the_files_of_a_development_cluster() {
+    let home = tempfile::tempdir().unwrap();
+    let mut dev = Dev::start(home.path(), Some("dev"));
+    let _ = dev.guide();
+    assert_eq!(dev.stop(), Some(0), "{}", dev.log());
+    fs::write(home.path().join("dev/notes"), "").unwrap();
+    let git = |args: &[&str]| {
+        let mut git = std::process::Command::new("git");
+        let output = git.current_dir(home.path()).args(args).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    };
+    git(&["init"]);
+    let untracked = git(&["ls-files", "--others", "--exclude-standard", "dev"]);
+    assert_eq!(untracked, "dev/notes\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,6 +8,10 @@ use chancery_server::Config;
 
 use crate::command::{node::request::CONFIG_FILE, serve};
 
+/// Keeps the keys out of a project's repository. `*` would also ignore the user's own files.
+const GITIGNORE: &str = "/.gitignore\n/ca/\n/dev-node-*\n/dev.log\n/dev.pid\n/gateway/\n/gateway.log\n\
+    /node/\n/node.admission.json\n/profile/\n";
+
 /// The directory of a development cluster. A temporary one is removed when the process ends.
 pub(super) struct DevDirectory {
     pub(super) path: PathBuf,
@@ -37,7 +41,12 @@ impl DevDirectory {
     }
 
     pub(super) fn create(&self) -> Result<(), Failure> {
-        Ok(chancery_admission::create_private_directory(&self.path)?)
+        chancery_admission::create_private_directory(&self.path)?;
+        let ignore = self.path.join(".gitignore");
+        if !ignore.exists() {
+            std::fs::write(ignore, GITIGNORE).map_err(Failure::local)?;
+        }
+        Ok(())
     }
 
     pub(super) fn node(&self, number: u16) -> PathBuf {
