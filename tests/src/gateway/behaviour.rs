@@ -70,6 +70,9 @@ pub(super) async fn respond(state: Arc<State>, label: String, request: Request<B
             ([("x-reflected", text)], Body::from_stream(chunks)).into_response()
         }
         "ws" => websocket(state, label, request),
+        "responses" if request.headers().contains_key("upgrade") => {
+            websocket(state, label, request)
+        }
         _ => echo(&state, &label, position, request).await,
     }
 }

@@ -1,7 +1,7 @@
 //! The part of stage 2 that finds an HTTP request's operations.
 
 use chancery_connection::{
-    Call, Decision, Refusal, Route, decide,
+    Call, Decision, Denial, Refusal, Route, decide,
     operations::{Inspection, Operation, Request},
     provider::AWS_SCOPE_HEADER,
 };
@@ -81,12 +81,11 @@ async fn classify(state: &mut State<'_>, ids: &dyn ResolveIds) -> Result<Inspect
     let connection = state.context.connection;
     let has_operation_rules = state.rules().iter().any(ToolCalls::is_operation_rule);
     let max_bytes = MAX_BYTES_FOR_ADVICE.min(state.context.limits.buffered_body_bytes as u64);
-    let may_read = has_operation_rules
-        || state
-            .body
-            .size_hint()
-            .exact()
-            .is_some_and(|it| it <= max_bytes);
+    let is_small = state
+        .body
+        .size_hint()
+        .exact()
+        .is_some_and(|it| it <= max_bytes);
     if has_operation_rules {
         // A small body is read anyway, and having it now saves a second classification.
         state.read_body(BodyNeed::Nothing).await?;
@@ -96,8 +95,15 @@ async fn classify(state: &mut State<'_>, ids: &dyn ResolveIds) -> Result<Inspect
         let inspection = connection.api.inspect(&request);
         let wanted = inspection
             .wanted_bytes(request.body.len())
-            .filter(|_| may_read && !request.is_complete);
-        let need = match wanted.filter(|_| !is_allowed(state, &state.call(&inspection))) {
+            .filter(|_| !request.is_complete);
+        let is_worth_reading = || match decide(state.rules(), &state.call(&inspection)) {
+            Decision::Allow(_) => false,
+            // No argument can change this.
+            Decision::Deny(Denial::Operation(_)) => is_small,
+            _ => is_small || has_operation_rules,
+        };
+        let wanted = wanted.filter(|_| is_worth_reading());
+        let need = match wanted {
             None => break inspection,
             Some(usize::MAX) if is_model_call(state, &inspection) => BodyNeed::ModelRequest,
             Some(usize::MAX) => BodyNeed::Whole("a body that rules have to check"),
