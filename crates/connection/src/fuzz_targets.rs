@@ -149,5 +149,5 @@ fn check_classification(input: &[u8]) -> Option<()> {
 
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { classified_request, gateway_route, git_push, github_graphql, github_search, mcp_message, route_file, sealing_key }
+    chancery_fuzzing::exercise! { classified_request, gateway_route, mcp_message, route_file, sealing_key }
 }

@@ -60,3 +60,8 @@ pub fn github_search(input: &[u8]) -> bool {
     assert!(!is_confined(&format!("{query} OR x")));
     true
 }
+
+#[cfg(test)]
+mod tests {
+    chancery_fuzzing::exercise! { git_push, github_graphql, github_search }
+}
