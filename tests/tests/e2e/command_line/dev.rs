@@ -86,7 +86,7 @@ async fn the_dev_gateway_exits_with_dev_and_works_again_after_a_restart() {
         curl -fsS -H "Authorization: token $GH_TOKEN" https://api.github.com/repos/acme/app/issues'"#;
 
     let mut dev = start();
-    assert!(dev.guide().contains("Isolation needs separate users"));
+    assert!(dev.guide().contains("agent run --isolate"));
     fs::write(home.join("token.txt"), "the-real-github-token\n").unwrap();
     script("chancery connection add github --preset github --secret-file token.txt");
     script("chancery allow triage 'connection:github GET /repos/acme/'");

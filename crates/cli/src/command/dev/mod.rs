@@ -305,7 +305,7 @@ async fn try_guide(
         format!(
             "
   # The gateway on {address} holds API keys for agents: see `chancery connection add --help`.
-  # It runs as your user, so your agents could read its keys. Isolation needs separate users.
+  # It runs as your user, so agents could read its keys, unless you use `agent run --isolate`.
 "
         )
     });
