@@ -23,7 +23,7 @@ echo 'hosts: files dns' >nsswitch.conf
 # shellcheck disable=SC2016 # The inner shell expands them.
 in_namespaces() {
     unshare ${mapping:+"$mapping"} --net --ipc --pid --mount-proc --kill-child \
-        env -i IN_TEST_NAMESPACES=1 LANG=C.UTF-8 TMPDIR="$work/tmp" \
+        env -i --default-signal=INT,QUIT IN_TEST_NAMESPACES=1 LANG=C.UTF-8 TMPDIR="$work/tmp" \
         PATH="$work/bin:/usr/bin:/bin:/usr/sbin:/sbin" sh -ec '
             ip link set lo up
             echo 0 >/proc/sys/net/ipv4/ip_unprivileged_port_start
