@@ -28,11 +28,16 @@ const SECRET: [&str; 17] = [
 
 /// Types of `v1` that can gain fields or values without breaking Rust programs.
 const EXTENSIBLE: &[&str] = &[
+    "Account",
+    "AccountState",
+    "AccountStep",
     "BudgetStatus",
     "ConnectionRequirements",
     "ExtendedBudgetUnit",
     "GetPricesRequest",
     "GetPricesResponse",
+    "ListAccountsRequest",
+    "ListAccountsResponse",
     "ListBudgetStatusesRequest",
     "ListBudgetStatusesResponse",
     "ListRequirementsRequest",
@@ -44,6 +49,8 @@ const EXTENSIBLE: &[&str] = &[
     "PutPricesResponse",
     "PutRoutesRequest",
     "PutRoutesResponse",
+    "UpdateAccountRequest",
+    "UpdateAccountResponse",
     "WatchConfigurationRequest",
     "WatchConfigurationResponse",
 ];
@@ -82,6 +89,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     builder
         .bytes(".chancery.peer.v1")
         .bytes(".chancery.log.v1")
+        .boxed(".chancery.log.v1.Connection.account")
         .skip_debug(SECRET)
         .compile_fds(descriptors)?;
     Ok(())

@@ -22,6 +22,144 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// The state of an OAuth account.
+type AccountState int32
+
+const (
+	// Not set.
+	AccountState_ACCOUNT_STATE_UNSPECIFIED AccountState = 0
+	// A gateway may claim the refresh token.
+	AccountState_ACCOUNT_STATE_SIGNED_IN AccountState = 1
+	// A gateway has claimed the refresh token.
+	AccountState_ACCOUNT_STATE_REFRESHING AccountState = 2
+	// The account cannot be refreshed. Gateways use any access token until it expires.
+	AccountState_ACCOUNT_STATE_SIGN_IN_NEEDED AccountState = 3
+	// The connection was removed, and the provider confirmed the revocation.
+	AccountState_ACCOUNT_STATE_REVOKED AccountState = 4
+	// The connection was removed without such a confirmation.
+	AccountState_ACCOUNT_STATE_NOT_REVOKED AccountState = 5
+)
+
+// Enum value maps for AccountState.
+var (
+	AccountState_name = map[int32]string{
+		0: "ACCOUNT_STATE_UNSPECIFIED",
+		1: "ACCOUNT_STATE_SIGNED_IN",
+		2: "ACCOUNT_STATE_REFRESHING",
+		3: "ACCOUNT_STATE_SIGN_IN_NEEDED",
+		4: "ACCOUNT_STATE_REVOKED",
+		5: "ACCOUNT_STATE_NOT_REVOKED",
+	}
+	AccountState_value = map[string]int32{
+		"ACCOUNT_STATE_UNSPECIFIED":    0,
+		"ACCOUNT_STATE_SIGNED_IN":      1,
+		"ACCOUNT_STATE_REFRESHING":     2,
+		"ACCOUNT_STATE_SIGN_IN_NEEDED": 3,
+		"ACCOUNT_STATE_REVOKED":        4,
+		"ACCOUNT_STATE_NOT_REVOKED":    5,
+	}
+)
+
+func (x AccountState) Enum() *AccountState {
+	p := new(AccountState)
+	*p = x
+	return p
+}
+
+func (x AccountState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (AccountState) Descriptor() protoreflect.EnumDescriptor {
+	return file_chancery_v1_gateway_proto_enumTypes[0].Descriptor()
+}
+
+func (AccountState) Type() protoreflect.EnumType {
+	return &file_chancery_v1_gateway_proto_enumTypes[0]
+}
+
+func (x AccountState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use AccountState.Descriptor instead.
+func (AccountState) EnumDescriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{0}
+}
+
+// A gateway's change to an account.
+type AccountStep int32
+
+const (
+	// Not set.
+	AccountStep_ACCOUNT_STEP_UNSPECIFIED AccountStep = 0
+	// Takes the sole right to send the refresh token.
+	AccountStep_ACCOUNT_STEP_CLAIM AccountStep = 1
+	// Stores `tokens` as the next generation. Only the claim's holder may, however late.
+	AccountStep_ACCOUNT_STEP_COMMIT AccountStep = 2
+	// Gives up a claim whose token was not spent.
+	AccountStep_ACCOUNT_STEP_RELEASE AccountStep = 3
+	// Records that the account needs a new sign-in.
+	AccountStep_ACCOUNT_STEP_SIGN_OUT AccountStep = 4
+	// Stores `tokens` as the same generation, under another sealing key.
+	AccountStep_ACCOUNT_STEP_RESEAL AccountStep = 5
+	// Deletes a removed connection's tokens, which the provider has revoked.
+	AccountStep_ACCOUNT_STEP_REVOKED AccountStep = 6
+	// Deletes a removed connection's tokens, which may still be valid.
+	AccountStep_ACCOUNT_STEP_NOT_REVOKED AccountStep = 7
+)
+
+// Enum value maps for AccountStep.
+var (
+	AccountStep_name = map[int32]string{
+		0: "ACCOUNT_STEP_UNSPECIFIED",
+		1: "ACCOUNT_STEP_CLAIM",
+		2: "ACCOUNT_STEP_COMMIT",
+		3: "ACCOUNT_STEP_RELEASE",
+		4: "ACCOUNT_STEP_SIGN_OUT",
+		5: "ACCOUNT_STEP_RESEAL",
+		6: "ACCOUNT_STEP_REVOKED",
+		7: "ACCOUNT_STEP_NOT_REVOKED",
+	}
+	AccountStep_value = map[string]int32{
+		"ACCOUNT_STEP_UNSPECIFIED": 0,
+		"ACCOUNT_STEP_CLAIM":       1,
+		"ACCOUNT_STEP_COMMIT":      2,
+		"ACCOUNT_STEP_RELEASE":     3,
+		"ACCOUNT_STEP_SIGN_OUT":    4,
+		"ACCOUNT_STEP_RESEAL":      5,
+		"ACCOUNT_STEP_REVOKED":     6,
+		"ACCOUNT_STEP_NOT_REVOKED": 7,
+	}
+)
+
+func (x AccountStep) Enum() *AccountStep {
+	p := new(AccountStep)
+	*p = x
+	return p
+}
+
+func (x AccountStep) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (AccountStep) Descriptor() protoreflect.EnumDescriptor {
+	return file_chancery_v1_gateway_proto_enumTypes[1].Descriptor()
+}
+
+func (AccountStep) Type() protoreflect.EnumType {
+	return &file_chancery_v1_gateway_proto_enumTypes[1]
+}
+
+func (x AccountStep) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use AccountStep.Descriptor instead.
+func (AccountStep) EnumDescriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{1}
+}
+
 // A registered gateway. Several processes may share one registration.
 type Gateway struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -216,7 +354,8 @@ func (x *ConnectionSpec) GetProvider() *Provider {
 // A source of short-lived credentials.
 type Provider struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// `aws`, `github-app`, `oauth`, `openai` or `anthropic`.
+	// `aws`, `github-app`, `oauth`, `openai` or `anthropic`. From cluster version 16, also
+	// `oauth-account`.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// At most 16 settings, in order of their names. None of them is secret.
 	Settings      []*ProviderSetting `protobuf:"bytes,2,rep,name=settings,proto3" json:"settings,omitempty"`
@@ -870,7 +1009,8 @@ type PutConnectionRequest struct {
 	// The API. A cluster has at most 256 connections.
 	Spec *ConnectionSpec `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
 	// The secret, sealed for `spec` and the cluster's trust domain. Unset if the provider is `aws`,
-	// `openai` or `anthropic`, or if the upstreams have no `credential`.
+	// `openai` or `anthropic`, or if the upstreams have no `credential`. For `oauth-account`, it is the
+	// tokens of a new sign-in. Without them, the account stays signed in only if `spec` is unchanged.
 	Secret *SealedSecret `protobuf:"bytes,3,opt,name=secret,proto3" json:"secret,omitempty"`
 	// The `changed_revision` of the connection to replace, or 0 to create one. Refused with
 	// `CONNECTION_CHANGED` if it does not match.
@@ -2015,7 +2155,9 @@ type WatchConfigurationResponse struct {
 	// The prices of each connection that has any.
 	Prices []*PriceList `protobuf:"bytes,2,rep,name=prices,proto3" json:"prices,omitempty"`
 	// The requirements of all connections, including the withheld ones.
-	Requirements  []*ConnectionRequirements `protobuf:"bytes,3,rep,name=requirements,proto3" json:"requirements,omitempty"`
+	Requirements []*ConnectionRequirements `protobuf:"bytes,3,rep,name=requirements,proto3" json:"requirements,omitempty"`
+	// The OAuth accounts with their sealed tokens, including those that await revocation.
+	Accounts      []*Account `protobuf:"bytes,4,rep,name=accounts,proto3" json:"accounts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2067,6 +2209,13 @@ func (x *WatchConfigurationResponse) GetPrices() []*PriceList {
 func (x *WatchConfigurationResponse) GetRequirements() []*ConnectionRequirements {
 	if x != nil {
 		return x.Requirements
+	}
+	return nil
+}
+
+func (x *WatchConfigurationResponse) GetAccounts() []*Account {
+	if x != nil {
+		return x.Accounts
 	}
 	return nil
 }
@@ -2180,6 +2329,416 @@ func (x *PutRoutesResponse) GetCommitted() *Committed {
 		return x.Committed
 	}
 	return nil
+}
+
+// The OAuth account of a connection whose provider is `oauth-account`.
+type Account struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The connection's name.
+	Connection string `protobuf:"bytes,1,opt,name=connection,proto3" json:"connection,omitempty"`
+	// The account's state.
+	State AccountState `protobuf:"varint,2,opt,name=state,proto3,enum=chancery.v1.AccountState" json:"state,omitempty"`
+	// The cause of the latest failure, or empty.
+	Detail string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
+	// Identifies the sign-in: the `replaces_revision` with which it was stored.
+	SignIn uint64 `protobuf:"varint,4,opt,name=sign_in,json=signIn,proto3" json:"sign_in,omitempty"`
+	// The number of refreshes since the sign-in.
+	Generation uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
+	// How often this generation was released or resealed.
+	Attempt uint64 `protobuf:"varint,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// The sealed tokens, if there are any. Their `ciphertext` is sent only to gateways.
+	Tokens *SealedSecret `protobuf:"bytes,7,opt,name=tokens,proto3" json:"tokens,omitempty"`
+	// When a claim becomes overdue, or else the earliest time for the next one, in Unix milliseconds.
+	UntilMs uint64 `protobuf:"varint,8,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
+	// The time of the latest sign-in, refresh or removal, in Unix milliseconds.
+	ChangedMs uint64 `protobuf:"varint,9,opt,name=changed_ms,json=changedMs,proto3" json:"changed_ms,omitempty"`
+	// The description of a removed connection whose tokens await revocation.
+	Removed       *ConnectionSpec `protobuf:"bytes,10,opt,name=removed,proto3" json:"removed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Account) Reset() {
+	*x = Account{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Account) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Account) ProtoMessage() {}
+
+func (x *Account) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Account.ProtoReflect.Descriptor instead.
+func (*Account) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *Account) GetConnection() string {
+	if x != nil {
+		return x.Connection
+	}
+	return ""
+}
+
+func (x *Account) GetState() AccountState {
+	if x != nil {
+		return x.State
+	}
+	return AccountState_ACCOUNT_STATE_UNSPECIFIED
+}
+
+func (x *Account) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *Account) GetSignIn() uint64 {
+	if x != nil {
+		return x.SignIn
+	}
+	return 0
+}
+
+func (x *Account) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *Account) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *Account) GetTokens() *SealedSecret {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
+func (x *Account) GetUntilMs() uint64 {
+	if x != nil {
+		return x.UntilMs
+	}
+	return 0
+}
+
+func (x *Account) GetChangedMs() uint64 {
+	if x != nil {
+		return x.ChangedMs
+	}
+	return 0
+}
+
+func (x *Account) GetRemoved() *ConnectionSpec {
+	if x != nil {
+		return x.Removed
+	}
+	return nil
+}
+
+// The request of `GatewayService.ListAccounts`.
+type ListAccountsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Optional consistency token. The response reflects that revision or a later one.
+	MinRevision string `protobuf:"bytes,1,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	// If set, only this connection's account is listed, even if the connection was removed.
+	Connection    string `protobuf:"bytes,2,opt,name=connection,proto3" json:"connection,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAccountsRequest) Reset() {
+	*x = ListAccountsRequest{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAccountsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAccountsRequest) ProtoMessage() {}
+
+func (x *ListAccountsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAccountsRequest.ProtoReflect.Descriptor instead.
+func (*ListAccountsRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *ListAccountsRequest) GetMinRevision() string {
+	if x != nil {
+		return x.MinRevision
+	}
+	return ""
+}
+
+func (x *ListAccountsRequest) GetConnection() string {
+	if x != nil {
+		return x.Connection
+	}
+	return ""
+}
+
+// The response of `GatewayService.ListAccounts`.
+type ListAccountsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The consistency token of the state that this response reflects.
+	ConsistencyToken string `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	// The accounts, in order of their connections' names.
+	Accounts []*Account `protobuf:"bytes,2,rep,name=accounts,proto3" json:"accounts,omitempty"`
+	// Whether the cluster version allows accounts.
+	IsSupported   bool `protobuf:"varint,3,opt,name=is_supported,json=isSupported,proto3" json:"is_supported,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAccountsResponse) Reset() {
+	*x = ListAccountsResponse{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAccountsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAccountsResponse) ProtoMessage() {}
+
+func (x *ListAccountsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAccountsResponse.ProtoReflect.Descriptor instead.
+func (*ListAccountsResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *ListAccountsResponse) GetConsistencyToken() string {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return ""
+}
+
+func (x *ListAccountsResponse) GetAccounts() []*Account {
+	if x != nil {
+		return x.Accounts
+	}
+	return nil
+}
+
+func (x *ListAccountsResponse) GetIsSupported() bool {
+	if x != nil {
+		return x.IsSupported
+	}
+	return false
+}
+
+// The request of `GatewayService.UpdateAccount`. It is safe to repeat.
+type UpdateAccountRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The connection's name.
+	Connection string `protobuf:"bytes,1,opt,name=connection,proto3" json:"connection,omitempty"`
+	// The account's current `sign_in`.
+	SignIn uint64 `protobuf:"varint,2,opt,name=sign_in,json=signIn,proto3" json:"sign_in,omitempty"`
+	// The account's current `generation`.
+	Generation uint64 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The account's current `attempt`.
+	Attempt uint64 `protobuf:"varint,4,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// A random number that is the same in all steps of one refresh.
+	Holder uint64 `protobuf:"varint,5,opt,name=holder,proto3" json:"holder,omitempty"`
+	// The change.
+	Step AccountStep `protobuf:"varint,6,opt,name=step,proto3,enum=chancery.v1.AccountStep" json:"step,omitempty"`
+	// The tokens to commit or reseal.
+	Tokens *SealedSecret `protobuf:"bytes,7,opt,name=tokens,proto3" json:"tokens,omitempty"`
+	// How long gateways wait after a release, in milliseconds.
+	WaitMs uint32 `protobuf:"varint,8,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
+	// The cause of a failure: at most 512 printable ASCII characters.
+	Detail        string `protobuf:"bytes,9,opt,name=detail,proto3" json:"detail,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateAccountRequest) Reset() {
+	*x = UpdateAccountRequest{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateAccountRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateAccountRequest) ProtoMessage() {}
+
+func (x *UpdateAccountRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateAccountRequest.ProtoReflect.Descriptor instead.
+func (*UpdateAccountRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *UpdateAccountRequest) GetConnection() string {
+	if x != nil {
+		return x.Connection
+	}
+	return ""
+}
+
+func (x *UpdateAccountRequest) GetSignIn() uint64 {
+	if x != nil {
+		return x.SignIn
+	}
+	return 0
+}
+
+func (x *UpdateAccountRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *UpdateAccountRequest) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *UpdateAccountRequest) GetHolder() uint64 {
+	if x != nil {
+		return x.Holder
+	}
+	return 0
+}
+
+func (x *UpdateAccountRequest) GetStep() AccountStep {
+	if x != nil {
+		return x.Step
+	}
+	return AccountStep_ACCOUNT_STEP_UNSPECIFIED
+}
+
+func (x *UpdateAccountRequest) GetTokens() *SealedSecret {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
+func (x *UpdateAccountRequest) GetWaitMs() uint32 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return 0
+}
+
+func (x *UpdateAccountRequest) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+// The response of `GatewayService.UpdateAccount`.
+type UpdateAccountResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The consistency token of the change.
+	ConsistencyToken string `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *UpdateAccountResponse) Reset() {
+	*x = UpdateAccountResponse{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateAccountResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateAccountResponse) ProtoMessage() {}
+
+func (x *UpdateAccountResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateAccountResponse.ProtoReflect.Descriptor instead.
+func (*UpdateAccountResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *UpdateAccountResponse) GetConsistencyToken() string {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return ""
 }
 
 var File_chancery_v1_gateway_proto protoreflect.FileDescriptor
@@ -2315,11 +2874,12 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x12G\n" +
 	"\frequirements\x18\x02 \x03(\v2#.chancery.v1.ConnectionRequirementsR\frequirements\"?\n" +
 	"\x19WatchConfigurationRequest\x12\"\n" +
-	"\fcapabilities\x18\x01 \x03(\tR\fcapabilities\"\xd8\x01\n" +
+	"\fcapabilities\x18\x01 \x03(\tR\fcapabilities\"\x8a\x02\n" +
 	"\x1aWatchConfigurationResponse\x12A\n" +
 	"\bregistry\x18\x01 \x01(\v2%.chancery.v1.WatchConnectionsResponseR\bregistry\x12.\n" +
 	"\x06prices\x18\x02 \x03(\v2\x16.chancery.v1.PriceListR\x06prices\x12G\n" +
-	"\frequirements\x18\x03 \x03(\v2#.chancery.v1.ConnectionRequirementsR\frequirements\"x\n" +
+	"\frequirements\x18\x03 \x03(\v2#.chancery.v1.ConnectionRequirementsR\frequirements\x120\n" +
+	"\baccounts\x18\x04 \x03(\v2\x14.chancery.v1.AccountR\baccounts\"x\n" +
 	"\x10PutRoutesRequest\x12,\n" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12\x1e\n" +
 	"\n" +
@@ -2327,7 +2887,66 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"connection\x12\x16\n" +
 	"\x06routes\x18\x03 \x01(\tR\x06routes\"I\n" +
 	"\x11PutRoutesResponse\x124\n" +
-	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted2\xd8\b\n" +
+	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"\xe9\x02\n" +
+	"\aAccount\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x01 \x01(\tR\n" +
+	"connection\x12/\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x19.chancery.v1.AccountStateR\x05state\x12\x16\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x17\n" +
+	"\asign_in\x18\x04 \x01(\x04R\x06signIn\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x05 \x01(\x04R\n" +
+	"generation\x12\x18\n" +
+	"\aattempt\x18\x06 \x01(\x04R\aattempt\x121\n" +
+	"\x06tokens\x18\a \x01(\v2\x19.chancery.v1.SealedSecretR\x06tokens\x12\x19\n" +
+	"\buntil_ms\x18\b \x01(\x04R\auntilMs\x12\x1d\n" +
+	"\n" +
+	"changed_ms\x18\t \x01(\x04R\tchangedMs\x125\n" +
+	"\aremoved\x18\n" +
+	" \x01(\v2\x1b.chancery.v1.ConnectionSpecR\aremoved\"X\n" +
+	"\x13ListAccountsRequest\x12!\n" +
+	"\fmin_revision\x18\x01 \x01(\tR\vminRevision\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x02 \x01(\tR\n" +
+	"connection\"\x98\x01\n" +
+	"\x14ListAccountsResponse\x12+\n" +
+	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x120\n" +
+	"\baccounts\x18\x02 \x03(\v2\x14.chancery.v1.AccountR\baccounts\x12!\n" +
+	"\fis_supported\x18\x03 \x01(\bR\visSupported\"\xb3\x02\n" +
+	"\x14UpdateAccountRequest\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x01 \x01(\tR\n" +
+	"connection\x12\x17\n" +
+	"\asign_in\x18\x02 \x01(\x04R\x06signIn\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x03 \x01(\x04R\n" +
+	"generation\x12\x18\n" +
+	"\aattempt\x18\x04 \x01(\x04R\aattempt\x12\x16\n" +
+	"\x06holder\x18\x05 \x01(\x04R\x06holder\x12,\n" +
+	"\x04step\x18\x06 \x01(\x0e2\x18.chancery.v1.AccountStepR\x04step\x121\n" +
+	"\x06tokens\x18\a \x01(\v2\x19.chancery.v1.SealedSecretR\x06tokens\x12\x17\n" +
+	"\await_ms\x18\b \x01(\rR\x06waitMs\x12\x16\n" +
+	"\x06detail\x18\t \x01(\tR\x06detail\"D\n" +
+	"\x15UpdateAccountResponse\x12+\n" +
+	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken*\xc4\x01\n" +
+	"\fAccountState\x12\x1d\n" +
+	"\x19ACCOUNT_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x17ACCOUNT_STATE_SIGNED_IN\x10\x01\x12\x1c\n" +
+	"\x18ACCOUNT_STATE_REFRESHING\x10\x02\x12 \n" +
+	"\x1cACCOUNT_STATE_SIGN_IN_NEEDED\x10\x03\x12\x19\n" +
+	"\x15ACCOUNT_STATE_REVOKED\x10\x04\x12\x1d\n" +
+	"\x19ACCOUNT_STATE_NOT_REVOKED\x10\x05*\xe2\x01\n" +
+	"\vAccountStep\x12\x1c\n" +
+	"\x18ACCOUNT_STEP_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12ACCOUNT_STEP_CLAIM\x10\x01\x12\x17\n" +
+	"\x13ACCOUNT_STEP_COMMIT\x10\x02\x12\x18\n" +
+	"\x14ACCOUNT_STEP_RELEASE\x10\x03\x12\x19\n" +
+	"\x15ACCOUNT_STEP_SIGN_OUT\x10\x04\x12\x17\n" +
+	"\x13ACCOUNT_STEP_RESEAL\x10\x05\x12\x18\n" +
+	"\x14ACCOUNT_STEP_REVOKED\x10\x06\x12\x1c\n" +
+	"\x18ACCOUNT_STEP_NOT_REVOKED\x10\a2\x85\n" +
+	"\n" +
 	"\x0eGatewayService\x12M\n" +
 	"\n" +
 	"PutGateway\x12\x1e.chancery.v1.PutGatewayRequest\x1a\x1f.chancery.v1.PutGatewayResponse\x12V\n" +
@@ -2341,7 +2960,9 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\x10ListRequirements\x12$.chancery.v1.ListRequirementsRequest\x1a%.chancery.v1.ListRequirementsResponse\x12V\n" +
 	"\rAwaitGateways\x12!.chancery.v1.AwaitGatewaysRequest\x1a\".chancery.v1.AwaitGatewaysResponse\x12V\n" +
 	"\rMintAssertion\x12!.chancery.v1.MintAssertionRequest\x1a\".chancery.v1.MintAssertionResponse\x12_\n" +
-	"\x10AuthorizeStreams\x12$.chancery.v1.AuthorizeStreamsRequest\x1a%.chancery.v1.AuthorizeStreamsResponseB8\n" +
+	"\x10AuthorizeStreams\x12$.chancery.v1.AuthorizeStreamsRequest\x1a%.chancery.v1.AuthorizeStreamsResponse\x12S\n" +
+	"\fListAccounts\x12 .chancery.v1.ListAccountsRequest\x1a!.chancery.v1.ListAccountsResponse\x12V\n" +
+	"\rUpdateAccount\x12!.chancery.v1.UpdateAccountRequest\x1a\".chancery.v1.UpdateAccountResponseB8\n" +
 	"\vchancery.v1B\x11GatewayOuterClassZ\x16chancery/v1;chanceryv1b\x06proto3"
 
 var (
@@ -2356,109 +2977,128 @@ func file_chancery_v1_gateway_proto_rawDescGZIP() []byte {
 	return file_chancery_v1_gateway_proto_rawDescData
 }
 
-var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_chancery_v1_gateway_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_chancery_v1_gateway_proto_goTypes = []any{
-	(*Gateway)(nil),                    // 0: chancery.v1.Gateway
-	(*ConnectionSpec)(nil),             // 1: chancery.v1.ConnectionSpec
-	(*Provider)(nil),                   // 2: chancery.v1.Provider
-	(*ProviderSetting)(nil),            // 3: chancery.v1.ProviderSetting
-	(*Upstream)(nil),                   // 4: chancery.v1.Upstream
-	(*HeaderCredential)(nil),           // 5: chancery.v1.HeaderCredential
-	(*SealedSecret)(nil),               // 6: chancery.v1.SealedSecret
-	(*Connection)(nil),                 // 7: chancery.v1.Connection
-	(*PutGatewayRequest)(nil),          // 8: chancery.v1.PutGatewayRequest
-	(*PutGatewayResponse)(nil),         // 9: chancery.v1.PutGatewayResponse
-	(*RemoveGatewayRequest)(nil),       // 10: chancery.v1.RemoveGatewayRequest
-	(*RemoveGatewayResponse)(nil),      // 11: chancery.v1.RemoveGatewayResponse
-	(*PutConnectionRequest)(nil),       // 12: chancery.v1.PutConnectionRequest
-	(*PutConnectionResponse)(nil),      // 13: chancery.v1.PutConnectionResponse
-	(*RemoveConnectionRequest)(nil),    // 14: chancery.v1.RemoveConnectionRequest
-	(*RemoveConnectionResponse)(nil),   // 15: chancery.v1.RemoveConnectionResponse
-	(*ListConnectionsRequest)(nil),     // 16: chancery.v1.ListConnectionsRequest
-	(*ListConnectionsResponse)(nil),    // 17: chancery.v1.ListConnectionsResponse
-	(*WatchConnectionsRequest)(nil),    // 18: chancery.v1.WatchConnectionsRequest
-	(*WatchConnectionsResponse)(nil),   // 19: chancery.v1.WatchConnectionsResponse
-	(*MintAssertionRequest)(nil),       // 20: chancery.v1.MintAssertionRequest
-	(*MintAssertionResponse)(nil),      // 21: chancery.v1.MintAssertionResponse
-	(*AwaitGatewaysRequest)(nil),       // 22: chancery.v1.AwaitGatewaysRequest
-	(*AwaitGatewaysResponse)(nil),      // 23: chancery.v1.AwaitGatewaysResponse
-	(*AuthorizeStreamsRequest)(nil),    // 24: chancery.v1.AuthorizeStreamsRequest
-	(*OpenStream)(nil),                 // 25: chancery.v1.OpenStream
-	(*AuthorizeStreamsResponse)(nil),   // 26: chancery.v1.AuthorizeStreamsResponse
-	(*StreamAuthorization)(nil),        // 27: chancery.v1.StreamAuthorization
-	(*ConnectionRequirements)(nil),     // 28: chancery.v1.ConnectionRequirements
-	(*ListRequirementsRequest)(nil),    // 29: chancery.v1.ListRequirementsRequest
-	(*ListRequirementsResponse)(nil),   // 30: chancery.v1.ListRequirementsResponse
-	(*WatchConfigurationRequest)(nil),  // 31: chancery.v1.WatchConfigurationRequest
-	(*WatchConfigurationResponse)(nil), // 32: chancery.v1.WatchConfigurationResponse
-	(*PutRoutesRequest)(nil),           // 33: chancery.v1.PutRoutesRequest
-	(*PutRoutesResponse)(nil),          // 34: chancery.v1.PutRoutesResponse
-	(*CommandMeta)(nil),                // 35: chancery.v1.CommandMeta
-	(*Committed)(nil),                  // 36: chancery.v1.Committed
-	(*Budget)(nil),                     // 37: chancery.v1.Budget
-	(*durationpb.Duration)(nil),        // 38: google.protobuf.Duration
-	(*PriceList)(nil),                  // 39: chancery.v1.PriceList
+	(AccountState)(0),                  // 0: chancery.v1.AccountState
+	(AccountStep)(0),                   // 1: chancery.v1.AccountStep
+	(*Gateway)(nil),                    // 2: chancery.v1.Gateway
+	(*ConnectionSpec)(nil),             // 3: chancery.v1.ConnectionSpec
+	(*Provider)(nil),                   // 4: chancery.v1.Provider
+	(*ProviderSetting)(nil),            // 5: chancery.v1.ProviderSetting
+	(*Upstream)(nil),                   // 6: chancery.v1.Upstream
+	(*HeaderCredential)(nil),           // 7: chancery.v1.HeaderCredential
+	(*SealedSecret)(nil),               // 8: chancery.v1.SealedSecret
+	(*Connection)(nil),                 // 9: chancery.v1.Connection
+	(*PutGatewayRequest)(nil),          // 10: chancery.v1.PutGatewayRequest
+	(*PutGatewayResponse)(nil),         // 11: chancery.v1.PutGatewayResponse
+	(*RemoveGatewayRequest)(nil),       // 12: chancery.v1.RemoveGatewayRequest
+	(*RemoveGatewayResponse)(nil),      // 13: chancery.v1.RemoveGatewayResponse
+	(*PutConnectionRequest)(nil),       // 14: chancery.v1.PutConnectionRequest
+	(*PutConnectionResponse)(nil),      // 15: chancery.v1.PutConnectionResponse
+	(*RemoveConnectionRequest)(nil),    // 16: chancery.v1.RemoveConnectionRequest
+	(*RemoveConnectionResponse)(nil),   // 17: chancery.v1.RemoveConnectionResponse
+	(*ListConnectionsRequest)(nil),     // 18: chancery.v1.ListConnectionsRequest
+	(*ListConnectionsResponse)(nil),    // 19: chancery.v1.ListConnectionsResponse
+	(*WatchConnectionsRequest)(nil),    // 20: chancery.v1.WatchConnectionsRequest
+	(*WatchConnectionsResponse)(nil),   // 21: chancery.v1.WatchConnectionsResponse
+	(*MintAssertionRequest)(nil),       // 22: chancery.v1.MintAssertionRequest
+	(*MintAssertionResponse)(nil),      // 23: chancery.v1.MintAssertionResponse
+	(*AwaitGatewaysRequest)(nil),       // 24: chancery.v1.AwaitGatewaysRequest
+	(*AwaitGatewaysResponse)(nil),      // 25: chancery.v1.AwaitGatewaysResponse
+	(*AuthorizeStreamsRequest)(nil),    // 26: chancery.v1.AuthorizeStreamsRequest
+	(*OpenStream)(nil),                 // 27: chancery.v1.OpenStream
+	(*AuthorizeStreamsResponse)(nil),   // 28: chancery.v1.AuthorizeStreamsResponse
+	(*StreamAuthorization)(nil),        // 29: chancery.v1.StreamAuthorization
+	(*ConnectionRequirements)(nil),     // 30: chancery.v1.ConnectionRequirements
+	(*ListRequirementsRequest)(nil),    // 31: chancery.v1.ListRequirementsRequest
+	(*ListRequirementsResponse)(nil),   // 32: chancery.v1.ListRequirementsResponse
+	(*WatchConfigurationRequest)(nil),  // 33: chancery.v1.WatchConfigurationRequest
+	(*WatchConfigurationResponse)(nil), // 34: chancery.v1.WatchConfigurationResponse
+	(*PutRoutesRequest)(nil),           // 35: chancery.v1.PutRoutesRequest
+	(*PutRoutesResponse)(nil),          // 36: chancery.v1.PutRoutesResponse
+	(*Account)(nil),                    // 37: chancery.v1.Account
+	(*ListAccountsRequest)(nil),        // 38: chancery.v1.ListAccountsRequest
+	(*ListAccountsResponse)(nil),       // 39: chancery.v1.ListAccountsResponse
+	(*UpdateAccountRequest)(nil),       // 40: chancery.v1.UpdateAccountRequest
+	(*UpdateAccountResponse)(nil),      // 41: chancery.v1.UpdateAccountResponse
+	(*CommandMeta)(nil),                // 42: chancery.v1.CommandMeta
+	(*Committed)(nil),                  // 43: chancery.v1.Committed
+	(*Budget)(nil),                     // 44: chancery.v1.Budget
+	(*durationpb.Duration)(nil),        // 45: google.protobuf.Duration
+	(*PriceList)(nil),                  // 46: chancery.v1.PriceList
 }
 var file_chancery_v1_gateway_proto_depIdxs = []int32{
-	4,  // 0: chancery.v1.ConnectionSpec.upstreams:type_name -> chancery.v1.Upstream
-	2,  // 1: chancery.v1.ConnectionSpec.provider:type_name -> chancery.v1.Provider
-	3,  // 2: chancery.v1.Provider.settings:type_name -> chancery.v1.ProviderSetting
-	5,  // 3: chancery.v1.Upstream.header:type_name -> chancery.v1.HeaderCredential
-	1,  // 4: chancery.v1.Connection.spec:type_name -> chancery.v1.ConnectionSpec
-	6,  // 5: chancery.v1.Connection.secret:type_name -> chancery.v1.SealedSecret
-	35, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	36, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
-	35, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	36, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
-	35, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
-	1,  // 11: chancery.v1.PutConnectionRequest.spec:type_name -> chancery.v1.ConnectionSpec
-	6,  // 12: chancery.v1.PutConnectionRequest.secret:type_name -> chancery.v1.SealedSecret
-	36, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
-	35, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
-	36, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
-	7,  // 16: chancery.v1.ListConnectionsResponse.connections:type_name -> chancery.v1.Connection
-	0,  // 17: chancery.v1.ListConnectionsResponse.gateways:type_name -> chancery.v1.Gateway
-	7,  // 18: chancery.v1.WatchConnectionsResponse.connections:type_name -> chancery.v1.Connection
-	37, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
-	38, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
-	38, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
-	25, // 22: chancery.v1.AuthorizeStreamsRequest.streams:type_name -> chancery.v1.OpenStream
-	27, // 23: chancery.v1.AuthorizeStreamsResponse.authorizations:type_name -> chancery.v1.StreamAuthorization
-	28, // 24: chancery.v1.ListRequirementsResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
-	19, // 25: chancery.v1.WatchConfigurationResponse.registry:type_name -> chancery.v1.WatchConnectionsResponse
-	39, // 26: chancery.v1.WatchConfigurationResponse.prices:type_name -> chancery.v1.PriceList
-	28, // 27: chancery.v1.WatchConfigurationResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
-	35, // 28: chancery.v1.PutRoutesRequest.meta:type_name -> chancery.v1.CommandMeta
-	36, // 29: chancery.v1.PutRoutesResponse.committed:type_name -> chancery.v1.Committed
-	8,  // 30: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
-	10, // 31: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
-	12, // 32: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
-	14, // 33: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
-	33, // 34: chancery.v1.GatewayService.PutRoutes:input_type -> chancery.v1.PutRoutesRequest
-	16, // 35: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
-	18, // 36: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
-	31, // 37: chancery.v1.GatewayService.WatchConfiguration:input_type -> chancery.v1.WatchConfigurationRequest
-	29, // 38: chancery.v1.GatewayService.ListRequirements:input_type -> chancery.v1.ListRequirementsRequest
-	22, // 39: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
-	20, // 40: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
-	24, // 41: chancery.v1.GatewayService.AuthorizeStreams:input_type -> chancery.v1.AuthorizeStreamsRequest
-	9,  // 42: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
-	11, // 43: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
-	13, // 44: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
-	15, // 45: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
-	34, // 46: chancery.v1.GatewayService.PutRoutes:output_type -> chancery.v1.PutRoutesResponse
-	17, // 47: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
-	19, // 48: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
-	32, // 49: chancery.v1.GatewayService.WatchConfiguration:output_type -> chancery.v1.WatchConfigurationResponse
-	30, // 50: chancery.v1.GatewayService.ListRequirements:output_type -> chancery.v1.ListRequirementsResponse
-	23, // 51: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
-	21, // 52: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
-	26, // 53: chancery.v1.GatewayService.AuthorizeStreams:output_type -> chancery.v1.AuthorizeStreamsResponse
-	42, // [42:54] is the sub-list for method output_type
-	30, // [30:42] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	6,  // 0: chancery.v1.ConnectionSpec.upstreams:type_name -> chancery.v1.Upstream
+	4,  // 1: chancery.v1.ConnectionSpec.provider:type_name -> chancery.v1.Provider
+	5,  // 2: chancery.v1.Provider.settings:type_name -> chancery.v1.ProviderSetting
+	7,  // 3: chancery.v1.Upstream.header:type_name -> chancery.v1.HeaderCredential
+	3,  // 4: chancery.v1.Connection.spec:type_name -> chancery.v1.ConnectionSpec
+	8,  // 5: chancery.v1.Connection.secret:type_name -> chancery.v1.SealedSecret
+	42, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	43, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
+	42, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	43, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
+	42, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	3,  // 11: chancery.v1.PutConnectionRequest.spec:type_name -> chancery.v1.ConnectionSpec
+	8,  // 12: chancery.v1.PutConnectionRequest.secret:type_name -> chancery.v1.SealedSecret
+	43, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
+	42, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	43, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
+	9,  // 16: chancery.v1.ListConnectionsResponse.connections:type_name -> chancery.v1.Connection
+	2,  // 17: chancery.v1.ListConnectionsResponse.gateways:type_name -> chancery.v1.Gateway
+	9,  // 18: chancery.v1.WatchConnectionsResponse.connections:type_name -> chancery.v1.Connection
+	44, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
+	45, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
+	45, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
+	27, // 22: chancery.v1.AuthorizeStreamsRequest.streams:type_name -> chancery.v1.OpenStream
+	29, // 23: chancery.v1.AuthorizeStreamsResponse.authorizations:type_name -> chancery.v1.StreamAuthorization
+	30, // 24: chancery.v1.ListRequirementsResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
+	21, // 25: chancery.v1.WatchConfigurationResponse.registry:type_name -> chancery.v1.WatchConnectionsResponse
+	46, // 26: chancery.v1.WatchConfigurationResponse.prices:type_name -> chancery.v1.PriceList
+	30, // 27: chancery.v1.WatchConfigurationResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
+	37, // 28: chancery.v1.WatchConfigurationResponse.accounts:type_name -> chancery.v1.Account
+	42, // 29: chancery.v1.PutRoutesRequest.meta:type_name -> chancery.v1.CommandMeta
+	43, // 30: chancery.v1.PutRoutesResponse.committed:type_name -> chancery.v1.Committed
+	0,  // 31: chancery.v1.Account.state:type_name -> chancery.v1.AccountState
+	8,  // 32: chancery.v1.Account.tokens:type_name -> chancery.v1.SealedSecret
+	3,  // 33: chancery.v1.Account.removed:type_name -> chancery.v1.ConnectionSpec
+	37, // 34: chancery.v1.ListAccountsResponse.accounts:type_name -> chancery.v1.Account
+	1,  // 35: chancery.v1.UpdateAccountRequest.step:type_name -> chancery.v1.AccountStep
+	8,  // 36: chancery.v1.UpdateAccountRequest.tokens:type_name -> chancery.v1.SealedSecret
+	10, // 37: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
+	12, // 38: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
+	14, // 39: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
+	16, // 40: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
+	35, // 41: chancery.v1.GatewayService.PutRoutes:input_type -> chancery.v1.PutRoutesRequest
+	18, // 42: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
+	20, // 43: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
+	33, // 44: chancery.v1.GatewayService.WatchConfiguration:input_type -> chancery.v1.WatchConfigurationRequest
+	31, // 45: chancery.v1.GatewayService.ListRequirements:input_type -> chancery.v1.ListRequirementsRequest
+	24, // 46: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
+	22, // 47: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
+	26, // 48: chancery.v1.GatewayService.AuthorizeStreams:input_type -> chancery.v1.AuthorizeStreamsRequest
+	38, // 49: chancery.v1.GatewayService.ListAccounts:input_type -> chancery.v1.ListAccountsRequest
+	40, // 50: chancery.v1.GatewayService.UpdateAccount:input_type -> chancery.v1.UpdateAccountRequest
+	11, // 51: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
+	13, // 52: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
+	15, // 53: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
+	17, // 54: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
+	36, // 55: chancery.v1.GatewayService.PutRoutes:output_type -> chancery.v1.PutRoutesResponse
+	19, // 56: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
+	21, // 57: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
+	34, // 58: chancery.v1.GatewayService.WatchConfiguration:output_type -> chancery.v1.WatchConfigurationResponse
+	32, // 59: chancery.v1.GatewayService.ListRequirements:output_type -> chancery.v1.ListRequirementsResponse
+	25, // 60: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
+	23, // 61: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
+	28, // 62: chancery.v1.GatewayService.AuthorizeStreams:output_type -> chancery.v1.AuthorizeStreamsResponse
+	39, // 63: chancery.v1.GatewayService.ListAccounts:output_type -> chancery.v1.ListAccountsResponse
+	41, // 64: chancery.v1.GatewayService.UpdateAccount:output_type -> chancery.v1.UpdateAccountResponse
+	51, // [51:65] is the sub-list for method output_type
+	37, // [37:51] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_gateway_proto_init() }
@@ -2479,13 +3119,14 @@ func file_chancery_v1_gateway_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_gateway_proto_rawDesc), len(file_chancery_v1_gateway_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   35,
+			NumEnums:      2,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_chancery_v1_gateway_proto_goTypes,
 		DependencyIndexes: file_chancery_v1_gateway_proto_depIdxs,
+		EnumInfos:         file_chancery_v1_gateway_proto_enumTypes,
 		MessageInfos:      file_chancery_v1_gateway_proto_msgTypes,
 	}.Build()
 	File_chancery_v1_gateway_proto = out.File

@@ -31,6 +31,8 @@ const (
 	GatewayService_AwaitGateways_FullMethodName      = "/chancery.v1.GatewayService/AwaitGateways"
 	GatewayService_MintAssertion_FullMethodName      = "/chancery.v1.GatewayService/MintAssertion"
 	GatewayService_AuthorizeStreams_FullMethodName   = "/chancery.v1.GatewayService/AuthorizeStreams"
+	GatewayService_ListAccounts_FullMethodName       = "/chancery.v1.GatewayService/ListAccounts"
+	GatewayService_UpdateAccount_FullMethodName      = "/chancery.v1.GatewayService/UpdateAccount"
 )
 
 // GatewayServiceClient is the client API for GatewayService service.
@@ -71,6 +73,11 @@ type GatewayServiceClient interface {
 	// Says whether open streams may continue after their tokens have expired, or after a change to other
 	// grants has revoked these tokens. It issues no credential. Only gateways may call it.
 	AuthorizeStreams(ctx context.Context, in *AuthorizeStreamsRequest, opts ...grpc.CallOption) (*AuthorizeStreamsResponse, error)
+	// Lists the OAuth accounts of the connections that the caller can list, without their tokens.
+	ListAccounts(ctx context.Context, in *ListAccountsRequest, opts ...grpc.CallOption) (*ListAccountsResponse, error)
+	// Takes one step in refreshing, resealing or revoking an account's tokens. Refused with
+	// `ACCOUNT_CHANGED` if the step no longer applies. Only gateways may call it.
+	UpdateAccount(ctx context.Context, in *UpdateAccountRequest, opts ...grpc.CallOption) (*UpdateAccountResponse, error)
 }
 
 type gatewayServiceClient struct {
@@ -219,6 +226,26 @@ func (c *gatewayServiceClient) AuthorizeStreams(ctx context.Context, in *Authori
 	return out, nil
 }
 
+func (c *gatewayServiceClient) ListAccounts(ctx context.Context, in *ListAccountsRequest, opts ...grpc.CallOption) (*ListAccountsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListAccountsResponse)
+	err := c.cc.Invoke(ctx, GatewayService_ListAccounts_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *gatewayServiceClient) UpdateAccount(ctx context.Context, in *UpdateAccountRequest, opts ...grpc.CallOption) (*UpdateAccountResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpdateAccountResponse)
+	err := c.cc.Invoke(ctx, GatewayService_UpdateAccount_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // GatewayServiceServer is the server API for GatewayService service.
 // All implementations must embed UnimplementedGatewayServiceServer
 // for forward compatibility.
@@ -257,6 +284,11 @@ type GatewayServiceServer interface {
 	// Says whether open streams may continue after their tokens have expired, or after a change to other
 	// grants has revoked these tokens. It issues no credential. Only gateways may call it.
 	AuthorizeStreams(context.Context, *AuthorizeStreamsRequest) (*AuthorizeStreamsResponse, error)
+	// Lists the OAuth accounts of the connections that the caller can list, without their tokens.
+	ListAccounts(context.Context, *ListAccountsRequest) (*ListAccountsResponse, error)
+	// Takes one step in refreshing, resealing or revoking an account's tokens. Refused with
+	// `ACCOUNT_CHANGED` if the step no longer applies. Only gateways may call it.
+	UpdateAccount(context.Context, *UpdateAccountRequest) (*UpdateAccountResponse, error)
 	mustEmbedUnimplementedGatewayServiceServer()
 }
 
@@ -302,6 +334,12 @@ func (UnimplementedGatewayServiceServer) MintAssertion(context.Context, *MintAss
 }
 func (UnimplementedGatewayServiceServer) AuthorizeStreams(context.Context, *AuthorizeStreamsRequest) (*AuthorizeStreamsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AuthorizeStreams not implemented")
+}
+func (UnimplementedGatewayServiceServer) ListAccounts(context.Context, *ListAccountsRequest) (*ListAccountsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListAccounts not implemented")
+}
+func (UnimplementedGatewayServiceServer) UpdateAccount(context.Context, *UpdateAccountRequest) (*UpdateAccountResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UpdateAccount not implemented")
 }
 func (UnimplementedGatewayServiceServer) mustEmbedUnimplementedGatewayServiceServer() {}
 func (UnimplementedGatewayServiceServer) testEmbeddedByValue()                        {}
@@ -526,6 +564,42 @@ func _GatewayService_AuthorizeStreams_Handler(srv interface{}, ctx context.Conte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _GatewayService_ListAccounts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListAccountsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GatewayServiceServer).ListAccounts(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: GatewayService_ListAccounts_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GatewayServiceServer).ListAccounts(ctx, req.(*ListAccountsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _GatewayService_UpdateAccount_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UpdateAccountRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GatewayServiceServer).UpdateAccount(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: GatewayService_UpdateAccount_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GatewayServiceServer).UpdateAccount(ctx, req.(*UpdateAccountRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // GatewayService_ServiceDesc is the grpc.ServiceDesc for GatewayService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -572,6 +646,14 @@ var GatewayService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AuthorizeStreams",
 			Handler:    _GatewayService_AuthorizeStreams_Handler,
+		},
+		{
+			MethodName: "ListAccounts",
+			Handler:    _GatewayService_ListAccounts_Handler,
+		},
+		{
+			MethodName: "UpdateAccount",
+			Handler:    _GatewayService_UpdateAccount_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -158,6 +158,7 @@ const fn changes_existing(command: &Command) -> bool {
         | Command::CloseFinding { .. }
         | Command::SlowAgent { .. }
         | Command::LeaseBudgets(_)
+        | Command::UpdateAccount(_)
         | Command::Decline(_) => false,
     }
 }

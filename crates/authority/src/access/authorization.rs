@@ -180,9 +180,12 @@ impl State {
                 Ok(record.roles)
             }
             Actor::Service(name) => {
-                // A gateway is accepted as the actor only for budget leases.
-                let is_lease = matches!(stamped.command, Command::LeaseBudgets(_));
-                let gateway = || self.gateway(name).filter(|_| is_lease);
+                // A gateway is accepted as the actor only for budget leases and accounts.
+                let is_for_gateways = matches!(
+                    stamped.command,
+                    Command::LeaseBudgets(_) | Command::UpdateAccount(_)
+                );
+                let gateway = || self.gateway(name).filter(|_| is_for_gateways);
                 let record = self.service(name).or_else(gateway).ok_or_else(unknown)?;
                 self.check_evidence(meta, &record.keys)?;
                 Ok(Roles::NONE)

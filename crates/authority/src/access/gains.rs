@@ -230,6 +230,7 @@ one(Grantee::Connection(connection.clone()), gains)
             | Command::SignIn(_)
             | Command::RenewInstances(_)
             | Command::LeaseBudgets(_)
+            | Command::UpdateAccount(_)
             | Command::BeginRun { .. }
             // An approval has no gains of its own. Those of the pending command apply.
             | Command::Approve(_)

@@ -89,6 +89,7 @@ impl Command {
                 Operation::ManageBudgets
             }
             Self::LeaseBudgets(_) => Operation::LeaseBudgets,
+            Self::UpdateAccount(_) => Operation::UpdateAccounts,
             Self::SetSettings(_) => Operation::ChangeSettings,
             Self::RaiseVersion(_) => Operation::RaiseVersion,
             Self::OpenIssuer(_) => Operation::OpenIssuer,

@@ -86,6 +86,7 @@ operations! {
     WatchConnections: "Receive connections with their sealed secrets, and mint assertions (only gateways, which count as services in this table)", Who::SERVICE, KEY;
     ManageBudgets: "Set and remove budgets and prices (a team's operators can only create and lower the budgets of that team's agents and owners)", Who::REGISTRAR, KEY;
     LeaseBudgets: "Lease slices of budgets (only gateways)", Who::SERVICE, KEY;
+    UpdateAccounts: "Refresh, reseal and revoke the tokens of OAuth accounts (only gateways)", Who::SERVICE, KEY;
     Maintain: "Advance log time, delete expired entries, and refresh the bundles of federated trust domains", Who::LEADER, KEY;
     Bootstrap: "Create the cluster", Who::BOOTSTRAP, NOTHING;
 }

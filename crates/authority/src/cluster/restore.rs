@@ -108,6 +108,7 @@ impl State {
         self.remove_other_nodes(survivor, began);
         self.forget_runs();
         self.settle_budgets();
+        self.sign_out_accounts(began);
         // Log time does not advance until a node runs again. Every request to the previous cluster
         // is therefore older than this, and cannot lift the suspension.
         let asked_ms = self.log_time_ms();

@@ -13,7 +13,7 @@ use crate::node::issuance_log_head::RecordsHead;
 
 impl Command {
     /// Every [`name`](Self::name).
-    pub const NAMES: [&str; 72] = [
+    pub const NAMES: [&str; 73] = [
         "SIGN_IN",
         "SIGN_OUT",
         "SHARE_GRANT_SET",
@@ -86,6 +86,7 @@ impl Command {
         "LEASE_BUDGETS",
         "PUT_PRICES",
         "PUT_ROUTES",
+        "UPDATE_ACCOUNT",
     ];
 
     /// The command's stable `UPPER_SNAKE` name in the audit log.
@@ -164,6 +165,7 @@ impl Command {
             Self::LeaseBudgets(_) => "LEASE_BUDGETS",
             Self::PutPrices(_) => "PUT_PRICES",
             Self::PutRoutes { .. } => "PUT_ROUTES",
+            Self::UpdateAccount(_) => "UPDATE_ACCOUNT",
         }
     }
 
@@ -250,6 +252,7 @@ impl Command {
             Self::RemoveGateway(name) => one(AboutKind::Gateway, name),
             Self::PutConnection { connection, .. } => one(AboutKind::Connection, &connection.spec.name),
             Self::PutRoutes { connection, .. } => one(AboutKind::Connection, connection),
+            Self::UpdateAccount(update) => one(AboutKind::Connection, &update.connection),
             Self::RemoveConnection(name) => one(AboutKind::Connection, name),
             Self::PutBudget { key, .. } | Self::RemoveBudget(key) => {
                 let connection = key.connection.name().map(|it| AboutKind::Connection.subject(it));
@@ -377,6 +380,7 @@ impl Command {
                 details.field("budget", format_args!("{}/{}", key.unit, key.period));
                 details.field("limit", key.unit.amount(*limit));
             }
+            Self::UpdateAccount(update) => update.describe(&mut details),
             Self::PutPrices(list) => list.describe(&mut details),
             Self::PutRoutes { routes, .. } => {
                 details.field("bytes", routes.len());

@@ -32,6 +32,7 @@ use crate::audience::{ALGORITHMS_SINCE, STATUS_LISTS_SINCE};
 use crate::bounds::{CAPABILITIES_SINCE, PERSISTENT_KEYS_SINCE};
 use crate::budget::{BudgetKey, BudgetScope, BudgetUnit, PriceList, SliceReport};
 use crate::connection::Connection;
+use crate::connection::account::{ACCOUNTS_SINCE, AccountStep, AccountUpdate};
 use crate::connection::gateway::{GATEWAYS_SINCE, GatewaySpec};
 use crate::finding::{FINDINGS_SINCE, FindingSpec, IDLE_SUSPENSIONS_SINCE, Slowing};
 use crate::identity_provider::{PEOPLE_SINCE, PLATFORMS_SINCE, PlatformEnrolment, PlatformSpec};
@@ -346,6 +347,8 @@ pub enum Command {
         /// The file's text. Empty removes it.
         routes: String,
     },
+    /// A gateway's step in refreshing, resealing or revoking the tokens of an OAuth account.
+    UpdateAccount(Box<AccountUpdate>),
 }
 
 impl Command {
@@ -358,18 +361,23 @@ impl Command {
         {
             secret.ciphertext = Arc::default();
         }
+        if let Self::UpdateAccount(update) = &mut self
+            && let AccountStep::Commit(tokens) | AccountStep::Reseal(tokens) = &mut update.step
+        {
+            tokens.ciphertext = Arc::default();
+        }
         self
     }
 
     /// Whether the outcome is recorded under the request id, so that a retry gets the same answer.
     /// Ticks are not recorded: they are idempotent, and must work when the request table is full,
     /// because they free space in it. Raising the version is idempotent too, and must work when log
-    /// time is so far ahead that every request id is rejected. Budget leases have their own
-    /// sequence numbers.
+    /// time is so far ahead that every request id is rejected. Budget leases and updates of
+    /// accounts have their own sequence numbers.
     pub(crate) const fn is_remembered(&self) -> bool {
         !matches!(
             self,
-            Self::Tick | Self::RaiseVersion(_) | Self::LeaseBudgets(_)
+            Self::Tick | Self::RaiseVersion(_) | Self::LeaseBudgets(_) | Self::UpdateAccount(_)
         )
     }
 
@@ -393,6 +401,8 @@ impl Command {
     #[must_use]
     pub fn needs_version(&self) -> u32 {
         match self {
+            Self::UpdateAccount(_) => ACCOUNTS_SINCE,
+            Self::PutConnection { connection, .. } if connection.has_account() => ACCOUNTS_SINCE,
             Self::PutPrices(_) | Self::PutRoutes { .. } => CAPABILITIES_SINCE,
             _ if self.has_extended_rules() => CAPABILITIES_SINCE,
             Self::PutBudget { key, .. } | Self::RemoveBudget(key)

@@ -334,6 +334,9 @@ reasons! {
     ConnectionChanged "CONNECTION_CHANGED" FailedPrecondition
         "connection {} already exists, or is not at the revision that the command would replace"
         "read the connection with `chancery connection show`, and send the change again if it is still needed"
+    AccountChanged "ACCOUNT_CHANGED" FailedPrecondition
+        "the account of connection {} has changed, or another gateway is refreshing it"
+        "read the account again"
     ConnectionRemoved "CONNECTION_REMOVED" FailedPrecondition
         "connection {} was removed, and its name is never reused because grants may still refer to it"
         "choose another name"

@@ -29,6 +29,7 @@ impl Connection {
             ("model-formats", is_newer_model_api),
             ("multiple-headers", has_repeated_server(upstreams)),
             ("no-secret", has_no_secret),
+            ("oauth-accounts", self.has_account()),
             ("plain-http", is_plain),
         ];
         all.into_iter()

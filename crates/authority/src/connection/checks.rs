@@ -124,7 +124,9 @@ impl Connection {
     }
 }
 
-fn check_secret(SealedSecret { key_id, ciphertext }: &SealedSecret) -> Result<(), Rejection> {
+pub(super) fn check_secret(
+    SealedSecret { key_id, ciphertext }: &SealedSecret,
+) -> Result<(), Rejection> {
     let is_hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     require(
         key_id.len() == 16 && key_id.bytes().all(is_hex),

@@ -3,6 +3,8 @@
 //!
 //! `gateway` has the gateways' registrations, and `checks` validates a connection's fields.
 
+pub(crate) mod account;
+mod account_transitions;
 pub(crate) mod capability;
 mod checks;
 pub(crate) mod gateway;
@@ -135,6 +137,8 @@ pub struct ConnectionRecord {
     pub changed_at: Revision,
     /// The route file, or empty. The secret is not sealed to it.
     pub routes: Arc<str>,
+    /// The OAuth account, if the connection has or had one.
+    pub account: Option<account::Account>,
 }
 
 impl SealedSecret {
@@ -314,6 +318,7 @@ impl ConnectionRecord {
             created_at,
             changed_at,
             routes,
+            account,
         } = self;
         out.text(name.as_str());
         out.u64(created_at.0);
@@ -322,8 +327,11 @@ impl ConnectionRecord {
         if let Some(connection) = current {
             connection.encode(out);
         }
-        if !routes.is_empty() {
+        if !routes.is_empty() || account.is_some() {
             out.text(routes);
+        }
+        if let Some(account) = account {
+            account.encode(out);
         }
     }
 

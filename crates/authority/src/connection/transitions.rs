@@ -175,9 +175,10 @@ impl Transition<'_> {
     fn put_connection_record(
         &mut self,
         name: &ConnectionName,
-        current: Option<Connection>,
+        mut current: Option<Connection>,
         created_at: Revision,
     ) {
+        let account = self.next_account(name, current.as_mut());
         let previous = self
             .state
             .connection(name.as_str())
@@ -185,6 +186,7 @@ impl Transition<'_> {
         let routes = previous.map(|it| it.routes.clone()).unwrap_or_default();
         self.put(Row::Connection(Arc::new(ConnectionRecord {
             routes,
+            account,
             name: name.clone(),
             current,
             created_at,

@@ -251,6 +251,7 @@ impl<'a> Transition<'a> {
             Command::LeaseBudgets(reports) => self.lease_budgets(reports),
             Command::PutPrices(list) => self.put_prices(list),
             Command::PutRoutes { connection, routes } => self.put_routes(connection, routes),
+            Command::UpdateAccount(update) => self.update_account(update),
         }
     }
 

@@ -423,6 +423,7 @@ fn gateways_connections_and_removed_names_are_bounded() {
             state.load_row(Row::Connection(
                 ConnectionRecord {
                     routes: "".into(),
+                    account: None,
                     name: filler.spec.name.clone(),
                     current: (!is_removed).then_some(filler),
                     created_at: Revision(1),

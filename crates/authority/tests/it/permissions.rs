@@ -249,6 +249,14 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (budget::prices("pay", 0, &[]), registrars),
         // From cluster version 13 on, `apply` refuses services that are not gateways.
         (Command::LeaseBudgets(Vec::new()), &["service:s"]),
+        (
+            gateway::update_account(
+                Default::default(),
+                1,
+                chancery_authority::AccountStep::Claim,
+            ),
+            &["service:s"],
+        ),
         // Only an identity provider may send this, and `ACTORS` has none.
         (enrolment(&[], "a new one", Revision(0)), &[]),
         (Command::Approve(Revision(1)), &["root", "rita"]),

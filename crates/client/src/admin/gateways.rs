@@ -27,6 +27,14 @@ methods! {
     fn list_requirements(ListRequirementsRequest) -> Call<ListRequirementsResponse>
         = "GatewayService/ListRequirements";
 
+    /// Lists OAuth accounts, without their tokens.
+    fn list_accounts(ListAccountsRequest) -> Call<ListAccountsResponse>
+        = "GatewayService/ListAccounts";
+
+    /// Takes one step in refreshing, resealing or revoking an account. Only a gateway may call it.
+    fn update_account(UpdateAccountRequest) -> Call<UpdateAccountResponse>
+        = "GatewayService/UpdateAccount";
+
     /// Waits until a change is enforced on every node and at every gateway.
     fn await_gateways(AwaitGatewaysRequest) -> Call<AwaitGatewaysResponse>
         = "GatewayService/AwaitGateways";

@@ -13,8 +13,8 @@ const BACKUP_PART_BYTES: usize = 32 << 20;
 /// The largest message of `WatchConnections`: 256 connections of the largest size, and 50,000 budgets
 /// of agents with the longest SPIFFE IDs.
 const CONNECTIONS_BYTES: usize = 128 << 20;
-/// The same with all prices.
-const CONFIGURATION_BYTES: usize = CONNECTIONS_BYTES + (17 << 20);
+/// The same with all prices and all accounts.
+const CONFIGURATION_BYTES: usize = CONNECTIONS_BYTES + ((17 + 16) << 20);
 
 impl Client {
     /// Streams a backup of one revision, which has every change that was acknowledged before.

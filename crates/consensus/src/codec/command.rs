@@ -8,7 +8,7 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 
 use super::{
-    Undecodable,
+    Undecodable, account,
     agent::{agent_spec, read_agent_spec, read_agent_specs},
     audience::{algorithm, read_algorithm},
     budget, check_version, finding, gateway,
@@ -216,6 +216,7 @@ pub(super) fn command(command: &Command) -> pb::Command {
         }),
         Command::RemoveBudget(key) => Kind::RemoveBudget(budget::key(key)),
         Command::LeaseBudgets(reports) => Kind::LeaseBudgets(budget::reports(reports)),
+        Command::UpdateAccount(update) => Kind::UpdateAccount(account::update(update)),
         Command::PutPrices(list) => Kind::PutPrices(price::list(list)),
         Command::PutRoutes { connection, routes } => Kind::PutRoutes(pb::PutRoutes {
             connection: text(connection),
@@ -384,6 +385,7 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             },
             Kind::RemoveBudget(key) => Command::RemoveBudget(budget::read_key(Some(key))?),
             Kind::LeaseBudgets(it) => Command::LeaseBudgets(budget::read_reports(it)),
+            Kind::UpdateAccount(it) => Command::UpdateAccount(Box::new(account::read_update(it)?)),
             Kind::PutPrices(it) => Command::PutPrices(price::read_list(it)?),
             Kind::PutRoutes(it) => Command::PutRoutes {
                 connection: parse("a connection's name", &it.connection)?,

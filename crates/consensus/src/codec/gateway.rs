@@ -8,7 +8,7 @@ use chancery_credential::Revision;
 use chancery_wire::log::{self as pb, upstream::Credential};
 
 use super::{
-    Undecodable,
+    Undecodable, account,
     raft::required,
     scalar::{bytes, parse, read_thumbprints, text, thumbprints},
 };
@@ -64,10 +64,7 @@ pub(super) fn read_connection(
             base_url_path: spec.base_url_path.clone(),
             provider: spec.provider.clone().map(read_provider),
         },
-        secret: secret.map(|secret| SealedSecret {
-            key_id: secret.key_id.clone(),
-            ciphertext: secret.ciphertext.as_ref().into(),
-        }),
+        secret: secret.map(read_sealed_secret),
     })
 }
 
@@ -78,9 +75,11 @@ pub(super) fn connection_row(record: &ConnectionRecord) -> pb::Connection {
         created_at,
         changed_at,
         routes,
+        account,
     } = record;
     pb::Connection {
         routes: routes.to_string(),
+        account: account.as_ref().map(account::row).map(Box::new),
         name: text(name),
         created_at: created_at.0,
         changed_at: changed_at.0,
@@ -94,6 +93,7 @@ pub(super) fn connection_row(record: &ConnectionRecord) -> pb::Connection {
 pub(super) fn read_connection_row(row: &pb::Connection) -> Result<ConnectionRecord, Undecodable> {
     Ok(ConnectionRecord {
         routes: row.routes.as_str().into(),
+        account: row.account.as_deref().map(account::read_row).transpose()?,
         name: parse("a connection's name", &row.name)?,
         current: match (row.spec.as_ref(), row.secret.as_ref()) {
             (None, None) => None,
@@ -104,7 +104,7 @@ pub(super) fn read_connection_row(row: &pb::Connection) -> Result<ConnectionReco
     })
 }
 
-fn connection_spec(spec: &ConnectionSpec) -> pb::ConnectionSpec {
+pub(super) fn connection_spec(spec: &ConnectionSpec) -> pb::ConnectionSpec {
     let ConnectionSpec {
         name,
         upstreams,
@@ -141,7 +141,14 @@ fn read_provider(pb::Provider { kind, settings }: pb::Provider) -> Provider {
     Provider { kind, settings }
 }
 
-fn sealed_secret(secret: &SealedSecret) -> pb::SealedSecret {
+pub(super) fn read_sealed_secret(secret: &pb::SealedSecret) -> SealedSecret {
+    SealedSecret {
+        key_id: secret.key_id.clone(),
+        ciphertext: secret.ciphertext.as_ref().into(),
+    }
+}
+
+pub(super) fn sealed_secret(secret: &SealedSecret) -> pb::SealedSecret {
     let SealedSecret { key_id, ciphertext } = secret;
     pb::SealedSecret {
         key_id: key_id.clone(),
@@ -260,15 +267,17 @@ pub(super) mod samples {
             revision(),
             revision(),
             "[a-z]{0,3}",
+            option::of(account::samples::account()),
         )
-            .prop_map(
-                |(name, current, created_at, changed_at, routes)| ConnectionRecord {
+            .prop_map(|(name, current, created_at, changed_at, routes, account)| {
+                ConnectionRecord {
+                    account,
                     routes: routes.into(),
                     name,
                     current,
                     created_at,
                     changed_at,
-                },
-            )
+                }
+            })
     }
 }

@@ -6,6 +6,7 @@
 //! The same code reads data from earlier builds, because fields are only ever added. Where `apply`
 //! must treat such data differently, it checks `State::version`.
 
+mod account;
 mod agent;
 mod answer;
 mod audience;

@@ -98,7 +98,7 @@ pub(super) fn connection_with_ciphertext(record: &ConnectionRecord) -> Option<v1
     Some(message)
 }
 
-fn spec_message(spec: ConnectionSpec) -> v1::ConnectionSpec {
+pub(super) fn spec_message(spec: ConnectionSpec) -> v1::ConnectionSpec {
     let ConnectionSpec {
         name,
         upstreams,

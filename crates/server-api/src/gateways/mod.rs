@@ -1,5 +1,6 @@
 //! `GatewayService`: gateways, connections, and waiting until gateways enforce a change.
 
+mod accounts;
 mod enforcement;
 mod list;
 pub(crate) mod messages;
@@ -170,6 +171,24 @@ impl GatewayService for Gateways {
     ) -> Result<Response<v1::ListRequirementsResponse>, Status> {
         let (caller, message) = split(request)?;
         self.requirements(&caller, &message)
+            .await
+            .map(Response::new)
+    }
+
+    async fn list_accounts(
+        &self,
+        request: Request<v1::ListAccountsRequest>,
+    ) -> Result<Response<v1::ListAccountsResponse>, Status> {
+        let (caller, message) = split(request)?;
+        self.accounts(&caller, &message).await.map(Response::new)
+    }
+
+    async fn update_account(
+        &self,
+        request: Request<v1::UpdateAccountRequest>,
+    ) -> Result<Response<v1::UpdateAccountResponse>, Status> {
+        let (caller, message) = split(request)?;
+        self.change_account(&caller, message)
             .await
             .map(Response::new)
     }

@@ -11,7 +11,7 @@ use tokio::{sync::Mutex, time::Instant};
 use tonic::Status;
 
 use super::{
-    Gateways,
+    Gateways, accounts,
     messages::{connection_with_ciphertext, trust_domain},
     not_a_gateway,
     requirements::{requirements_message, withhold},
@@ -106,10 +106,17 @@ impl Snapshot {
             let prices = connections.iter().filter_map(|it| state.prices(&it.name));
             let prices: Vec<_> = prices.cloned().collect();
             let cluster = (trust_domain(state), state.version());
-            (connections, budgets, prices, state.requirements(), cluster)
+            (
+                connections,
+                accounts::with_ciphertexts(state),
+                budgets,
+                prices,
+                state.requirements(),
+                cluster,
+            )
         };
         let (
-            (connections, budgets, prices, requirements, (trust_domain, cluster_version)),
+            (connections, accounts, budgets, prices, requirements, (trust_domain, cluster_version)),
             revision,
         ) = replica.read_state(read).await?;
         let registry = v1::WatchConnectionsResponse {
@@ -122,6 +129,7 @@ impl Snapshot {
         };
         let mut message = v1::WatchConfigurationResponse::default();
         message.registry = Some(registry);
+        message.accounts = accounts;
         message.prices = prices.iter().map(|it| price_list_message(it)).collect();
         message.requirements = requirements.iter().map(requirements_message).collect();
         Ok(Self {

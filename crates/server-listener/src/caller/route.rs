@@ -155,7 +155,7 @@ use Operation::{
     ManageGateways, ManageNodes, ManageTrustDomains, Mint, Probe, RaiseVersion, ReadHistory,
     ReadMetrics, ReadPrincipals, ReadRegistry, RegisterAgents, RegisterOperators, RegisterServices,
     Resume, RevokeKeys, RevokeToken, RevokeTokenId, RotateKeys, SignIn, SignOut, SlowAgents,
-    Suspend, UseOauth, WatchConnections,
+    Suspend, UpdateAccounts, UseOauth, WatchConnections,
 };
 use Shape::{Batches, Connections, Form, Http, HttpPages, Pages, Policy, Streaming, Unary, Urgent};
 
@@ -320,6 +320,11 @@ pub const ROUTES: &[Route] = &[
         Urgent,
     ),
     route(
+        "/chancery.v1.GatewayService/ListAccounts",
+        &[ListConnections],
+        Pages,
+    ),
+    route(
         "/chancery.v1.GatewayService/ListConnections",
         &[ListConnections],
         Pages,
@@ -357,6 +362,11 @@ pub const ROUTES: &[Route] = &[
     route(
         "/chancery.v1.GatewayService/RemoveGateway",
         &[ManageGateways],
+        Urgent,
+    ),
+    route(
+        "/chancery.v1.GatewayService/UpdateAccount",
+        &[UpdateAccounts],
         Urgent,
     ),
     route(

@@ -64,6 +64,7 @@ impl From<Stale> for AssertionError {
 pub fn takes_assertions(record: &ConnectionRecord) -> bool {
     (record.current.as_ref())
         .is_some_and(|current| current.spec.provider.is_some() && current.secret.is_none())
+        && record.account.is_none()
 }
 
 impl<C: Clock + Clone> Minter<C> {

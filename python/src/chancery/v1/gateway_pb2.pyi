@@ -11,6 +11,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -21,6 +22,86 @@ else:
     from typing_extensions import TypeAlias as _TypeAlias, Never as _Never
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class _AccountState:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _AccountStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_AccountState.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    ACCOUNT_STATE_UNSPECIFIED: _AccountState.ValueType  # 0
+    """Not set."""
+    ACCOUNT_STATE_SIGNED_IN: _AccountState.ValueType  # 1
+    """A gateway may claim the refresh token."""
+    ACCOUNT_STATE_REFRESHING: _AccountState.ValueType  # 2
+    """A gateway has claimed the refresh token."""
+    ACCOUNT_STATE_SIGN_IN_NEEDED: _AccountState.ValueType  # 3
+    """The account cannot be refreshed. Gateways use any access token until it expires."""
+    ACCOUNT_STATE_REVOKED: _AccountState.ValueType  # 4
+    """The connection was removed, and the provider confirmed the revocation."""
+    ACCOUNT_STATE_NOT_REVOKED: _AccountState.ValueType  # 5
+    """The connection was removed without such a confirmation."""
+
+class AccountState(_AccountState, metaclass=_AccountStateEnumTypeWrapper):
+    """The state of an OAuth account."""
+
+ACCOUNT_STATE_UNSPECIFIED: AccountState.ValueType  # 0
+"""Not set."""
+ACCOUNT_STATE_SIGNED_IN: AccountState.ValueType  # 1
+"""A gateway may claim the refresh token."""
+ACCOUNT_STATE_REFRESHING: AccountState.ValueType  # 2
+"""A gateway has claimed the refresh token."""
+ACCOUNT_STATE_SIGN_IN_NEEDED: AccountState.ValueType  # 3
+"""The account cannot be refreshed. Gateways use any access token until it expires."""
+ACCOUNT_STATE_REVOKED: AccountState.ValueType  # 4
+"""The connection was removed, and the provider confirmed the revocation."""
+ACCOUNT_STATE_NOT_REVOKED: AccountState.ValueType  # 5
+"""The connection was removed without such a confirmation."""
+Global___AccountState: _TypeAlias = AccountState  # noqa: Y015
+
+class _AccountStep:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _AccountStepEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_AccountStep.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    ACCOUNT_STEP_UNSPECIFIED: _AccountStep.ValueType  # 0
+    """Not set."""
+    ACCOUNT_STEP_CLAIM: _AccountStep.ValueType  # 1
+    """Takes the sole right to send the refresh token."""
+    ACCOUNT_STEP_COMMIT: _AccountStep.ValueType  # 2
+    """Stores `tokens` as the next generation. Only the claim's holder may, however late."""
+    ACCOUNT_STEP_RELEASE: _AccountStep.ValueType  # 3
+    """Gives up a claim whose token was not spent."""
+    ACCOUNT_STEP_SIGN_OUT: _AccountStep.ValueType  # 4
+    """Records that the account needs a new sign-in."""
+    ACCOUNT_STEP_RESEAL: _AccountStep.ValueType  # 5
+    """Stores `tokens` as the same generation, under another sealing key."""
+    ACCOUNT_STEP_REVOKED: _AccountStep.ValueType  # 6
+    """Deletes a removed connection's tokens, which the provider has revoked."""
+    ACCOUNT_STEP_NOT_REVOKED: _AccountStep.ValueType  # 7
+    """Deletes a removed connection's tokens, which may still be valid."""
+
+class AccountStep(_AccountStep, metaclass=_AccountStepEnumTypeWrapper):
+    """A gateway's change to an account."""
+
+ACCOUNT_STEP_UNSPECIFIED: AccountStep.ValueType  # 0
+"""Not set."""
+ACCOUNT_STEP_CLAIM: AccountStep.ValueType  # 1
+"""Takes the sole right to send the refresh token."""
+ACCOUNT_STEP_COMMIT: AccountStep.ValueType  # 2
+"""Stores `tokens` as the next generation. Only the claim's holder may, however late."""
+ACCOUNT_STEP_RELEASE: AccountStep.ValueType  # 3
+"""Gives up a claim whose token was not spent."""
+ACCOUNT_STEP_SIGN_OUT: AccountStep.ValueType  # 4
+"""Records that the account needs a new sign-in."""
+ACCOUNT_STEP_RESEAL: AccountStep.ValueType  # 5
+"""Stores `tokens` as the same generation, under another sealing key."""
+ACCOUNT_STEP_REVOKED: AccountStep.ValueType  # 6
+"""Deletes a removed connection's tokens, which the provider has revoked."""
+ACCOUNT_STEP_NOT_REVOKED: AccountStep.ValueType  # 7
+"""Deletes a removed connection's tokens, which may still be valid."""
+Global___AccountStep: _TypeAlias = AccountStep  # noqa: Y015
 
 @_typing.final
 class Gateway(_message.Message):
@@ -142,7 +223,9 @@ class Provider(_message.Message):
     KIND_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
-    """`aws`, `github-app`, `oauth`, `openai` or `anthropic`."""
+    """`aws`, `github-app`, `oauth`, `openai` or `anthropic`. From cluster version 16, also
+    `oauth-account`.
+    """
     @_builtins.property
     def settings(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProviderSetting]:
         """At most 16 settings, in order of their names. None of them is secret."""
@@ -472,7 +555,8 @@ class PutConnectionRequest(_message.Message):
     @_builtins.property
     def secret(self) -> Global___SealedSecret:
         """The secret, sealed for `spec` and the cluster's trust domain. Unset if the provider is `aws`,
-        `openai` or `anthropic`, or if the upstreams have no `credential`.
+        `openai` or `anthropic`, or if the upstreams have no `credential`. For `oauth-account`, it is the
+        tokens of a new sign-in. Without them, the account stays signed in only if `spec` is unchanged.
         """
 
     def __init__(
@@ -1050,6 +1134,7 @@ class WatchConfigurationResponse(_message.Message):
     REGISTRY_FIELD_NUMBER: _builtins.int
     PRICES_FIELD_NUMBER: _builtins.int
     REQUIREMENTS_FIELD_NUMBER: _builtins.int
+    ACCOUNTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def registry(self) -> Global___WatchConnectionsResponse:
         """The connections and budgets for which the gateway has the capabilities."""
@@ -1062,16 +1147,21 @@ class WatchConfigurationResponse(_message.Message):
     def requirements(self) -> _containers.RepeatedCompositeFieldContainer[Global___ConnectionRequirements]:
         """The requirements of all connections, including the withheld ones."""
 
+    @_builtins.property
+    def accounts(self) -> _containers.RepeatedCompositeFieldContainer[Global___Account]:
+        """The OAuth accounts with their sealed tokens, including those that await revocation."""
+
     def __init__(
         self,
         *,
         registry: Global___WatchConnectionsResponse | None = ...,
         prices: _abc.Iterable[_price_pb2.PriceList] | None = ...,
         requirements: _abc.Iterable[Global___ConnectionRequirements] | None = ...,
+        accounts: _abc.Iterable[Global___Account] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["registry", b"registry"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["prices", b"prices", "registry", b"registry", "requirements", b"requirements"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accounts", b"accounts", "prices", b"prices", "registry", b"registry", "requirements", b"requirements"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1134,3 +1224,201 @@ class PutRoutesResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PutRoutesResponse: _TypeAlias = PutRoutesResponse  # noqa: Y015
+
+@_typing.final
+class Account(_message.Message):
+    """The OAuth account of a connection whose provider is `oauth-account`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONNECTION_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    DETAIL_FIELD_NUMBER: _builtins.int
+    SIGN_IN_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
+    ATTEMPT_FIELD_NUMBER: _builtins.int
+    TOKENS_FIELD_NUMBER: _builtins.int
+    UNTIL_MS_FIELD_NUMBER: _builtins.int
+    CHANGED_MS_FIELD_NUMBER: _builtins.int
+    REMOVED_FIELD_NUMBER: _builtins.int
+    connection: _builtins.str
+    """The connection's name."""
+    state: Global___AccountState.ValueType
+    """The account's state."""
+    detail: _builtins.str
+    """The cause of the latest failure, or empty."""
+    sign_in: _builtins.int
+    """Identifies the sign-in: the `replaces_revision` with which it was stored."""
+    generation: _builtins.int
+    """The number of refreshes since the sign-in."""
+    attempt: _builtins.int
+    """How often this generation was released or resealed."""
+    until_ms: _builtins.int
+    """When a claim becomes overdue, or else the earliest time for the next one, in Unix milliseconds."""
+    changed_ms: _builtins.int
+    """The time of the latest sign-in, refresh or removal, in Unix milliseconds."""
+    @_builtins.property
+    def tokens(self) -> Global___SealedSecret:
+        """The sealed tokens, if there are any. Their `ciphertext` is sent only to gateways."""
+
+    @_builtins.property
+    def removed(self) -> Global___ConnectionSpec:
+        """The description of a removed connection whose tokens await revocation."""
+
+    def __init__(
+        self,
+        *,
+        connection: _builtins.str = ...,
+        state: Global___AccountState.ValueType = ...,
+        detail: _builtins.str = ...,
+        sign_in: _builtins.int = ...,
+        generation: _builtins.int = ...,
+        attempt: _builtins.int = ...,
+        tokens: Global___SealedSecret | None = ...,
+        until_ms: _builtins.int = ...,
+        changed_ms: _builtins.int = ...,
+        removed: Global___ConnectionSpec | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["removed", b"removed", "tokens", b"tokens"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "changed_ms", b"changed_ms", "connection", b"connection", "detail", b"detail", "generation", b"generation", "removed", b"removed", "sign_in", b"sign_in", "state", b"state", "tokens", b"tokens", "until_ms", b"until_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Account: _TypeAlias = Account  # noqa: Y015
+
+@_typing.final
+class ListAccountsRequest(_message.Message):
+    """The request of `GatewayService.ListAccounts`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MIN_REVISION_FIELD_NUMBER: _builtins.int
+    CONNECTION_FIELD_NUMBER: _builtins.int
+    min_revision: _builtins.str
+    """Optional consistency token. The response reflects that revision or a later one."""
+    connection: _builtins.str
+    """If set, only this connection's account is listed, even if the connection was removed."""
+    def __init__(
+        self,
+        *,
+        min_revision: _builtins.str = ...,
+        connection: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["connection", b"connection", "min_revision", b"min_revision"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListAccountsRequest: _TypeAlias = ListAccountsRequest  # noqa: Y015
+
+@_typing.final
+class ListAccountsResponse(_message.Message):
+    """The response of `GatewayService.ListAccounts`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONSISTENCY_TOKEN_FIELD_NUMBER: _builtins.int
+    ACCOUNTS_FIELD_NUMBER: _builtins.int
+    IS_SUPPORTED_FIELD_NUMBER: _builtins.int
+    consistency_token: _builtins.str
+    """The consistency token of the state that this response reflects."""
+    is_supported: _builtins.bool
+    """Whether the cluster version allows accounts."""
+    @_builtins.property
+    def accounts(self) -> _containers.RepeatedCompositeFieldContainer[Global___Account]:
+        """The accounts, in order of their connections' names."""
+
+    def __init__(
+        self,
+        *,
+        consistency_token: _builtins.str = ...,
+        accounts: _abc.Iterable[Global___Account] | None = ...,
+        is_supported: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accounts", b"accounts", "consistency_token", b"consistency_token", "is_supported", b"is_supported"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListAccountsResponse: _TypeAlias = ListAccountsResponse  # noqa: Y015
+
+@_typing.final
+class UpdateAccountRequest(_message.Message):
+    """The request of `GatewayService.UpdateAccount`. It is safe to repeat."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONNECTION_FIELD_NUMBER: _builtins.int
+    SIGN_IN_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
+    ATTEMPT_FIELD_NUMBER: _builtins.int
+    HOLDER_FIELD_NUMBER: _builtins.int
+    STEP_FIELD_NUMBER: _builtins.int
+    TOKENS_FIELD_NUMBER: _builtins.int
+    WAIT_MS_FIELD_NUMBER: _builtins.int
+    DETAIL_FIELD_NUMBER: _builtins.int
+    connection: _builtins.str
+    """The connection's name."""
+    sign_in: _builtins.int
+    """The account's current `sign_in`."""
+    generation: _builtins.int
+    """The account's current `generation`."""
+    attempt: _builtins.int
+    """The account's current `attempt`."""
+    holder: _builtins.int
+    """A random number that is the same in all steps of one refresh."""
+    step: Global___AccountStep.ValueType
+    """The change."""
+    wait_ms: _builtins.int
+    """How long gateways wait after a release, in milliseconds."""
+    detail: _builtins.str
+    """The cause of a failure: at most 512 printable ASCII characters."""
+    @_builtins.property
+    def tokens(self) -> Global___SealedSecret:
+        """The tokens to commit or reseal."""
+
+    def __init__(
+        self,
+        *,
+        connection: _builtins.str = ...,
+        sign_in: _builtins.int = ...,
+        generation: _builtins.int = ...,
+        attempt: _builtins.int = ...,
+        holder: _builtins.int = ...,
+        step: Global___AccountStep.ValueType = ...,
+        tokens: Global___SealedSecret | None = ...,
+        wait_ms: _builtins.int = ...,
+        detail: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["tokens", b"tokens"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "connection", b"connection", "detail", b"detail", "generation", b"generation", "holder", b"holder", "sign_in", b"sign_in", "step", b"step", "tokens", b"tokens", "wait_ms", b"wait_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___UpdateAccountRequest: _TypeAlias = UpdateAccountRequest  # noqa: Y015
+
+@_typing.final
+class UpdateAccountResponse(_message.Message):
+    """The response of `GatewayService.UpdateAccount`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONSISTENCY_TOKEN_FIELD_NUMBER: _builtins.int
+    consistency_token: _builtins.str
+    """The consistency token of the change."""
+    def __init__(
+        self,
+        *,
+        consistency_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consistency_token", b"consistency_token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___UpdateAccountResponse: _TypeAlias = UpdateAccountResponse  # noqa: Y015

@@ -97,6 +97,16 @@ class GatewayServiceStub(object):
                 request_serializer=chancery_dot_v1_dot_gateway__pb2.AuthorizeStreamsRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_gateway__pb2.AuthorizeStreamsResponse.FromString,
                 _registered_method=True)
+        self.ListAccounts = channel.unary_unary(
+                '/chancery.v1.GatewayService/ListAccounts',
+                request_serializer=chancery_dot_v1_dot_gateway__pb2.ListAccountsRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_gateway__pb2.ListAccountsResponse.FromString,
+                _registered_method=True)
+        self.UpdateAccount = channel.unary_unary(
+                '/chancery.v1.GatewayService/UpdateAccount',
+                request_serializer=chancery_dot_v1_dot_gateway__pb2.UpdateAccountRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_gateway__pb2.UpdateAccountResponse.FromString,
+                _registered_method=True)
 
 
 class GatewayServiceServicer(object):
@@ -195,6 +205,21 @@ class GatewayServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListAccounts(self, request, context):
+        """Lists the OAuth accounts of the connections that the caller can list, without their tokens.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def UpdateAccount(self, request, context):
+        """Takes one step in refreshing, resealing or revoking an account's tokens. Refused with
+        `ACCOUNT_CHANGED` if the step no longer applies. Only gateways may call it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_GatewayServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -257,6 +282,16 @@ def add_GatewayServiceServicer_to_server(servicer, server):
                     servicer.AuthorizeStreams,
                     request_deserializer=chancery_dot_v1_dot_gateway__pb2.AuthorizeStreamsRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_gateway__pb2.AuthorizeStreamsResponse.SerializeToString,
+            ),
+            'ListAccounts': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListAccounts,
+                    request_deserializer=chancery_dot_v1_dot_gateway__pb2.ListAccountsRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_gateway__pb2.ListAccountsResponse.SerializeToString,
+            ),
+            'UpdateAccount': grpc.unary_unary_rpc_method_handler(
+                    servicer.UpdateAccount,
+                    request_deserializer=chancery_dot_v1_dot_gateway__pb2.UpdateAccountRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_gateway__pb2.UpdateAccountResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -586,6 +621,60 @@ class GatewayService(object):
             '/chancery.v1.GatewayService/AuthorizeStreams',
             chancery_dot_v1_dot_gateway__pb2.AuthorizeStreamsRequest.SerializeToString,
             chancery_dot_v1_dot_gateway__pb2.AuthorizeStreamsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListAccounts(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.GatewayService/ListAccounts',
+            chancery_dot_v1_dot_gateway__pb2.ListAccountsRequest.SerializeToString,
+            chancery_dot_v1_dot_gateway__pb2.ListAccountsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UpdateAccount(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.GatewayService/UpdateAccount',
+            chancery_dot_v1_dot_gateway__pb2.UpdateAccountRequest.SerializeToString,
+            chancery_dot_v1_dot_gateway__pb2.UpdateAccountResponse.FromString,
             options,
             channel_credentials,
             insecure,

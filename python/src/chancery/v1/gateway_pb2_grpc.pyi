@@ -72,6 +72,12 @@ class GatewayServiceStub:
     """Says whether open streams may continue after their tokens have expired, or after a change to other
     grants has revoked these tokens. It issues no credential. Only gateways may call it.
     """
+    ListAccounts: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.ListAccountsRequest, _gateway_pb2.ListAccountsResponse]
+    """Lists the OAuth accounts of the connections that the caller can list, without their tokens."""
+    UpdateAccount: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.UpdateAccountRequest, _gateway_pb2.UpdateAccountResponse]
+    """Takes one step in refreshing, resealing or revoking an account's tokens. Refused with
+    `ACCOUNT_CHANGED` if the step no longer applies. Only gateways may call it.
+    """
 
 @_typing.type_check_only
 class GatewayServiceAsyncStub(GatewayServiceStub):
@@ -116,6 +122,12 @@ class GatewayServiceAsyncStub(GatewayServiceStub):
     AuthorizeStreams: _aio.UnaryUnaryMultiCallable[_gateway_pb2.AuthorizeStreamsRequest, _gateway_pb2.AuthorizeStreamsResponse]  # type: ignore[assignment]
     """Says whether open streams may continue after their tokens have expired, or after a change to other
     grants has revoked these tokens. It issues no credential. Only gateways may call it.
+    """
+    ListAccounts: _aio.UnaryUnaryMultiCallable[_gateway_pb2.ListAccountsRequest, _gateway_pb2.ListAccountsResponse]  # type: ignore[assignment]
+    """Lists the OAuth accounts of the connections that the caller can list, without their tokens."""
+    UpdateAccount: _aio.UnaryUnaryMultiCallable[_gateway_pb2.UpdateAccountRequest, _gateway_pb2.UpdateAccountResponse]  # type: ignore[assignment]
+    """Takes one step in refreshing, resealing or revoking an account's tokens. Refused with
+    `ACCOUNT_CHANGED` if the step no longer applies. Only gateways may call it.
     """
 
 class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -230,6 +242,24 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_gateway_pb2.AuthorizeStreamsResponse, _abc.Awaitable[_gateway_pb2.AuthorizeStreamsResponse]]:
         """Says whether open streams may continue after their tokens have expired, or after a change to other
         grants has revoked these tokens. It issues no credential. Only gateways may call it.
+        """
+
+    @_abc_1.abstractmethod
+    def ListAccounts(
+        self,
+        request: _gateway_pb2.ListAccountsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_gateway_pb2.ListAccountsResponse, _abc.Awaitable[_gateway_pb2.ListAccountsResponse]]:
+        """Lists the OAuth accounts of the connections that the caller can list, without their tokens."""
+
+    @_abc_1.abstractmethod
+    def UpdateAccount(
+        self,
+        request: _gateway_pb2.UpdateAccountRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_gateway_pb2.UpdateAccountResponse, _abc.Awaitable[_gateway_pb2.UpdateAccountResponse]]:
+        """Takes one step in refreshing, resealing or revoking an account's tokens. Refused with
+        `ACCOUNT_CHANGED` if the step no longer applies. Only gateways may call it.
         """
 
 def add_GatewayServiceServicer_to_server(servicer: GatewayServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

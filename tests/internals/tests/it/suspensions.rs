@@ -107,6 +107,7 @@ fn opened_by(command: &Command) -> Option<Way> {
         | ExpireRegistrations
         | ForgetFormer(_)
         | LeaseBudgets(_)
+        | UpdateAccount(_)
         | NoteRecords(_)
         | OpenEpoch { .. }
         | OpenIssuer(_)

@@ -126,6 +126,7 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::RenewTrustBundle(_)
         | Command::NoteRecords(_)
         | Command::LeaseBudgets(_)
+        | Command::UpdateAccount(_)
         | Command::RaiseFinding(_)
         | Command::CloseFinding { .. }
         | Command::SlowAgent { .. } => false,

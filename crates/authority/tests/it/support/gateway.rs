@@ -1,7 +1,8 @@
 //! Gateways, connections and their grants.
 
 use chancery_authority::{
-    Command, Connection, ConnectionSpec, GatewaySpec, SealedSecret, Upstream, UpstreamCredential,
+    AccountPosition, AccountStep, AccountUpdate, Command, Connection, ConnectionSpec, GatewaySpec,
+    SealedSecret, Upstream, UpstreamCredential,
 };
 use chancery_credential::{Conditions, Grant, Revision, ToolCalls};
 
@@ -63,6 +64,17 @@ pub fn routes(name: &str, text: &str) -> Command {
         connection: name.parse().unwrap(),
         routes: text.to_owned(),
     }
+}
+
+/// A step for the account of the connection `notes`.
+pub fn update_account(position: AccountPosition, holder: u64, step: AccountStep) -> Command {
+    Command::UpdateAccount(Box::new(AccountUpdate {
+        connection: "notes".parse().unwrap(),
+        position,
+        holder,
+        step,
+        detail: String::new(),
+    }))
 }
 
 /// A rule for every method at a path.

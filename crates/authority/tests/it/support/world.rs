@@ -367,6 +367,7 @@ fn check_precheck(
                     | Command::Tick
                     | Command::RaiseVersion(_)
                     | Command::LeaseBudgets(_)
+                    | Command::UpdateAccount(_)
             );
             assert!(unexpected || bootstrap, "{rejection} was not foreseen");
         }

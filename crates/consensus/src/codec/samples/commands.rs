@@ -8,6 +8,7 @@ use chancery_credential::{InstanceNumber, Lineage, Revision};
 use proptest::{collection::vec, option, prelude::*};
 
 use crate::codec::{
+    account::samples::account_update,
     agent::samples::agent_spec,
     budget::samples::{budget_key, slice_report},
     finding::samples::{finding_spec, slowing},
@@ -231,6 +232,9 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
         (connection_name(), "[a-z]{0,9}")
             .prop_map(|(connection, routes)| Command::PutRoutes { connection, routes })
             .boxed(),
+        account_update()
+            .prop_map(|it| Command::UpdateAccount(Box::new(it)))
+            .boxed(),
     ]
 }
 
@@ -318,5 +322,6 @@ pub(in crate::codec) fn command_kind(command: &Command) -> usize {
         Command::LeaseBudgets(_) => 69,
         Command::PutPrices(_) => 70,
         Command::PutRoutes { .. } => 71,
+        Command::UpdateAccount(_) => 72,
     }
 }
