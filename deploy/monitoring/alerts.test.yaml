@@ -313,6 +313,21 @@ tests:
                 The gateway removed the secret, but can miss other encodings. Find the rule with
                 `chancery calls --audience connection:NAME`, narrow it, and rotate the secret.
 
+  - name: an OAuth account needs a sign-in
+    interval: 30s
+    input_series:
+      - { series: 'chancery_gateway_account_sign_in_needed{job="g", instance="g1", connection="notes"}', values: '0x4 1x16' }
+    alert_rule_test:
+      - { eval_time: 3m, alertname: ChanceryAccountNeedsSignIn }
+      - eval_time: 9m
+        alertname: ChanceryAccountNeedsSignIn
+        exp_alerts:
+          - exp_labels: { severity: warning, job: g, connection: notes }
+            exp_annotations:
+              summary: The OAuth account of the connection notes needs a new sign-in.
+              action: >-
+                Run `chancery connection login NAME`. `chancery doctor` shows the cause.
+
   - name: a budget reaches 80 % and starts again, and another has the limit 0
     interval: 30s
     input_series:

@@ -315,6 +315,16 @@ groups:
             The gateway removed the secret, but can miss other encodings. Find the rule with
             `chancery calls --audience connection:NAME`, narrow it, and rotate the secret.
 
+      - alert: ChanceryAccountNeedsSignIn
+        expr: max by (job, connection) (chancery_gateway_account_sign_in_needed) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The OAuth account of the connection {{ $labels.connection }} needs a new sign-in.
+          action: >-
+            Run `chancery connection login NAME`. `chancery doctor` shows the cause.
+
       - alert: ChanceryGatewayCannotFetchCredential
         expr: >-
           sum by (job, connection) (increase(chancery_gateway_credential_fetches_total{outcome!="issued"}[5m])) > 0

@@ -6,7 +6,9 @@ use serde_json::Value;
 
 pub use crate::operations::github::fuzz_targets::{git_push, github_graphql, github_search};
 use crate::{
-    Call, HttpCall, PublicSealingKey, Route, SealingKey, Target, advice,
+    Call, HttpCall, PublicSealingKey, Route, SealingKey, Target,
+    account::{OAuthClient, Tokens},
+    advice,
     mcp::Message,
     operations::{Api, Request},
 };
@@ -26,6 +28,15 @@ pub fn gateway_route(input: &[u8]) -> bool {
         assert!(!path.split(['/', '\\']).any(|it| it == "." || it == ".."));
         path = percent_decode_str(&path).decode_utf8_lossy().into_owned();
     }
+    true
+}
+
+/// An accepted access token fits into a header, and has not expired when it is issued.
+pub fn account_tokens(input: &[u8]) -> bool {
+    let Some(tokens) = Tokens::parse(input, &OAuthClient::default(), 1) else {
+        return false;
+    };
+    assert!(http::HeaderValue::from_str(&tokens.access).is_ok() && tokens.expires_ms() > 1);
     true
 }
 
@@ -149,5 +160,5 @@ fn check_classification(input: &[u8]) -> Option<()> {
 
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { classified_request, gateway_route, mcp_message, route_file, sealing_key }
+    chancery_fuzzing::exercise! { account_tokens, classified_request, gateway_route, mcp_message, route_file, sealing_key }
 }

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod account;
 #[cfg(test)]
 mod delegation_tests;
 pub mod mcp;

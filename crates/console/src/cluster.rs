@@ -145,6 +145,17 @@ impl Cluster {
         }
     }
 
+    pub(crate) async fn accounts(&self) -> Result<Vec<v1::Account>, Problem> {
+        match self
+            .reads
+            .list_accounts(v1::ListAccountsRequest::default())
+            .await
+        {
+            Err(error) if is_unknown_method(&error) => Ok(Vec::new()),
+            answer => Ok(answer?.accounts),
+        }
+    }
+
     pub(crate) async fn budgets(
         &self,
         request: v1::ListBudgetsRequest,

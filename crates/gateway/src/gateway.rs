@@ -12,7 +12,7 @@ use tokio_util::{
 };
 
 use crate::{
-    Config, Error, agents::Agents, authorization::Authorizer, connections::Connections,
+    Config, Error, accounts, agents::Agents, authorization::Authorizer, connections::Connections,
     dial::Dialer, health, listener, peers::Peers, shared::Shared, telemetry::Telemetry,
     workers::Workers,
 };
@@ -105,6 +105,7 @@ impl Gateway {
             follower.connections.follow(&follower.client, gate).await;
         });
         background.spawn(sweep(shared.clone()));
+        background.spawn(accounts::maintain(shared.clone()));
         let leasing = AbortOnDropHandle::new(tokio::spawn(lease(shared.clone())));
         if let Some((listener, _)) = self.health {
             background.spawn(health::serve(listener, shared.clone()));
@@ -134,9 +135,10 @@ impl Gateway {
         shared.closing.cancel();
         shared.tasks.wait().await;
         shared.connections.budgets.finish();
-        let (calls, slices) = tokio::join!(
+        let (calls, slices, ()) = tokio::join!(
             timeout(FLUSH_TIMEOUT, shared.verifier.flush_calls()),
-            timeout(FLUSH_TIMEOUT, leasing)
+            timeout(FLUSH_TIMEOUT, leasing),
+            shared.connections.accounts.finish()
         );
         if calls.is_err() {
             tracing::warn!("no node accepted the last calls, so the call log lacks them");

@@ -7,6 +7,7 @@
 //! ```
 //!
 //! For a connection with a provider, `providers` fetches a short-lived credential instead.
+//! `accounts` refreshes the tokens of connections that sign in with OAuth.
 //! `budgets` reserves a request's cost before it is sent, and `metering` reads what it used.
 //!
 //! Each request is authorized by itself. Each upstream socket belongs to one token, and is reset
@@ -15,6 +16,7 @@
 
 #![forbid(unsafe_code)]
 
+mod accounts;
 mod agents;
 mod authorization;
 mod body;

@@ -34,6 +34,7 @@ pub(crate) const HOST: Code = Code(StatusCode::FORBIDDEN, "HOST_NOT_IN_CONNECTIO
 pub(crate) const NOT_MCP_PATH: Code = Code(StatusCode::FORBIDDEN, "NOT_MCP_PATH");
 pub(crate) const FOREIGN_CREDENTIAL: Code = Code(StatusCode::FORBIDDEN, "FOREIGN_CREDENTIAL");
 pub(crate) const CREDENTIAL_CALL: Code = Code(StatusCode::FORBIDDEN, "CREDENTIAL_CALL_REFUSED");
+pub(crate) const SIGN_IN_NEEDED: Code = Code(StatusCode::FORBIDDEN, "ACCOUNT_SIGN_IN_NEEDED");
 pub(crate) const NOTHING_GRANTED: Code = Code(StatusCode::FORBIDDEN, "NO_GITHUB_ACCESS");
 pub(crate) const UNKNOWN_CONNECTION: Code = Code(StatusCode::NOT_FOUND, "UNKNOWN_CONNECTION");
 pub(crate) const UNKNOWN_SESSION: Code = Code(StatusCode::NOT_FOUND, "UNKNOWN_MCP_SESSION");

@@ -3,6 +3,8 @@
 //! This is best effort: it finds the secret in the encodings that servers commonly echo, and cannot
 //! find one that a server has hashed, shortened or encoded in another way.
 
+use std::sync::{Arc, OnceLock};
+
 use aho_corasick::{AhoCorasick, AhoCorasickKind, BuildError, MatchKind};
 use base64::{
     Engine,
@@ -30,6 +32,7 @@ pub(crate) struct Scrubber {
     finders: Vec<AhoCorasick>,
     outlines: Vec<Outline>,
     found: Counter,
+    successor: OnceLock<Arc<Scrubber>>,
 }
 
 impl Scrubber {
@@ -56,6 +59,7 @@ impl Scrubber {
             finders: vec![finder],
             outlines,
             found,
+            successor: OnceLock::new(),
         })
     }
 
@@ -76,6 +80,15 @@ impl Scrubber {
         Ok(wider)
     }
 
+    /// Makes the streams that use this scrubber use `next`, and its successors, from now on.
+    pub(crate) fn hand_over(&self, next: Arc<Self>) {
+        self.successor.get_or_init(|| next);
+    }
+
+    fn newest_successor(&self) -> Option<&Arc<Self>> {
+        std::iter::successors(self.successor.get(), |&it| it.successor.get()).last()
+    }
+
     /// How many bytes on each side of a text decide whether part of it belongs to the secret.
     pub(crate) fn margin(&self) -> u64 {
         self.outlines
@@ -86,6 +99,9 @@ impl Scrubber {
     }
 
     fn is_match(&self, text: &[u8]) -> bool {
+        if let Some(newest) = self.newest_successor() {
+            return newest.is_match(text);
+        }
         self.finders.iter().any(|it| it.is_match(text))
     }
 
@@ -97,6 +113,9 @@ impl Scrubber {
     /// Scrubs the next chunk of a stream. Unless it is the last, a suffix that could begin the
     /// secret stays in `held`, and is returned with the next chunk.
     pub(crate) fn chunk(&self, held: &mut Held, chunk: Bytes, is_last: bool) -> Bytes {
+        if let Some(newest) = self.newest_successor() {
+            return newest.chunk(held, chunk, is_last);
+        }
         let mut text = match held.0.is_empty() {
             true => chunk,
             false => [&std::mem::take(&mut held.0), &*chunk].concat().into(),

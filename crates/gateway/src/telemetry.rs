@@ -4,8 +4,8 @@ use chancery_budget::Usage;
 use chancery_connection::{GatewayStatus, Refusal};
 use http::StatusCode;
 use metrics::{
-    Counter, Histogram, counter, describe_counter, describe_gauge, describe_histogram, gauge,
-    histogram, with_local_recorder,
+    Counter, Gauge, Histogram, counter, describe_counter, describe_gauge, describe_histogram,
+    gauge, histogram, with_local_recorder,
 };
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 
@@ -26,6 +26,7 @@ const BUDGET_LEASES: &str = "chancery_gateway_budget_leases_total";
 const MODEL_TOKENS: &str = "chancery_gateway_model_tokens_total";
 const READY: &str = "chancery_gateway_ready";
 const UNUSABLE: &str = "chancery_gateway_unusable_connections";
+const SIGN_IN_NEEDED: &str = "chancery_gateway_account_sign_in_needed";
 const OPEN_STREAMS: &str = "chancery_gateway_open_streams";
 const CLIENT_SOCKETS: &str = "chancery_gateway_client_sockets";
 const UPSTREAM_SOCKETS: &str = "chancery_gateway_upstream_sockets";
@@ -74,6 +75,7 @@ impl Telemetry {
                 UNUSABLE,
                 "Connections whose latest secret cannot be opened."
             );
+            describe_gauge!(SIGN_IN_NEEDED, "1 if an OAuth account needs a new sign-in.");
             describe_gauge!(OPEN_STREAMS, "Open requests, streams and WebSockets.");
             describe_gauge!(CLIENT_SOCKETS, "Open sockets from agents.");
             describe_gauge!(UPSTREAM_SOCKETS, "Open sockets to upstream servers.");
@@ -89,6 +91,11 @@ impl Telemetry {
     pub(crate) fn budget_spent(&self, connection: &str, unit: &'static str) -> Counter {
         let register =
             || counter!(BUDGET_SPENT, "connection" => connection.to_owned(), "unit" => unit);
+        with_local_recorder(&self.recorder, register)
+    }
+
+    pub(crate) fn sign_in_needed(&self, connection: &str) -> Gauge {
+        let register = || gauge!(SIGN_IN_NEEDED, "connection" => connection.to_owned());
         with_local_recorder(&self.recorder, register)
     }
 

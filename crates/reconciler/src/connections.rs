@@ -7,8 +7,9 @@ use chancery_admin::{
     Failure, Notes,
     connection::{
         Registry,
+        accounts::{Revocation, has_account},
         definition::{Definition, settings_of},
-        delivery, key_id_of, name_of,
+        delivery, name_of,
     },
 };
 use chancery_client::{Client, v1};
@@ -154,6 +155,7 @@ fn difference(
     }
     if let Some(previous) = known.spec.as_ref().filter(|previous| *previous != spec) {
         parts.push(format!("{} → {}", describe(previous), describe(spec)));
+        parts.extend(has_account(spec).then(|| "signs the account out".to_owned()));
     }
     parts.join("; ")
 }
@@ -210,7 +212,7 @@ pub async fn check_keys(client: &Client, planned: &[Planned]) -> Result<(), Fail
     let mut gateways = registry.gateways.clone();
     let mut key_ids = BTreeMap::new();
     if changes_gateways(planned) {
-        key_ids.extend(registry.sealed().map(|it| (name_of(it), key_id_of(it))));
+        key_ids.extend(registry.key_ids());
     }
     for step in planned {
         let name = step.view.name.as_str();
@@ -265,4 +267,24 @@ pub async fn confirm(client: &Client, planned: &[Planned], notes: Notes) -> Resu
         return Ok(());
     }
     delivery::report(&delivery::wait(&registry, &names).await, notes)
+}
+
+/// Says which of the plan's accounts need a sign-in, and whether the removed ones were revoked.
+pub async fn report_accounts(client: &Client, planned: &[Planned], notes: Notes) {
+    for step in planned {
+        let name = &step.view.name;
+        match &step.change {
+            Change::PutConnection(put) if put.spec.as_ref().is_some_and(has_account) => {
+                notes.note_always(&format!(
+                    "connection {name} needs a sign-in: run `chancery connection login {name}`"
+                ));
+            }
+            Change::RemoveConnection(_) => {
+                if let Some(revocation) = Revocation::wait(client, name).await {
+                    notes.note_always(&format!("connection {name}: {revocation}"));
+                }
+            }
+            _ => {}
+        }
+    }
 }

@@ -122,6 +122,7 @@ impl Plan {
     /// `check_safe` first.
     pub async fn apply(&self, client: &Client, reason: &str, notes: Notes) -> Result<(), Failure> {
         let last_budget = execute::all(client, &self.planned, reason, notes).await?;
+        connections::report_accounts(client, &self.planned, notes).await;
         connections::confirm(client, &self.planned, notes).await?;
         budgets::confirm(client, last_budget, notes).await
     }

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use chancery_client::v1::{self, upstream::Credential};
 use chancery_connection::{
-    Authority, PLAIN_HTTP_PREFIX, has_credential, is_plain_http,
+    Authority, PLAIN_HTTP_PREFIX,
+    account::has_account,
+    has_credential, is_plain_http,
     provider::{Kind, Settings},
     secret_count, secret_indexes,
 };
@@ -179,14 +181,15 @@ impl Definition {
     }
 }
 
-/// Whether the connection needs a sealed secret.
+/// Whether the connection needs a sealed secret. An account's tokens do not count: they are never
+/// in a file, from which `apply` could replay them.
 pub fn has_secret(spec: &v1::ConnectionSpec) -> bool {
-    has_credential(spec) && !uses_assertions(spec)
+    has_credential(spec) && !uses_assertions(spec) && !has_account(spec)
 }
 
 /// Whether gateways present an assertion to the connection's provider, instead of a secret.
 pub fn uses_assertions(spec: &v1::ConnectionSpec) -> bool {
-    Kind::of(spec).is_some_and(|kind| !kind.has_secret())
+    Kind::of(spec).is_some_and(|kind| !kind.has_secret() && kind != Kind::Account)
 }
 
 /// An unkeyed checksum of a connection's entry. It detects accidental edits, not forgery.

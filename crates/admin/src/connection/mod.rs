@@ -1,5 +1,6 @@
 //! A cluster's connections and gateways.
 
+pub mod accounts;
 pub mod definition;
 pub mod delivery;
 pub mod grants;
@@ -8,7 +9,7 @@ pub mod operations;
 use std::{net::IpAddr, num::NonZeroU16};
 
 use chancery_client::{Client, v1};
-use chancery_connection::GatewayStatus;
+use chancery_connection::{GatewayStatus, account::has_account};
 
 use crate::{Failure, is_unsupported};
 
@@ -19,6 +20,7 @@ pub struct Registry {
     pub gateways: Vec<v1::Gateway>,
     pub trust_domain: String,
     pub requirements: Vec<v1::ConnectionRequirements>,
+    pub accounts: Vec<v1::Account>,
 }
 
 impl Registry {
@@ -40,6 +42,7 @@ impl Registry {
         match client.list_connections(request).await {
             Ok(listed) => Ok(Some(Self {
                 requirements: requirements(client, &listed).await?,
+                accounts: accounts_of(client, &listed).await?,
                 connections: listed.connections,
                 gateways: listed.gateways,
                 trust_domain: listed.trust_domain,
@@ -65,6 +68,21 @@ impl Registry {
             .spec
             .as_ref()
             .ok_or_else(|| Failure::unexpected("connection"))
+    }
+
+    pub fn account(&self, name: &str) -> Option<&v1::Account> {
+        self.accounts.iter().find(|it| it.connection == name)
+    }
+
+    /// The name and the sealing key's id of each connection that has a secret or an account's tokens.
+    pub fn key_ids(&self) -> impl Iterator<Item = (&str, &str)> {
+        let accounts = self
+            .accounts
+            .iter()
+            .filter_map(|it| Some((it.connection.as_str(), it.tokens.as_ref()?.key_id.as_str())));
+        self.sealed()
+            .map(|it| (name_of(it), key_id_of(it)))
+            .chain(accounts)
     }
 
     /// A connection's route file, or an empty text.
@@ -112,6 +130,23 @@ impl Registry {
     pub fn specs(&self) -> impl Iterator<Item = &v1::ConnectionSpec> {
         self.connections.iter().filter_map(|it| it.spec.as_ref())
     }
+}
+
+async fn accounts_of(
+    client: &Client,
+    listed: &v1::ListConnectionsResponse,
+) -> Result<Vec<v1::Account>, Failure> {
+    if !listed
+        .connections
+        .iter()
+        .flat_map(|it| &it.spec)
+        .any(has_account)
+    {
+        return Ok(Vec::new());
+    }
+    Ok(accounts::list(client, "", &listed.consistency_token)
+        .await?
+        .accounts)
 }
 
 /// A cluster with a node of an earlier release has no requirements.

@@ -22,6 +22,8 @@ pub enum Kind {
     GitHubApp,
     /// OAuth client credentials (RFC 6749 §4.4). The secret is the client secret.
     OAuth,
+    /// An account at which a person has signed in. See [`crate::account`].
+    Account,
     /// OpenAI's workload identity federation.
     OpenAi,
     /// Anthropic's workload identity federation.
@@ -97,6 +99,33 @@ const OAUTH: &[Setting] = &[
     optional("audience", "the `audience` parameter, which Auth0 requires"),
     optional("resource", "the `resource` parameter of RFC 8707"),
 ];
+const ACCOUNT: &[Setting] = &[
+    optional(
+        "issuer-url",
+        "the authorization server, whose metadata has the endpoints",
+    ),
+    required("authorization-url", "the authorization endpoint"),
+    required("token-url", "the token endpoint"),
+    optional("revocation-url", "the revocation endpoint (RFC 7009)"),
+    optional(
+        "registration-url",
+        "the endpoint for registering a client (RFC 7591)",
+    ),
+    optional(
+        "client-id",
+        "your own client's ID; without it, a client is registered",
+    ),
+    optional(
+        "client-auth",
+        "if the client has a secret, how it is sent: basic or post",
+    ),
+    optional(
+        "redirect-port",
+        "the port in your client's redirect URI, http://127.0.0.1:PORT/",
+    ),
+    optional("scope", "the scopes to request, separated by spaces"),
+    optional("resource", "the `resource` parameter of RFC 8707"),
+];
 const OPENAI: &[Setting] = &[
     required(
         "identity-provider-id",
@@ -127,10 +156,11 @@ const ANTHROPIC: &[Setting] = &[
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Aws,
         Self::GitHubApp,
         Self::OAuth,
+        Self::Account,
         Self::OpenAi,
         Self::Anthropic,
     ];
@@ -154,12 +184,14 @@ impl Kind {
             Self::Aws => "aws",
             Self::GitHubApp => "github-app",
             Self::OAuth => "oauth",
+            Self::Account => "oauth-account",
             Self::OpenAi => "openai",
             Self::Anthropic => "anthropic",
         }
     }
 
-    /// Whether its connections have a sealed secret. The others present an assertion instead.
+    /// Whether its connections have a sealed secret. The others have an account, or present an
+    /// assertion.
     #[must_use]
     pub const fn has_secret(self) -> bool {
         matches!(self, Self::GitHubApp | Self::OAuth)
@@ -172,6 +204,7 @@ impl Kind {
             Self::Aws => AWS,
             Self::GitHubApp => GITHUB_APP,
             Self::OAuth => OAUTH,
+            Self::Account => ACCOUNT,
             Self::OpenAi => OPENAI,
             Self::Anthropic => ANTHROPIC,
         }
@@ -255,7 +288,7 @@ impl Settings {
             (Kind::Aws, None) => format!("https://sts.{}/", aws_domain(get("region"))),
             (Kind::OpenAi, None) => "https://auth.openai.com/oauth/token".to_owned(),
             (Kind::Anthropic, None) => "https://api.anthropic.com/v1/oauth/token".to_owned(),
-            (Kind::OAuth, None) => String::new(),
+            (Kind::OAuth | Kind::Account, None) => String::new(),
         }
     }
 }
@@ -365,7 +398,8 @@ fn check(name: &str, value: &str) -> Result<(), &'static str> {
         _ if value.len() > 1_024 || !is_made_of(value, |it| matches!(it, b' '..=b'~')) => {
             (false, "must have 1 to 1,024 printable ASCII characters")
         }
-        "token-url" | "api-url" => (
+        "redirect-port" => (value.parse::<u16>().is_ok(), "must be a port number"),
+        _ if name.ends_with("-url") => (
             split_url(value).is_some(),
             "must be an https:// URL without a user name or a fragment",
         ),

@@ -8,7 +8,7 @@ use chancery_connection::audience;
 use http::StatusCode;
 
 use super::{
-    Context,
+    Context, accounts,
     connections::{hosts, sealing_key},
     frame::{Nothing, Tables},
     page,
@@ -39,7 +39,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         sealing_key(connection),
         Cell::audience(&audience(name)),
     ];
-    let tables = vec![
+    let mut tables = vec![
         (
             "",
             Table::new("Connection", &["Hosts", "Sealing key", "Calls"], [row]),
@@ -47,6 +47,9 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         ("Provider", provider(spec.provider.as_ref())),
         ("Budgets", context.budgets_at(name, frame.now).await),
     ];
+    if let Some(section) = accounts::section(&context, Some(name), frame.now).await {
+        tables.insert(1, section);
+    }
     Tables::page(frame, "", tables)
 }
 

@@ -8,7 +8,7 @@ use chancery_connection::{GatewayStatus, audience, provider::Kind};
 use futures::future::join_all;
 
 use super::{
-    Context, calls,
+    Context, accounts, calls,
     changes::sender,
     frame::{Frame, Tables},
 };
@@ -56,13 +56,16 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         connections(&context, &frame, &listed.connections),
         context.gateway_scans.get(key, ask),
     );
-    let tables = vec![
+    let mut tables = vec![
         ("", connections.sorted(&fields, "sort")),
         (
             "Gateways",
             gateways(&listed, &statuses.value).note(statuses.age(frame.now)),
         ),
     ];
+    if let Some(section) = accounts::section(&context, None, frame.now).await {
+        tables.insert(1, section);
+    }
     Tables::page(frame, INTRODUCTION, tables)
 }
 

@@ -1,5 +1,6 @@
 //! The pages. Each is rendered per request, and works without JavaScript.
 
+mod accounts;
 mod agent;
 mod agents;
 mod approvals;

@@ -44,7 +44,7 @@ impl RequestBody {
 
     /// Starts to record a streamed body, so that it can be sent again.
     pub(crate) fn record(&mut self) -> Option<Replay> {
-        if !matches!(self, Self::Streamed(..)) {
+        if matches!(self, Self::Buffered(_)) {
             return None;
         }
         let replay = Replay::new(std::mem::replace(self, Self::Buffered(Bytes::new())));

@@ -7,6 +7,7 @@ const CAPABILITIES: &[&str] = &[
     "money-budgets",
     "multiple-headers",
     "no-secret",
+    "oauth-accounts",
     "operations",
     "plain-http",
 ];

@@ -19,6 +19,7 @@ use self::table::Table;
 pub(crate) use self::table::{Connection, Secret, Upstream};
 use crate::{
     Error,
+    accounts::Accounts,
     budgets::Budgets,
     mcp::SessionKeys,
     read_sealing_keys,
@@ -41,6 +42,7 @@ const MIN_READ_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) struct Connections {
     table: watch::Sender<Table>,
     pub(crate) budgets: Budgets,
+    pub(crate) accounts: Accounts,
     /// Locked while the next table is built.
     sources: Mutex<Sources>,
     directory: PathBuf,
@@ -54,6 +56,7 @@ struct Sources {
     key_problem: Option<String>,
     latest: Option<v1::WatchConnectionsResponse>,
     requirements: Vec<v1::ConnectionRequirements>,
+    accounts: Vec<v1::Account>,
 }
 
 impl Connections {
@@ -62,12 +65,14 @@ impl Connections {
         Ok(Self {
             table: watch::Sender::new(Table::default().next(None, &[], &keys, &telemetry)),
             budgets: Budgets::default(),
+            accounts: Accounts::default(),
             sources: Mutex::new(Sources {
                 keys,
                 keys_read_at: Instant::now(),
                 key_problem: None,
                 latest: None,
                 requirements: Vec::new(),
+                accounts: Vec::new(),
             }),
             directory,
             telemetry,
@@ -172,8 +177,11 @@ impl Connections {
             return;
         }
         let ids: Vec<String> = sources.keys.iter().map(|key| key.public().id()).collect();
-        let mut secrets = message.connections.iter().flat_map(|it| &it.secret);
-        if secrets.any(|secret| !ids.contains(&secret.key_id)) {
+        let is_missing = |secret: &v1::SealedSecret| !ids.contains(&secret.key_id);
+        let lacks_key = (message.connections.iter().flat_map(|it| &it.secret))
+            .chain(configuration.accounts.iter().flat_map(|it| &it.tokens))
+            .any(is_missing);
+        if lacks_key {
             self.read_keys(&mut sources).await;
         }
         let (count, budgets) = (message.connections.len(), message.budgets.len());
@@ -181,6 +189,7 @@ impl Connections {
         // Update the budgets first, so that no request finds a connection without its budgets.
         self.budgets.update(&configuration, &self.telemetry);
         sources.requirements = configuration.requirements;
+        sources.accounts = configuration.accounts;
         sources.latest = configuration
             .registry
             .map(|message| v1::WatchConnectionsResponse {
@@ -238,6 +247,11 @@ impl Connections {
             &sources.keys,
             &self.telemetry,
         );
+        if let Some(registry) = &sources.latest {
+            self.accounts
+                .update(registry, &sources.accounts, &sources.keys, &self.telemetry);
+        }
+        next.attach(&self.accounts);
         self.table.send_replace(next);
     }
 }

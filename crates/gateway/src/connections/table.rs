@@ -14,6 +14,7 @@ use chancery_credential::ConsistencyToken;
 use http::{HeaderValue, uri};
 
 use crate::{
+    accounts::{Account, Accounts},
     credential::{Credential, scrub_patterns},
     github::NodeCache,
     hygiene::CredentialNames,
@@ -53,6 +54,11 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    fn has_problem(&self) -> bool {
+        let account = self.secret.as_ref().and_then(|it| it.account());
+        self.problem.is_some() || account.is_some_and(|it| it.problem().is_some())
+    }
+
     pub(crate) fn usable_secret(&self) -> Result<&Arc<Secret>, Refusal> {
         self.secret.as_ref().ok_or_else(|| {
             NO_SECRET.because("this gateway cannot open the connection's secret: its log says why")
@@ -75,8 +81,13 @@ pub(crate) struct Secret {
 }
 
 impl Secret {
-    pub(crate) fn key_id(&self) -> &str {
-        self.sealed.as_ref().map_or("", |it| &it.key_id)
+    pub(crate) fn key_id(&self) -> String {
+        let own = self.sealed.as_ref().map(|it| it.key_id.clone());
+        own.or_else(|| self.account()?.key_id()).unwrap_or_default()
+    }
+
+    pub(crate) fn account(&self) -> Option<&Arc<Account>> {
+        self.provider.as_ref()?.account.get()
     }
 }
 
@@ -130,6 +141,18 @@ impl Table {
             connections,
             session_keys: Arc::new(SessionKeys::derive(keys)),
             key_ids: keys.iter().map(|key| key.public().id()).collect(),
+        }
+    }
+
+    pub(super) fn attach(&self, accounts: &Accounts) {
+        for (name, connection) in &self.connections {
+            let provider = connection
+                .secret
+                .as_ref()
+                .and_then(|it| it.provider.as_ref());
+            if let Some((provider, account)) = provider.zip(accounts.get(name)) {
+                provider.account.get_or_init(|| account);
+            }
         }
     }
 
@@ -198,9 +221,7 @@ impl Table {
 
     pub(super) fn status(&self) -> GatewayStatus {
         let all = self.connections.values();
-        let unusable = all
-            .clone()
-            .filter(|connection| connection.problem.is_some());
+        let unusable = all.clone().filter(|connection| connection.has_problem());
         let mut unusable_revisions: Vec<u64> = unusable.map(|it| it.changed_revision).collect();
         unusable_revisions.sort_unstable();
         GatewayStatus {

@@ -261,7 +261,7 @@ impl ProviderError {
 
 /// How long to wait: `Retry-After` (RFC 9110 §10.2.3), or else until GitHub's exhausted rate limit
 /// resets.
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = |name: &str| headers.get(name)?.to_str().ok();
     let time = match text("retry-after") {
         Some(value) => match value.parse() {

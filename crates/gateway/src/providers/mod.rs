@@ -12,7 +12,10 @@ mod fetch;
 mod github;
 mod oauth;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use chancery_client::v1;
 use chancery_connection::{
@@ -26,8 +29,9 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use self::cache::Cache;
-pub(crate) use self::fetch::Caller;
+pub(crate) use self::fetch::{Caller, retry_after};
 use crate::{
+    accounts::{Account, sign_in_needed},
     hygiene::normalized_path,
     refusals::{CREDENTIAL_CALL, UNSIGNABLE},
     scrub::{Scrubber, Text},
@@ -154,6 +158,8 @@ pub(crate) struct Provider {
     /// A secret that is sent to the provider.
     client_secret: Option<Text>,
     cache: Cache,
+    /// The connection's OAuth account, which takes the place of the cache and of fetches.
+    pub(crate) account: OnceLock<Arc<Account>>,
 }
 
 impl Provider {
@@ -172,7 +178,7 @@ impl Provider {
         let source: Box<dyn Source> = match kind {
             Kind::Aws => Box::new(aws::Sts::new(&settings, trust_domain)),
             Kind::GitHubApp => Box::new(github::App::new(&settings, secret)?),
-            Kind::OAuth => Box::new(oauth::Client::new(settings, secret)),
+            Kind::OAuth | Kind::Account => Box::new(oauth::Client::new(settings, secret)),
             Kind::OpenAi => Box::new(federation::OpenAi(settings)),
             Kind::Anthropic => Box::new(federation::Anthropic(settings)),
         };
@@ -184,6 +190,7 @@ impl Provider {
             token_path: normalized_path(target),
             client_secret: (kind == Kind::OAuth).then(|| Text::new(secret.to_vec())),
             cache: Cache::default(),
+            account: OnceLock::new(),
         })
     }
 
@@ -219,6 +226,11 @@ impl Provider {
         self: &Arc<Self>,
         caller: &Caller<'_>,
     ) -> Result<Arc<Issued>, Refusal> {
+        if self.kind == Kind::Account {
+            let missing = || sign_in_needed(&caller.spec.name, "nobody has signed in yet");
+            let account = self.account.get().ok_or_else(missing)?;
+            return account.credential(caller.spec, None).await;
+        }
         let narrowing = self.source.narrowing(caller.token)?;
         let fetch = || fetch::start(self, caller, &narrowing);
         self.cache

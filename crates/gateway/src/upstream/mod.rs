@@ -43,6 +43,7 @@ pub(crate) struct Destination<'a> {
 }
 
 /// A request without its body, with the credential attached.
+#[derive(Clone)]
 pub(crate) struct Head {
     pub(crate) method: Method,
     pub(crate) target: uri::PathAndQuery,

@@ -547,6 +547,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "parse",
         By("github_graphql"),
     ),
+    ("connection/src/account.rs", "parse", By("account_tokens")),
     ("connection/src/target.rs", "Authority", By("gateway_route")),
     ("connection/src/target.rs", "parse", By("gateway_route")),
     (

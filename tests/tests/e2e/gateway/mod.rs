@@ -1,5 +1,6 @@
 //! The gateway, and the proxy of `agent run`.
 
+mod accounts;
 mod assertions;
 mod budget_api;
 mod budgets;

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use chancery_admin::{ClusterAccess, Failure, connection::definition::settings_of};
 use chancery_admission::{create_private_directory, read, replace_public};
 use chancery_client::v1;
+use chancery_connection::account::has_account;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
@@ -45,13 +46,14 @@ pub fn require(
         (None, Some(_)) => "differ from those that your profile last supplied or confirmed",
         (None, None) => "are not known to your profile",
     };
+    let command = if has_account(spec) { "login" } else { "rotate" };
     Err(Failure::refused(format_args!(
         "the settings of connection `{name}` {why}; nothing was changed. Each of these hosts would \
          receive the secret: {}",
         settings_of(spec).join(", ")
     ))
     .next(format_args!(
-        "if you trust every host, run `chancery connection rotate {name} --confirm {digest}` with \
+        "if you trust every host, run `chancery connection {command} {name} --confirm {digest}` with \
          your other options. Otherwise, see who changed it with `chancery history --about \
          connection:{name}`, and correct it with `chancery connection add --replace`"
     )))

@@ -1,5 +1,6 @@
 //! `chancery connection`: the outside APIs whose keys gateways hold for agents.
 
+mod account;
 pub(super) mod confirmed;
 mod operations;
 mod options;
@@ -10,11 +11,20 @@ mod secret;
 mod setup;
 mod test_command;
 
-use chancery_admin::{Failure, connection::Registry};
+use chancery_admin::{
+    Failure,
+    connection::{Registry, accounts::Revocation},
+};
 use chancery_client::v1;
 use clap::{Args, Subcommand};
+use serde_json::json;
 
-use crate::{cluster_args::ClusterArgs, output::Output, stop, write_args::StopWriteArgs};
+use crate::{
+    cluster_args::ClusterArgs,
+    output::Output,
+    stop,
+    write_args::{COMMITTED, StopWriteArgs},
+};
 
 /// Connections.
 #[derive(Debug, Subcommand)]
@@ -28,6 +38,8 @@ pub enum ConnectionCommand {
     /// With a provider, gateways fetch a short-lived credential for each agent, and the command
     /// prints what to configure at the provider. To change a setting, repeat the command with
     /// --replace. Another kind of provider needs another name.
+    ///
+    /// With --login, you sign in with OAuth in a browser, and gateways keep the tokens refreshed.
     #[command(after_help = options::settings_help())]
     Add(Box<put::AddArgs>),
     /// Check that every gateway can get a credential for an agent
@@ -44,6 +56,12 @@ pub enum ConnectionCommand {
     /// If `chancery apply` manages the connection, use `chancery connection seal` and its file
     /// instead: the next `apply` would put the file's secret back.
     Rotate(put::RotateArgs),
+    /// Sign in to a connection's OAuth account again, or for the first time after `chancery apply`
+    ///
+    /// The command uses the endpoints and scopes that were stored with the connection. If your
+    /// profile has not supplied or confirmed them, it shows them and asks for --confirm. If the
+    /// connection uses your own OAuth client with a secret, it reads that secret again.
+    Login(Box<put::LoginArgs>),
     /// List the connections
     List(read::ListArgs),
     /// Show a connection, without its secret
@@ -58,6 +76,9 @@ pub enum ConnectionCommand {
     #[command(after_help = operations::ROUTES_HELP)]
     Routes(operations::RoutesArgs),
     /// Remove a connection and revoke its tokens; its name cannot be used again
+    ///
+    /// For an OAuth account, the command also waits up to 15 seconds for a gateway to revoke the
+    /// account's tokens at the provider, and reports the result.
     Remove(RemoveArgs),
     /// List the presets for well-known APIs
     Presets,
@@ -65,7 +86,8 @@ pub enum ConnectionCommand {
     ///
     /// The command changes nothing in the cluster. The secret is sealed for exactly this entry, so
     /// run the command again instead of editing the entry. The entry of a connection without a
-    /// secret may be edited.
+    /// secret may be edited. With --login, the entry has endpoints but no tokens: after `apply`,
+    /// run `chancery connection login`.
     #[command(after_help = options::settings_help())]
     Seal(Box<put::SealArgs>),
 }
@@ -87,6 +109,7 @@ impl ConnectionCommand {
             Self::Add(args) => put::add(args, output).await,
             Self::Test(args) => test_command::run(args, output).await,
             Self::Rotate(args) => put::rotate(args, output).await,
+            Self::Login(args) => put::login(args, output).await,
             Self::List(args) => read::list(args, output).await,
             Self::Show(args) => read::show(args, output).await,
             Self::Operations(args) => operations::list(args, output).await,
@@ -112,6 +135,15 @@ async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         Ok::<_, Failure>(registry.find(&args.name).is_none())
     };
     let (committed, _) = stop::remove(&client, begin, call, is_gone).await?;
+    if let Some(revocation) = Revocation::wait(&client, &args.name).await {
+        let view = json!({ "name": args.name, "committed": committed, "revocation": revocation });
+        output.record(&view, &COMMITTED)?;
+        output.note(&format!("\n{revocation}"));
+        if revocation.result != "revoked" {
+            output.note("next: unless another cluster uses it, revoke the access in the provider's settings");
+        }
+        return Ok(());
+    }
     output.committed(&args.name, committed)?;
     output.note(
         "\nnext: revoke the secret at its provider; backups still contain its ciphertext. If the \

@@ -54,6 +54,10 @@ pub struct ApiArgs {
     /// Send no secret. Grants, budgets and the call log still apply
     #[arg(long, group = "credential")]
     no_secret: bool,
+    /// Use an OAuth account instead of a secret. An MCP server's endpoints are discovered; give
+    /// those of another API with --set
+    #[arg(long, conflicts_with = "no_secret")]
+    pub login: bool,
     /// Path and query of the MCP endpoint, for an MCP server. Grants then name tools, not paths
     #[arg(long, value_name = "PATH")]
     mcp_path: Option<String>,
@@ -90,12 +94,16 @@ impl ApiArgs {
                     .next("give one, as in --set region=us-east-1"));
             }
         }
-        api.checked_provider().map_err(|why| {
-            Failure::usage(why).next(
+        if self.login {
+            use_account(&mut api)?;
+        } else {
+            api.checked_provider().map_err(|why| {
+                Failure::usage(why).next(
                 "give each setting as --set KEY=VALUE; `chancery connection add --help` lists the \
                  presets that have settings",
             )
-        })?;
+            })?;
+        }
         if let Some(region) = &region {
             for upstream in &mut api.upstreams {
                 upstream.host = upstream.host.replace(REGION, &aws_domain(region));
@@ -227,6 +235,24 @@ impl ApiArgs {
     }
 }
 
+/// Gives the API an account. Its settings are checked once discovery has completed them.
+fn use_account(api: &mut Definition) -> Result<(), Failure> {
+    if !matches!(Kind::named(&api.provider), None | Some(Kind::OAuth)) {
+        return Err(
+            Failure::usage("this preset gets its credentials without a sign-in")
+                .next("leave out --login"),
+        );
+    }
+    Kind::Account.name().clone_into(&mut api.provider);
+    if api.upstreams.is_empty() {
+        api.upstreams.push(Upstream {
+            header: Some("Authorization: Bearer {}".to_owned()),
+            ..Upstream::default()
+        });
+    }
+    Ok(())
+}
+
 fn is_regional(api: &Definition) -> bool {
     api.upstreams.iter().any(|it| it.host.ends_with(REGION))
 }
@@ -244,7 +270,7 @@ pub fn settings_help() -> String {
         };
         let secret = match kind {
             Kind::GitHubApp => "the secret is the App's private key",
-            Kind::OAuth => "the secret is the client secret",
+            Kind::OAuth | Kind::Account => "the secret is the client secret",
             Kind::Aws | Kind::OpenAi | Kind::Anthropic => "no secret",
         };
         lines.push(format!("  --preset {name} ({secret})"));
@@ -253,6 +279,13 @@ pub fn settings_help() -> String {
             format!("  {mark} {:22}{}", it.name, it.help)
         }));
     }
+    lines.push("  --login (these override discovery; an empty value omits a setting)".to_owned());
+    lines.extend(
+        Kind::Account
+            .settings()
+            .iter()
+            .map(|it| format!("    {:22}{}", it.name, it.help)),
+    );
     lines.join("\n")
 }
 

@@ -1,11 +1,11 @@
-//! `connection add`, `connection rotate` and `connection seal`: the commands that seal a secret.
+//! `connection add`, `rotate`, `login` and `seal`: the commands that seal a secret or tokens.
 
 use std::collections::BTreeMap;
 
 use chancery_admin::{
     ClusterAccess, Failure,
     connection::{
-        Registry,
+        Registry, accounts,
         definition::{Definition, has_secret, hosts_of, settings_of},
         delivery::{self, Delivery},
         grants, key_id_of,
@@ -14,12 +14,17 @@ use chancery_admin::{
     write::{CommittedView, SECOND_PERSON_NEEDED},
 };
 use chancery_client::{Client, v1};
-use chancery_connection::{PublicSealingKey, audience, is_plain_http};
+use chancery_connection::{
+    PublicSealingKey,
+    account::{Binding, has_account},
+    audience, is_plain_http,
+};
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
 
 use super::{
+    account::{self, BrowserArgs, ProviderRootsArgs},
     confirmed,
     options::ApiArgs,
     sealing_key::{self, SealingKeyArgs},
@@ -41,6 +46,8 @@ pub struct AddArgs {
     /// options again
     #[arg(long)]
     replace: bool,
+    #[command(flatten)]
+    browser: BrowserArgs,
     #[command(flatten)]
     sealing: SealingArgs,
     #[command(flatten)]
@@ -68,6 +75,15 @@ pub struct RotateArgs {
     cluster: ClusterArgs,
 }
 
+/// Arguments of `connection login`.
+#[derive(Debug, Args)]
+pub struct LoginArgs {
+    #[command(flatten)]
+    browser: BrowserArgs,
+    #[command(flatten)]
+    connection: RotateArgs,
+}
+
 /// Arguments of `connection seal`.
 #[derive(Debug, Args)]
 pub struct SealArgs {
@@ -76,6 +92,8 @@ pub struct SealArgs {
     /// The cluster's trust domain. With this option, the command calls no node
     #[arg(long, value_name = "DOMAIN")]
     trust_domain: Option<String>,
+    #[command(flatten)]
+    trust: ProviderRootsArgs,
     #[command(flatten)]
     sealing: SealingArgs,
     #[command(flatten)]
@@ -94,13 +112,13 @@ struct SealingArgs {
 }
 
 impl SealingArgs {
-    /// The key to seal to, or `None` if the connection has no secret.
+    /// The key to seal to, or `None` if the connection has neither a secret nor an account.
     fn key_for(
         &self,
         spec: &v1::ConnectionSpec,
         cluster: &ClusterAccess,
     ) -> Result<Option<PublicSealingKey>, Failure> {
-        match has_secret(spec) {
+        match has_secret(spec) || has_account(spec) {
             true => self.key.read(cluster).map(Some),
             false => self.secret.refuse_file().map(|()| None),
         }
@@ -148,17 +166,29 @@ const COLUMNS: [Column; 6] = [
 
 pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     args.sealing.secret.refuse_arguments()?;
-    let spec = args.api.definition()?.spec(&args.name);
-    let spec = spec.map_err(Failure::usage)?;
+    let mut entry = args.api.definition()?;
+    match args.api.login {
+        true => {
+            account::complete(
+                &mut entry,
+                args.sealing.secret.has_file(),
+                &args.browser.trust,
+            )
+            .await?
+        }
+        false => args.browser.refuse()?,
+    }
+    let spec = entry.spec(&args.name).map_err(Failure::usage)?;
     let key = args.sealing.key_for(&spec, &args.cluster)?;
-    let change = Change::begin(&args.sealing, &args.write, &args.cluster).await?;
+    let mut change = Change::begin(&args.sealing, &args.write, &args.cluster).await?;
+    change.browser = args.api.login.then_some(&args.browser);
     let exists = change.registry.find(&args.name).is_some();
     // A retry with `--request-id` may have been applied already, and must still return its result.
     if exists && !args.replace && !args.write.request()?.is_repeated() {
         return Err(
             Failure::refused(format_args!("connection `{}` already exists", args.name)).next(
-                "`chancery connection rotate` replaces its secret; add --replace to change its \
-                 settings too",
+                "`chancery connection rotate` replaces its secret, and `chancery connection login` \
+                 signs in again; add --replace to change its settings too",
             ),
         );
     }
@@ -213,6 +243,16 @@ pub async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
     let change = Change::begin(&args.sealing, &args.write, &args.cluster).await?;
     let spec = change.registry.get(&args.name)?.spec.as_ref();
     let spec = spec.ok_or_else(|| Failure::unexpected("connection"))?;
+    if has_account(spec) {
+        return Err(
+            Failure::usage("gateways rotate the tokens of an OAuth account themselves").next(
+                format_args!(
+                    "to sign in again, run `chancery connection login {}`",
+                    args.name
+                ),
+            ),
+        );
+    }
     if !has_secret(spec) {
         let message = format_args!("connection `{}` has no secret to rotate", args.name);
         return Err(Failure::usage(message)
@@ -231,11 +271,40 @@ pub async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
+pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
+    let (browser, args) = (&args.browser, &args.connection);
+    args.sealing.secret.refuse_arguments()?;
+    let mut change = Change::begin(&args.sealing, &args.write, &args.cluster).await?;
+    change.browser = Some(browser);
+    let spec = change.registry.spec(&args.name)?;
+    if !has_account(spec) {
+        return Err(no_account(&args.name));
+    }
+    let key = args.sealing.key_for(spec, &args.cluster)?;
+    confirmed::require(&args.cluster, spec, args.confirm.as_deref())?;
+    let view = change.put(spec, key, true, output).await?;
+    output.record(&view, &COLUMNS)?;
+    delivery::report(&view.gateways, output.notes())
+}
+
+fn no_account(name: &str) -> Failure {
+    Failure::usage(format_args!(
+        "connection `{name}` does not sign in with OAuth"
+    ))
+    .next("run `chancery connection add --login` with another name")
+}
+
 pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
     args.sealing.secret.refuse_arguments()?;
     let mut entry = args.api.definition()?;
+    if args.api.login {
+        account::complete(&mut entry, args.sealing.secret.has_file(), &args.trust).await?;
+    }
     let spec = entry.spec(&args.name).map_err(Failure::usage)?;
-    let key = args.sealing.key_for(&spec, &args.cluster)?;
+    let key = match args.api.login {
+        true => None,
+        false => args.sealing.key_for(&spec, &args.cluster)?,
+    };
     if let Some(key) = &key {
         let trust_domain = match &args.trust_domain {
             Some(given) => given.clone(),
@@ -269,6 +338,8 @@ struct Change<'a> {
     cluster: &'a ClusterAccess,
     client: Client,
     registry: Registry,
+    /// Set if the change is a sign-in.
+    browser: Option<&'a BrowserArgs>,
 }
 
 impl<'a> Change<'a> {
@@ -285,11 +356,12 @@ impl<'a> Change<'a> {
             cluster,
             client,
             registry,
+            browser: None,
         })
     }
 
-    /// Reads and encrypts the secret. Fails if a reachable gateway lacks `key`, or it looks
-    /// retired.
+    /// Reads the secret or signs in, and encrypts the result. Fails if a reachable gateway lacks
+    /// `key`, or it looks retired.
     async fn seal(
         &self,
         spec: &v1::ConnectionSpec,
@@ -299,7 +371,31 @@ impl<'a> Change<'a> {
         let (registry, source) = (&self.registry, &self.sealing.key);
         delivery::require_key(&delivery::probe(&registry.gateways).await, &key.id())?;
         source.require_current(key, registry, &spec.name).await?;
-        self.sealing.seal(key, &registry.trust_domain, spec, output)
+        let trust_domain = &registry.trust_domain;
+        let Some(browser) = self.browser else {
+            return self.sealing.seal(key, trust_domain, spec, output);
+        };
+        if registry.spec(&spec.name).is_ok_and(|it| !has_account(it)) {
+            return Err(no_account(&spec.name));
+        }
+        if !accounts::list(&self.client, &spec.name, "")
+            .await?
+            .is_supported
+        {
+            return Err(Failure::refused("OAuth accounts need cluster version 16")
+                .next("upgrade every node, and then run `chancery cluster upgrade`"));
+        }
+        let tokens = browser.sign_in(spec, &self.sealing.secret, output).await?;
+        let sign_in = registry
+            .find(&spec.name)
+            .map_or(0, |it| it.changed_revision);
+        let binding = Binding {
+            trust_domain,
+            spec,
+            sign_in,
+            generation: 0,
+        };
+        binding.seal(key, tokens).map_err(Failure::local)
     }
 
     /// A node of an earlier release reports the kinds of connection that it lacks as invalid.

@@ -8,6 +8,7 @@ use chancery_admin::{
         Registry,
         definition::{self, credential_of, host_of, hosts_of},
     },
+    time::instant,
 };
 use chancery_client::v1;
 use chancery_connection::audience;
@@ -61,6 +62,16 @@ struct ConnectionView {
     changed_revision: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     setup: Option<Setup>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    account: Option<AccountView>,
+}
+
+#[derive(Serialize)]
+struct AccountView {
+    state: &'static str,
+    detail: Option<String>,
+    generation: u64,
+    changed_at: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -77,10 +88,13 @@ const LIST_COLUMNS: [Column; 5] = [
     ("sealing key", "/sealing_key_id"),
 ];
 
-const COLUMNS: [Column; 14] = [
+const COLUMNS: [Column; 17] = [
     ("audience", "/audience"),
     ("kind", "/kind"),
     ("provider", "/provider"),
+    ("account", "/account/state"),
+    ("last failure", "/account/detail"),
+    ("account updated", "/account/changed_at"),
     ("settings", "/settings"),
     ("upstreams", "/upstreams"),
     ("MCP path", "/mcp_path"),
@@ -143,9 +157,29 @@ impl From<&v1::Connection> for ConnectionView {
             sealing_key_id: secret.map(|it| it.key_id.clone()),
             ciphertext_sha256: secret.map(|_| hex::encode(&connection.ciphertext_sha256)),
             setup: None,
+            account: None,
             created_revision: connection.created_revision,
             changed_revision: connection.changed_revision,
         }
+    }
+}
+
+impl ConnectionView {
+    fn with_account(mut self, registry: &Registry) -> Self {
+        if let Some(account) = registry.account(&self.name) {
+            self.sealing_key_id = account.tokens.as_ref().map(|it| it.key_id.clone());
+            self.account = Some(AccountView {
+                state: match account.state() {
+                    v1::AccountState::SignedIn => "signed in",
+                    v1::AccountState::Refreshing => "refreshing",
+                    _ => "sign-in needed",
+                },
+                detail: Some(account.detail.clone()).filter(|it| !it.is_empty()),
+                generation: account.generation,
+                changed_at: instant(account.changed_ms / 1_000),
+            });
+        }
+        self
     }
 }
 
@@ -156,15 +190,16 @@ impl ListArgs {
 }
 
 pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
-    let connections = args.registry().await?.connections;
-    let views: Vec<_> = connections.iter().map(ConnectionView::from).collect();
+    let registry = args.registry().await?;
+    let views = registry.connections.iter().map(ConnectionView::from);
+    let views: Vec<_> = views.map(|it| it.with_account(&registry)).collect();
     output.list(&views, &LIST_COLUMNS)
 }
 
 pub async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
     let registry = args.list.registry().await?;
     let connection = registry.get(&args.name)?;
-    let mut view = ConnectionView::from(connection);
+    let mut view = ConnectionView::from(connection).with_account(&registry);
     if let Some(spec) = &connection.spec {
         view.setup = Setup::read(&args.list.cluster.client()?, spec).await?;
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use chancery_admin::{
     ClusterAccess, Failure,
-    connection::{Registry, delivery, key_id_of, name_of},
+    connection::{Registry, delivery},
 };
 use chancery_admission::{read, replace_public};
 use chancery_connection::PublicSealingKey;
@@ -47,9 +47,9 @@ impl SealingKeyArgs {
         name: &str,
     ) -> Result<(), Failure> {
         let id = key.id();
-        let in_use: Vec<_> = match registry.sealed().find(|it| name_of(it) == name) {
-            Some(connection) => vec![key_id_of(connection)],
-            None => registry.sealed().map(key_id_of).collect(),
+        let in_use: Vec<_> = match registry.key_ids().find(|it| it.0 == name) {
+            Some((_, key_id)) => vec![key_id],
+            None => registry.key_ids().map(|it| it.1).collect(),
         };
         let Some(other) = in_use.first() else {
             return Ok(());

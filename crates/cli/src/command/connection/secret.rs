@@ -50,6 +50,10 @@ impl SecretArgs {
         .next("give the secret with --secret-file FILE, or on standard input"))
     }
 
+    pub const fn has_file(&self) -> bool {
+        self.secret_file.is_some()
+    }
+
     /// Fails if `--secret-file` is given. Call it for connections that need no secret.
     pub fn refuse_file(&self) -> Result<(), Failure> {
         if self.secret_file.is_none() {

@@ -40,11 +40,14 @@ struct Claims {
 
 impl Setup {
     /// Builds the provider set-up instructions from the cluster's settings. Returns `None` if the
-    /// connection has no provider that this build knows.
+    /// connection has no provider that this build knows, or has an account, which needs no set-up.
     pub async fn read(client: &Client, spec: &v1::ConnectionSpec) -> Result<Option<Self>, Failure> {
         let Some(Ok(provider)) = spec.provider.as_ref().map(Settings::parse) else {
             return Ok(None);
         };
+        if provider.kind == Kind::Account {
+            return Ok(None);
+        }
         let cluster = discovery::settings(client).await?;
         let claims = Claims {
             issuer: cluster.issuer_url,
@@ -80,6 +83,7 @@ impl Setup {
                 get("client-id"),
                 provider.token_url()
             )],
+            Kind::Account => Vec::new(),
             Kind::OpenAi => vec![format!(
                 "Give the workload identity provider {} this issuer and audience, and map the \
                  agents' subjects to the service account {}.",

@@ -8,7 +8,7 @@ use chancery_admin::connection::{
 };
 use chancery_client::Client;
 
-use super::{budgets, discovery, finding::Finding};
+use super::{accounts, budgets, discovery, finding::Finding};
 use crate::command::discovery::Destination;
 
 /// Asks a serving node for the gateways, and each gateway for its status. Also checks the budgets
@@ -22,6 +22,7 @@ pub(super) async fn check(client: &Client, published: Option<&Destination>) -> V
         }
     };
     let mut found = findings(&registry, &delivery::probe(&registry.gateways).await);
+    found.extend(registry.accounts.iter().filter_map(accounts::finding));
     if !registry.connections.is_empty() {
         found.extend(budgets::check(client).await);
     }
@@ -75,6 +76,21 @@ fn findings(registry: &Registry, probes: &[Probe<'_>]) -> Vec<Finding> {
         for connection in &registry.connections {
             let (name, key_id) = (name_of(connection), key_id_of(connection));
             let is_unusable = (status.unusable_revisions).contains(&connection.changed_revision);
+            if let Some(tokens) = registry.account(name).and_then(|it| it.tokens.as_ref()) {
+                if is_unusable || !status.key_ids.contains(&tokens.key_id) {
+                    let next = format!(
+                        "copy `{}.key` into the gateway's `sealing-keys` directory, or run \
+                         `chancery connection login {name} --sealing-key KEY`",
+                        tokens.key_id
+                    );
+                    add(
+                        true,
+                        &format!("cannot open the tokens of connection {name}"),
+                        &next,
+                    );
+                }
+                continue;
+            }
             if connection.secret.is_none() {
                 if is_unusable {
                     let what = format!("cannot use the provider of connection {name}");

@@ -1,5 +1,6 @@
 //! `chancery doctor`: finds current and imminent problems in a cluster, and suggests remedies.
 
+mod accounts;
 mod budgets;
 mod clients;
 mod discovery;

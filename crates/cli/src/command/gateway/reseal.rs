@@ -1,18 +1,23 @@
 //! `chancery gateway reseal`: rotates the sealing key. Gateways hold both keys meanwhile, so no
 //! request fails.
 
+use std::time::Duration;
+
 use chancery_admin::{
     Failure, Kind,
     connection::{
         Registry,
         delivery::{self, State},
-        key_id_of, name_of,
+        name_of,
     },
     profile::{IDENTITY_FILE, read_identity},
     write::SECOND_PERSON_NEEDED,
 };
 use chancery_client::{Client, Error, v1};
-use chancery_connection::{PublicSealingKey, SealingKey};
+use chancery_connection::{
+    PublicSealingKey, SealingKey,
+    account::{ACCOUNT_CHANGED, Binding, update_request},
+};
 use clap::Args;
 use futures::StreamExt as _;
 use serde::Serialize;
@@ -48,6 +53,9 @@ struct ResultView<'a> {
     detail: String,
 }
 
+/// How often an account is tried, a second apart, while gateways are refreshing it.
+const ACCOUNT_ATTEMPTS: usize = 15;
+
 const COLUMNS: [Column; 3] = [
     ("connection", "/name"),
     ("result", "/result"),
@@ -60,7 +68,10 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
     let keys = args.directory.read_keys()?;
     let admin = args.cluster.client()?;
     check_target(&admin, &keys, &target).await?;
-    let sealed = fetch(args, &admin).await?;
+    let gateway = args
+        .cluster
+        .client_as(read_identity(&args.directory.dir.join(IDENTITY_FILE))?, 0)?;
+    let (sealed, accounts) = fetch(args, &admin, &gateway).await?;
     if has_pending_changes(&admin).await? {
         output.note_always(
             "changes of connections are waiting for approval. They may be sealed to the previous \
@@ -100,6 +111,27 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
             detail,
         });
     }
+    for account in accounts.iter().filter(|it| it.tokens.is_some()) {
+        let name = account.connection.as_str();
+        let (result, detail) =
+            match reseal_account(args, &admin, &gateway, name, &keys, &target).await {
+                Ok(None) => ("unchanged", String::new()),
+                Ok(Some(consistency_token)) => {
+                    last_change = consistency_token;
+                    ("resealed", String::new())
+                }
+                Err(failure) => {
+                    let detail = failure.message.clone();
+                    failures.push(failure);
+                    ("failed", detail)
+                }
+            };
+        views.push(ResultView {
+            name,
+            result,
+            detail,
+        });
+    }
     if views.is_empty() || views.iter().any(|view| view.result != "failed") {
         sealing_key::remember(&args.cluster, &target, output);
     }
@@ -108,10 +140,8 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
     // missed.
     let is_pending = has_pending_changes(&admin).await?;
     let registry = Registry::read(&admin, last_change).await?;
-    let (done, left): (Vec<_>, Vec<_>) = registry
-        .sealed()
-        .partition(|it| key_id_of(it) == target.id());
-    let done: Vec<_> = done.into_iter().map(name_of).collect();
+    let (done, left): (Vec<_>, Vec<_>) = registry.key_ids().partition(|it| it.1 == target.id());
+    let done: Vec<_> = done.into_iter().map(|it| it.0).collect();
     let gateways = delivery::wait(&registry, &done).await;
     match output.is_json() {
         true => output.record(
@@ -131,7 +161,7 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
     if let Some(other) = left.first() {
         return Err(Failure::needs_attention(format_args!(
             "connection `{}` changed meanwhile, and is sealed to another key",
-            name_of(other)
+            other.0
         ))
         .next("run the command again; keep the previous key until then"));
     }
@@ -182,10 +212,12 @@ async fn check_target(
     .next("give a key that `chancery gateway keys DIR` prints"))
 }
 
-/// The connections with their ciphertexts, which only a gateway's identity can read.
-async fn fetch(args: &ResealArgs, admin: &Client) -> Result<v1::WatchConnectionsResponse, Failure> {
-    let identity = read_identity(&args.directory.dir.join(IDENTITY_FILE))?;
-    let gateway = args.cluster.client_as(identity, 0)?;
+/// The connections and accounts with their ciphertexts, which only a gateway's identity can read.
+async fn fetch(
+    args: &ResealArgs,
+    admin: &Client,
+    gateway: &Client,
+) -> Result<(v1::WatchConnectionsResponse, Vec<v1::Account>), Failure> {
     // Resealing treats a description as opaque, so no connection needs to be withheld.
     let requirements = Registry::read(admin, String::new()).await?.requirements;
     let mut request = v1::WatchConfigurationRequest::default();
@@ -201,13 +233,20 @@ async fn fetch(args: &ResealArgs, admin: &Client) -> Result<v1::WatchConnections
             _ => failure,
         }
     };
-    let mut stream = if request.capabilities.is_empty() {
+    let mut stream = match gateway.watch_configuration(request).await {
         // Nodes of earlier releases have only this method.
-        let stream = gateway.watch_connections(v1::WatchConnectionsRequest {});
-        stream.await.map_err(failure)?.map(Result::ok).boxed()
-    } else {
-        let stream = gateway.watch_configuration(request).await;
-        stream.map_err(failure)?.map(|it| it.ok()?.registry).boxed()
+        Err(error) if error.is_unknown_method() => {
+            let stream = gateway.watch_connections(v1::WatchConnectionsRequest {});
+            stream
+                .await
+                .map_err(failure)?
+                .map(|it| Some((it.ok()?, Vec::new())))
+                .boxed()
+        }
+        stream => stream
+            .map_err(failure)?
+            .map(|it| it.ok().and_then(|it| Some((it.registry?, it.accounts))))
+            .boxed(),
     };
     match tokio::time::timeout(args.cluster.timeout().0, stream.next()).await {
         Ok(Some(Some(connections))) => Ok(connections),
@@ -246,4 +285,53 @@ fn reseal(
         secret: Some(resealed.map_err(Failure::local)?),
         replaces_revision: connection.changed_revision,
     }))
+}
+
+/// Reseals an account's newest tokens, and returns the change's consistency token, if there is one.
+/// It acts as a gateway: a change that waited for approval would bring back a spent token.
+async fn reseal_account(
+    args: &ResealArgs,
+    admin: &Client,
+    gateway: &Client,
+    name: &str,
+    keys: &[SealingKey],
+    target: &PublicSealingKey,
+) -> Result<Option<String>, Failure> {
+    for _ in 0..ACCOUNT_ATTEMPTS {
+        let (registry, accounts) = fetch(args, admin, gateway).await?;
+        let Some(account) = accounts.iter().find(|it| it.connection == name) else {
+            return Ok(None);
+        };
+        let Some(sealed) = account
+            .tokens
+            .as_ref()
+            .filter(|it| it.key_id != target.id())
+        else {
+            return Ok(None);
+        };
+        let spec = registry
+            .connections
+            .iter()
+            .flat_map(|it| &it.spec)
+            .chain(&account.removed)
+            .find(|it| it.name == name);
+        let spec = spec.ok_or_else(|| Failure::unexpected("connection"))?;
+        let binding = Binding::of(&registry.trust_domain, spec, account);
+        let (tokens, _) = binding.open(keys, sealed).map_err(|why| {
+            Failure::local(format_args!("cannot open the tokens of `{name}`: {why}"))
+                .next("copy that key into the directory, or run `chancery connection login`")
+        })?;
+        let mut request = update_request(account, v1::AccountStep::Reseal);
+        request.tokens = Some(binding.seal(target, tokens).map_err(Failure::local)?);
+        match gateway.update_account(request).await {
+            Err(error) if error.reason() == Some(ACCOUNT_CHANGED) => {
+                tokio::time::sleep(Duration::from_secs(1)).await
+            }
+            response => return Ok(Some(response?.consistency_token)),
+        }
+    }
+    Err(
+        Failure::refused(format_args!("a gateway is still refreshing `{name}`"))
+            .next("run the command again in a minute"),
+    )
 }

@@ -1,8 +1,8 @@
 //! `chancery login` and `chancery logout`: single sign-on (SSO) for operators.
 
 mod client_settings;
-mod provider;
-mod redirect;
+pub(super) mod provider;
+pub(super) mod redirect;
 mod session;
 
 use std::path::PathBuf;

@@ -38,6 +38,7 @@ type Answer = Result<String, String>;
 /// The `state` and issuer that an authorization response must match.
 struct Expected {
     state: String,
+    /// Empty if the endpoints were given without an issuer.
     issuer: String,
 }
 
@@ -113,7 +114,8 @@ impl Expected {
             let found = pairs.find(|(key, _)| key == name);
             found.map(|(_, value)| value.into_owned())
         };
-        let is_foreign = value("iss").is_some_and(|issuer| issuer != self.issuer);
+        let is_foreign =
+            !self.issuer.is_empty() && value("iss").is_some_and(|issuer| issuer != self.issuer);
         if value("state").as_ref() != Some(&self.state) || is_foreign {
             return None;
         }
@@ -169,14 +171,12 @@ async fn come_back(
     RawQuery(query): RawQuery,
 ) -> (StatusCode, &'static str) {
     let Some(answer) = expected.answer(&query.unwrap_or_default()) else {
-        let said = "This response does not belong to the running `chancery login` command. Continue \
+        let said = "This response does not belong to the running `chancery` command. Continue \
              on the page where you started to sign in.";
         return (StatusCode::BAD_REQUEST, said);
     };
     let said = match &answer {
-        Ok(_) => {
-            "Return to the terminal, where `chancery login` continues. You can close this page."
-        }
+        Ok(_) => "Return to the terminal, where `chancery` continues. You can close this page.",
         Err(_) => "You are not signed in. See the terminal for the reason.",
     };
     // Only the first authorization response is used.

@@ -8,10 +8,13 @@ use http::{HeaderMap, uri::PathAndQuery};
 
 use super::{reserved::Reserved, state::State};
 use crate::{
+    body::RequestBody,
     budgets::Charge,
+    connections::Upstream,
     credential::Credential,
     providers::{Caller, Issued, Provider, aws},
     refusals::{INVALID_TARGET, PROVIDER_REFUSED},
+    upstream::Head,
     websocket,
 };
 
@@ -57,6 +60,11 @@ impl<'a> Reserved<'a> {
             }
         }
         if let Some(provider) = state.provider.filter(|_| !state.is_anonymous) {
+            // A long body cannot be sent again if a refresh ends the token.
+            let is_streamed = matches!(state.body, RequestBody::Streamed(..));
+            if let Some(account) = provider.account.get().filter(|_| is_streamed) {
+                account.await_refresh().await;
+            }
             let issued = credentials.fetch(provider).await?;
             let issued = attach_issued(&mut state, provider, issued, &mut target)?;
             state.stream.issued.get_or_init(|| issued);
@@ -98,6 +106,21 @@ fn attach_issued(
     credential.attach(&mut head.headers, target);
     provider.add_headers(&mut head.headers);
     Ok(issued)
+}
+
+/// Replaces the bearer token of a request that has been through this stage. `target` is its path and
+/// query without a credential.
+pub(super) fn replace_token(
+    mut head: Head,
+    upstream: &Upstream,
+    target: &str,
+    issued: &Issued,
+) -> Option<Head> {
+    let mut target = target.to_owned();
+    Credential::new(upstream.placement.as_ref()?, issued.answer.token.as_bytes())?
+        .attach(&mut head.headers, &mut target);
+    head.target = PathAndQuery::try_from(target).ok()?;
+    Some(head)
 }
 
 impl Credential {

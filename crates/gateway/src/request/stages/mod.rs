@@ -15,6 +15,7 @@ mod classify;
 mod credentialed;
 mod inspected;
 mod permitted;
+mod resend;
 mod reserved;
 mod sent;
 mod state;

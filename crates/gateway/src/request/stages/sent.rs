@@ -10,7 +10,7 @@ use http_body_util::{Either, Full};
 use hyper::{body::Incoming, upgrade::OnUpgrade};
 use tokio::time::{Instant, timeout_at};
 
-use super::{credentialed::Credentialed, state::State};
+use super::{credentialed::Credentialed, resend, state::State};
 use crate::{
     body::RequestBody,
     budgets::Charge,
@@ -24,7 +24,7 @@ use crate::{
     request::record::Record,
     response::{Decoded, Decoder, RangeRequest, Relayed, ResponseBody, links},
     shared::Shared,
-    upstream::{self, Destination, Head, Lease},
+    upstream::{Destination, Head, Lease},
     websocket,
 };
 
@@ -78,19 +78,31 @@ impl<'a> Credentialed<'a> {
             .extensions
             .get::<MustFinish>()
             .filter(|_| state.is_unbounded);
-        let sending = upstream::send(&destination, head, body, || {
-            record.accept();
-            charge.sent();
-            if let Some(must_finish) = must_finish {
-                must_finish.set();
-            }
-        });
+        let (target, mut is_unapplied) = (state.route.target.as_str(), false);
+        let sending = resend::send(
+            &destination,
+            stream,
+            target,
+            head,
+            body,
+            &mut is_unapplied,
+            || {
+                record.accept();
+                charge.sent();
+                if let Some(must_finish) = must_finish {
+                    must_finish.set();
+                }
+            },
+        );
         let sent = timeout_at(stream.deadline, sending).await.map_err(|_| {
             STREAM_TOO_OLD.because(format!(
                 "{} did not respond within the maximum stream age, and may have executed the request",
                 state.route.upstream
             ))
         })?;
+        if is_unapplied {
+            std::mem::take(&mut charge).release();
+        }
         let (response, lease) =
             sent.map_err(|refusal| refusals::scrubbed(refusal, stream.scrubber()))?;
         if let Some((provider, issued)) = state.provider.zip(stream.issued.get()) {
@@ -170,7 +182,7 @@ impl Sent<'_> {
             links::rewrite(&mut head.headers, &state.route);
         }
         if let Some(session) = state.session {
-            session.bind(state.stream.secret.key_id(), &mut head.headers);
+            session.bind(&state.stream.secret.key_id(), &mut head.headers);
         }
         let body = if is_switching {
             let both = state.upgrade.zip(head.extensions.remove::<OnUpgrade>());

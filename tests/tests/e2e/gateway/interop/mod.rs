@@ -7,4 +7,4 @@ mod oauth;
 mod outbound_proxy;
 mod providers;
 mod runner;
-mod secret_search;
+pub(super) mod secret_search;

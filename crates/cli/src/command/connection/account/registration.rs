@@ -1,0 +1,71 @@
+//! Dynamic client registration (RFC 7591). Each sign-in registers its own client, because providers
+//! expire such clients, and the redirect URI's port changes.
+
+use chancery_admin::Failure;
+use chancery_connection::{account::OAuthClient, provider::Settings};
+use chancery_server::Fetcher;
+use oauth2::http::{Request, header};
+use serde_json::{Value, json};
+
+use super::no_response;
+
+pub(super) fn needs_client(why: &str) -> Failure {
+    Failure::refused(why).next(
+        "create an OAuth client at the provider with the redirect URI http://127.0.0.1:PORT/, and \
+         give `connection add` --set client-id=ID --set redirect-port=PORT. If the client has a \
+         secret, add --secret-file FILE",
+    )
+}
+
+pub(super) async fn register(
+    fetcher: &Fetcher,
+    settings: &Settings,
+    redirect_uri: &str,
+) -> Result<OAuthClient, Failure> {
+    let url = settings
+        .get("registration-url")
+        .ok_or_else(|| needs_client("the connection has no OAuth client"))?;
+    let method = settings
+        .get("client-auth")
+        .map_or_else(|| "none".to_owned(), |it| format!("client_secret_{it}"));
+    let mut metadata = json!({
+        "client_name": "Chancery",
+        "application_type": "native",
+        "redirect_uris": [redirect_uri],
+        "grant_types": ["authorization_code", "refresh_token"],
+        "response_types": ["code"],
+        "token_endpoint_auth_method": method,
+    });
+    if let Some((fields, scope)) = metadata.as_object_mut().zip(settings.get("scope")) {
+        fields.insert("scope".to_owned(), scope.into());
+    }
+    let request = Request::post(url)
+        .header(header::CONTENT_TYPE, "application/json")
+        .header(header::ACCEPT, "application/json")
+        .body(metadata.to_string().into_bytes());
+    let response = fetcher
+        .exchange(request.map_err(Failure::usage)?)
+        .await
+        .map_err(no_response)?;
+    let json: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+    let text = |name: &str| json.get(name).and_then(Value::as_str);
+    let Some(id) = text("client_id").filter(|_| response.status().is_success()) else {
+        let why = text("error_description")
+            .or_else(|| text("error"))
+            .unwrap_or("no client ID");
+        return Err(needs_client(&format!(
+            "`{url}` did not register a client ({}): {why:.200}",
+            response.status()
+        )));
+    };
+    // The server may choose another method, or issue a secret that it does not want back.
+    let chosen = text("token_endpoint_auth_method");
+    Ok(OAuthClient {
+        id: id.to_owned(),
+        secret: text("client_secret")
+            .filter(|_| chosen != Some("none"))
+            .unwrap_or_default()
+            .to_owned(),
+        posts_secret: chosen.unwrap_or(&method) != "client_secret_basic",
+    })
+}

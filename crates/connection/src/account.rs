@@ -1,0 +1,280 @@
+//! The tokens of an OAuth account, and the requests that obtain them. The CLI seals generation 0
+//! after a sign-in, and gateways seal the later ones.
+
+use std::{fmt, time::SystemTime};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use chancery_client::v1;
+use http::{Request, header};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
+
+use crate::{PublicSealingKey, SealError, SealingKey, provider::Kind};
+
+/// The reason with which nodes refuse an outdated step.
+pub const ACCOUNT_CHANGED: &str = "ACCOUNT_CHANGED";
+
+/// Whether a connection signs in with OAuth.
+#[must_use]
+pub fn has_account(spec: &v1::ConnectionSpec) -> bool {
+    Kind::of(spec) == Some(Kind::Account)
+}
+
+/// The wall clock, in milliseconds since the Unix epoch.
+#[must_use]
+pub fn now_ms() -> u64 {
+    let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    elapsed.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+/// A step that applies only while the account is at the same position.
+#[must_use]
+pub fn update_request(account: &v1::Account, step: v1::AccountStep) -> v1::UpdateAccountRequest {
+    let mut request = v1::UpdateAccountRequest::default();
+    request.connection.clone_from(&account.connection);
+    request.sign_in = account.sign_in;
+    request.generation = account.generation;
+    request.attempt = account.attempt;
+    request.set_step(step);
+    request
+}
+
+/// The OAuth client to which an account's tokens were issued.
+#[derive(Clone, Default, Serialize, Deserialize, Zeroize)]
+pub struct OAuthClient {
+    /// The client ID.
+    pub id: String,
+    /// Empty for a public client.
+    pub secret: String,
+    /// Whether the secret goes into the form, instead of Basic authentication.
+    pub posts_secret: bool,
+}
+
+impl OAuthClient {
+    /// A `POST` of a form, authenticated as this client (RFC 6749 §2.3.1).
+    ///
+    /// # Errors
+    /// The URI is invalid.
+    pub fn post(&self, uri: &str, pairs: &[(&str, &str)]) -> http::Result<Request<Vec<u8>>> {
+        let mut request = Request::post(uri)
+            .header(header::ACCEPT, "application/json")
+            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let mut form = form_urlencoded::Serializer::new(String::new());
+        form.extend_pairs(pairs.iter().copied());
+        if self.secret.is_empty() {
+            form.append_pair("client_id", &self.id);
+        } else if self.posts_secret {
+            form.append_pair("client_id", &self.id)
+                .append_pair("client_secret", &self.secret);
+        } else {
+            let encode =
+                |it: &str| form_urlencoded::byte_serialize(it.as_bytes()).collect::<String>();
+            let pair = Zeroizing::new(format!("{}:{}", encode(&self.id), encode(&self.secret)));
+            request = request.header(
+                header::AUTHORIZATION,
+                format!("Basic {}", STANDARD.encode(&*pair)),
+            );
+        }
+        request.body(form.finish().into_bytes())
+    }
+}
+
+impl fmt::Debug for OAuthClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "OAuthClient({})", self.id)
+    }
+}
+
+/// One generation of an account's tokens. It is sealed as JSON, so fields must keep their names,
+/// and a new one needs a default.
+#[derive(Clone, Default, Serialize, Deserialize, Zeroize, ZeroizeOnDrop)]
+pub struct Tokens {
+    /// The client to which they were issued.
+    pub client: OAuthClient,
+    /// The access token.
+    pub access: String,
+    /// The refresh token, or empty.
+    pub refresh: String,
+    /// When they were requested, in Unix milliseconds.
+    pub issued_ms: u64,
+    /// The access token's lifetime, if the provider states it.
+    pub lifetime_ms: Option<u64>,
+    /// The refresh token's lifetime, if the provider states it.
+    pub refresh_lifetime_ms: Option<u64>,
+    /// Whether the latest refresh showed that the provider does not rotate refresh tokens.
+    pub is_reusable: bool,
+    /// How many refreshes in a row were caused by a 401.
+    pub rejections: u32,
+    /// The last bytes of earlier tokens, each with the time until which gateways scrub it.
+    pub earlier: Vec<(String, u64)>,
+}
+
+impl Tokens {
+    /// Reads a token response (RFC 6749 §5.1). `None` unless it has a bearer token that a header
+    /// can carry.
+    #[must_use]
+    pub fn parse(body: &[u8], client: &OAuthClient, issued_ms: u64) -> Option<Self> {
+        let json: Value = serde_json::from_slice(body).ok()?;
+        let text = |name: &str| json.get(name).and_then(Value::as_str).unwrap_or_default();
+        // Some servers send strings, and 0 for a token that does not expire.
+        let duration = |name: &str| {
+            let seconds = json
+                .get(name)?
+                .as_f64()
+                .or_else(|| text(name).parse().ok())?;
+            (seconds >= 1.0).then_some((seconds * 1e3) as u64)
+        };
+        let access = text("access_token");
+        // Bearer tokens have many names, such as Slack's `user`. These types need a proof instead.
+        let is_bound = matches!(
+            &*text("token_type").to_ascii_lowercase(),
+            "dpop" | "mac" | "pop"
+        );
+        if is_bound || access.is_empty() || !access.bytes().all(|it| it.is_ascii_graphic()) {
+            return None;
+        }
+        Some(Self {
+            client: client.clone(),
+            access: access.to_owned(),
+            refresh: text("refresh_token").to_owned(),
+            issued_ms,
+            lifetime_ms: duration("expires_in"),
+            refresh_lifetime_ms: duration("refresh_expires_in")
+                .or_else(|| duration("refresh_token_expires_in")),
+            is_reusable: false,
+            rejections: 0,
+            earlier: Vec::new(),
+        })
+    }
+
+    /// When the access token expires, or `u64::MAX` if that is unknown.
+    #[must_use]
+    pub fn expires_ms(&self) -> u64 {
+        self.issued_ms
+            .saturating_add(self.lifetime_ms.unwrap_or(u64::MAX))
+    }
+}
+
+impl fmt::Debug for Tokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Tokens(..)")
+    }
+}
+
+/// The code of an error response (RFC 6749 §5.2). Any other text is dropped, because it could
+/// quote a token.
+#[must_use]
+pub fn error_code(body: &[u8]) -> Option<String> {
+    let json: Value = serde_json::from_slice(body).ok()?;
+    let code = json.get("error")?.as_str()?;
+    let is_code =
+        (1..=32).contains(&code.len()) && code.bytes().all(|it| matches!(it, b'a'..=b'z' | b'_'));
+    is_code.then(|| code.to_owned())
+}
+
+/// What sealed tokens are bound to. They open neither as another generation or sign-in, nor as a
+/// connection's secret.
+#[derive(Clone, Copy, Debug)]
+pub struct Binding<'a> {
+    /// The cluster's trust domain.
+    pub trust_domain: &'a str,
+    /// The connection, with its endpoints.
+    pub spec: &'a v1::ConnectionSpec,
+    /// See [`v1::Account::sign_in`].
+    pub sign_in: u64,
+    /// See [`v1::Account::generation`].
+    pub generation: u64,
+}
+
+impl<'a> Binding<'a> {
+    /// The binding of an account's current tokens.
+    #[must_use]
+    pub fn of(trust_domain: &'a str, spec: &'a v1::ConnectionSpec, account: &v1::Account) -> Self {
+        Self {
+            trust_domain,
+            spec,
+            sign_in: account.sign_in,
+            generation: account.generation,
+        }
+    }
+
+    /// Takes the place of the trust domain, which cannot contain a space, in the associated data.
+    fn context(&self) -> String {
+        format!(
+            "{} account {} {}",
+            self.trust_domain, self.sign_in, self.generation
+        )
+    }
+
+    /// Seals tokens. If they are too long, the oldest of [`Tokens::earlier`] are left out.
+    ///
+    /// # Errors
+    /// [`SealError::Length`] or [`SealError::Library`].
+    pub fn seal(
+        &self,
+        key: &PublicSealingKey,
+        mut tokens: Tokens,
+    ) -> Result<v1::SealedSecret, SealError> {
+        loop {
+            let json = Zeroizing::new(serde_json::to_vec(&tokens).unwrap_or_default());
+            match key.seal(&self.context(), self.spec, &json) {
+                Err(SealError::Length) if !tokens.earlier.is_empty() => {
+                    tokens.earlier.remove(0).zeroize()
+                }
+                sealed => return sealed,
+            }
+        }
+    }
+
+    /// Opens tokens, and returns them with the key to which they were sealed.
+    ///
+    /// # Errors
+    /// Why none of the keys opens them.
+    pub fn open(
+        &self,
+        keys: &[SealingKey],
+        sealed: &v1::SealedSecret,
+    ) -> Result<(Tokens, PublicSealingKey), String> {
+        let key = keys.iter().find(|it| it.public().id() == sealed.key_id);
+        let key = key.ok_or_else(|| format!("sealing key {} is missing", sealed.key_id))?;
+        let json = key
+            .open(&self.context(), self.spec, sealed)
+            .map_err(|it| it.to_string())?;
+        let tokens =
+            serde_json::from_slice(&json).map_err(|_| "the tokens have an unknown format")?;
+        Ok((tokens, key.public().clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_open_only_as_their_own_sign_in_and_generation() {
+        let (keys, spec) = (
+            [SealingKey::generate().unwrap()],
+            v1::ConnectionSpec::default(),
+        );
+        let at = |sign_in, generation| Binding {
+            trust_domain: "a.org",
+            spec: &spec,
+            sign_in,
+            generation,
+        };
+        let body = br#"{"access_token":"a","expires_in":"60","refresh_expires_in":0}"#;
+        let mut tokens = Tokens::parse(body, &OAuthClient::default(), 5).unwrap();
+        tokens.earlier = (0..3).map(|it| ("x".repeat(8_000), it)).collect();
+        let sealed = at(1, 2).seal(keys[0].public(), tokens).unwrap();
+        let (opened, _) = at(1, 2).open(&keys, &sealed).unwrap();
+        assert_eq!(
+            (opened.expires_ms(), opened.refresh_lifetime_ms),
+            (60_005, None)
+        );
+        assert_eq!(opened.earlier[0].1, 2);
+        assert!(at(1, 3).open(&keys, &sealed).is_err());
+        assert!(at(2, 2).open(&keys, &sealed).is_err());
+        assert!(keys[0].open("a.org", &spec, &sealed).is_err());
+    }
+}

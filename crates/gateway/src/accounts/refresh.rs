@@ -1,0 +1,204 @@
+//! One refresh: connect, claim, send the refresh token once, and report the outcome. The new tokens
+//! reach this gateway's requests as they reach the others', from a node.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use chancery_client::v1::AccountStep;
+use chancery_connection::account::{
+    ACCOUNT_CHANGED, Binding, Tokens, error_code, now_ms, update_request,
+};
+use http::Response;
+use tokio::time::Instant;
+
+use super::{
+    endpoint::{Endpoint, Failure, summary},
+    settle,
+    view::{MAX_WAIT_MS, View},
+};
+use crate::{providers::retry_after, shared::Shared, telemetry::Meters};
+
+/// A server may close an older idle socket just as the request is written, which is ambiguous.
+const MAX_IDLE: Duration = Duration::from_secs(1);
+
+enum Outcome {
+    Issued(Box<Tokens>),
+    /// The refresh token is still good. The provider may have said when to try again.
+    Unspent(String, Option<Duration>),
+    SignInNeeded(String),
+}
+
+/// Fails only before the claim, so a gateway that cannot reach the provider does not delay the others.
+pub(super) async fn run(shared: &Shared, view: &View, meters: &Meters) -> Result<(), String> {
+    let (current, key) = view.opened.as_ref().ok_or("the tokens cannot be opened")?;
+    let mut request = update_request(&view.record, AccountStep::Claim);
+    request.holder = getrandom::u64().map_err(|it| it.to_string())?;
+    let outcome = if current.tokens.refresh.is_empty() {
+        let cause = "its access token has expired or was rejected, and it has no refresh token";
+        Outcome::SignInNeeded(cause.to_owned())
+    } else {
+        let Some(endpoint) = shared
+            .draining
+            .run_until_cancelled(connect(shared, view))
+            .await
+        else {
+            return Ok(());
+        };
+        let (endpoint, connected_at) = (endpoint?, Instant::now());
+        match shared.client.update_account(request.clone()).await {
+            Ok(_) => {
+                let endpoint = (connected_at.elapsed() < MAX_IDLE).then_some(endpoint);
+                let issued_ms = now_ms();
+                classify(
+                    send(shared, view, endpoint, &current.tokens).await,
+                    &current.tokens,
+                    issued_ms,
+                )
+            }
+            // Another gateway was first.
+            Err(error) if error.reason() == Some(ACCOUNT_CHANGED) => return Ok(()),
+            // The claim may still be applied, unless a release makes it outdated.
+            Err(_) => Outcome::Unspent("the cluster did not confirm a claim".to_owned(), None),
+        }
+    };
+    let (step, counter) = match outcome {
+        Outcome::Issued(tokens) => {
+            let binding = Binding {
+                generation: view.record.generation.saturating_add(1),
+                ..view.binding()
+            };
+            match binding.seal(key, current.successor(*tokens)) {
+                Ok(sealed) => {
+                    request.tokens = Some(sealed);
+                    (AccountStep::Commit, &meters.fetch_issued)
+                }
+                Err(_) => {
+                    "the provider's tokens were too long to seal".clone_into(&mut request.detail);
+                    (AccountStep::SignOut, &meters.fetch_refused)
+                }
+            }
+        }
+        Outcome::Unspent(cause, wait) => {
+            let backoff = Duration::from_secs(1 << view.record.attempt.min(6));
+            let wait_ms = wait.unwrap_or_default().max(backoff).as_millis();
+            request.wait_ms = u32::try_from(wait_ms)
+                .unwrap_or(MAX_WAIT_MS)
+                .min(MAX_WAIT_MS);
+            request.detail = cause;
+            (AccountStep::Release, &meters.fetch_unavailable)
+        }
+        Outcome::SignInNeeded(cause) => {
+            request.detail = cause;
+            (AccountStep::SignOut, &meters.fetch_refused)
+        }
+    };
+    counter.increment(1);
+    if step != AccountStep::Commit {
+        tracing::warn!(
+            connection = request.connection,
+            cause = request.detail,
+            ?step,
+            "an account was not refreshed"
+        );
+    }
+    request.set_step(step);
+    settle(shared, request).await;
+    Ok(())
+}
+
+async fn connect(shared: &Shared, view: &View) -> Result<Endpoint, String> {
+    Endpoint::connect(
+        &shared.dialer,
+        view.setting("token-url").unwrap_or_default(),
+    )
+    .await
+}
+
+async fn send(
+    shared: &Shared,
+    view: &View,
+    endpoint: Option<Endpoint>,
+    tokens: &Tokens,
+) -> Result<Response<Bytes>, Failure> {
+    let endpoint = match endpoint {
+        Some(endpoint) => endpoint,
+        None => connect(shared, view).await.map_err(|_| Failure::NotSent)?,
+    };
+    let mut form = vec![
+        ("grant_type", "refresh_token"),
+        ("refresh_token", tokens.refresh.as_str()),
+    ];
+    form.extend(view.setting("resource").map(|it| ("resource", it)));
+    endpoint.post(&tokens.client, &form).await
+}
+
+fn classify(result: Result<Response<Bytes>, Failure>, sent: &Tokens, issued_ms: u64) -> Outcome {
+    let uncertain = |cause: &str| match sent.is_reusable {
+        true => Outcome::Unspent(cause.to_owned(), None),
+        false => Outcome::SignInNeeded(format!("{cause}, and may have spent the refresh token")),
+    };
+    let response = match result {
+        Ok(response) => response,
+        Err(Failure::NotSent) => {
+            return Outcome::Unspent("the provider was unreachable".to_owned(), None);
+        }
+        Err(Failure::MaybeProcessed) => return uncertain("the provider did not answer a refresh"),
+    };
+    if response.status().is_success()
+        && let Some(tokens) = Tokens::parse(response.body(), &sent.client, issued_ms)
+    {
+        return Outcome::Issued(Box::new(tokens));
+    }
+    let cause = format!(
+        "the provider answered a refresh with {}",
+        summary(&response)
+    );
+    let wait = retry_after(response.headers());
+    match (
+        response.status().as_u16(),
+        error_code(response.body()).as_deref(),
+    ) {
+        (_, Some("invalid_grant")) => Outcome::SignInNeeded(cause),
+        (429 | 503, _) | (_, Some("temporarily_unavailable" | "slow_down")) => {
+            Outcome::Unspent(cause, wait)
+        }
+        (_, Some("server_error" | "internal_error")) => uncertain(&cause),
+        // GitHub and Slack report errors with status 200.
+        (400 | 401, _) | (200..300, Some(_)) => Outcome::SignInNeeded(cause),
+        (300..500, _) => Outcome::Unspent(cause, wait),
+        _ => uncertain(&cause),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refresh_token_is_sent_again_only_if_it_was_not_spent() {
+        // Whether it is sent again if the provider rotates refresh tokens, and if it does not.
+        for (status, body, expected) in [
+            (429_u16, "", [true, true]),
+            (503, "", [true, true]),
+            (403, "<html>", [true, true]),
+            (400, r#"{"error":"temporarily_unavailable"}"#, [true, true]),
+            (500, "", [false, true]),
+            (504, "", [false, true]),
+            (200, "{", [false, true]),
+            (403, r#"{"error":"invalid_grant"}"#, [false, false]),
+            (401, r#"{"error":"invalid_client"}"#, [false, false]),
+            (200, r#"{"error":"bad_refresh_token"}"#, [false, false]),
+        ] {
+            let mut sent = Tokens::default();
+            let retries = [false, true].map(|is_reusable| {
+                sent.is_reusable = is_reusable;
+                let response = Response::builder()
+                    .status(status)
+                    .body(Bytes::from(body))
+                    .unwrap();
+                matches!(classify(Ok(response), &sent, 0), Outcome::Unspent(..))
+            });
+            assert_eq!(retries, expected, "{status} {body}");
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Gateways share an OAuth account. `make accounts` also tests the sign-in, with real servers.
+
+use std::sync::Arc;
+
+use aho_corasick::AhoCorasick;
+use axum::{
+    Json, Router,
+    extract::State,
+    response::{IntoResponse, Response},
+    routing::post,
+};
+use chancery_client::v1;
+use chancery_connection::{
+    PublicSealingKey,
+    account::{Binding, OAuthClient, Tokens, now_ms},
+};
+use chancery_tests::{
+    agent::Agent,
+    cluster::Cluster,
+    gateway::{Deployment, Upstream},
+    until::until,
+};
+use futures::future::join_all;
+use http::{HeaderMap, StatusCode};
+use parking_lot::Mutex;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use super::interop::secret_search::{decrypted_backup, files_with};
+
+/// Part of every token.
+const MARK: &str = "7c1e94b0d35a68f2";
+const FILE: &str = r#"
+[connection.notes]
+provider = "oauth-account"
+upstreams = [{ host = "api.test", header = "Authorization: Bearer {}" }]
+
+[connection.notes.settings]
+authorization-url = "https://other.test/authorize"
+client-id = "chancery"
+revocation-url = "https://other.test/revoke"
+token-url = "https://other.test/token"
+"#;
+
+/// A provider that accepts only the newest access token and the newest refresh token.
+#[derive(Default)]
+struct Provider {
+    grant: Mutex<Grant>,
+    /// Responses to refreshes wait while a test holds this.
+    gate: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct Grant {
+    generation: u32,
+    requests: u32,
+    is_expired: bool,
+    is_revoked: bool,
+}
+
+fn token_response(generation: u32) -> Value {
+    let [access, refresh] = ["access", "refresh"].map(|it| format!("{it}-{generation}-{MARK}"));
+    json!({ "access_token": access, "refresh_token": refresh, "expires_in": 3600 })
+}
+
+async fn refresh(State(provider): State<Arc<Provider>>, form: String) -> Response {
+    let generation = {
+        let mut grant = provider.grant.lock();
+        grant.requests += 1;
+        if grant.is_revoked || !form.contains(&format!("=refresh-{}-", grant.generation)) {
+            grant.is_revoked = true;
+            return (StatusCode::BAD_REQUEST, r#"{"error":"invalid_grant"}"#).into_response();
+        }
+        grant.generation += 1;
+        grant.is_expired = false;
+        grant.generation
+    };
+    drop(provider.gate.lock().await);
+    Json(token_response(generation)).into_response()
+}
+
+async fn revoke(State(provider): State<Arc<Provider>>, form: String) {
+    let mut grant = provider.grant.lock();
+    let is_newest = form.contains(&format!("=refresh-{}-", grant.generation));
+    grant.is_revoked |= is_newest;
+}
+
+/// Returns the request's body, and every token so far.
+async fn api(State(provider): State<Arc<Provider>>, headers: HeaderMap, body: String) -> Response {
+    let grant = provider.grant.lock();
+    let expected = format!("Bearer access-{}-{MARK}", grant.generation);
+    if grant.is_expired || grant.is_revoked || headers["authorization"] != expected {
+        return StatusCode::UNAUTHORIZED.into_response();
+    }
+    let tokens: Vec<_> = (0..=grant.generation).map(token_response).collect();
+    Json(json!({ "body": body, "tokens": tokens })).into_response()
+}
+
+async fn start(gateways: usize) -> (Deployment, Arc<Provider>, Agent) {
+    let provider = Arc::<Provider>::default();
+    let router = Router::new()
+        .route("/token", post(refresh))
+        .route("/revoke", post(revoke))
+        .fallback(api);
+    let upstream = Upstream::serving(router.with_state(provider.clone()));
+    let deployment =
+        Deployment::with_upstream(Cluster::of(1).await, upstream, gateways, &["--log=debug"]).await;
+    let home = deployment.cluster.path();
+    std::fs::write(home.join("notes.toml"), FILE).unwrap();
+    deployment.succeed(&["apply", "--file=notes.toml"]);
+
+    let operator = deployment.cluster.operator();
+    let mut listed = operator
+        .list_connections(v1::ListConnectionsRequest::default())
+        .await
+        .unwrap();
+    let notes = listed.connections.pop().unwrap();
+    let key: PublicSealingKey = std::fs::read_to_string(home.join("g1/sealing-key.pub"))
+        .unwrap()
+        .parse()
+        .unwrap();
+    let binding = Binding {
+        trust_domain: &listed.trust_domain,
+        spec: notes.spec.as_ref().unwrap(),
+        sign_in: notes.changed_revision,
+        generation: 0,
+    };
+    let tokens = Tokens::parse(
+        token_response(0).to_string().as_bytes(),
+        &OAuthClient::default(),
+        now_ms(),
+    );
+    let request = v1::PutConnectionRequest {
+        meta: None,
+        secret: Some(binding.seal(&key, tokens.unwrap()).unwrap()),
+        spec: notes.spec.clone(),
+        replaces_revision: notes.changed_revision,
+    };
+    operator.put_connection(request).await.unwrap();
+    deployment.connections_delivered().await;
+    let agent = deployment
+        .agent("writer", &["connection:notes ANY /"])
+        .await;
+    (deployment, provider, agent)
+}
+
+#[tokio::test]
+async fn gateways_share_one_refresh_reveal_no_token_and_revoke_the_newest() {
+    let (deployment, provider, agent) = start(2).await;
+    let callers = join_all([0, 1].map(|it| deployment.caller(it, &agent, "notes"))).await;
+    provider.grant.lock().is_expired = true;
+    // The longer body is streamed.
+    let bodies = ["short".to_owned(), "x".repeat(100_000)];
+    let answers =
+        join_all((0..8_usize).map(|it| callers[it % 2].post("/pages", &bodies[it / 4]))).await;
+    for (index, answer) in answers.iter().enumerate() {
+        assert_eq!(answer.assert_ok().json()["body"], bodies[index / 4]);
+        assert!(!answer.body.contains(MARK));
+    }
+    deployment.succeed(&["apply", "--file=notes.toml"]);
+    callers[0].get("/pages").await.assert_ok();
+    assert_eq!(provider.grant.lock().requests, 1);
+
+    let mark = AhoCorasick::new([MARK]).unwrap();
+    assert!(!mark.is_match(&decrypted_backup(&deployment)));
+    assert!(files_with(&mark, &deployment.cluster.path()).is_empty());
+    let removed = deployment.json(&["connection", "remove", "notes", "--reason=done"]);
+    assert_eq!(removed["revocation"]["result"], "revoked");
+    assert!(provider.grant.lock().is_revoked);
+}
+
+#[tokio::test]
+async fn a_refresh_survives_its_callers_stop_and_a_graceful_shutdown() {
+    let (mut deployment, provider, agent) = start(1).await;
+    let other = deployment
+        .agent("reader", &["connection:notes ANY /"])
+        .await;
+    let caller = deployment.caller(0, &agent, "notes").await;
+    let gate = provider.gate.lock().await;
+    provider.grant.lock().is_expired = true;
+    let call = tokio::spawn(async move { caller.get("/pages").await });
+    until("the token was spent", || {
+        std::future::ready((provider.grant.lock().generation == 1).then_some(()))
+    })
+    .await;
+    deployment.succeed(&["stop", "writer", "--reason=a test"]);
+    call.abort();
+    let (flags, gateway) = (deployment.flags(), &mut deployment.gateways[0]);
+    gateway.signal(Signal::TERM);
+    until("the gateway waited", || {
+        std::future::ready(
+            gateway
+                .log()
+                .contains("waiting for refreshes")
+                .then_some(()),
+        )
+    })
+    .await;
+    drop(gate);
+    assert_eq!(gateway.wait().await, Some(0));
+    gateway.start(&flags).await;
+    deployment
+        .caller(0, &other, "notes")
+        .await
+        .get("/pages")
+        .await
+        .assert_ok();
+    assert_eq!(provider.grant.lock().requests, 1);
+}
+
+#[tokio::test]
+async fn a_rejected_refresh_token_is_not_sent_again_and_everything_asks_for_a_sign_in() {
+    let (deployment, provider, agent) = start(1).await;
+    let caller = deployment.caller(0, &agent, "notes").await;
+    provider.grant.lock().is_revoked = true;
+    let remedy = "chancery connection login notes";
+    for _ in 0..3 {
+        let answer = caller.get("/pages").await;
+        assert!(
+            answer
+                .assert_refused(403, "ACCOUNT_SIGN_IN_NEEDED")
+                .body
+                .contains(remedy)
+        );
+    }
+    let doctor = deployment.run(&["doctor", "--output=json"]);
+    assert!(String::from_utf8_lossy(&doctor.stdout).contains(remedy));
+    until("the metric was set", || async {
+        let metric = deployment.gateways[0].counter("chancery_gateway_account_sign_in_needed");
+        (metric.await > 0.0).then_some(())
+    })
+    .await;
+    assert_eq!(provider.grant.lock().requests, 1);
+}
