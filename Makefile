@@ -271,6 +271,16 @@ operations: binary install-oauth $(if $(ARGS),,github) ## Test operation rules w
 	@tests/operations/lint.sh "$(TARGET)/clients/oauth"
 	@$(WITH_BINARY) tests/operations/run.sh "$(TARGET)/operations" $(ARGS)
 
+accounts: binary install-oauth interop-tools ## Test OAuth accounts with the official MCP SDKs: ARGS='-k storm'
+	@tests/accounts/lint.sh "$(TARGET)/clients/oauth" "$(TARGET)/interop"
+	@$(WITH_BINARY) tests/accounts/run.sh "$(TARGET)/interop" scenarios $(ARGS)
+
+drill-refresh-kills: binary interop-tools ## Kill a gateway at each step of refreshing an OAuth account
+	@$(WITH_BINARY) tests/accounts/run.sh "$(TARGET)/interop" kills
+
+drill-keycloak: binary interop-tools ## Share an account at Keycloak among 100 callers, with leader kills and gateway restarts: DRILL_SECONDS=600
+	@$(WITH_BINARY) tests/accounts/run.sh "$(TARGET)/interop" keycloak
+
 github: binary install-github install-oauth ## Test rules on GitHub operations with gh, git and Gitea, including a 1 GiB push: ARGS='-k lfs'
 	@tests/github/lint.sh "$(TARGET)/clients/oauth"
 	@PUSH_MIB=1024 $(WITH_BINARY) tests/github/run.sh "$(TARGET)/github" $(ARGS)

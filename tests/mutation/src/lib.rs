@@ -116,6 +116,8 @@ mutations! {
     SliceKept = "slice-kept",
     /// the unspent part of one gateway's slice is leased to another
     LeasedTwice = "leased-twice",
+    /// a gateway can claim a refresh token that another has claimed
+    ClaimedTwice = "claimed-twice",
 }
 
 impl fmt::Display for Mutation {

@@ -11,9 +11,9 @@ use chancery_consensus::Proposal;
 use chancery_credential::{KeyThumbprint, PrincipalName, Revision};
 use chancery_wire::v1;
 
-use crate::{client::Client, gateway};
+use crate::{accounts, client::Client, gateway};
 
-const GATEWAYS: usize = 3;
+pub const GATEWAYS: usize = 3;
 const CONNECTION: &str = "api";
 /// How long a node tries to get a report into the log.
 const LEASING: Duration = Duration::from_secs(3);
@@ -42,6 +42,7 @@ pub async fn start(client: &mut Client) {
         tokio::spawn(gateway::run(client.another(), number));
     }
     tokio::spawn(raise_when_exhausted(client.another()));
+    accounts::start(client);
 }
 
 async fn raise_when_exhausted(mut client: Client) {
@@ -120,17 +121,17 @@ fn response(state: &State, report: &SliceReport) -> Option<v1::SliceLease> {
     })
 }
 
-fn gateway_name(number: usize) -> PrincipalName {
+pub fn gateway_name(number: usize) -> PrincipalName {
     format!("gateway-{number}").parse().expect("a name")
 }
 
-fn gateway_key(number: usize) -> KeyThumbprint {
+pub fn gateway_key(number: usize) -> KeyThumbprint {
     KeyThumbprint::of_spki(format!("the key of gateway {number}").as_bytes())
 }
 
-fn put_connection() -> Command {
-    let spec = ConnectionSpec {
-        name: CONNECTION.parse().expect("a name"),
+pub fn connection_spec(name: &str, provider: &str) -> ConnectionSpec {
+    ConnectionSpec {
+        name: name.parse().expect("a name"),
         upstreams: vec![Upstream {
             host: "api.example.org".into(),
             port: 443,
@@ -143,10 +144,14 @@ fn put_connection() -> Command {
         base_url_variable: String::new(),
         base_url_path: String::new(),
         provider: Some(Provider {
-            kind: "simulated".into(),
+            kind: provider.into(),
             settings: Vec::new(),
         }),
-    };
+    }
+}
+
+fn put_connection() -> Command {
+    let spec = connection_spec(CONNECTION, "simulated");
     Command::PutConnection {
         connection: Box::new(Connection { spec, secret: None }),
         replaces: None,

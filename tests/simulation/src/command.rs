@@ -155,7 +155,7 @@ fn print(seed: u64, pace: u64, report: &Report, took: Duration) {
     println!(
         "seed {seed} pace {pace} simulated_us {simulated_us} faults {} writes {} unknown {} mints {} checks {} \
          accepted {} stale {} proofs {} enforced {} in_verifiers {} stops {} verifications {} verified {} redeemed {} \
-         budget_calls {} exhaustions {} replaced {} leaderless_ms {} violations {} took_ms {} sum {sum:016x}",
+         budget_calls {} exhaustions {} refreshes {} replaced {} leaderless_ms {} violations {} took_ms {} sum {sum:016x}",
         counts.faults,
         counts.writes,
         counts.unknown,
@@ -172,6 +172,7 @@ fn print(seed: u64, pace: u64, report: &Report, took: Duration) {
         counts.redeemed,
         counts.budget_calls,
         counts.exhaustions,
+        counts.refreshes,
         counts.replaced,
         counts.leaderless_ms,
         violations.len(),
@@ -191,6 +192,7 @@ struct Totals {
     writes: u64,
     budget_calls: u64,
     exhaustions: u64,
+    refreshes: u64,
     replaced: u64,
     violations: u64,
 }
@@ -208,6 +210,7 @@ impl Totals {
         self.writes += result.writes;
         self.budget_calls += result.budget_calls;
         self.exhaustions += result.exhaustions;
+        self.refreshes += result.refreshes;
         self.replaced += result.replaced;
         if result.failed {
             self.violations += 1;
@@ -218,7 +221,7 @@ impl Totals {
     fn print(&self, took: Duration) {
         println!(
             "seeds {} simulated hours {:.3} (by the default times {:.3}) faults {} writes {} checks {} verifications {} \
-             budget calls {} exhaustions {} replaced nodes {} violations {} took {:.0} s",
+             budget calls {} exhaustions {} refreshes {} replaced nodes {} violations {} took {:.0} s",
             self.seeds,
             self.simulated_us as f64 / 3.6e9,
             self.at_defaults_us as f64 / 3.6e9,
@@ -228,6 +231,7 @@ impl Totals {
             self.verifications,
             self.budget_calls,
             self.exhaustions,
+            self.refreshes,
             self.replaced,
             self.violations,
             took.as_secs_f64(),

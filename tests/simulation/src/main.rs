@@ -18,6 +18,8 @@
 )]
 
 #[cfg(simulation)]
+mod accounts;
+#[cfg(simulation)]
 mod board;
 #[cfg(simulation)]
 mod budgets;

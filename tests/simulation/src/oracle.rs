@@ -2,6 +2,7 @@
 //! also knows the true time. The outcome of a write without an answer is unknown: it may have been
 //! applied or not.
 
+mod accounts;
 mod budgets;
 mod enforcement;
 mod stops;
@@ -153,6 +154,8 @@ pub struct Oracle {
     /// The single-use tokens.
     pub uses: Uses,
     pub spending: Spending,
+    /// The refresh tokens that the OAuth provider has received.
+    spent_tokens: BTreeSet<Vec<u8>>,
 }
 
 /// The highest revisions that were reported as enforced, on nodes and in verifiers.
@@ -185,6 +188,8 @@ pub struct Counts {
     pub budget_calls: u64,
     /// How often the whole limit was spent or leased: at most once for each limit.
     pub exhaustions: u64,
+    /// Refreshes of the OAuth account, each checked for a spent token.
+    pub refreshes: u64,
     /// The longest time for which a healthy majority had no working leader.
     pub leaderless_ms: u64,
     /// Nodes that were replaced, in a run that replaces all.

@@ -1,0 +1,170 @@
+"""A cluster, gateways and the servers in the current directory, and a person with a browser."""
+
+import html
+import json
+import os
+import re
+import shlex
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from urllib.request import urlopen
+
+CHANCERY = os.environ["CHANCERY_BIN"]
+TOOLS = Path(os.environ["TOOLS"])
+HERE = Path(__file__).parent
+MCP = "--preset mcp --url https://mcp.test/mcp --login"
+API = (
+    "--host mcp.test --login --set scope=notes --set authorization-url=https://mcp.test/authorize "
+    "--set token-url=https://mcp.test/token --set registration-url=https://mcp.test/register"
+)
+processes: dict[str, subprocess.Popen[str]] = {}
+
+
+def run(command: str, check: bool = True) -> str:
+    done = subprocess.run(shlex.split(command), input="", capture_output=True, text=True, timeout=300)
+    assert not (check and done.returncode), f"{command}: {done.stdout}{done.stderr}"
+    return done.stdout if check else done.stdout + done.stderr
+
+
+def chancery(arguments: str, check: bool = True) -> str:
+    return run(f"{CHANCERY} {arguments}", check)
+
+
+def spawn(arguments: str, stderr: int | None = None) -> subprocess.Popen[str]:
+    pipe = subprocess.PIPE
+    return subprocess.Popen(
+        [CHANCERY, *shlex.split(arguments)], stdin=pipe, stdout=pipe, stderr=stderr, text=True
+    )
+
+
+def until(what: str, condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 300
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
+        time.sleep(0.2)
+
+
+def serve(name: str, command: str, port: int) -> None:
+    def listens() -> bool:
+        assert processes[name].poll() is None, f"{name} has exited"
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    with Path(f"{name}.log").open("a") as log:
+        processes[name] = subprocess.Popen(shlex.split(command), stdout=log, stderr=log, text=True)
+    until(f"{name} listened", listens)
+
+
+def await_ready(port: int) -> None:
+    probe = f"curl -s -o /dev/null -w %{{http_code}} http://127.0.0.1:{port}/readyz"
+    until(f"port {port} was ready", lambda: run(probe, check=False) == "200")
+
+
+def start_gateway(number: int) -> None:
+    listen = f"--listen 127.0.0.1:{7500 + number} --health-listen 127.0.0.1:{7600 + number}"
+    serve(
+        f"g{number}",
+        f"{CHANCERY} gateway run g{number} {listen} --upstream-ca ca.pem --allow-network 127.0.0.1/32",
+        7500 + number,
+    )
+    await_ready(7600 + number)
+
+
+def start(nodes: int, gateways: int) -> None:
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
+    run(f"{request} -keyout ca.key -out ca.pem -subj /CN=ca -addext keyUsage=keyCertSign")
+    run(
+        f"{request} -keyout server.key -out server.pem -subj /CN=server -CA ca.pem -CAkey ca.key "
+        "-addext subjectAltName=DNS:mcp.test,DNS:sso.test -addext basicConstraints=CA:FALSE"
+    )
+    Path("bin").mkdir()
+    Path("bin/xdg-open").symlink_to("/bin/true")
+    os.environ["SSL_CERT_FILE"] = str(Path("ca.pem").resolve())
+    serve("server", f"{sys.executable} {HERE}/server.py", 443)
+    reset()
+    serve("cluster", f"{CHANCERY} dev cluster --nodes {nodes} --no-gateway", 7411)
+    until("the cluster was ready", lambda: "CHANCERY_PROFILE" in Path("cluster.log").read_text())
+    os.environ["CHANCERY_PROFILE"] = str(Path("cluster/profile").resolve())
+    endpoints = " ".join(f"--endpoint 127.0.0.1:{7411 + 10 * node}" for node in range(nodes))
+    for number in range(gateways):
+        shared = "--sealing-key-from g0" if number else ""
+        chancery(f"gateway init g{number} --root cluster/profile/root.pem {endpoints} {shared}")
+        chancery(
+            f"gateway add g{number} --public-key g{number}/identity.pub --address 127.0.0.1:{7500 + number}"
+        )
+        start_gateway(number)
+    Path("cluster/profile/sealing-key.pub").write_text(Path("g0/sealing-key.pub").read_text())
+
+
+def control(**changes: object) -> dict[str, Any]:
+    with urlopen("https://mcp.test/control", json.dumps(changes).encode()) as response:
+        return dict(json.load(response))
+
+
+def reset() -> None:
+    control(lifetime=3600, rotates=True, ends_access=False, issued=[], presented=[], hold="", held="")
+
+
+def browse(page: str) -> str:
+    """Submits any forms, and returns the loopback address to which the browser is redirected."""
+    form = ""
+    Path("cookies").unlink(missing_ok=True)
+    for _ in range(8):
+        target = run(
+            f"curl -sS --cacert ca.pem -b cookies -c cookies -o page -w %{{redirect_url}} {form} '{page}'"
+        )
+        if target.startswith("http://127.0.0.1:"):
+            return target
+        form = "" if target else "-d username=sean -d password=x"
+        page = target or html.unescape(re.findall(r'action="([^"]+)"', Path("page").read_text())[0])
+    raise AssertionError(Path("page").read_text())
+
+
+def sign_in(arguments: str) -> str:
+    """Runs a `connection` command that signs in, and returns its output."""
+    command, said = spawn(f"connection {arguments} --roots ca.pem", subprocess.STDOUT), ""
+    assert command.stdin is not None
+    for line in command.stdout or []:
+        said += line
+        if "code_challenge=" in line:
+            address = browse(line.strip())
+            if "--paste" in arguments:
+                print(address, file=command.stdin, flush=True)
+            else:
+                urlopen(address).close()
+    assert command.wait() == 0, said
+    return said
+
+
+def add(name: str, options: str = API, rule: str = "GET /api/") -> str:
+    """Adds a connection, and an agent of the same name."""
+    said = sign_in(f"add {name} {options}")
+    chancery(f"allow {name} 'connection:{name} {rule}'")
+    return said
+
+
+def account(name: str) -> dict[str, Any]:
+    return dict(json.loads(chancery(f"connection show {name} --output json"))["account"])
+
+
+def await_generation(name: str, generation: int) -> None:
+    until(f"{name} had generation {generation}", lambda: account(name)["generation"] >= generation)
+
+
+def callers(agent: str, count: int = 1, pause: float = 0.1, path: str = "pages") -> subprocess.Popen[str]:
+    return spawn(
+        f"agent run {agent} -- {sys.executable} {HERE}/callers.py {count} {pause} https://mcp.test/api/{path}"
+    )
+
+
+def outcomes(running: subprocess.Popen[str]) -> dict[str, int]:
+    return dict(json.loads(running.communicate(timeout=300)[0]))
+
+
+def call(agent: str) -> str:
+    return " ".join(outcomes(callers(agent)))

@@ -1,0 +1,83 @@
+"""100 callers share an account at Keycloak, while leaders are killed and gateways restart."""
+
+import json
+import os
+import re
+import shutil
+import signal
+import time
+import unittest
+from collections import Counter
+from pathlib import Path
+
+from deployment import (
+    HERE,
+    TOOLS,
+    account,
+    add,
+    await_ready,
+    callers,
+    chancery,
+    outcomes,
+    processes,
+    run,
+    serve,
+    start,
+    start_gateway,
+    until,
+)
+
+
+def start_keycloak() -> None:
+    shutil.copytree(TOOLS / "keycloak", "kc")
+    realm = json.loads((HERE.parent / "interop/keycloak-realm.json").read_text())
+    realm |= {"revokeRefreshToken": True, "refreshTokenMaxReuse": 0, "accessTokenLifespan": 60}
+    Path("kc/data/import/acme-realm.json").write_text(json.dumps(realm))
+    Path("client.secret").write_text(realm["clients"][0]["secret"])
+    command = (
+        "env JAVA_OPTS_APPEND=-XX:TieredStopAtLevel=1 kc/bin/kc.sh start --optimized --import-realm "
+        "--cache=local --http-host=127.0.0.1 --hostname-strict=false "
+        f"--https-certificate-file={Path.cwd()}/server.pem "
+        f"--https-certificate-key-file={Path.cwd()}/server.key --log-level=info,org.keycloak.events:debug"
+    )
+    serve("keycloak", command, 8443)
+    until("Keycloak had started", lambda: "Listening on" in Path("keycloak.log").read_text())
+
+
+def kill_leader() -> None:
+    nodes = json.loads(chancery("status --output json"))
+    port = 7411 + 10 * (next(node["leader"] for node in nodes if node["leader"]) - 1)
+    pid = int(re.findall(r"pid=(\d+)", run(f"ss -Hltnp sport = :{port}"))[0])
+    os.kill(pid, signal.SIGKILL)
+    until("the leader had exited", lambda: not Path(f"/proc/{pid}").exists())
+    processes["cluster"].send_signal(signal.SIGUSR1)
+    await_ready(port + 2)
+
+
+class Keycloak(unittest.TestCase):
+    def test_no_call_fails_and_no_refresh_token_is_used_twice(self) -> None:
+        start(nodes=3, gateways=3)
+        start_keycloak()
+        client = "--set client-id=chancery --secret-file client.secret"
+        add("sso", f"--host mcp.test --login --set issuer-url=https://sso.test:8443/realms/acme {client}")
+        running = [callers("sso", 10, 1, "keycloak") for _ in range(10)]
+        seconds, began, rounds = int(os.environ["DRILL_SECONDS"]), time.monotonic(), 0
+        while time.monotonic() - began < seconds:
+            # The faults drift through the 40 seconds between refreshes.
+            time.sleep(11)
+            kill_leader()
+            time.sleep(6)
+            gateway = processes[f"g{rounds % 3}"]
+            gateway.terminate()
+            assert gateway.wait() == 0
+            start_gateway(rounds % 3)
+            rounds += 1
+        seen = sum((Counter(outcomes(each)) for each in running), Counter[str]())
+        generation, log = account("sso")["generation"], Path("keycloak.log").read_text()
+        spent = re.findall(r'type="REFRESH_TOKEN".* refresh_token_id="([^"]+)"', log)
+        print(f"{dict(seen)}, {len(spent)} refreshes, {rounds} leader kills and gateway restarts")
+        assert list(seen) == ["ok"]
+        assert "REFRESH_TOKEN_ERROR" not in log
+        assert len(set(spent)) == len(spent) >= generation >= seconds // 60
+        removed = json.loads(chancery("connection remove sso --reason done --output json"))
+        assert removed["revocation"]["result"] == "revoked"

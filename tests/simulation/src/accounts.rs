@@ -1,0 +1,154 @@
+//! Gateways that race to refresh one OAuth account, and the operator who signs in again when it is
+//! lost. Gateways read from any node, however stale, and crash at every step.
+
+use std::{sync::Arc, time::Duration};
+
+use chancery_authority::{
+    ACCOUNT_PROVIDER, AccountPhase, AccountStep, AccountUpdate, Actor, Command, Connection,
+    ConnectionRecord, Evidence, Reason, SealedSecret,
+};
+use chancery_consensus::Proposal;
+
+use crate::{
+    budgets::{GATEWAYS, connection_spec, gateway_key, gateway_name},
+    client::Client,
+};
+
+const CONNECTION: &str = "notes";
+const ATTEMPT: Duration = Duration::from_secs(2);
+/// Each fault has a chance of one in this number.
+const FAULT_ODDS: u8 = 12;
+
+/// The gateways must be registered.
+pub fn start(client: &mut Client) {
+    tokio::spawn(sign_in_when_stuck(client.another()));
+    for gateway in 0..GATEWAYS {
+        let mut client = client.another();
+        tokio::spawn(async move {
+            while client.board.is_before_healing() {
+                client.rest(100..1_500).await;
+                refresh(&mut client, gateway).await;
+            }
+        });
+    }
+}
+
+/// It does not wait for a claim to be overdue, so sign-ins also race with late commits.
+async fn sign_in_when_stuck(mut client: Client) {
+    let mut previous = None;
+    while client.board.is_before_healing() {
+        let record = read(&mut client).await;
+        if record == previous {
+            let connection = Connection {
+                spec: connection_spec(CONNECTION, ACCOUNT_PROVIDER),
+                secret: Some(new_tokens(&mut client)),
+            };
+            let command = Command::PutConnection {
+                connection: Box::new(connection),
+                replaces: record.as_ref().map(|it| it.changed_at),
+            };
+            client.write(command, 3).await;
+        }
+        previous = record;
+        client.rest(1_000..2_500).await;
+    }
+}
+
+/// One refresh. Returning early is a crash, unless another gateway was first.
+async fn refresh(client: &mut Client, gateway: usize) -> Option<()> {
+    let record = read(client).await?;
+    let account = record
+        .account
+        .as_ref()
+        .filter(|it| it.phase == AccountPhase::Ready)?;
+    let tokens = account.tokens.as_ref()?;
+    let mut update = AccountUpdate {
+        connection: record.name.clone(),
+        position: account.position,
+        holder: client.random.u64(..),
+        step: AccountStep::Claim,
+        detail: String::new(),
+    };
+    // The time to connect to the provider.
+    client.rest(1..500).await;
+    if is_faulty(client) {
+        update.step = AccountStep::Reseal(tokens.clone());
+        send(client, gateway, &update).await;
+        return Some(());
+    }
+    let claimed = send(client, gateway, &update).await;
+    if claimed == Some(false) || is_faulty(client) {
+        return None;
+    }
+    update.step = if claimed.is_none() || is_faulty(client) {
+        AccountStep::Release(0)
+    } else {
+        delay_sometimes(client).await;
+        client.oracle.lock().refreshed(gateway, &tokens.ciphertext);
+        client.rest(1..300).await;
+        match is_faulty(client) {
+            true => AccountStep::SignOut,
+            false => AccountStep::Commit(new_tokens(client)),
+        }
+    };
+    while client.board.is_before_healing() && !is_faulty(client) {
+        if send(client, gateway, &update).await.is_some() {
+            return Some(());
+        }
+        client.rest(50..500).await;
+    }
+    None
+}
+
+async fn read(client: &mut Client) -> Option<Arc<ConnectionRecord>> {
+    let node = client.some_node()?;
+    let asked = client.board.ask(node, |consensus| async move {
+        consensus.read_state(|state| state.connection(CONNECTION).cloned())
+    });
+    tokio::time::timeout(ATTEMPT, asked).await.ok()??
+}
+
+/// Whether the step was applied, if the gateway learns that. A copy may arrive much later.
+async fn send(client: &mut Client, gateway: usize, update: &AccountUpdate) -> Option<bool> {
+    if is_faulty(client) {
+        let (mut client, update) = (client.another(), update.clone());
+        tokio::spawn(async move {
+            client.rest(100..5_000).await;
+            deliver(client, gateway, update).await
+        });
+    }
+    let delivery = tokio::spawn(deliver(client.another(), gateway, update.clone()));
+    let answer = tokio::time::timeout(ATTEMPT, delivery).await.ok()?.ok()?;
+    answer.filter(|_| !is_faulty(client))
+}
+
+async fn deliver(mut client: Client, gateway: usize, update: AccountUpdate) -> Option<bool> {
+    delay_sometimes(&mut client).await;
+    let proposal = Proposal {
+        actor: Actor::Service(gateway_name(gateway)),
+        evidence: Evidence::RegisteredKey(gateway_key(gateway)),
+        awaited: false,
+        ..client.proposal(Command::UpdateAccount(Box::new(update)))
+    };
+    match client.send(proposal, 2).await?.verdict {
+        Ok(_) => Some(true),
+        Err(rejection) => (rejection.reason() == Reason::AccountChanged).then_some(false),
+    }
+}
+
+fn new_tokens(client: &mut Client) -> SealedSecret {
+    SealedSecret {
+        key_id: "0123456789abcdef".into(),
+        ciphertext: client.random.u128(..).to_be_bytes().into(),
+    }
+}
+
+fn is_faulty(client: &mut Client) -> bool {
+    client.random.u8(0..FAULT_ODDS) == 0
+}
+
+async fn delay_sometimes(client: &mut Client) {
+    if is_faulty(client) {
+        client.rest(100..3_000).await;
+    }
+}
