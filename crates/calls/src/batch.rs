@@ -34,13 +34,19 @@ pub struct Batch {
     /// The position of the first of `tokens` within the report.
     #[prost(uint32, tag = "6")]
     pub first_token: u32,
-    /// Encoded [`v1::TokenCalls`]. An entry that was refused is empty, so that positions are the
+    /// Encoded [`v1::DetailedCalls`]. An entry that was refused is empty, so that positions are the
     /// same at every node.
     #[prost(bytes = "bytes", repeated, tag = "7")]
     pub tokens: Vec<Bytes>,
     /// Calls that were lost.
     #[prost(message, optional, tag = "8")]
     pub gap: Option<Gap>,
+    /// Whether the reporter has promised another batch.
+    #[prost(bool, tag = "9")]
+    pub is_open: bool,
+    /// Whether another part follows, so that a reader can tell that a crash has cut the batch.
+    #[prost(bool, tag = "10")]
+    pub has_next_part: bool,
 }
 
 /// Calls that were not recorded.
@@ -57,16 +63,24 @@ pub struct Gap {
 impl Batch {
     /// The [id](Self::id) and the encoding of the batch for a report from `reporter`.
     #[must_use]
-    pub fn encode_report(reporter: String, report: &v1::ReportCallsRequest) -> (u128, Bytes) {
+    pub fn encode_report(reporter: String, report: &v1::RecordCallsRequest) -> (u128, Bytes) {
+        let count = report.dropped.saturating_add(report.unconfirmed);
+        let cause = match report.dropped {
+            0 => {
+                "forwarded before a majority had stored their records, which may have arrived since"
+            }
+            _ => "dropped by the reporter",
+        };
         let head = Self {
             reporter,
             process: report.process,
             sequence: report.sequence,
             time_ms: report.time_ms,
-            gap: (report.dropped > 0).then(|| Gap {
-                count: report.dropped,
-                cause: "dropped by the reporter".to_owned(),
+            gap: (count > 0).then(|| Gap {
+                count,
+                cause: cause.to_owned(),
             }),
+            is_open: report.is_open,
             ..Self::default()
         };
         // Protobuf encodes nested messages like `bytes` fields, so write the entries directly.
@@ -80,12 +94,7 @@ impl Batch {
     /// calls as duplicates of its own.
     #[must_use]
     pub fn id(&self) -> u128 {
-        let hash = Sha256::new()
-            .chain_update(self.process.to_be_bytes())
-            .chain_update(self.sequence.to_be_bytes())
-            .chain_update(&self.reporter)
-            .finalize();
-        (hash.iter().take(16)).fold(0, |id, byte| (id << 8) | u128::from(*byte))
+        batch_id(&self.reporter, self.process, self.sequence)
     }
 
     /// The batch's gap, as the API lists it.
@@ -119,9 +128,23 @@ impl Batch {
                 }
             }
         }
-        if gap.is_some() {
+        if gap.is_some() || parts.is_empty() {
             parts.push(Self { gap, ..self });
+        }
+        for part in parts.iter_mut().rev().skip(1) {
+            part.has_next_part = true;
         }
         parts
     }
+}
+
+pub(crate) fn batch_id(reporter: &str, process: u64, sequence: u64) -> u128 {
+    let hash = Sha256::new()
+        .chain_update(process.to_be_bytes())
+        .chain_update(sequence.to_be_bytes())
+        .chain_update(reporter)
+        .finalize();
+    hash.iter()
+        .take(16)
+        .fold(0, |id, byte| (id << 8) | u128::from(*byte))
 }

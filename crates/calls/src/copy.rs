@@ -30,6 +30,7 @@ impl LogCopy {
                     .map(|number| (number, summary_of(directory, number)))
                     .collect(),
                 open: None,
+                last_closed: None,
             }),
         })
     }

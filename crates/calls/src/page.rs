@@ -8,7 +8,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use chancery_wire::v1;
 use prost::Message as _;
 
-use crate::Query;
+use crate::{Query, record::is_pending};
 
 /// The maximum number of gaps in a response. The newest are listed.
 pub const MAX_GAPS: usize = 500;
@@ -62,10 +62,10 @@ impl Key {
 /// Builds a page from `records`, newest first. Stops when it is full, or at keys below `end`.
 pub(crate) fn fill(
     query: &Query,
-    records: impl Iterator<Item = (Key, v1::CallRecord)>,
+    records: impl Iterator<Item = (Key, v1::DetailedRecord)>,
     mut end: Option<Key>,
-) -> v1::ListCallsResponse {
-    let mut page = v1::ListCallsResponse::default();
+) -> v1::SearchCallsResponse {
+    let mut page = v1::SearchCallsResponse::default();
     let (mut bytes, mut last) = (0, None);
     for (key, record) in records {
         if end.is_some_and(|end| key < end) {
@@ -85,17 +85,25 @@ pub(crate) fn fill(
     page
 }
 
-/// Merges the pages that several nodes returned for `query`, without duplicates.
+/// Merges the pages that several nodes returned for `query`, without duplicates. After the last
+/// merge, keep only the records that [`Query::matches`].
 #[must_use]
-pub fn merge(query: &Query, pages: Vec<v1::ListCallsResponse>) -> v1::ListCallsResponse {
+pub fn merge(query: &Query, pages: Vec<v1::SearchCallsResponse>) -> v1::SearchCallsResponse {
     let (mut records, mut gaps, mut unanswered) = (BTreeMap::new(), Vec::new(), Vec::new());
     let mut end = None;
     for page in pages {
         end = end.max(Key::of_page_token(&page.next_page_token).map(|(_, key)| key));
-        records.extend(page.records.into_iter().filter_map(|record| {
-            let key = Key::of_id(record.calls.as_ref()?.time_ms, &record.id)?;
-            Some((key, record))
-        }));
+        for record in page.records {
+            let key = record
+                .calls
+                .as_ref()
+                .and_then(|it| Key::of_id(it.time_ms, &record.id));
+            if let Some(key) = key
+                && !(is_pending(record.details.as_ref()) && records.contains_key(&key))
+            {
+                records.insert(key, record);
+            }
+        }
         gaps.extend(page.gaps);
         unanswered.extend(page.unanswered_nodes);
     }
@@ -106,7 +114,7 @@ pub fn merge(query: &Query, pages: Vec<v1::ListCallsResponse>) -> v1::ListCallsR
     gaps.truncate(MAX_GAPS);
     unanswered.sort();
     unanswered.dedup();
-    v1::ListCallsResponse {
+    v1::SearchCallsResponse {
         gaps,
         unanswered_nodes: unanswered,
         ..fill(query, records.into_iter().rev(), end)

@@ -26,6 +26,7 @@ pub struct InvalidQuery {
 #[derive(Debug, Clone)]
 pub struct Query {
     pub(crate) request: v1::ListCallsRequest,
+    filter: v1::CallFilter,
     pub(crate) page_size: usize,
     /// Only records with a lower key are listed.
     pub(crate) before: Key,
@@ -68,9 +69,43 @@ impl Query {
         }
         Ok(Self {
             request,
+            filter: v1::CallFilter::default(),
             page_size,
             before,
         })
+    }
+
+    /// Adds filters on the details.
+    #[must_use]
+    pub fn with_filter(mut self, filter: v1::CallFilter) -> Self {
+        self.filter = filter;
+        self
+    }
+
+    /// The filters on the details.
+    #[must_use]
+    pub const fn filter(&self) -> &v1::CallFilter {
+        &self.filter
+    }
+
+    /// Text that the stored entry of every match contains. It may be empty.
+    #[must_use]
+    pub fn required_text(&self) -> &str {
+        self.term().map_or("", |(_, text)| text)
+    }
+
+    /// Whether a record is in the period, and passes every filter.
+    #[must_use]
+    pub fn matches(&self, record: &v1::DetailedRecord) -> bool {
+        record
+            .token
+            .as_ref()
+            .is_some_and(|it| self.matches_token(it))
+            && record.calls.as_ref().is_some_and(|call| {
+                call.time_ms <= self.last_ms()
+                    && self.has_outcome(call.outcome)
+                    && self.is_candidate(call, record.details.as_ref())
+            })
     }
 
     /// The validated request with `since_ms` filled in, to be forwarded to other nodes.
@@ -121,11 +156,48 @@ impl Query {
             && is_unset_or(&request.audience, &token.audience)
     }
 
-    pub(crate) fn matches_call(&self, call: &v1::CallCount) -> bool {
-        let request = &self.request;
-        call.time_ms >= request.since_ms
-            && is_unset_or(&request.tool, &call.tool)
-            && (request.outcomes.is_empty() || request.outcomes.contains(&call.outcome))
+    /// Whether a call matches, or replaces a pending record that does. A pending call is accepted, but
+    /// can still be refused.
+    pub(crate) fn is_candidate(
+        &self,
+        call: &v1::CallCount,
+        details: Option<&v1::CallDetails>,
+    ) -> bool {
+        let was_pending = details.is_some_and(|it| it.number != 0);
+        call.time_ms >= self.request.since_ms
+            && is_unset_or(&self.request.tool, &call.tool)
+            && (self.has_outcome(call.outcome)
+                || was_pending && self.has_outcome(CallOutcome::Accepted as i32))
+            && self.matches_details(details)
+    }
+
+    fn has_outcome(&self, outcome: i32) -> bool {
+        self.request.outcomes.is_empty() || self.request.outcomes.contains(&outcome)
+    }
+
+    fn matches_details(&self, details: Option<&v1::CallDetails>) -> bool {
+        let filter = &self.filter;
+        let is_match = |operation: &v1::CallOperation| {
+            (filter.operation.is_empty() || matches_pattern(&filter.operation, &operation.name))
+                && filter.resources.iter().all(|wanted| {
+                    operation.resources.iter().any(|it| {
+                        it.name == wanted.name && matches_pattern(&wanted.value, &it.value)
+                    })
+                })
+        };
+        (!filter.only_changes || details.is_some_and(|it| it.is_change))
+            && (filter.operation.is_empty() && filter.resources.is_empty()
+                || details
+                    .is_some_and(|it| it.has_more_operations || it.operations.iter().any(is_match)))
+    }
+}
+
+fn matches_pattern(pattern: &str, value: &str) -> bool {
+    match pattern.strip_suffix('*') {
+        Some(prefix) => value
+            .get(..prefix.len())
+            .is_some_and(|it| it.eq_ignore_ascii_case(prefix)),
+        None => value.eq_ignore_ascii_case(pattern),
     }
 }
 

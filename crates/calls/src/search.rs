@@ -23,6 +23,7 @@ use crate::{
     index::{self, FRAME_BYTES, Field, Frame, Term},
     log::Catalog,
     page::{self, Key},
+    record::{self, Origin},
     segment::{self, HASH_BYTES, MAX_LINKED_BYTES},
 };
 
@@ -37,7 +38,7 @@ const READ_WORK: usize = 2 << 10;
 #[derive(Debug)]
 pub struct Found {
     /// The records, the gaps and the next page's token.
-    pub page: v1::ListCallsResponse,
+    pub page: v1::SearchCallsResponse,
     /// Whether a damaged file may hide matching calls.
     pub is_damaged: bool,
     /// Calls that arrived before this time have been deleted.
@@ -100,7 +101,7 @@ pub(crate) fn find(
 }
 
 impl Reader<'_> {
-    fn records(&mut self) -> io::Result<v1::ListCallsResponse> {
+    fn records(&mut self) -> io::Result<v1::SearchCallsResponse> {
         let query = self.query;
         let (term, text) = query.term().unzip();
         let mut matches = Matches {
@@ -131,11 +132,12 @@ impl Reader<'_> {
             .newest
             .into_iter()
             .rev()
-            .map(|(key, (source, call))| {
-                let record = v1::CallRecord {
+            .map(|(key, (source, call, details))| {
+                let record = v1::DetailedRecord {
                     id: key.id(),
                     token: Some(source.token.clone()),
                     calls: Some(call),
+                    details,
                     reporter: source.reporter.clone(),
                 };
                 (key, record)
@@ -241,7 +243,7 @@ struct Matches<'a> {
     query: &'a Query,
     /// A substring search for a filter's value, which skips most tokens without decoding them.
     text: Finder<'a>,
-    newest: BTreeMap<Key, (Rc<Source>, v1::CallCount)>,
+    newest: BTreeMap<Key, (Rc<Source>, v1::CallCount, Option<v1::CallDetails>)>,
 }
 
 impl Matches<'_> {
@@ -252,28 +254,26 @@ impl Matches<'_> {
     }
 
     fn add(&mut self, part: &Batch) {
-        let batch = part.id();
+        let origin = Origin::new(&part.reporter, part.process, part.sequence);
         for (number, encoded) in (part.first_token..=u16::MAX.into()).zip(&part.tokens) {
             if self.text.find(encoded).is_none() {
                 continue;
             }
-            let entry = v1::TokenCalls::decode(&**encoded).unwrap_or_default();
+            let entry = v1::DetailedCalls::decode(&**encoded).unwrap_or_default();
             let Some(token) = entry.token.filter(|token| self.query.matches_token(token)) else {
                 continue;
             };
             let reporter = part.reporter.clone();
             let source = Rc::new(Source { token, reporter });
             for (position, call) in (0..=u16::MAX).zip(entry.calls) {
-                let key = Key {
-                    time_ms: call.time_ms,
-                    batch,
-                    position: (number << 16) | u32::from(position),
-                };
+                let key = origin.key(number, position, &call);
+                let (call, details) = record::split(call);
                 if key < self.query.before
-                    && self.query.matches_call(&call)
-                    && self.lowest().is_none_or(|lowest| key > lowest)
+                    && self.query.is_candidate(&call, details.as_ref())
+                    && self.lowest().is_none_or(|lowest| key >= lowest)
+                    && !(record::is_pending(details.as_ref()) && self.newest.contains_key(&key))
                 {
-                    self.newest.insert(key, (source.clone(), call));
+                    self.newest.insert(key, (source.clone(), call, details));
                     if self.newest.len() > self.query.page_size + 1 {
                         self.newest.pop_first();
                     }

@@ -23,7 +23,7 @@ pub(crate) type Hash = [u8; HASH_BYTES];
 pub(crate) const HASH_BYTES: usize = 32;
 pub(crate) const HEADER_BYTES: usize = 32 + 2 * HASH_BYTES;
 const MAGIC: &[u8; 8] = b"CHCALLS1";
-const LENGTH_BYTES: usize = 8;
+pub(crate) const LENGTH_BYTES: usize = 8;
 /// The largest part of a batch, compressed or not.
 const MAX_PART_BYTES: usize = MAX_BATCH_BYTES + 4096;
 /// The largest frame, with the hash that precedes it.
@@ -158,7 +158,7 @@ pub(crate) fn scan(
 }
 
 /// The length of the whole frame that `bytes` starts with.
-fn frame_length(mut bytes: &[u8]) -> Option<usize> {
+pub(crate) fn frame_length(mut bytes: &[u8]) -> Option<usize> {
     let (length, complement) = (bytes.try_get_u32().ok()?, bytes.try_get_u32().ok()?);
     let body = length as usize;
     (length == !complement && body <= MAX_PART_BYTES).then(|| LENGTH_BYTES + body + HASH_BYTES)

@@ -1,15 +1,15 @@
 //! Verifies the hash chain and the indexes of a call log or an archive.
 
-use std::{io, path::Path};
+use std::{fs::File, io, path::Path};
 
 use chancery_wire::v1;
 use prost::Message as _;
 
 use crate::{
-    Batch,
+    Batch, Head,
     files::{self, index_path, segment_path},
-    index::Index,
-    segment::Hash,
+    index::{Index, read_at},
+    segment::{HASH_BYTES, Hash},
 };
 
 /// A place where the log is damaged or was modified.
@@ -23,7 +23,8 @@ pub struct Damage {
     pub what: &'static str,
 }
 
-/// What a call log contains. A batch that was stored twice is counted twice.
+/// What a call log contains. A batch that was stored twice is counted twice, and a pending
+/// record is not counted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verified {
     /// The node that wrote the last segment.
@@ -90,12 +91,58 @@ pub fn verify(directory: &Path) -> io::Result<Verified> {
     Ok(verified)
 }
 
+/// Checks that the log contains these committed heads, except in segments that retention has deleted.
+/// Returns how many it contains, and the first mismatch. Only [`verify`] checks the chain itself.
+///
+/// # Errors
+/// A file cannot be read.
+pub fn verify_heads(directory: &Path, heads: &[Head]) -> io::Result<(u64, Option<Damage>)> {
+    let first = || files::segments(directory).map(|it| it.first().copied().unwrap_or(0));
+    let (mut found, oldest) = (0, first()?);
+    for head in heads.iter().filter(|it| it.segment >= oldest) {
+        let offset = head.length.saturating_sub(HASH_BYTES as u64);
+        let file = File::open(segment_path(directory, head.segment));
+        let what = match file.and_then(|file| read_at(&file, offset, HASH_BYTES)) {
+            Ok(hash) if hash == head.hash => {
+                found += 1;
+                continue;
+            }
+            Ok(_) => "the log differs from the head that the node committed",
+            Err(_) if head.segment < first()? => continue,
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof
+                ) =>
+            {
+                "the log was truncated, or this is an older copy"
+            }
+            Err(error) => return Err(error),
+        };
+        return Ok((
+            found,
+            Some(Damage {
+                segment: head.segment,
+                offset: head.length as usize,
+                what,
+            }),
+        ));
+    }
+    Ok((found, None))
+}
+
 impl Verified {
     fn count(&mut self, part: &Batch) {
         let missing = part.gap.as_ref().map_or(0, |gap| gap.count);
         self.missing_calls = self.missing_calls.saturating_add(missing);
         for encoded in &part.tokens {
-            for call in v1::TokenCalls::decode(&**encoded).unwrap_or_default().calls {
+            let calls = v1::DetailedCalls::decode(&**encoded)
+                .unwrap_or_default()
+                .calls;
+            for call in calls
+                .iter()
+                .filter(|it| !crate::record::is_pending(it.details.as_ref()))
+            {
                 self.records += 1;
                 self.calls = self.calls.saturating_add(call.count.into());
             }

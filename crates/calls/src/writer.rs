@@ -15,7 +15,7 @@ use chancery_machine::{Disk, DiskSpace};
 use metrics::{counter, gauge};
 use parking_lot::RwLock;
 use prost::Message as _;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tracing::{error, warn};
 use zstd::bulk::Compressor;
 
@@ -24,7 +24,7 @@ use crate::{
     batch::MAX_BATCH_BYTES,
     files::{self, index_path, segment_path},
     index::{Described, Index, Summary},
-    log::Catalog,
+    log::{Catalog, Head},
     segment::{self, Hash, Header},
 };
 
@@ -36,15 +36,21 @@ const SPARE_BYTES: u64 = 1 << 30;
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) enum Job {
-    Append(Bytes, u64, oneshot::Sender<Result<(), AppendError>>),
-    Maintain(u64, oneshot::Sender<()>),
+    Append(
+        Bytes,
+        u64,
+        OwnedSemaphorePermit,
+        oneshot::Sender<Result<(), AppendError>>,
+    ),
+    /// Answers with the open segment, which the caller syncs.
+    Maintain(u64, oneshot::Sender<Option<(Arc<File>, Head)>>),
+    SyncFailed(io::Error),
     Close(oneshot::Sender<()>),
 }
 
 struct OpenSegment {
-    file: File,
+    file: Arc<File>,
     since: Instant,
-    is_synced: bool,
 }
 
 pub(crate) struct Writer {
@@ -87,20 +93,38 @@ impl Writer {
         let _ = self.attempt(Self::load);
         for job in queue {
             match job {
-                Job::Append(batch, received_ms, done) => {
+                Job::Append(batch, received_ms, _slot, done) => {
                     let _ = done.send(self.append(batch, received_ms));
                 }
                 Job::Maintain(now_ms, done) => {
-                    let _ = self.attempt(|writer| writer.maintain(now_ms));
-                    let _ = done.send(());
+                    let maintained = self.attempt(|writer| writer.maintain(now_ms));
+                    let _ = done.send(maintained.ok().and_then(|()| self.open_segment()));
+                }
+                Job::SyncFailed(error) => {
+                    let _ = self.attempt(|_| Err::<(), _>(error));
                 }
                 Job::Close(done) => {
+                    // After an error, `attempt` may do nothing, but earlier batches were acknowledged.
+                    if let Some(open) = self.open.as_ref().filter(|_| self.failed_at.is_some())
+                        && let Err(error) = open.file.sync_data()
+                    {
+                        error!(%error, "cannot sync the call log");
+                    }
                     let _ = self.attempt(Self::close_segment);
                     let _ = done.send(());
                     return;
                 }
             }
         }
+    }
+
+    fn open_segment(&self) -> Option<(Arc<File>, Head)> {
+        let catalog = self.catalog.read();
+        let (number, index) = catalog.open.as_ref()?;
+        Some((
+            self.open.as_ref()?.file.clone(),
+            Head::of(*number, &index.summary),
+        ))
     }
 
     /// Runs `work`. After an I/O error, fails for ten seconds, and then reloads the segments first.
@@ -134,6 +158,7 @@ impl Writer {
             is_loaded: true,
             closed,
             open: None,
+            last_closed: None,
         };
         self.measure_disk().map(drop)
     }
@@ -187,9 +212,8 @@ impl Writer {
                 None => return Ok(Err(AppendError::Malformed)),
             }
         }
-        let open = self.open.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        open.is_synced = false;
-        open.file.write_all(&out)?;
+        let open = self.open.as_ref().ok_or(io::ErrorKind::NotFound)?;
+        open.file.as_ref().write_all(&out)?;
         if let Some((_, index)) = &mut self.catalog.write().open {
             for frame in frames {
                 index.add(frame);
@@ -214,9 +238,8 @@ impl Writer {
         // An index can outlive a segment that was deleted by hand.
         files::remove(&self.directory, header.segment)?;
         self.open = Some(OpenSegment {
-            file: files::write(&segment_path(&self.directory, header.segment), &bytes)?,
+            file: files::write(&segment_path(&self.directory, header.segment), &bytes)?.into(),
             since: Instant::now(),
-            is_synced: true,
         });
         let summary = Summary::new(created_ms, bytes.len() as u64, head);
         self.catalog.write().open = Some((header.segment, Index::new(summary)));
@@ -235,16 +258,13 @@ impl Writer {
         }
         let mut catalog = self.catalog.write();
         if let Some((number, index)) = catalog.open.take() {
+            catalog.last_closed = Some(Head::of(number, &index.summary));
             catalog.closed.insert(number, index.summary);
         }
         Ok(())
     }
 
     fn maintain(&mut self, now_ms: u64) -> io::Result<()> {
-        if let Some(open) = self.open.as_mut().filter(|open| !open.is_synced) {
-            open.file.sync_data()?;
-            open.is_synced = true;
-        }
         if (self.open.as_ref()).is_some_and(|open| open.since.elapsed() >= SEGMENT_AGE) {
             self.close_segment()?;
         }

@@ -1,6 +1,7 @@
 //! Tests of whole logs, on seeded random reports.
 
 mod files;
+mod reading;
 mod searches;
 
 use std::path::Path;
@@ -71,7 +72,8 @@ fn report(rng: &mut Rng, sequence: u64, tokens: usize) -> v1::ReportCallsRequest
 }
 
 fn batch(report: &v1::ReportCallsRequest) -> Batch {
-    let (id, encoded) = Batch::encode_report("service:ledger".to_owned(), report);
+    let report = v1::RecordCallsRequest::decode(&*report.encode_to_vec()).unwrap();
+    let (id, encoded) = Batch::encode_report("service:ledger".to_owned(), &report);
     let batch = Batch::decode(encoded).unwrap();
     assert_eq!(batch.id(), id);
     batch
@@ -88,7 +90,7 @@ fn list(logs: &[&CallLog], mut request: v1::ListCallsRequest) -> v1::ListCallsRe
     loop {
         let query = Query::new(request.clone(), NOW_MS).unwrap();
         let pages = logs.iter().map(|log| log.find(&query).unwrap().page);
-        let page = crate::merge(&query, pages.collect());
+        let page = crate::without_details(crate::merge(&query, pages.collect()));
         assert!(page.records.len() <= query.page_size);
         all.records.extend(page.records);
         all.gaps.extend(page.gaps);
