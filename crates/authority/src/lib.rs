@@ -112,6 +112,7 @@ pub use connection::capability::MONEY_BUDGETS;
 pub use connection::gateway::{
     GATEWAYS_SINCE, GatewaySpec, GatewayTerms, MAX_GATEWAY_ADDRESSES, MAX_GATEWAYS,
 };
+pub use connection::recording::{RECORDING_SINCE, Recording};
 pub use connection::{
     Connection, ConnectionRecord, ConnectionSpec, MAX_CIPHERTEXT_BYTES, MAX_CONNECTION_NAMES,
     MAX_CONNECTIONS, MAX_UPSTREAMS, Provider, ProviderSetting, SealedSecret, Upstream,
@@ -129,7 +130,7 @@ pub use identity_provider::{
     PlatformTokenRecord,
 };
 pub use instance::{EnrolmentRecord, EnrolmentSpec, InstanceRecord, Run};
-pub use node::issuance_log_head::{ISSUANCE_LOG_HEADS_SINCE, RecordsHead, SumsHead};
+pub use node::issuance_log_head::{CallLogHead, ISSUANCE_LOG_HEADS_SINCE, RecordsHead, SumsHead};
 pub use node::{NodeRecord, NodeSpec};
 pub use principal::keys::KeyChange;
 pub use principal::operator::{MAX_OPERATOR_OWNERS, OperatorChange, OperatorRecord, OperatorSpec};

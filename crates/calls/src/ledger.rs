@@ -105,6 +105,14 @@ impl Ledger {
         self.state.read().rank()
     }
 
+    /// Whether a ledger of this rank should be replaced with this one. A ledger that is behind may not
+    /// know yet what it has missed.
+    #[must_use]
+    pub fn supersedes(&self, rank: LedgerRank, now_ms: u64) -> bool {
+        let state = self.state.read();
+        state.rank() < rank && now_ms.saturating_sub(state.cursor.read_until_ms) < LOOK_BACK_MS
+    }
+
     /// The next read of the logs.
     #[must_use]
     pub fn request(&self) -> v1::ReadCallLogsRequest {
@@ -195,7 +203,11 @@ impl Ledger {
             return unpack::<Day>(bytes).and_then(|_| self.write(file, bytes));
         }
         let state = unpack::<State>(bytes)?;
-        if state.rank() < self.rank() {
+        // The file may be older than the peer's ledger, and lack what the peer has missed since.
+        let own_ms = self.state.read().cursor.read_until_ms;
+        if state.rank() < self.rank()
+            && own_ms.saturating_sub(state.cursor.read_until_ms) < LOOK_BACK_MS
+        {
             self.write(file, bytes)?;
             *self.state.write() = state;
         }

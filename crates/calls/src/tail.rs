@@ -54,7 +54,7 @@ impl Tail {
 
     /// Moves past the response to [`request`](Self::request). A call that was recorded in advance is
     /// held back until its result arrives. After `max_wait` it is yielded as pending, and a later result
-    /// is left out.
+    /// becomes a gap.
     pub fn advance(
         &mut self,
         mut response: v1::ReadCallLogsResponse,
@@ -64,7 +64,7 @@ impl Tail {
         let now_ms = self.cursor.read_until_ms;
         let mut page = TailPage::default();
         for report in response.reports {
-            self.add(&report, &mut page.records);
+            self.add(&report, &mut page);
             page.gaps.extend(report.gap);
         }
         let max_wait_ms = u64::try_from(max_wait.as_millis()).unwrap_or(u64::MAX);
@@ -101,30 +101,46 @@ impl Tail {
         records
     }
 
-    fn add(&mut self, report: &v1::StoredReport, records: &mut Vec<v1::DetailedRecord>) {
+    fn add(&mut self, report: &v1::StoredReport, page: &mut TailPage) {
         let origin = Origin::new(&report.reporter, report.process, report.sequence);
         for (number, encoded) in (0..=u32::from(u16::MAX)).zip(&report.tokens) {
             let entry = v1::DetailedCalls::decode(encoded.as_slice()).unwrap_or_default();
             for (position, call) in (0..=u16::MAX).zip(entry.calls) {
                 let id = origin.key(number, position, &call).id();
                 let (call, details) = record::split(call);
-                records.extend(self.pair(v1::DetailedRecord {
-                    id,
-                    token: entry.token.clone(),
-                    calls: Some(call),
-                    reporter: report.reporter.clone(),
-                    details,
-                }));
+                page.records.extend(self.pair(
+                    &mut page.gaps,
+                    v1::DetailedRecord {
+                        id,
+                        token: entry.token.clone(),
+                        calls: Some(call),
+                        reporter: report.reporter.clone(),
+                        details,
+                    },
+                ));
             }
         }
     }
 
     /// Lets one of a call's two records pass. They can arrive in either order.
-    fn pair(&mut self, record: v1::DetailedRecord) -> Option<v1::DetailedRecord> {
+    fn pair(
+        &mut self,
+        gaps: &mut Vec<v1::CallGap>,
+        record: v1::DetailedRecord,
+    ) -> Option<v1::DetailedRecord> {
         if record.details.as_ref().is_none_or(|it| it.number == 0) {
             return Some(record);
         }
         if self.yielded.remove(&record.id).is_some() {
+            if !record::is_pending(record.details.as_ref()) {
+                gaps.push(v1::CallGap {
+                    id: format!("late-{}", record.id),
+                    time_ms: self.cursor.read_until_ms,
+                    count: 0,
+                    reporter: record.reporter,
+                    cause: "a result arrived after its call had been listed as pending".to_owned(),
+                });
+            }
             return None;
         }
         if record::is_pending(record.details.as_ref()) && self.pending.len() < MAX_PENDING {

@@ -39,6 +39,7 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
         &[
             "history",
             "calls",
+            "spending",
             "activity",
             "review",
             "records",

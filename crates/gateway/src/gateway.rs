@@ -66,6 +66,7 @@ impl Gateway {
         });
         // This also subscribes to the throttles, so that they are known before the first request.
         (shared.verifier).set_call_reporting(chancery_client::CallReporting::Each);
+        shared.verifier.keep_reporting_open();
         Ok(Self {
             shared,
             acceptor,

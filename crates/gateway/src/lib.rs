@@ -39,6 +39,7 @@ mod mcp;
 mod metering;
 mod peers;
 mod providers;
+mod recording;
 mod refusals;
 mod request;
 mod response;

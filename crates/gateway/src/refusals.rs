@@ -58,6 +58,8 @@ pub(crate) const PROVIDER_UNAVAILABLE: Code =
     Code(StatusCode::SERVICE_UNAVAILABLE, "PROVIDER_UNAVAILABLE");
 pub(crate) const BUDGET_UNAVAILABLE: Code =
     Code(StatusCode::SERVICE_UNAVAILABLE, "BUDGET_UNAVAILABLE");
+pub(crate) const NOT_RECORDED: Code =
+    Code(StatusCode::SERVICE_UNAVAILABLE, "RECORDING_UNAVAILABLE");
 pub(crate) const NOT_READY: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "GATEWAY_NOT_READY");
 pub(crate) const NO_SECRET: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "SECRET_UNAVAILABLE");
 pub(crate) const GATEWAY_FULL: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "GATEWAY_FULL");

@@ -62,6 +62,8 @@ pub(crate) struct Grant {
     pub(crate) grant: v1::Grant,
     pub(crate) rules: Vec<ToolCalls>,
     pub(crate) tokens: TokenSource,
+    /// The last token that was used. It identifies the agent to a gateway once no new one is minted.
+    pub(crate) last_token: Mutex<String>,
 }
 
 impl Catalog {
@@ -311,6 +313,7 @@ impl Grant {
                 .filter_map(rule_from_message)
                 .collect(),
             tokens: TokenSource::new(caller.clone(), request, policy),
+            last_token: Mutex::default(),
         }
     }
 

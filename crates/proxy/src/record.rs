@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_connection::{Refusal, Replay, Target};
+use chancery_connection::{Authority, Refusal, Replay, Target};
 use http::{HeaderMap, HeaderValue, Method, header};
 use http_body_util::Empty;
 
 use crate::{
-    catalog::Table,
+    catalog::{Grant, Table},
     forward::{Destination, now},
     gateways::Outgoing,
 };
@@ -36,16 +36,47 @@ pub(crate) async fn record(
             Some((&connection.spec.name, grant))
         })?;
         let path = path.strip_prefix('/')?;
-        let outgoing = Outgoing {
-            method,
-            upstream: to.upstream,
-            route: (format!("/{connection}/{}/{path}", to.upstream).try_into()).ok()?,
-            headers: &HeaderMap::from_iter([(header::COOKIE, HeaderValue::from_static("removed"))]),
-            token: &grant.tokens.token().await.ok()?.token,
-            body: &Replay::new(Empty::<Bytes>::new()),
-            is_upgrade: false,
-        };
-        table.gateways.send(&outgoing).await.ok()
+        let token = grant.tokens.token().await.ok()?;
+        send_stand_in(table, method, to.upstream, connection, path, &token.token).await
     };
     let _ = tokio::time::timeout(TIMEOUT, send).await;
+}
+
+/// Sends a stand-in for the request of an agent that gets no more tokens. The gateway refuses the
+/// agent's last token, and records whose it was.
+pub(crate) async fn record_stopped(
+    table: &Table,
+    method: &Method,
+    upstream: &Authority,
+    connection: &str,
+    grant: &Grant,
+) {
+    let token = grant.last_token.lock().clone();
+    if !token.is_empty() {
+        let _ = tokio::time::timeout(
+            TIMEOUT,
+            send_stand_in(table, method, upstream, connection, "", &token),
+        )
+        .await;
+    }
+}
+
+async fn send_stand_in(
+    table: &Table,
+    method: &Method,
+    upstream: &Authority,
+    connection: &str,
+    path: &str,
+    token: &str,
+) -> Option<()> {
+    let outgoing = Outgoing {
+        method,
+        upstream,
+        route: format!("/{connection}/{upstream}/{path}").try_into().ok()?,
+        headers: &HeaderMap::from_iter([(header::COOKIE, HeaderValue::from_static("removed"))]),
+        token,
+        body: &Replay::new(Empty::<Bytes>::new()),
+        is_upgrade: false,
+    };
+    table.gateways.send(&outgoing).await.ok().map(drop)
 }

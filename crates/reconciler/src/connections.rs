@@ -254,7 +254,7 @@ pub async fn confirm(client: &Client, planned: &[Planned], notes: Notes) -> Resu
     let mut names: Vec<_> = specs.map(|spec| spec.name.as_str()).collect();
     let routes = planned
         .iter()
-        .filter(|it| matches!(it.change, Change::PutRoutes(_)));
+        .filter(|it| matches!(it.change, Change::PutRoutes(_) | Change::PutRecording(_)));
     names.extend(routes.map(|it| it.view.name.as_str()));
     if names.is_empty() && !changes_gateways(planned) {
         return Ok(());

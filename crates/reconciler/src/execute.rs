@@ -190,6 +190,7 @@ async fn one(
         Change::PutGateway(request) => send!(client, reason, put_gateway, request),
         Change::PutConnection(request) => send!(client, reason, put_connection, request),
         Change::PutRoutes(request) => send!(client, reason, put_routes, request),
+        Change::PutRecording(request) => send!(client, reason, put_recording, request),
         Change::RemoveGateway(name) => {
             let request = v1::RemoveGatewayRequest { meta: None, name };
             send!(client, reason, remove_gateway, request)

@@ -39,6 +39,8 @@ pub struct DesiredState {
     pub connections: BTreeMap<String, DesiredConnection>,
     /// The text of each listed connection's route file. Empty removes the file.
     pub routes: BTreeMap<String, String>,
+    /// The recording settings of each listed connection.
+    pub recording: BTreeMap<String, v1::RecordingSettings>,
     pub complete: Complete,
     /// Ignored `*.toml.txt` files, which an editor has probably misnamed.
     pub unread: Vec<PathBuf>,
@@ -111,6 +113,8 @@ struct File {
     connection: BTreeMap<String, Definition>,
     #[serde(default)]
     routes: BTreeMap<String, String>,
+    #[serde(default)]
+    recording: BTreeMap<String, Vec<String>>,
     #[serde(default)]
     complete: Complete,
 }
@@ -260,6 +264,7 @@ fn add(desired: &mut DesiredState, file: File, path: &Path) -> Result<(), String
         gateway,
         connection,
         routes,
+        recording,
         complete,
     } = file;
     for (name, owner) in owner {
@@ -310,6 +315,12 @@ fn add(desired: &mut DesiredState, file: File, path: &Path) -> Result<(), String
         desired
             .connections
             .insert(name, DesiredConnection { spec, entry });
+    }
+    for (name, words) in recording {
+        once(desired, "the recording of", &name, path)?;
+        desired
+            .recording
+            .insert(name, crate::recording::settings_of(&words)?);
     }
     for (name, file) in routes {
         once(desired, "the route file of", &name, path)?;

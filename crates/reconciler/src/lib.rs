@@ -13,6 +13,7 @@ mod execute;
 mod files;
 mod operations;
 mod plan;
+mod recording;
 mod registered;
 mod removed_keys;
 mod siblings;

@@ -39,6 +39,7 @@ pub enum Change {
     PutGateway(v1::PutGatewayRequest),
     PutConnection(v1::PutConnectionRequest),
     PutRoutes(v1::PutRoutesRequest),
+    PutRecording(v1::PutRecordingRequest),
     RemoveGateway(String),
     RemoveConnection(String),
     /// Sets a budget or, without a limit, removes it.

@@ -64,6 +64,7 @@ const LEASE_BUDGETS: &str = "/chancery.v1.BudgetService/LeaseBudgets";
 
 /// The one method that runs at a lower priority.
 const REPORT_CALLS: &str = "/chancery.v1.CallService/ReportCalls";
+const RECORD_CALLS: &str = "/chancery.v1.CallService/RecordCalls";
 
 /// The approximate capacity of the cache of verified tokens, in bytes.
 const SIGNED_TOKENS_BYTES: usize = 16 << 20;
@@ -306,8 +307,12 @@ fn add_audit(grpc: &mut GrpcServices, node: Components) {
     } = &node;
     let calls = CallServiceServer::from_arc(node.calls.clone());
     let calls = calls.max_decoding_message_size(MESSAGE_BYTES);
-    grpc.add_service(calls.clone())
-        .add_on(node.reports_runtime.clone(), REPORT_CALLS, calls);
+    grpc.add_service(calls.clone()).add_on(
+        node.reports_runtime.clone(),
+        REPORT_CALLS,
+        calls.clone(),
+    );
+    grpc.add_on(node.reports_runtime.clone(), RECORD_CALLS, calls);
     add_services!(
         grpc,
         ActivityServiceServer(Activities {

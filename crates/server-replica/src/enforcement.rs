@@ -120,6 +120,7 @@ const fn changes_existing(command: &Command) -> bool {
         | Command::PutConnection { .. }
         | Command::RemoveConnection(_)
         | Command::PutRoutes { .. }
+        | Command::PutRecording { .. }
         | Command::PutBudget { .. }
         | Command::RemoveBudget(_)
         | Command::PutPrices(_)
@@ -154,6 +155,7 @@ const fn changes_existing(command: &Command) -> bool {
         | Command::KeepPublicKey(_)
         | Command::RenewTrustBundle(_)
         | Command::NoteRecords(_)
+        | Command::NoteCalls(_)
         | Command::RaiseFinding(_)
         | Command::CloseFinding { .. }
         | Command::SlowAgent { .. }

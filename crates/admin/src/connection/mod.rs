@@ -101,6 +101,12 @@ impl Registry {
             .map(|it| it.connection.as_str())
     }
 
+    /// A connection's recording settings; `None` if it does not exist.
+    pub fn recording(&self, name: &str) -> Option<v1::RecordingSettings> {
+        let found = self.requirements.iter().find(|it| it.connection == name);
+        found.map(|it| it.recording.unwrap_or_default())
+    }
+
     pub fn is_model_api(&self, name: &str) -> bool {
         self.model_apis().any(|it| it == name)
     }

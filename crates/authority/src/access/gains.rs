@@ -188,6 +188,11 @@ let text = if routes.is_empty() { "none" } else { routes.as_str() };
 let gains = vec![setting("routes-sha256", hash_of(routes)), setting("routes", text)];
 one(Grantee::Connection(connection.clone()), gains)
 }
+            // Recording less hides what agents do, and recording more discloses it to operators.
+            Command::PutRecording { connection, recording } => {
+                let gains = vec![setting("recording", recording)];
+                one(Grantee::Connection(connection.clone()), gains)
+            }
             Command::PutBudget { key, limit } => Some(self.of_budget(key, Some(*limit))),
             Command::RemoveBudget(key) => Some(self.of_budget(key, None)),
             Command::PutPrices(list) => {
@@ -277,6 +282,7 @@ one(Grantee::Connection(connection.clone()), gains)
             | Command::OfferIssuingCa { .. }
             | Command::RenewTrustBundle(_)
             | Command::NoteRecords(_)
+            | Command::NoteCalls(_)
             | Command::RaiseFinding(_) => None,
         };
         effect.into_iter().collect()

@@ -75,7 +75,7 @@ impl Command {
             | Self::SeatNode { .. }
             | Self::RemoveNode { .. } => Operation::ManageNodes,
             Self::OfferIssuingCa { .. } => Operation::OfferIssuingCa,
-            Self::NoteRecords(_) => Operation::NoteRecords,
+            Self::NoteRecords(_) | Self::NoteCalls(_) => Operation::NoteRecords,
             Self::CloseFinding { .. } | Self::SlowAgent { .. } => Operation::SlowAgents,
             Self::Approve(_) | Self::Decline(_) => Operation::Approve,
             Self::CertifyIssuingCas(_) => Operation::CertifyIssuingCas,
@@ -84,6 +84,7 @@ impl Command {
             | Self::RemoveGateway(_)
             | Self::PutConnection { .. }
             | Self::PutRoutes { .. }
+            | Self::PutRecording { .. }
             | Self::RemoveConnection(_) => Operation::ManageGateways,
             Self::PutBudget { .. } | Self::RemoveBudget(_) | Self::PutPrices(_) => {
                 Operation::ManageBudgets
@@ -147,7 +148,9 @@ impl Command {
             }
             (
                 Actor::Node(number),
-                Self::OfferIssuingCa { node, .. } | Self::NoteRecords(RecordsHead { node, .. }),
+                Self::OfferIssuingCa { node, .. }
+                | Self::NoteRecords(RecordsHead { node, .. })
+                | Self::NoteCalls(crate::CallLogHead { node, .. }),
             ) => {
                 if node != number {
                     return Err(Rejection::new(Reason::NotYourNode, number));

@@ -77,7 +77,7 @@ operations! {
     ChangeSettings: "Change the cluster settings", Who::ADMIN, KEY;
     RaiseVersion: "Raise the cluster version", Who::ADMIN.or(Who::LEADER), KEY;
     OpenIssuer: "Register the node's own signing keys", Who::NODE, KEY;
-    NoteRecords: "Record the latest position of the node's own issuance log in the Raft log", Who::NODE, KEY;
+    NoteRecords: "Record the latest positions of the node's own issuance log and call log in the Raft log", Who::NODE, KEY;
     OfferIssuingCa: "Submit the public key of the node's own issuing CA for certification", Who::NODE, KEY;
     CertifyIssuingCas: "Publish the certificates of the nodes' issuing CAs", Who::ADMIN, KEY;
     ManageTrustDomains: "Add, change and remove federated trust domains", Who::ADMIN, KEY;

@@ -367,6 +367,7 @@ fn changed_by(command: &Command) -> Vec<String> {
         Command::PutGateway(_) | Command::RemoveGateway(_) => about("gateway:"),
         Command::PutConnection { .. }
         | Command::PutRoutes { .. }
+        | Command::PutRecording { .. }
         | Command::RemoveConnection(_) => about("connection:"),
         Command::PutBudget { key, .. } | Command::RemoveBudget(key) => vec![key.to_string()],
         Command::PutPrices(list) => vec![format!("prices:{}", list.connection)],

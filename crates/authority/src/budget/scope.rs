@@ -9,7 +9,7 @@ use chancery_credential::ConnectionName;
 
 use super::BudgetUnit;
 use crate::connection::Connection;
-use crate::connection::capability::{MONEY_BUDGETS, OPERATIONS};
+use crate::connection::capability::{MONEY_BUDGETS, OPERATIONS, REQUIRED_RECORDING};
 use crate::state::State;
 
 /// The connections whose calls a budget counts. Its text is a connection's name, or `*`.
@@ -32,6 +32,8 @@ pub struct Requirements {
     pub is_model_api: bool,
     /// The route file, or empty.
     pub routes: Arc<str>,
+    /// What gateways record.
+    pub recording: crate::Recording,
 }
 
 impl BudgetScope {
@@ -97,8 +99,11 @@ impl State {
                 .map(|it| it.routes.clone())
                 .unwrap_or_default();
             capabilities.extend((!routes.is_empty()).then_some(OPERATIONS));
+            let recording = self.recording(name);
+            capabilities.extend(recording.required.then_some(REQUIRED_RECORDING));
             Requirements {
                 routes,
+                recording,
                 connection: name.clone(),
                 capabilities,
                 is_model_api,

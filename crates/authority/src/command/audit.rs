@@ -13,7 +13,7 @@ use crate::node::issuance_log_head::RecordsHead;
 
 impl Command {
     /// Every [`name`](Self::name).
-    pub const NAMES: [&str; 73] = [
+    pub const NAMES: [&str; 75] = [
         "SIGN_IN",
         "SIGN_OUT",
         "SHARE_GRANT_SET",
@@ -87,6 +87,8 @@ impl Command {
         "PUT_PRICES",
         "PUT_ROUTES",
         "UPDATE_ACCOUNT",
+        "PUT_RECORDING",
+        "NOTE_CALLS",
     ];
 
     /// The command's stable `UPPER_SNAKE` name in the audit log.
@@ -165,6 +167,8 @@ impl Command {
             Self::LeaseBudgets(_) => "LEASE_BUDGETS",
             Self::PutPrices(_) => "PUT_PRICES",
             Self::PutRoutes { .. } => "PUT_ROUTES",
+            Self::PutRecording { .. } => "PUT_RECORDING",
+            Self::NoteCalls(_) => "NOTE_CALLS",
             Self::UpdateAccount(_) => "UPDATE_ACCOUNT",
         }
     }
@@ -251,6 +255,8 @@ impl Command {
             Self::PutGateway(spec) => one(AboutKind::Gateway, &spec.name),
             Self::RemoveGateway(name) => one(AboutKind::Gateway, name),
             Self::PutConnection { connection, .. } => one(AboutKind::Connection, &connection.spec.name),
+            Self::NoteCalls(head) => one(AboutKind::Node, &head.node),
+            Self::PutRecording { connection, .. } => one(AboutKind::Connection, connection),
             Self::PutRoutes { connection, .. } => one(AboutKind::Connection, connection),
             Self::UpdateAccount(update) => one(AboutKind::Connection, &update.connection),
             Self::RemoveConnection(name) => one(AboutKind::Connection, name),
@@ -388,6 +394,11 @@ impl Command {
             }
             Self::RemoveBudget(key) => {
                 details.field("budget", format_args!("{}/{}", key.unit, key.period));
+            }
+            Self::PutRecording { recording, .. } => details.field("recording", recording),
+            Self::NoteCalls(head) => {
+                details.field("segment", head.segment);
+                details.field("bytes", head.length);
             }
             Self::NoteRecords(head) => {
                 details.field("segment", head.segment);

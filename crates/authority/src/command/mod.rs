@@ -278,6 +278,8 @@ pub enum Command {
 
     /// Anchors the head of a node's issuance log in the audit log. Does not change the state.
     NoteRecords(RecordsHead),
+    /// The same for a node's call log.
+    NoteCalls(crate::CallLogHead),
 
     /// Records a finding of anomaly detection.
     RaiseFinding(FindingSpec),
@@ -340,6 +342,13 @@ pub enum Command {
     LeaseBudgets(Vec<SliceReport>),
     /// Replaces the prices at a connection.
     PutPrices(Arc<PriceList>),
+    /// Sets what gateways record about a connection's calls.
+    PutRecording {
+        /// The connection.
+        connection: ConnectionName,
+        /// The new settings.
+        recording: crate::Recording,
+    },
     /// Replaces a connection's route file, and revokes its tokens if the file differs.
     PutRoutes {
         /// The connection.
@@ -403,6 +412,7 @@ impl Command {
         match self {
             Self::UpdateAccount(_) => ACCOUNTS_SINCE,
             Self::PutConnection { connection, .. } if connection.has_account() => ACCOUNTS_SINCE,
+            Self::PutRecording { .. } | Self::NoteCalls(_) => crate::RECORDING_SINCE,
             Self::PutPrices(_) | Self::PutRoutes { .. } => CAPABILITIES_SINCE,
             _ if self.has_extended_rules() => CAPABILITIES_SINCE,
             Self::PutBudget { key, .. } | Self::RemoveBudget(key)

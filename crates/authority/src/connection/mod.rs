@@ -8,6 +8,7 @@ mod account_transitions;
 pub(crate) mod capability;
 mod checks;
 pub(crate) mod gateway;
+pub(crate) mod recording;
 mod routes;
 mod transitions;
 
@@ -139,6 +140,8 @@ pub struct ConnectionRecord {
     pub routes: Arc<str>,
     /// The OAuth account, if the connection has or had one.
     pub account: Option<account::Account>,
+    /// What gateways record. The secret is not sealed to it.
+    pub recording: recording::Recording,
 }
 
 impl SealedSecret {
@@ -319,6 +322,7 @@ impl ConnectionRecord {
             changed_at,
             routes,
             account,
+            recording,
         } = self;
         out.text(name.as_str());
         out.u64(created_at.0);
@@ -327,11 +331,15 @@ impl ConnectionRecord {
         if let Some(connection) = current {
             connection.encode(out);
         }
-        if !routes.is_empty() || account.is_some() {
+        if !routes.is_empty() || account.is_some() || *recording != recording::Recording::default()
+        {
             out.text(routes);
         }
         if let Some(account) = account {
             account.encode(out);
+        }
+        if *recording != recording::Recording::default() {
+            out.text(&recording.to_string());
         }
     }
 

@@ -183,10 +183,12 @@ impl Transition<'_> {
             .state
             .connection(name.as_str())
             .filter(|_| current.is_some());
+        let recording = self.state.recording(name);
         let routes = previous.map(|it| it.routes.clone()).unwrap_or_default();
         self.put(Row::Connection(Arc::new(ConnectionRecord {
             routes,
             account,
+            recording,
             name: name.clone(),
             current,
             created_at,

@@ -42,12 +42,25 @@ pub struct SumsHead {
     pub hash: [u8; 32],
 }
 
+/// The end of the synced part of a node's call log, which is committed in the same way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CallLogHead {
+    /// The node.
+    pub node: NodeNumber,
+    /// The segment.
+    pub segment: u64,
+    /// The segment's synced length in bytes.
+    pub length: u64,
+    /// The hash of the chain at that length.
+    pub hash: [u8; 32],
+}
+
 impl Transition<'_> {
     /// Only checks that the node exists. The head is preserved by the command's audit log entry.
-    pub(crate) fn note_records(&self, head: &RecordsHead) -> Result<Answer, Rejection> {
-        match self.state.node(head.node) {
+    pub(crate) fn note_head(&self, node: NodeNumber) -> Result<Answer, Rejection> {
+        match self.state.node(node) {
             Some(_) => Ok(Answer::Nothing),
-            None => Err(Rejection::new(Reason::NodeUnknown, head.node)),
+            None => Err(Rejection::new(Reason::NodeUnknown, node)),
         }
     }
 }

@@ -229,7 +229,12 @@ impl<'a> Transition<'a> {
             Command::PutTrustDomain(spec) => self.put_trust_domain(spec),
             Command::RemoveTrustDomain(name) => self.remove_trust_domain(name),
             Command::RenewTrustBundle(renewal) => self.renew_trust_bundle(renewal),
-            Command::NoteRecords(head) => self.note_records(head),
+            Command::NoteRecords(head) => self.note_head(head.node),
+            Command::NoteCalls(head) => self.note_head(head.node),
+            Command::PutRecording {
+                connection,
+                recording,
+            } => self.put_recording(connection, *recording),
             Command::RaiseFinding(spec) => self.raise_finding(spec),
             Command::CloseFinding { number, safe } => self.close_finding(*number, *safe),
             // `apply` executes the approved command instead of the approval.

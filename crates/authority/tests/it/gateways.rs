@@ -423,6 +423,7 @@ fn gateways_connections_and_removed_names_are_bounded() {
             state.load_row(Row::Connection(
                 ConnectionRecord {
                     routes: "".into(),
+                    recording: chancery_authority::Recording::default(),
                     account: None,
                     name: filler.spec.name.clone(),
                     current: (!is_removed).then_some(filler),

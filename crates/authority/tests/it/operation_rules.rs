@@ -1,7 +1,8 @@
 //! Rules on operations, and route files: cluster versions, approvals and teams.
 
 use chancery_authority::{
-    Answer, CAPABILITIES_SINCE, Command, OperatorSpec, Reason, Role, SettingsChange,
+    Answer, CAPABILITIES_SINCE, Command, OperatorSpec, RECORDING_SINCE, Reason, Role,
+    SettingsChange,
 };
 use chancery_credential::{Alternative, ArgumentLimit, ArgumentValues, Grant};
 
@@ -172,5 +173,36 @@ fn routes_outlive_a_rotation_and_every_edit_needs_approval() {
     assert_eq!(
         (&*pay.routes, &*pay.capabilities),
         ("a", &["operations"][..])
+    );
+}
+
+#[test]
+fn only_new_connections_record_resources_and_a_change_needs_approval() {
+    let recording = |world: &World| world.state.connection("pay").unwrap().recording;
+    let rotate = |world: &mut World| {
+        let revision = world.state.connection("pay").unwrap().changed_at;
+        world.must(
+            "root",
+            gateway::put(gateway::connection("pay"), Some(revision)),
+        );
+    };
+    assert!(recording(&world(RECORDING_SINCE)).resources);
+    let mut world = world(CAPABILITIES_SINCE);
+    assert_eq!(
+        world.refused("root", gateway::recording("pay", true)),
+        Reason::VersionTooLow
+    );
+    world.must("root", Command::RaiseVersion(RECORDING_SINCE));
+    rotate(&mut world);
+    assert!(!recording(&world).resources);
+    world.must("root", gateway::recording("pay", true));
+    rotate(&mut world);
+    assert!(recording(&world).required);
+    require_approval(&mut world);
+    assert!(
+        world
+            .must("root", gateway::recording("pay", false))
+            .pending()
+            .is_some()
     );
 }

@@ -211,6 +211,15 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
             }),
             nodes,
         ),
+        (
+            Command::NoteCalls(chancery_authority::CallLogHead {
+                node: NodeNumber(1),
+                segment: 1,
+                length: 96,
+                hash: [0; 32],
+            }),
+            nodes,
+        ),
         (Command::RaiseFinding(finding("a", 1)), nodes),
         (
             Command::CloseFinding {
@@ -243,6 +252,7 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (Command::RemoveGateway(principal("g")), admins),
         (gateway::create("pay"), admins),
         (gateway::routes("pay", ""), admins),
+        (gateway::recording("pay", true), admins),
         (gateway::remove("pay"), admins),
         (budget::put("a", "pay", 100), registrars),
         (budget::remove("a", "pay"), registrars),

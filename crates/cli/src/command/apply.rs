@@ -48,6 +48,9 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
   [routes]                         # the route file of each connection; "" removes it
   payments = "payments-routes.toml"
 
+  [recording]                      # any of "resources", "paths" and "required"
+  payments = ["resources", "required"]
+
   [complete]                       # remove anything that matches and is not in the files
   agents-of = ["payments"]         # agents that have no owners other than these
   grant-sets = ["payments-*"]

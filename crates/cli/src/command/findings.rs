@@ -6,7 +6,7 @@ use std::{
 };
 
 use chancery_admin::{
-    Failure,
+    Failure, Kind,
     caller::agent_id,
     time::{DurationArg, Moment},
     write::CommittedView,
@@ -202,7 +202,7 @@ pub async fn run(args: &FindingsArgs, output: Output) -> Result<(), Failure> {
         return Ok(());
     }
     let mut shown = BTreeMap::new();
-    let mut findings = findings;
+    let (mut findings, mut is_down) = (findings, false);
     loop {
         // Print findings in chronological order.
         for finding in findings.iter().rev() {
@@ -229,7 +229,15 @@ pub async fn run(args: &FindingsArgs, output: Output) -> Result<(), Failure> {
             webhook.deliver().await;
         }
         tokio::time::sleep(FOLLOW_EVERY).await;
-        findings = list(args, &client).await?;
+        match list(args, &client).await {
+            Ok(listed) => (findings, is_down) = (listed, false),
+            Err(failure) if failure.kind == Kind::Outage => {
+                if !std::mem::replace(&mut is_down, true) {
+                    output.note_always("no node answers; trying again");
+                }
+            }
+            Err(failure) => return Err(failure),
+        }
     }
 }
 

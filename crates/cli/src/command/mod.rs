@@ -47,6 +47,7 @@ mod serve;
 mod service;
 mod settings;
 mod signals;
+mod spending;
 mod start;
 mod stop_agent;
 pub(crate) mod token;
@@ -210,6 +211,8 @@ pub enum Command {
     Slow(findings::SlowArgs),
     /// Show the calls that an agent, a person or a token made to services
     Calls(calls::CallsArgs),
+    /// Show the usage and cost of model calls by owner, agent, model or day
+    Spending(spending::SpendingArgs),
     /// Show agents' recent activity and unused grants
     Activity(activity::ActivityArgs),
     /// Review an owner's agents, and remove their unused grants
@@ -309,6 +312,7 @@ impl Command {
             Self::Findings(args) => findings::run(args, output).await,
             Self::Approve(args) => approve::run(args, output).await,
             Self::Slow(args) => findings::slow(args, output).await,
+            Self::Spending(args) => spending::run(args, output).await,
             Self::Calls(args) => calls::run(args, output).await,
             Self::Activity(args) => activity::run(args, output).await,
             Self::Review(args) => review::run(args, output).await,

@@ -10,6 +10,17 @@ methods! {
     /// Lists one page of the call log, newest first.
     fn list_calls(ListCallsRequest) -> Call<ListCallsResponse> = "CallService/ListCalls";
 
+    /// Lists one page of the call log with operations, results and usage, newest first.
+    fn search_calls(SearchCallsRequest) -> Call<SearchCallsResponse> = "CallService/SearchCalls";
+
+    /// Reads the next batches of all nodes' call logs.
+    fn read_call_logs(ReadCallLogsRequest) -> Call<ReadCallLogsResponse>
+        = "CallService/ReadCallLogs";
+
+    /// Adds up the usage and cost of model calls.
+    fn list_spending(ListSpendingRequest) -> Call<ListSpendingResponse>
+        = "CallService/ListSpending";
+
     /// Lists the findings of anomaly detection, newest first.
     fn list_findings(ListFindingsRequest) -> Call<ListFindingsResponse> = "FindingService/List";
 

@@ -19,6 +19,10 @@ methods! {
     /// Replaces a connection's route file, and revokes the connection's tokens.
     fn put_routes(PutRoutesRequest) -> Command<PutRoutesResponse> = "GatewayService/PutRoutes";
 
+    /// Sets what gateways record about a connection's calls.
+    fn put_recording(PutRecordingRequest) -> Command<PutRecordingResponse>
+        = "GatewayService/PutRecording";
+
     /// Lists gateways and connections, without sealed secrets.
     fn list_connections(ListConnectionsRequest) -> Call<ListConnectionsResponse>
         = "GatewayService/ListConnections";

@@ -16,8 +16,9 @@ use super::{agents, audit, cluster, gateways, principals, tokens};
 use crate::{Client, Error, Idempotence, RetryPolicy, draw_request_id, fake_node::FakeNode};
 
 /// The RPCs that `methods!` does not declare, and the part of the SDK that calls each.
-const CALLED_ELSEWHERE: [(&str, &str); 16] = [
+const CALLED_ELSEWHERE: [(&str, &str); 17] = [
     ("BackupService/Create", "Client::create_backup"),
+    ("CallService/RecordCalls", "Verifier::admit"),
     ("CallService/ReportCalls", "Verifier::admit"),
     ("CallService/WatchCallPolicy", "Verifier::admit"),
     ("CertificateService/Issue", "Client::certify"),

@@ -16,8 +16,12 @@ use super::Entry;
 const MAX_RECORDS: usize = 50_000;
 /// At this many buffered records, the reporter sends immediately instead of at its next interval.
 const SEND_AT: usize = 4_000;
-/// Once a token has this many records, further kinds of call are recorded without their method and
-/// tool, so an agent that invents names cannot fill the buffer.
+/// The limit of their encoded size, which only records with details can reach.
+const MAX_BYTES: usize = 64 << 20;
+/// The protobuf field number of `DetailedCall.details`.
+const DETAILS_FIELD: u32 = 8;
+/// Once the buffer is half full, a token with this many records gets further kinds of call recorded
+/// without their method and tool, and as a gap. An agent that invents names cannot fill the buffer.
 const MAX_KINDS: usize = 128;
 /// The maximum number of records of calls without a token. Anybody can make such calls.
 const MAX_ANONYMOUS: usize = 1_000;
@@ -78,6 +82,11 @@ impl Buffer {
         mut entry: Entry<'_>,
         each: bool,
     ) -> bool {
+        let has_room = self.has_room();
+        // The second half of the buffer is for changes and usage.
+        entry.details = entry
+            .details
+            .filter(|it| has_room || it.number != 0 || it.usage.is_some());
         let key = match token {
             Some(token) => Key::Token(token.jti),
             None => Key::Anonymous(audience.clone()),
@@ -89,15 +98,19 @@ impl Buffer {
         };
         let (start, records) = (taken.bytes.len(), taken.records.len());
         encode_attributes(entry, &mut self.scratch.1, &mut taken.bytes);
-        let each = each && token.is_some() && records < MAX_RECORDS / 2;
+        let each = entry.details.is_some() || each && token.is_some() && has_room;
+        let mut is_nameless = false;
         if let Some(known) = known.filter(|_| !each) {
             let mut is_counted = taken.count_in(known, start, entry);
             if !is_counted
+                && !has_room
                 && taken
                     .tokens
                     .get(known)
                     .is_some_and(|token| token.records >= MAX_KINDS)
             {
+                is_nameless = true;
+                taken.dropped = taken.dropped.saturating_add(entry.count.into());
                 (entry.method, entry.tool) = ("", "");
                 taken.bytes.truncate(start);
                 encode_attributes(entry, &mut self.scratch.1, &mut taken.bytes);
@@ -108,9 +121,14 @@ impl Buffer {
                 return false;
             }
         }
-        if records >= MAX_RECORDS || token.is_none() && self.anonymous >= MAX_ANONYMOUS {
+        if records >= MAX_RECORDS
+            || start >= MAX_BYTES
+            || token.is_none() && self.anonymous >= MAX_ANONYMOUS
+        {
             taken.bytes.truncate(start);
-            taken.dropped = taken.dropped.saturating_add(entry.count.into());
+            if !is_nameless {
+                taken.dropped = taken.dropped.saturating_add(entry.count.into());
+            }
             return false;
         }
         let attributes = start..taken.bytes.len();
@@ -149,9 +167,18 @@ impl Buffer {
         self.taken.dropped = self.taken.dropped.saturating_add(count);
     }
 
-    /// The number of the reporting round that includes the most recent call.
-    pub(super) fn last_round_with_calls(&self) -> u64 {
-        self.taken.round + u64::from(!self.taken.records.is_empty() || self.taken.dropped > 0)
+    pub(super) fn is_empty(&self) -> bool {
+        self.taken.records.is_empty() && self.taken.dropped == 0
+    }
+
+    /// Whether a further call would certainly get a record of its own.
+    pub(super) fn has_room(&self) -> bool {
+        self.taken.records.len() < MAX_RECORDS / 2 && self.taken.bytes.len() < MAX_BYTES / 2
+    }
+
+    /// The number of the reporting round that includes the most recent call, or that closes reporting.
+    pub(super) fn last_round(&self, is_open: bool) -> u64 {
+        self.taken.round + u64::from(is_open || !self.is_empty())
     }
 
     /// Takes the buffered calls, and leaves an empty buffer with capacity for as many.
@@ -215,6 +242,9 @@ fn encode_attributes(entry: Entry<'_>, scratch: &mut v1::CallCount, out: &mut Ve
         .clone_into(&mut scratch.reason);
     scratch.outcome = entry.outcome.into();
     scratch.encode_raw(out);
+    if let Some(details) = entry.details {
+        prost::encoding::message::encode(DETAILS_FIELD, details, out);
+    }
 }
 
 fn encode_token(
@@ -289,15 +319,16 @@ mod tests {
     }
 
     #[test]
-    fn too_many_distinct_tool_names_are_dropped_but_their_calls_are_counted() {
+    fn invented_tool_names_hide_no_call_without_a_gap() {
         let token = claims();
-        for (each, most) in [(false, MAX_KINDS + 1), (true, MAX_RECORDS / 2 + 1)] {
+        for each in [false, true] {
             let mut buffer = Buffer::default();
             for number in 0..MAX_RECORDS + 10 {
                 buffer.add(&token.aud, Some(&token), at(1, &number.to_string()), each);
             }
             let taken = buffer.take();
-            assert_eq!(records(&taken).count(), most);
+            assert_eq!(records(&taken).count(), MAX_RECORDS / 2 + 1);
+            assert_eq!(taken.dropped, MAX_RECORDS as u64 / 2 + 10);
             assert_eq!(total(&taken), MAX_RECORDS as u64 + 10);
         }
     }

@@ -4,8 +4,10 @@
 //! ```text
 //! Verifier::admit ─► throttles ◄── policy: streamed from the node that the verifier follows
 //!        └─► buffer ─► reporter: sends batches, one at a time
+//! Verifier::record_in_advance ─► advance ─► reporter: sends at once, beside those batches
 //! ```
 
+mod advance;
 mod batch;
 mod buffer;
 mod gate;
@@ -14,18 +16,18 @@ mod reporter;
 mod throttles;
 
 use std::{
-    sync::atomic::{AtomicU8, AtomicU64, Ordering},
+    sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering},
     time::{SystemTime, UNIX_EPOCH},
 };
 
 use arc_swap::ArcSwap;
 use chancery_credential::{Audience, AudiencePattern, Claims};
-use chancery_wire::v1::CallOutcome;
+use chancery_wire::v1::{CallDetails, CallOutcome};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 pub use self::gate::PolicyGate;
-use self::{buffer::Buffer, throttles::Throttles};
+use self::{advance::Advance, buffer::Buffer, throttles::Throttles};
 
 /// How a [`Verifier`](crate::Verifier) reports calls to the cluster's call log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,6 +52,7 @@ pub(crate) struct Entry<'a> {
     pub(crate) tool: &'a str,
     pub(crate) outcome: CallOutcome,
     pub(crate) reason: &'a str,
+    pub(crate) details: Option<&'a CallDetails>,
 }
 
 impl<'a> Entry<'a> {
@@ -66,6 +69,7 @@ impl<'a> Entry<'a> {
             tool,
             outcome: CallOutcome::Accepted,
             reason: "",
+            details: None,
         }
     }
 
@@ -89,6 +93,15 @@ pub(crate) struct Calls {
     sensitive: ArcSwap<Vec<AudiencePattern>>,
     reporting: AtomicU8,
     buffer: Mutex<Buffer>,
+    advance: Advance,
+    /// Whether the cluster has been told, or is about to be, to expect further batches.
+    is_open: AtomicBool,
+    /// Wakes the reporter to say so.
+    opened: Notify,
+    /// Whether reporting stays open without calls, as it does at a gateway.
+    stays_open: AtomicBool,
+    /// Asks the reporter to tell the cluster that it has sent everything.
+    is_flushing: AtomicBool,
     /// Makes the reporter send at once.
     send_now: Notify,
     /// The number of times that the buffer has been taken and sent.
@@ -143,6 +156,18 @@ impl Calls {
         if self.buffer.lock().add(audience, token, entry, each) {
             self.send_now.notify_one();
         }
+        self.open();
+    }
+
+    fn open(&self) {
+        if !self.is_open.load(Ordering::SeqCst) && !self.is_open.swap(true, Ordering::SeqCst) {
+            self.opened.notify_one();
+        }
+    }
+
+    pub(crate) fn stay_open(&self) {
+        self.stays_open.store(true, Ordering::Relaxed);
+        self.open();
     }
 
     pub(crate) fn record_dropped(&self, count: u64) {
@@ -159,7 +184,12 @@ impl Calls {
 
     /// Waits until the calls recorded so far have been sent.
     pub(crate) async fn flush(&self) {
-        let round = self.buffer.lock().last_round_with_calls();
+        let round = {
+            let buffer = self.buffer.lock();
+            let is_open = self.is_open.load(Ordering::SeqCst);
+            self.is_flushing.fetch_or(is_open, Ordering::SeqCst);
+            buffer.last_round(is_open)
+        };
         let mut sent = self.rounds_sent.subscribe();
         self.send_now.notify_one();
         let _ = sent.wait_for(|sent| *sent >= round).await;

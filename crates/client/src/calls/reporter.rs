@@ -1,5 +1,8 @@
 //! Sends the buffered calls to the cluster. Each batch is repeated unchanged until a node answers,
 //! which lets the cluster count it once.
+//!
+//! While reporting is open, a batch goes out at least every five seconds, so the cluster notices if the
+//! process vanishes. Reporting opens with a call, and closes at a flush or after a minute without calls.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -7,13 +10,23 @@ use std::{
 };
 
 use chancery_wire::v1;
+use parking_lot::Mutex;
 use prost::Message;
+use tokio::time::{Instant, sleep_until};
 use tonic::Code;
 
-use super::{Calls, Phase, batch::Batch, now_ms};
-use crate::{admin::Call, client::Client, error::Error};
+use super::{Calls, Phase, batch::Batch, buffer::BufferedCalls, now_ms};
+use crate::{
+    admin::Call,
+    client::Client,
+    error::{Error, Refusal},
+};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+const HEARTBEAT: Duration = Duration::from_secs(4);
+const CLOSE_AFTER: Duration = Duration::from_secs(60);
+/// How often the reporter checks whether an older cluster has begun to take details.
+const PROBE_EVERY: Duration = Duration::from_secs(10);
 /// The retry delay when a node does not accept call reports at all, as in older releases.
 const REFUSED_PAUSE: Duration = Duration::from_secs(30);
 /// How long the reporter keeps trying after its verifier was dropped.
@@ -27,107 +40,206 @@ impl Calls {
             tracing::error!("cannot report calls: the system provides no random numbers");
             return;
         };
-        let mut reporter = Reporter {
+        let reporter = Reporter {
+            calls: &self,
             client,
             process,
-            sequence: 0,
-            dropped: 0,
-            last_warning: String::new(),
+            sequence: Mutex::new(0),
+            probe_at: Mutex::new(Instant::now()),
+            last_warning: Mutex::default(),
         };
         let giving_up = async {
             self.reached(Phase::Closed).await;
             tokio::time::sleep(GRACE).await;
         };
         tokio::select! {
-            () = reporter.run(&self) => {}
+            () = reporter.run() => {}
+            () = self.advance.run(&reporter) => {}
             () = giving_up => {}
         }
     }
 }
 
-struct Reporter {
+pub(super) struct Reporter<'a> {
+    calls: &'a Calls,
     client: Client,
     process: u64,
-    sequence: u64,
-    /// The calls that were lost, and that no node has been told about.
-    dropped: u64,
-    last_warning: String,
+    sequence: Mutex<u64>,
+    probe_at: Mutex<Instant>,
+    last_warning: Mutex<String>,
 }
 
-impl Reporter {
-    async fn run(&mut self, calls: &Calls) {
-        let mut pause = INTERVAL;
+impl Reporter<'_> {
+    async fn run(&self) {
+        let calls = self.calls;
+        // The calls that were lost, and that no node has been told about.
+        let mut dropped = 0_u64;
+        let (mut active_at, mut heartbeat_at) = (Instant::now(), Instant::now());
+        let mut next_round = Instant::now() + INTERVAL;
         loop {
             let is_last = tokio::select! {
                 () = calls.reached(Phase::Closed) => true,
                 () = calls.send_now.notified() => false,
-                () = tokio::time::sleep(pause) => false,
+                () = sleep_until(next_round) => false,
+                () = calls.opened.notified() => {
+                    self.heartbeat().await;
+                    continue;
+                }
             };
-            let taken = {
+            let (taken, is_flushing) = {
                 let mut buffer = calls.buffer.lock();
                 calls.lost.fetch_add(buffer.dropped(), Ordering::Relaxed);
-                buffer.take()
-            };
-            self.dropped = self.dropped.saturating_add(taken.dropped);
-            let mut batches = taken.batches();
-            if batches.is_empty() && taken.dropped > 0 {
-                batches.push(Batch::default());
-            }
-            pause = INTERVAL;
-            for batch in batches {
-                let refusal = match pause {
-                    INTERVAL => self.send(batch.encoded).await.err(),
-                    _ => Some(Code::Unimplemented),
-                };
-                if let Some(code) = refusal {
-                    self.dropped = self.dropped.saturating_add(batch.calls);
-                    calls.lost.fetch_add(batch.calls, Ordering::Relaxed);
-                    if code != Code::InvalidArgument {
-                        pause = REFUSED_PAUSE;
-                    }
+                if !buffer.is_empty() || calls.stays_open.load(Ordering::Relaxed) {
+                    active_at = Instant::now();
                 }
+                (
+                    buffer.take(),
+                    calls.is_flushing.swap(false, Ordering::SeqCst),
+                )
+            };
+            let pause = self.send_round(&taken, &mut dropped).await;
+            let is_ending = is_last || is_flushing || active_at.elapsed() >= CLOSE_AFTER;
+            let is_due =
+                heartbeat_at.elapsed() >= HEARTBEAT && calls.is_open.load(Ordering::SeqCst);
+            if is_ending && self.close()
+                || is_due
+                || calls.advance.unconfirmed.load(Ordering::Relaxed) > 0
+            {
+                self.heartbeat().await;
+                heartbeat_at = Instant::now();
             }
             calls.rounds_sent.send_replace(taken.round);
             if is_last {
                 return;
             }
+            next_round = Instant::now() + pause;
         }
     }
 
-    /// Sends one batch until a node stores or refuses it.
-    async fn send(&mut self, mut batch: Vec<u8>) -> Result<(), Code> {
-        self.sequence += 1;
-        let head = v1::ReportCallsRequest {
-            process: self.process,
-            sequence: self.sequence,
-            time_ms: now_ms(),
-            tokens: Vec::new(),
-            dropped: self.dropped,
+    /// Returns the pause before the next round.
+    async fn send_round(&self, taken: &BufferedCalls, dropped: &mut u64) -> Duration {
+        *dropped = dropped.saturating_add(taken.dropped);
+        let mut batches = taken.batches();
+        if batches.is_empty() && *dropped > 0 {
+            batches.push(Batch::default());
+        }
+        let mut pause = INTERVAL;
+        for batch in batches {
+            let refusal = match pause {
+                INTERVAL => self
+                    .send(&self.encode(batch.encoded, *dropped, 0))
+                    .await
+                    .err(),
+                _ => Some(Code::Unimplemented),
+            };
+            let Some(code) = refusal else {
+                *dropped = 0;
+                continue;
+            };
+            *dropped = dropped.saturating_add(batch.calls);
+            self.calls.lost.fetch_add(batch.calls, Ordering::Relaxed);
+            if code != Code::InvalidArgument {
+                pause = REFUSED_PAUSE;
+            }
+        }
+        pause
+    }
+
+    /// Closes reporting, unless calls are waiting. Returns whether that changed anything.
+    fn close(&self) -> bool {
+        let buffer = self.calls.buffer.lock();
+        buffer.is_empty() && self.calls.is_open.swap(false, Ordering::SeqCst)
+    }
+
+    /// Sends an empty batch, which says whether reporting is open.
+    async fn heartbeat(&self) {
+        if self.may_have_details() {
+            let unconfirmed = &self.calls.advance.unconfirmed;
+            let count = unconfirmed.load(Ordering::Relaxed);
+            if self
+                .record(&self.encode(Vec::new(), 0, count))
+                .await
+                .is_ok_and(|it| it.copies > 0)
+            {
+                unconfirmed.fetch_sub(count, Ordering::Relaxed);
+            }
+        }
+    }
+
+    fn may_have_details(&self) -> bool {
+        !self.calls.advance.is_unsupported.load(Ordering::Relaxed)
+            || *self.probe_at.lock() <= Instant::now()
+    }
+
+    /// Completes the encoded `tokens` of a request, and gives it the next number.
+    pub(super) fn encode(&self, mut tokens: Vec<u8>, dropped: u64, unconfirmed: u64) -> Vec<u8> {
+        let mut sequence = self.sequence.lock();
+        *sequence += 1;
+        let mut head = v1::RecordCallsRequest::default();
+        (head.process, head.sequence, head.time_ms) = (self.process, *sequence, now_ms());
+        (head.dropped, head.unconfirmed) = (dropped, unconfirmed);
+        head.is_open = self.calls.is_open.load(Ordering::SeqCst);
+        head.encode_raw(&mut tokens);
+        tokens
+    }
+
+    /// Sends a batch. An older cluster gets the same bytes, and ignores the fields that it lacks.
+    async fn send(&self, batch: &[u8]) -> Result<(), Code> {
+        let mut answer = None;
+        if self.may_have_details() {
+            answer = Some(self.record(batch).await);
+        }
+        let answer = match answer.filter(|it| !it.as_ref().is_err_and(is_unsupported)) {
+            Some(answer) => answer,
+            None => {
+                self.call("/chancery.v1.CallService/ReportCalls", batch)
+                    .await
+            }
         };
-        head.encode_raw(&mut batch);
+        let stored = answer.map_err(|refusal| {
+            self.warn(refusal.to_string());
+            refusal.code
+        })?;
+        if let Some(audience) = stored.refused_audiences.first() {
+            self.warn(format!(
+                "this identity may not report calls to {audience}: use the profile of a service \
+                 that is registered with that audience"
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn record(&self, batch: &[u8]) -> Result<v1::RecordCallsResponse, Refusal> {
+        let answer = self
+            .call("/chancery.v1.CallService/RecordCalls", batch)
+            .await;
+        self.calls.advance.is_unsupported.store(
+            answer.as_ref().is_err_and(is_unsupported),
+            Ordering::Relaxed,
+        );
+        *self.probe_at.lock() = Instant::now() + PROBE_EVERY;
+        answer
+    }
+
+    /// Sends one batch until a node stores or refuses it.
+    async fn call(
+        &self,
+        path: &'static str,
+        batch: &[u8],
+    ) -> Result<v1::RecordCallsResponse, Refusal> {
         loop {
             let answer = Call::new(
                 self.client.clone(),
-                "/chancery.v1.CallService/ReportCalls",
-                Ok(batch.clone()),
-                v1::ReportCallsResponse::decode,
+                path,
+                Ok(batch.to_vec()),
+                v1::RecordCallsResponse::decode,
             );
             match answer.await {
-                Ok(stored) => {
-                    self.dropped = 0;
-                    if let Some(audience) = stored.refused_audiences.first() {
-                        self.warn(format!(
-                            "this identity may not report calls to {audience}: use the profile of \
-                             a service that is registered with that audience"
-                        ));
-                    }
-                    return Ok(());
-                }
+                Ok(stored) => return Ok(stored),
                 Err(Error::Refused(refusal))
                     if !matches!(refusal.code, Code::ResourceExhausted | Code::Unavailable) =>
                 {
-                    self.warn(refusal.to_string());
-                    return Err(refusal.code);
+                    return Err(refusal);
                 }
                 Err(error) => tracing::debug!(%error, "cannot report calls; trying again"),
             }
@@ -135,10 +247,16 @@ impl Reporter {
         }
     }
 
-    fn warn(&mut self, why: String) {
-        if why != self.last_warning {
+    fn warn(&self, why: String) {
+        let mut last = self.last_warning.lock();
+        if why != *last {
             tracing::warn!(why, "the cluster did not record calls");
-            self.last_warning = why;
+            *last = why;
         }
     }
+}
+
+fn is_unsupported(refusal: &Refusal) -> bool {
+    refusal.code == Code::Unimplemented
+        || matches!(&*refusal.reason, "METHOD_NOT_IN_TABLE" | "VERSION_TOO_LOW")
 }

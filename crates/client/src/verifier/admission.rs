@@ -251,6 +251,34 @@ impl Verifier {
         self.calls().record(&accepted.aud, Some(&**accepted), entry);
     }
 
+    /// For gateways: like [`record`](Self::record), with details that a node accepts.
+    #[doc(hidden)]
+    pub fn record_detailed(&self, token: &Accepted, call: &v1::DetailedCall) {
+        self.calls()
+            .record(&token.aud, Some(&**token), detailed(call));
+    }
+
+    /// For gateways: stores a pending record on a majority of the voters, and returns whether the call
+    /// may be made. A failure counts as a gap, unless the record `is_required`.
+    #[doc(hidden)]
+    pub async fn record_in_advance(
+        &self,
+        token: &Accepted,
+        call: &v1::DetailedCall,
+        is_required: bool,
+    ) -> bool {
+        self.calls()
+            .record_in_advance(token, detailed(call), is_required)
+            .await
+    }
+
+    /// For gateways: the call log shows a gap whenever this process ends without
+    /// [`flush_calls`](Self::flush_calls), even if it has recorded nothing lately.
+    #[doc(hidden)]
+    pub fn keep_reporting_open(&self) {
+        self.calls().stay_open();
+    }
+
     /// Reports calls that [`admit`](Self::admit) did not record. They name an agent only if `token`
     /// is for `audience` and its signature verifies; it may have expired since. A `time_ms` of 0
     /// means now.
@@ -272,6 +300,7 @@ impl Verifier {
                     outcome => outcome,
                 },
                 reason: &calls.reason,
+                details: None,
             };
             self.record_entry(audience, signed.as_deref(), entry);
         }
@@ -328,6 +357,15 @@ impl Verifier {
         };
         let signed = (self.0.signatures).signed(token, expected, &current.view, &self.0.clock);
         signed.filter(|token| token.claims().aud == *audience)
+    }
+}
+
+fn detailed(call: &v1::DetailedCall) -> Entry<'_> {
+    Entry {
+        outcome: call.outcome(),
+        reason: &call.reason,
+        details: call.details.as_ref(),
+        ..Entry::at(call.time_ms, &call.method, &call.tool)
     }
 }
 

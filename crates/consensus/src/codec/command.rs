@@ -218,6 +218,14 @@ pub(super) fn command(command: &Command) -> pb::Command {
         Command::LeaseBudgets(reports) => Kind::LeaseBudgets(budget::reports(reports)),
         Command::UpdateAccount(update) => Kind::UpdateAccount(account::update(update)),
         Command::PutPrices(list) => Kind::PutPrices(price::list(list)),
+        Command::PutRecording {
+            connection,
+            recording,
+        } => Kind::PutRecording(pb::PutRecording {
+            connection: text(connection),
+            recording: gateway::recording(*recording),
+        }),
+        Command::NoteCalls(head) => Kind::NoteCalls(records_head::call_log_head(head)),
         Command::PutRoutes { connection, routes } => Kind::PutRoutes(pb::PutRoutes {
             connection: text(connection),
             routes: routes.clone(),
@@ -387,6 +395,11 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             Kind::LeaseBudgets(it) => Command::LeaseBudgets(budget::read_reports(it)),
             Kind::UpdateAccount(it) => Command::UpdateAccount(Box::new(account::read_update(it)?)),
             Kind::PutPrices(it) => Command::PutPrices(price::read_list(it)?),
+            Kind::PutRecording(it) => Command::PutRecording {
+                connection: parse("a connection's name", &it.connection)?,
+                recording: gateway::read_recording(it.recording),
+            },
+            Kind::NoteCalls(it) => Command::NoteCalls(records_head::read_call_log_head(it)?),
             Kind::PutRoutes(it) => Command::PutRoutes {
                 connection: parse("a connection's name", &it.connection)?,
                 routes: it.routes.clone(),

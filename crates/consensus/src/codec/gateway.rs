@@ -2,7 +2,7 @@
 
 use chancery_authority::{
     Connection, ConnectionRecord, ConnectionSpec, GatewaySpec, Provider, ProviderSetting,
-    SealedSecret, Upstream, UpstreamCredential,
+    Recording, SealedSecret, Upstream, UpstreamCredential,
 };
 use chancery_credential::Revision;
 use chancery_wire::log::{self as pb, upstream::Credential};
@@ -68,6 +68,33 @@ pub(super) fn read_connection(
     })
 }
 
+/// The default is left out, so that older rows keep their encoding.
+pub(super) fn recording(settings: Recording) -> Option<pb::Recording> {
+    let Recording {
+        resources,
+        paths,
+        required,
+    } = settings;
+    (settings != Recording::default()).then_some(pb::Recording {
+        resources,
+        paths,
+        required,
+    })
+}
+
+pub(super) fn read_recording(message: Option<pb::Recording>) -> Recording {
+    let pb::Recording {
+        resources,
+        paths,
+        required,
+    } = message.unwrap_or_default();
+    Recording {
+        resources,
+        paths,
+        required,
+    }
+}
+
 pub(super) fn connection_row(record: &ConnectionRecord) -> pb::Connection {
     let ConnectionRecord {
         name,
@@ -76,8 +103,10 @@ pub(super) fn connection_row(record: &ConnectionRecord) -> pb::Connection {
         changed_at,
         routes,
         account,
+        recording: settings,
     } = record;
     pb::Connection {
+        recording: recording(*settings),
         routes: routes.to_string(),
         account: account.as_ref().map(account::row).map(Box::new),
         name: text(name),
@@ -92,6 +121,7 @@ pub(super) fn connection_row(record: &ConnectionRecord) -> pb::Connection {
 
 pub(super) fn read_connection_row(row: &pb::Connection) -> Result<ConnectionRecord, Undecodable> {
     Ok(ConnectionRecord {
+        recording: read_recording(row.recording),
         routes: row.routes.as_str().into(),
         account: row.account.as_deref().map(account::read_row).transpose()?,
         name: parse("a connection's name", &row.name)?,
@@ -272,6 +302,11 @@ pub(super) mod samples {
             .prop_map(|(name, current, created_at, changed_at, routes, account)| {
                 ConnectionRecord {
                     account,
+                    recording: chancery_authority::Recording {
+                        resources: routes.len() > 1,
+                        paths: routes.len() == 1,
+                        required: routes.len() > 2,
+                    },
                     routes: routes.into(),
                     name,
                     current,

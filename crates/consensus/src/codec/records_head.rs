@@ -1,6 +1,6 @@
-//! Heads of the nodes' issuance logs, as they are stored in the Raft log.
+//! Heads of the nodes' issuance logs and call logs, as they are stored in the Raft log.
 
-use chancery_authority::{RecordsHead, RecordsTree, SumsHead};
+use chancery_authority::{CallLogHead, RecordsHead, RecordsTree, SumsHead};
 use chancery_credential::{Lineage, NodeNumber};
 use chancery_wire::log as pb;
 
@@ -57,5 +57,23 @@ pub(super) fn read_records_head(it: &pb::RecordsHead) -> Result<RecordsHead, Und
         },
         sums: it.sums.as_ref().map(sums).transpose()?,
         tree: it.tree.as_ref().map(tree).transpose()?,
+    })
+}
+
+pub(super) fn call_log_head(head: &CallLogHead) -> pb::CallLogHead {
+    pb::CallLogHead {
+        node: head.node.0,
+        segment: head.segment,
+        length: head.length,
+        hash: bytes(&head.hash),
+    }
+}
+
+pub(super) fn read_call_log_head(it: &pb::CallLogHead) -> Result<CallLogHead, Undecodable> {
+    Ok(CallLogHead {
+        node: NodeNumber(it.node),
+        segment: it.segment,
+        length: it.length,
+        hash: array("the hash of the call log", &it.hash)?,
     })
 }

@@ -26,7 +26,10 @@ impl Class {
     const HEADS: Self = Self(6);
 
     fn of(entry: &HistoryEntry) -> Self {
-        if matches!(entry.command, Command::NoteRecords(_)) {
+        if matches!(
+            entry.command,
+            Command::NoteRecords(_) | Command::NoteCalls(_)
+        ) {
             return Self::HEADS;
         }
         let actor = match entry.meta.actor {

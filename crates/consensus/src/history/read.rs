@@ -21,8 +21,8 @@ const MAX_EXAMINED: usize = 20_000;
 const MAX_EXAMINED_BYTES: usize = 64 << 20;
 /// The bytes of matching entries after which a page ends, because commands may be large.
 const PAGE_BYTES: usize = 1 << 20;
-/// The name of the command that commits the head of a node's issuance log.
-const HEADS: &str = "NOTE_RECORDS";
+/// The names of the commands that commit the heads of a node's logs.
+const HEADS: [&str; 2] = ["NOTE_RECORDS", "NOTE_CALLS"];
 
 /// A query of the audit log. An entry matches when it meets all conditions that are given.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub struct HistoryQuery {
     /// The node that authenticated the actor.
     pub via: Option<NodeNumber>,
     /// The name of the command, as in [`Command::name`](chancery_authority::Command::name).
-    /// Issuance log heads, which come every minute, match only `NOTE_RECORDS`. `RESUME` also
+    /// The heads of logs, which come every minute, match only their own name. `RESUME` also
     /// matches other commands that lift a suspension.
     pub command: Option<String>,
     /// The earliest time of an entry, as in [`HistoryEntry::time_ms`].
@@ -74,7 +74,10 @@ pub(crate) fn page(
     let applied = store.applied().map_or(0, |applied| applied.index);
     let after = Revision(applied.saturating_add(1));
     let before = query.before.map_or(after, |before| before.min(after));
-    let of_heads = query.command.as_deref() == Some(HEADS);
+    let of_heads = query
+        .command
+        .as_deref()
+        .is_some_and(|it| HEADS.contains(&it));
     let mut parts = Partitions::new(store, before, of_heads, is_wanted)?;
     let mut page = HistoryPage {
         entries: Vec::new(),

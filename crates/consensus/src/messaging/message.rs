@@ -54,7 +54,9 @@ peer_messages! {
     forward(ForwardRequest) -> ForwardResponse;
     get_handovers(GetHandoversRequest) -> GetHandoversResponse;
     list_log_files(ListLogFilesRequest) -> ListLogFilesResponse;
+    read_calls(ReadCallsRequest) -> ReadCallsResponse;
     read_log_file(ReadLogFileRequest) -> ReadLogFileResponse;
+    read_spending(ReadSpendingRequest) -> ReadSpendingResponse;
     redeem(RedeemRequest) -> RedeemResponse;
     share_activity(ShareActivityRequest) -> ShareActivityResponse;
     store_calls(StoreCallsRequest) -> StoreCallsResponse;

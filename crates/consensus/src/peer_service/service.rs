@@ -524,6 +524,20 @@ impl PeerService for Peers {
         self.dispatch(request).await
     }
 
+    async fn read_calls(
+        &self,
+        request: Request<pb::ReadCallsRequest>,
+    ) -> Result<Response<pb::ReadCallsResponse>, Status> {
+        self.dispatch(request).await
+    }
+
+    async fn read_spending(
+        &self,
+        request: Request<pb::ReadSpendingRequest>,
+    ) -> Result<Response<pb::ReadSpendingResponse>, Status> {
+        self.dispatch(request).await
+    }
+
     async fn exchange_sealing_keys(
         &self,
         request: Request<pb::ExchangeSealingKeysRequest>,

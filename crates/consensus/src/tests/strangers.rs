@@ -158,6 +158,14 @@ async fn every_call(client: &mut PeerClient, from: u64) -> Vec<(&'static str, St
             refusal::<pb::FindCallsRequest>(client, from).await,
         ),
         (
+            "ReadCalls",
+            refusal::<pb::ReadCallsRequest>(client, from).await,
+        ),
+        (
+            "ReadSpending",
+            refusal::<pb::ReadSpendingRequest>(client, from).await,
+        ),
+        (
             "GetHandovers",
             refusal::<pb::GetHandoversRequest>(client, from).await,
         ),

@@ -174,14 +174,23 @@ impl Charge {
         self.held.iter().any(|it| it.budget.unit != Unit::Calls)
     }
 
-    /// Charges the call's final usage.
-    pub(crate) fn settle(mut self, usage: &Usage) {
-        self.close(Some(usage), |_, used| used);
+    /// What the call has reserved in a money budget.
+    pub(crate) fn reserved_money(&self) -> Option<u64> {
+        let held = self
+            .held
+            .iter()
+            .find(|it| it.budget.unit == Unit::Nanodollars)?;
+        held.reservation.as_ref().map(Reservation::amount)
+    }
+
+    /// Charges the call's final usage. Returns what a money budget was charged.
+    pub(crate) fn settle(mut self, usage: &Usage) -> Option<u64> {
+        self.close(Some(usage), |_, used| used)
     }
 
     /// Charges the reservation, or the usage so far if that is more.
-    pub(crate) fn settle_at_least(mut self, usage: &Usage) {
-        self.close(Some(usage), u64::max);
+    pub(crate) fn settle_at_least(mut self, usage: &Usage) -> Option<u64> {
+        self.close(Some(usage), u64::max)
     }
 
     /// Charges no tokens and no money.
@@ -190,7 +199,8 @@ impl Charge {
     }
 
     /// `choose` gets the reserved amount and the used one.
-    fn close(&mut self, usage: Option<&Usage>, choose: fn(u64, u64) -> u64) {
+    fn close(&mut self, usage: Option<&Usage>, choose: fn(u64, u64) -> u64) -> Option<u64> {
+        let mut money = None;
         let (quote, mut spent) = self.quote.take().map(|it| *it).unzip();
         let cost = quote
             .zip(usage)
@@ -206,8 +216,10 @@ impl Charge {
                 held.settle(|reserved| used.map_or(reserved, |used| choose(reserved, used)));
             if let Some(spent) = spent.take_if(|_| unit == Unit::Nanodollars) {
                 spent.increment(charged);
+                money = Some(charged);
             }
         }
+        money
     }
 }
 

@@ -150,6 +150,15 @@ impl Budgets {
         *self.table.write() = Arc::new(next);
     }
 
+    /// The prices at a model API.
+    pub(crate) fn prices(&self, connection: &str) -> Option<Arc<Prices>> {
+        self.table
+            .read()
+            .model_apis
+            .get(connection)
+            .map(|it| it.prices.clone())
+    }
+
     /// The budgets of every agent, template and owner in the token, so that delegation evades no
     /// budget.
     pub(crate) fn covering(&self, connection: &str, token: &Claims) -> CoveringBudgets<'_> {

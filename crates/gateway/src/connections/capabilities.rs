@@ -10,6 +10,7 @@ const CAPABILITIES: &[&str] = &[
     "oauth-accounts",
     "operations",
     "plain-http",
+    "required-recording",
 ];
 
 pub(super) fn declared() -> Vec<String> {

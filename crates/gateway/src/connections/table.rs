@@ -41,6 +41,7 @@ pub(crate) struct Connection {
     pub(crate) api: Arc<Api>,
     /// The text of the user's routes.
     routes: String,
+    pub(crate) recording: v1::RecordingSettings,
     pub(crate) created_revision: u64,
     changed_revision: u64,
     pub(crate) expected: Expectations,
@@ -127,11 +128,12 @@ impl Table {
     ) -> Self {
         let mut connections = HashMap::new();
         if let Some(message) = message {
-            let routes: HashMap<_, _> = requirements
+            let requirements: HashMap<_, _> = requirements
                 .iter()
-                .map(|it| (it.connection.as_str(), it.routes.as_str()))
+                .map(|it| (it.connection.as_str(), it))
                 .collect();
-            let prepare = |it| self.prepare(it, &routes, &message.trust_domain, keys, telemetry);
+            let prepare =
+                |it| self.prepare(it, &requirements, &message.trust_domain, keys, telemetry);
             for connection in message.connections.iter().filter_map(prepare) {
                 connections.insert(connection.spec.name.clone(), Arc::new(connection));
             }
@@ -159,7 +161,7 @@ impl Table {
     fn prepare(
         &self,
         registered: &v1::Connection,
-        routes: &HashMap<&str, &str>,
+        requirements: &HashMap<&str, &v1::ConnectionRequirements>,
         trust_domain: &str,
         keys: &[SealingKey],
         telemetry: &Telemetry,
@@ -190,7 +192,8 @@ impl Table {
                 "cannot open a secret"
             );
         }
-        let routes = routes.get(spec.name.as_str()).copied().unwrap_or_default();
+        let requirements = requirements.get(spec.name.as_str());
+        let routes = requirements.map_or("", |it| it.routes.as_str());
         let api = match previous.filter(|it| it.routes == routes) {
             Some(previous) => previous.api.clone(),
             None => Api::of(spec, routes).unwrap_or_else(|error| {
@@ -201,6 +204,7 @@ impl Table {
         Some(Connection {
             api,
             routes: routes.to_owned(),
+            recording: requirements.and_then(|it| it.recording).unwrap_or_default(),
             spec: spec.clone(),
             protocol: Protocol::of(spec),
             created_revision: registered.created_revision,

@@ -13,15 +13,16 @@ use super::{
     report::{Cost, Report},
     stream_usage::Filter,
 };
-use crate::{budgets::Charge, connections::Connection};
+use crate::{budgets::Charge, connections::Connection, recording::OpenRecord};
 
-/// A model call that has been sent. Dropping it settles the charge from the report.
+/// A model call that has been sent. Dropping it settles the charge and completes the record.
 pub(crate) struct Meter {
     pub(crate) report: Report,
     charge: Charge,
     connection: Arc<Connection>,
     api: Api,
     is_bounded: bool,
+    record: OpenRecord,
 }
 
 impl Meter {
@@ -30,12 +31,14 @@ impl Meter {
         connection: Arc<Connection>,
         charge: Charge,
         is_bounded: bool,
+        record: OpenRecord,
     ) -> Self {
         Self {
             report: Report::default(),
             charge,
             connection,
             api: operation.api,
+            record,
             is_bounded,
         }
     }
@@ -65,9 +68,15 @@ impl Drop for Meter {
             }
         }
         match cost {
-            Cost::Exactly(usage) => charge.settle(&usage),
-            Cost::AtLeast(usage) => charge.settle_at_least(&usage),
-            Cost::Nothing => charge.release(),
+            Cost::Exactly(usage) => self.record.set_usage(&usage, charge.settle(&usage), false),
+            Cost::AtLeast(usage) => {
+                self.record
+                    .set_usage(&usage, charge.settle_at_least(&usage), true)
+            }
+            Cost::Nothing => {
+                charge.release();
+                self.record.clear_usage();
+            }
         }
     }
 }

@@ -15,6 +15,7 @@ use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 
 use self::record::Record;
+pub(crate) use self::record::Summary;
 use crate::{
     connections::Connection,
     metering::hang_up::{LingeringRequest, MustFinish},
@@ -124,6 +125,7 @@ async fn serve(
                 known.insert(shared.connections.wait_for(name, token.rev).await?)
             }
         };
+        record.connection = Some(Arc::clone(connection));
         let authorization = head.headers.get(header::AUTHORIZATION).cloned();
         let bearer = authorization.as_ref().and_then(authenticate::bearer);
         let caller = Caller {
@@ -137,7 +139,8 @@ async fn serve(
         };
         if head.method == Method::GET && head.uri.path().get(1..) == Some(&connection.spec.name) {
             let test = Box::pin(connection_test::run(shared, connection, &caller)).await?;
-            record.accept();
+            record.open().accept();
+            record.open().set_status(http::StatusCode::OK);
             return Ok(json_response(&test, peer));
         }
         stages::forward(shared, peer, connection, &caller, &mut record, head, body).await

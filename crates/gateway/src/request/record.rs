@@ -1,30 +1,39 @@
 //! The call record of an admitted request. Each request gets exactly one.
 
+use std::sync::Arc;
+
 use chancery_client::{Accepted, Verifier};
 use chancery_connection::{Refusal, operations::Operation};
 use http::Method;
 use serde_json::Value;
 
-use crate::refusals::INCOMPLETE;
+use crate::{connections::Connection, recording::OpenRecord};
 
 pub(super) struct Record<'a> {
     verifier: &'a Verifier,
     token: &'a Accepted,
+    pub(super) connection: Option<Arc<Connection>>,
     pub(super) summary: Summary,
-    is_written: bool,
+    open: Option<Box<OpenRecord>>,
+    is_taken: bool,
 }
 
 /// How the call log and a refusal identify a request. The stages fill it in as they learn more.
 #[derive(Default)]
-pub(super) struct Summary {
+pub(crate) struct Summary {
     /// The HTTP method, `WEBSOCKET`, or the JSON-RPC method.
-    pub(super) method: String,
+    pub(crate) method: String,
     /// The matched rule or the MCP tool, and never a path.
-    pub(super) tool: String,
-    /// The operations of an HTTP request that no path rule allows.
-    pub(super) operations: Vec<Operation>,
+    pub(crate) tool: String,
+    /// One of the connection's hosts, or empty.
+    pub(crate) host: String,
+    /// Empty unless the connection records paths.
+    pub(crate) path: String,
+    /// The operations of an HTTP request.
+    pub(crate) operations: Vec<Operation>,
+    pub(crate) is_anonymous: bool,
     /// The id of a JSON-RPC request, for its refusal.
-    pub(super) request_id: Option<Box<Value>>,
+    pub(crate) request_id: Option<Box<Value>>,
 }
 
 impl<'a> Record<'a> {
@@ -32,40 +41,53 @@ impl<'a> Record<'a> {
         Self {
             verifier,
             token,
+            connection: None,
             summary: Summary {
                 method: method.as_str().to_owned(),
                 ..Summary::default()
             },
-            is_written: false,
+            open: None,
+            is_taken: false,
         }
     }
 
-    /// Records the call as accepted. A later failure at the upstream server does not change the
-    /// record.
-    pub(super) fn accept(&mut self) {
-        self.write(None);
+    /// The record itself. The first use builds it from the summary.
+    pub(super) fn open(&mut self) -> &mut OpenRecord {
+        let open = self.open.take().unwrap_or_else(|| Box::new(self.build()));
+        self.open.insert(open)
     }
 
-    /// Records the refusal, unless the request has been accepted.
+    /// Hands the record to a response that completes it later.
+    pub(super) fn take(&mut self) -> OpenRecord {
+        self.is_taken = true;
+        self.open.take().map_or_else(|| self.build(), |open| *open)
+    }
+
+    fn build(&self) -> OpenRecord {
+        OpenRecord::new(
+            self.verifier,
+            self.token,
+            self.connection.as_ref(),
+            &self.summary,
+        )
+    }
+
     pub(super) fn refuse(&mut self, refusal: Refusal) -> Refusal {
-        self.write(Some(&refusal.reason));
+        if !self.is_taken {
+            self.open().fail(&refusal.reason);
+        }
         Refusal {
             request_id: self.summary.request_id.take(),
             ..refusal
         }
     }
-
-    fn write(&mut self, reason: Option<&str>) {
-        if !std::mem::replace(&mut self.is_written, true) {
-            let Summary { method, tool, .. } = &self.summary;
-            self.verifier.record(self.token, method, tool, reason);
-        }
-    }
 }
 
-/// Records the call as incomplete if the agent disconnected before it was sent or refused.
+/// Reports the call, even if the agent disconnected before it was sent or refused.
 impl Drop for Record<'_> {
     fn drop(&mut self) {
-        self.write(Some(INCOMPLETE.as_str()));
+        if !self.is_taken {
+            drop(self.take());
+        }
     }
 }

@@ -6,7 +6,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use chancery_client::Accepted;
-use chancery_connection::{Refusal, WEBSOCKET};
+use chancery_connection::{Refusal, WEBSOCKET, operations};
 use parking_lot::Mutex;
 use serde_json::json;
 
@@ -20,7 +20,9 @@ use crate::{
         scanner::{Document, Field},
         uncountable,
     },
+    recording::OpenRecord,
     refusals::{BODY_TOO_LARGE, BUDGET_EXHAUSTED, TOO_MANY_STREAMS},
+    request::Summary,
     shared::Shared,
 };
 
@@ -147,6 +149,16 @@ impl Session {
         }
         let mut charge = budgets.reserve(Some(&estimate.usage)).await?;
         charge.sent();
+        let mut record = self.record(&estimate.usage.model);
+        record.accept();
+        record.set_status(http::StatusCode::OK);
+        record.expect_usage(
+            self.shared
+                .connections
+                .budgets
+                .prices(&self.connection.spec.name),
+            charge.reserved_money(),
+        );
         let mut responses = self.responses.lock();
         responses.open.push(OpenResponse {
             stream_id: stream_id.to_owned(),
@@ -156,6 +168,7 @@ impl Session {
                 self.connection.clone(),
                 charge,
                 estimate.is_bounded,
+                record,
             ),
         });
         responses.latest = Estimate {
@@ -225,6 +238,28 @@ impl Session {
             .iter()
             .filter_map(|it| it.meter.read_on_for())
             .max()
+    }
+
+    /// The record of one response.
+    fn record(&self, model: &str) -> OpenRecord {
+        let generate = operations::Operation::new("generate");
+        let operation = if model.is_empty() {
+            generate.with_any("model")
+        } else {
+            generate.with("model", model)
+        };
+        let summary = Summary {
+            method: WEBSOCKET.to_owned(),
+            host: self.host.clone(),
+            operations: vec![operation],
+            ..Summary::default()
+        };
+        OpenRecord::new(
+            &self.shared.verifier,
+            &self.token,
+            Some(&self.connection),
+            &summary,
+        )
     }
 
     /// Records a refusal, and returns it as an `error` event of the Responses API.

@@ -21,7 +21,7 @@ use crate::{
     credentials::Presented,
     gateways::{Failure, Outgoing},
     inspections::Inspections,
-    record::record,
+    record::{record, record_stopped},
     refusals::ClientKind,
     tool_list,
 };
@@ -353,9 +353,27 @@ impl Prepared {
         let Some(grant) = choice.grant else {
             return Err(call.not_granted(&table.agent, choice.connection));
         };
-        let mut token = grant.tokens.token().await.map_err(mint_refusal)?;
+        let mut token = match grant.tokens.token().await.map_err(mint_refusal) {
+            Ok(token) => token,
+            Err(refusal) => {
+                if refusal.status == StatusCode::FORBIDDEN
+                    && !GRANT_CHANGED.contains(&&*refusal.reason)
+                {
+                    Box::pin(record_stopped(
+                        table,
+                        &self.method,
+                        call.http.upstream,
+                        &choice.connection.spec.name,
+                        grant,
+                    ))
+                    .await;
+                }
+                return Err(refusal);
+            }
+        };
         let mut tokens = 1;
         loop {
+            grant.last_token.lock().replace_range(.., &token.token);
             let mut response = self
                 .send_with_token(table, call, choice, &token.token)
                 .await?;

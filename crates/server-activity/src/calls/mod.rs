@@ -16,13 +16,14 @@ const SUM_BYTES: usize = 128;
 const MAX_SUMS_OF_AGENT: usize = 128;
 const MAX_INCOMPLETE_AUDIENCES: usize = 10_000;
 /// Refusals that are caused by the cluster or the enforcement point, and not by the agent.
-const OUTAGES: [&str; 6] = [
+const OUTAGES: [&str; 7] = [
     reasons::STALE,
     reasons::OVERLOADED,
     reasons::REVISION_UNKNOWN,
     "CLUSTER_RESTORED",
     "ISSUER_UNKNOWN",
     "OWNER_UNREACHABLE",
+    "RECORDING_UNAVAILABLE",
 ];
 
 /// The call counts that services reported to one node during one reporting interval.

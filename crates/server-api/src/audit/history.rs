@@ -173,6 +173,13 @@ fn entry(entry: &HistoryEntry) -> v1::HistoryEntry {
         rejection_message: rejection.map_or_else(String::new, |it| it.to_string()),
         decided_at: decided_at.0,
         records_head: match command {
+            Command::NoteCalls(head) => Some(v1::RecordsHead {
+                node: head.node.0,
+                segment: head.segment,
+                length: head.length,
+                hash: head.hash.to_vec(),
+                ..v1::RecordsHead::default()
+            }),
             Command::NoteRecords(head) => Some(v1::RecordsHead {
                 node: head.node.0,
                 segment: head.segment,

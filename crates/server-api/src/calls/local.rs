@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -10,7 +10,7 @@ use std::{
 };
 
 use axum::body::Bytes;
-use chancery_calls::{AppendError, Batch, CallLimits, CallLog, Found, Query};
+use chancery_calls::{AppendError, Batch, CallLimits, CallLog, Found, Ledger, MAX_GAPS, Query};
 use chancery_consensus::{PeerContext, PeerHandler};
 use chancery_credential::NodeNumber;
 use chancery_machine::SystemClock;
@@ -33,7 +33,9 @@ const SEARCHES: usize = 2;
 /// This node's call log, with what the node remembers about recent reports. It exists before the log
 /// is opened, because peer handlers are registered before the node has locked its directory.
 pub struct LocalCalls {
-    opened: OnceLock<Arc<Opened>>,
+    pub(super) opened: OnceLock<Arc<Opened>>,
+    /// Set once the cluster version allows its files.
+    pub(super) ledger: OnceLock<Arc<Ledger>>,
     searches: Arc<Semaphore>,
     /// Set while the node is being removed: later batches would miss the handover.
     pub(crate) is_leaving: AtomicBool,
@@ -42,9 +44,10 @@ pub struct LocalCalls {
     pub(super) gaps: Mutex<PendingGaps>,
 }
 
-struct Opened {
-    log: CallLog,
-    copies: Arc<LogStore>,
+pub(super) struct Opened {
+    pub log: CallLog,
+    pub directory: PathBuf,
+    pub copies: Arc<LogStore>,
     node: NodeNumber,
     name: String,
     reporter_bytes_per_second: u64,
@@ -57,6 +60,7 @@ impl LocalCalls {
     pub fn new(process: u64, activity: Arc<AgentsActivity>) -> Self {
         Self {
             opened: OnceLock::new(),
+            ledger: OnceLock::new(),
             searches: Arc::new(Semaphore::new(SEARCHES)),
             is_leaving: AtomicBool::new(false),
             activity,
@@ -82,6 +86,7 @@ impl LocalCalls {
         self.opened.get_or_init(|| {
             Arc::new(Opened {
                 log,
+                directory: directory.to_owned(),
                 copies,
                 node,
                 name,
@@ -101,6 +106,9 @@ impl LocalCalls {
     }
 
     pub(super) fn add_gap(&self, reporter: &str, cause: Cause, calls: u64) {
+        if calls == 0 {
+            return;
+        }
         metrics::counter!("chancery_calls_lost_total", "cause" => cause.label()).increment(calls);
         let now_ms = SystemClock::wall_ms();
         self.gaps.lock().add(reporter, cause, calls, now_ms);
@@ -144,27 +152,45 @@ impl LocalCalls {
 
     /// Searches the call logs stored on this node, and adds pending gaps. The page lists this node
     /// as unanswered if corruption may hide calls.
-    pub(super) async fn find(&self, query: Query) -> io::Result<v1::ListCallsResponse> {
-        let opened = self.opened.get().ok_or(io::ErrorKind::NotConnected)?;
-        let permit = self.searches.clone().acquire_owned().await;
+    pub(super) async fn find(&self, query: Query) -> io::Result<v1::SearchCallsResponse> {
         // Read the pending gaps before the log, so that a gap that is stored meanwhile is not
         // missed.
         let mut pending = self.gaps.lock().listed();
         pending.retain(|gap| query.lists_gap_at(gap.time_ms));
+        let ledger = self.ledger.get().cloned();
+        self.on_disk(move |logs| {
+            let mut page = logs.find(&query)?;
+            page.gaps.extend(pending);
+            page.gaps.extend(
+                ledger
+                    .iter()
+                    .flat_map(|it| it.silent_reporters(&query))
+                    .take(MAX_GAPS),
+            );
+            Ok(page)
+        })
+        .await
+    }
+
+    /// Runs work that blocks on the disk, at a low priority.
+    pub(super) async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Opened) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let opened = self.opened.get().ok_or(io::ErrorKind::NotConnected)?;
+        let permit = self.searches.clone().acquire_owned().await;
         let logs = opened.clone();
-        let search = opened.runtime.spawn_blocking(move || {
+        let working = opened.runtime.spawn_blocking(move || {
             let _permit = permit;
-            logs.find(&query)
+            work(&logs)
         });
-        let mut page = search.await??;
-        page.gaps.extend(pending);
-        Ok(page)
+        working.await?
     }
 }
 
 impl Opened {
     /// Searches this node's log, and its copies of other nodes' logs.
-    fn find(&self, query: &Query) -> io::Result<v1::ListCallsResponse> {
+    fn find(&self, query: &Query) -> io::Result<v1::SearchCallsResponse> {
         let request = query.request();
         let is_first_page = request.page_token.is_empty();
         let page_of = |found: Found, writer: NodeNumber| {
@@ -185,17 +211,26 @@ impl Opened {
             page = chancery_calls::merge(query, vec![page, page_of(copy.find(query)?, node)]);
         }
         let from_ms = request.since_ms.max(request.received_since_ms);
-        for (node, receipt) in self.copies.receipts() {
-            if is_first_page && !receipt.complete && receipt.time_ms >= from_ms {
-                page.gaps.push(v1::CallGap {
-                    id: format!("removed-{}", node.0),
-                    time_ms: receipt.time_ms,
-                    cause: format!("node {node} was removed without handing over all of its logs"),
-                    ..v1::CallGap::default()
-                });
-            }
+        if is_first_page {
+            page.gaps.extend(self.lost_nodes(from_ms));
         }
         Ok(page)
+    }
+
+    /// A gap for each node that was removed without a handover since `from_ms`.
+    pub(super) fn lost_nodes(&self, from_ms: u64) -> Vec<v1::CallGap> {
+        let lost = self
+            .copies
+            .receipts()
+            .into_iter()
+            .filter(|(_, it)| !it.complete && it.time_ms >= from_ms);
+        lost.map(|(node, receipt)| v1::CallGap {
+            id: format!("removed-{}", node.0),
+            time_ms: receipt.time_ms,
+            cause: format!("node {node} was removed without handing over all of its logs"),
+            ..v1::CallGap::default()
+        })
+        .collect()
     }
 }
 
@@ -230,10 +265,11 @@ impl PeerHandler<peer::FindCallsRequest> for LocalCalls {
         _: PeerContext<'_>,
         request: peer::FindCallsRequest,
     ) -> Result<peer::FindCallsResponse, Status> {
+        let filter = v1::CallFilter::decode(request.filter).unwrap_or_default();
         let request = v1::ListCallsRequest::decode(request.request).ok();
         let query = request.and_then(|it| Query::new(it, SystemClock::wall_ms()).ok());
         let query = query.ok_or_else(|| Status::invalid_argument("the query is invalid"))?;
-        let page = self.find(query).await;
+        let page = self.find(query.with_filter(filter)).await;
         let page = page.map_err(|error| Status::unavailable(error.to_string()))?;
         let response = page.encode_to_vec().into();
         Ok(peer::FindCallsResponse { response })

@@ -1,22 +1,25 @@
 //! `CallService`: reports of calls, searches of all nodes' call logs, and the call policy.
 
 mod gaps;
+mod heads;
 mod intake;
 mod list;
 mod local;
 mod peers;
 mod policy;
+mod read;
 mod report;
+mod spending;
 mod validation;
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
-use chancery_authority::State;
-use chancery_server_listener::scheduler::FairScheduler;
+use chancery_authority::{RECORDING_SINCE, State};
+use chancery_server_listener::{caller::refuse, scheduler::FairScheduler};
 use chancery_server_replica::Replica;
 use chancery_wire::v1::{self, call_service_server::CallService};
 use futures::Stream;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 pub use self::local::LocalCalls;
 use self::{peers::Peers, policy::Policy};
@@ -24,6 +27,9 @@ use crate::split;
 
 /// How often the call log is synced, gaps are stored, and failing peers are probed.
 const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
+
+/// How long a node that shuts down tries to store its gaps, before it syncs the log regardless.
+const LAST_GAPS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The `CallService` of a node.
 pub struct Calls {
@@ -70,16 +76,41 @@ impl Calls {
             repeat(maintain_log),
             repeat(|| self.store_gaps()),
             repeat(|| self.peers.probe()),
+            self.commit_heads(),
+            self.keep_ledger(),
         );
     }
 
     /// Stores the remaining gaps and closes the log, after the last report.
     pub async fn close(&self) {
         // Run twice, because the first round may only retry gaps from an earlier attempt.
-        for _ in 0..2 {
-            self.store_gaps().await;
-        }
+        let storing = async {
+            for _ in 0..2 {
+                self.store_gaps().await;
+            }
+        };
+        let _ = tokio::time::timeout(LAST_GAPS_TIMEOUT, storing).await;
         self.local.close().await;
+        self.commit_head(None).await;
+    }
+
+    /// Whether every member understands details, and none can be rolled back to a build that does not.
+    fn has_details(&self) -> bool {
+        self.replica.consensus.read_state(State::version) >= RECORDING_SINCE
+    }
+
+    fn require_details(&self) -> Result<(), Status> {
+        if self.has_details() {
+            return Ok(());
+        }
+        // A node that is merely behind sends the caller to another.
+        self.replica.read(|| ())?;
+        Err(refuse(
+            Code::FailedPrecondition,
+            "VERSION_TOO_LOW",
+            format!("this call needs cluster version {RECORDING_SINCE}"),
+            "upgrade every node, and raise the cluster version",
+        ))
     }
 }
 
@@ -100,7 +131,11 @@ impl CallService for Calls {
         request: Request<v1::ReportCallsRequest>,
     ) -> Result<Response<v1::ReportCallsResponse>, Status> {
         let (caller, report) = split(request)?;
-        self.report(&caller, report).await.map(Response::new)
+        let stored = self.report(&caller, report::widen(report)).await?;
+        Ok(Response::new(v1::ReportCallsResponse {
+            copies: stored.copies,
+            refused_audiences: stored.refused_audiences,
+        }))
     }
 
     async fn list_calls(
@@ -108,7 +143,49 @@ impl CallService for Calls {
         request: Request<v1::ListCallsRequest>,
     ) -> Result<Response<v1::ListCallsResponse>, Status> {
         let (caller, request) = split(request)?;
-        self.list(&caller, request).await.map(Response::new)
+        let page = self
+            .list(&caller, request, v1::CallFilter::default())
+            .await?;
+        Ok(Response::new(chancery_calls::without_details(page)))
+    }
+
+    async fn record_calls(
+        &self,
+        request: Request<v1::RecordCallsRequest>,
+    ) -> Result<Response<v1::RecordCallsResponse>, Status> {
+        let (caller, request) = split(request)?;
+        self.require_details()?;
+        self.report(&caller, request).await.map(Response::new)
+    }
+
+    async fn search_calls(
+        &self,
+        request: Request<v1::SearchCallsRequest>,
+    ) -> Result<Response<v1::SearchCallsResponse>, Status> {
+        let (caller, request) = split(request)?;
+        let (query, filter) = (
+            request.query.unwrap_or_default(),
+            request.filter.unwrap_or_default(),
+        );
+        self.list(&caller, query, filter).await.map(Response::new)
+    }
+
+    async fn read_call_logs(
+        &self,
+        request: Request<v1::ReadCallLogsRequest>,
+    ) -> Result<Response<v1::ReadCallLogsResponse>, Status> {
+        let (caller, request) = split(request)?;
+        self.read_logs(&request, list::member_timeout(&caller))
+            .await
+            .map(Response::new)
+    }
+
+    async fn list_spending(
+        &self,
+        request: Request<v1::ListSpendingRequest>,
+    ) -> Result<Response<v1::ListSpendingResponse>, Status> {
+        let (_, request) = split(request)?;
+        self.spending(request).await.map(Response::new)
     }
 
     async fn watch_call_policy(

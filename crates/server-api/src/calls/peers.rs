@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use axum::body::Bytes;
-use chancery_consensus::Consensus;
+use chancery_consensus::{Consensus, PeerMessage};
 use chancery_credential::NodeNumber;
-use chancery_wire::peer::{FindCallsRequest, StoreCallsRequest};
+use chancery_wire::peer::StoreCallsRequest;
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -69,23 +69,30 @@ impl Peers {
         members.collect()
     }
 
+    /// Whether this many copies that this node made are certain to be on a majority of the voters.
+    pub(super) fn is_majority(&self, copies: u32) -> bool {
+        let mut voters = self.members();
+        voters.retain(|it| it.is_voter);
+        let is_voter = voters.iter().any(|it| it.number == self.consensus.node());
+        copies as usize > voters.len() / 2 + usize::from(!is_voter)
+    }
+
     fn is_slow(&self, peer: NodeNumber) -> bool {
         self.failing.lock().get(&peer) == Some(&Failure::Slow)
     }
 
-    /// Searches a peer's call log. `None` if that fails, or if the peer is skipped as slow.
-    pub(super) async fn find(
+    /// Searches or reads a peer's call log. `None` if that fails, or if the peer is skipped as slow.
+    pub(super) async fn ask<M: PeerMessage>(
         &self,
         peer: NodeNumber,
-        request: Bytes,
+        request: M,
         timeout: Duration,
-    ) -> Option<Bytes> {
+    ) -> Option<M::Response> {
         if self.is_slow(peer) {
             return None;
         }
-        let request = FindCallsRequest { from: 0, request };
         match self.consensus.send(peer, request, timeout).await {
-            Ok(found) => Some(found.response),
+            Ok(found) => Some(found),
             Err(error) => {
                 debug!(%peer, %error, "a peer did not search its call log");
                 // The search may have been expensive. The next probe shows whether the peer hangs.

@@ -18,14 +18,18 @@ impl Calls {
     pub(super) async fn report(
         &self,
         caller: &Caller,
-        mut report: v1::ReportCallsRequest,
-    ) -> Result<v1::ReportCallsResponse, Status> {
+        mut report: v1::RecordCallsRequest,
+    ) -> Result<v1::RecordCallsResponse, Status> {
         validation::check(&report, SystemClock::wall_ms())?;
         let refused_audiences = self.leave_out_foreign(caller, &mut report).await?;
         let counts = report.tokens.iter().flat_map(|token| &token.calls);
         let calls: u64 = counts.map(|call| u64::from(call.count)).sum();
+        // An empty batch says whether its process is still reporting.
+        let is_reporter = matches!(caller.identity, Identity::Service { .. })
+            || caller.identity.has_role(Role::Admin);
         let copies = match calls.saturating_add(report.dropped) {
-            0 => 0,
+            0 if !(is_reporter && report.tokens.is_empty() && self.has_details()) => 0,
+            0 => self.accept(&caller.identity, report, 0).await?,
             _ => {
                 let is_complete = report.dropped == 0;
                 let mut audiences = self.own_audiences(caller);
@@ -43,17 +47,17 @@ impl Calls {
                 copies
             }
         };
-        Ok(v1::ReportCallsResponse {
-            copies,
-            refused_audiences,
-        })
+        let mut response = v1::RecordCallsResponse::default();
+        (response.copies, response.refused_audiences) = (copies, refused_audiences);
+        response.is_at_majority = self.peers.is_majority(copies);
+        Ok(response)
     }
 
     /// Empties the entries that the caller may not report, and returns their audiences.
     async fn leave_out_foreign(
         &self,
         caller: &Caller,
-        report: &mut v1::ReportCallsRequest,
+        report: &mut v1::RecordCallsRequest,
     ) -> Result<Vec<String>, Status> {
         if caller.identity.has_role(Role::Admin) {
             return Ok(Vec::new());
@@ -112,7 +116,7 @@ impl Calls {
     fn foreign_audiences(
         &self,
         caller: &Caller,
-        report: &v1::ReportCallsRequest,
+        report: &v1::RecordCallsRequest,
     ) -> BTreeSet<String> {
         let (directory, principal) = (self.replica.consensus.directory(), self.principal(caller));
         let is_served = |audience: &str| match (&principal, audience.parse()) {
@@ -136,17 +140,14 @@ impl Calls {
     async fn accept(
         &self,
         caller: &Identity,
-        mut report: v1::ReportCallsRequest,
+        report: v1::RecordCallsRequest,
         calls: u64,
     ) -> Result<u32, Status> {
         let turn = self.report_turns.take(QuotaKey::of(caller)).await;
         let (reporter, with_dropped) = (caller.to_string(), calls.saturating_add(report.dropped));
         let (id, batch) = Batch::encode_report(reporter.clone(), &report);
         match self.local.admit(id, &reporter, batch.len()) {
-            Admission::New => {
-                report.tokens.retain(|entry| entry.token.is_some());
-                self.count_first_acceptance(&report, calls);
-            }
+            Admission::New => self.count_first_acceptance(report),
             Admission::Retry => {}
             Admission::Done(copies) => return Ok(copies),
             Admission::Later => return Err(busy()),
@@ -155,7 +156,7 @@ impl Calls {
                 return Ok(0);
             }
         }
-        drop((turn, report));
+        drop(turn);
         let copies = self.store(batch).await?;
         if self.local.intake.lock().finish(id, copies) && copies == 0 {
             self.local.add_gap(&reporter, Cause::Disk, with_dropped);
@@ -164,9 +165,23 @@ impl Calls {
     }
 
     /// Adds a new report's calls to the activity counts and metrics. Do not call it for a peer's
-    /// copy or a known retry. `report` must hold only the entries that are stored.
-    fn count_first_acceptance(&self, report: &v1::ReportCallsRequest, calls: u64) {
-        self.local.activity.add_calls(report);
+    /// copy or a known retry.
+    fn count_first_acceptance(&self, report: v1::RecordCallsRequest) {
+        let counted = v1::ReportCallsRequest {
+            tokens: report
+                .tokens
+                .into_iter()
+                .map(chancery_calls::countable)
+                .collect(),
+            ..v1::ReportCallsRequest::default()
+        };
+        let calls: u64 = counted
+            .tokens
+            .iter()
+            .flat_map(|it| &it.calls)
+            .map(|it| u64::from(it.count))
+            .sum();
+        self.local.activity.add_calls(&counted);
         counter!("chancery_calls_reported_total").increment(calls);
         counter!("chancery_calls_lost_total", "cause" => "reporter").increment(report.dropped);
     }
@@ -200,6 +215,29 @@ impl Calls {
             self.local.gaps.lock().stored(&gap);
         }
     }
+}
+
+/// A report of `ReportCalls`, as one without details.
+pub(super) fn widen(report: v1::ReportCallsRequest) -> v1::RecordCallsRequest {
+    let call = |it: v1::CallCount| v1::DetailedCall {
+        time_ms: it.time_ms,
+        span_ms: it.span_ms,
+        count: it.count,
+        method: it.method,
+        tool: it.tool,
+        outcome: it.outcome,
+        reason: it.reason,
+        details: None,
+    };
+    let entry = |it: v1::TokenCalls| v1::DetailedCalls {
+        token: it.token,
+        calls: it.calls.into_iter().map(call).collect(),
+    };
+    let mut wide = v1::RecordCallsRequest::default();
+    (wide.process, wide.sequence) = (report.process, report.sequence);
+    (wide.time_ms, wide.dropped) = (report.time_ms, report.dropped);
+    wide.tokens = report.tokens.into_iter().map(entry).collect();
+    wide
 }
 
 fn busy() -> Status {

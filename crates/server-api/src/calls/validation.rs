@@ -9,7 +9,7 @@ use tonic::Status;
 const LEEWAY_MS: u64 = 300_000;
 
 /// Checks a report. An error names the field, but never repeats its value.
-pub(super) fn check(report: &v1::ReportCallsRequest, now_ms: u64) -> Result<(), Status> {
+pub(super) fn check(report: &v1::RecordCallsRequest, now_ms: u64) -> Result<(), Status> {
     if report.sequence == 0 {
         return Err(invalid("sequence", "batches are numbered from 1"));
     }
@@ -21,6 +21,15 @@ pub(super) fn check(report: &v1::ReportCallsRequest, now_ms: u64) -> Result<(), 
         check_token(token)?;
         for call in &entry.calls {
             check_call(call, now_ms)?;
+            if let Some(details) = &call.details {
+                if call.count != 1 || !token.audience.starts_with("connection:") {
+                    return Err(invalid(
+                        "tokens.calls.details",
+                        "only a single call to a connection has details",
+                    ));
+                }
+                check_details(details)?;
+            }
         }
     }
     Ok(())
@@ -46,7 +55,7 @@ fn check_token(token: &v1::CallToken) -> Result<(), Status> {
     (token.actors.iter()).try_for_each(|actor| check_principal("tokens.token.actors", actor))
 }
 
-fn check_call(call: &v1::CallCount, now_ms: u64) -> Result<(), Status> {
+fn check_call(call: &v1::DetailedCall, now_ms: u64) -> Result<(), Status> {
     if call.count == 0 {
         return Err(invalid("tokens.calls.count", "expected at least 1"));
     }
@@ -58,6 +67,34 @@ fn check_call(call: &v1::CallCount, now_ms: u64) -> Result<(), Status> {
     check_text("tokens.calls.method", &call.method, 64)?;
     check_text("tokens.calls.tool", &call.tool, 128)?;
     check_text("tokens.calls.reason", &call.reason, 64)
+}
+
+fn check_details(details: &v1::CallDetails) -> Result<(), Status> {
+    if details.is_pending && details.number == 0 {
+        return Err(invalid("details.number", "a pending call needs a number"));
+    }
+    check_text("details.host", &details.host, 272)?;
+    check_text("details.path", &details.path, 1_024)?;
+    check_text("details.error", &details.error, 64)?;
+    if let Some(usage) = &details.usage {
+        check_text("details.usage.model", &usage.model, 128)?;
+    }
+    for owner in &details.owners {
+        check_text("details.owners", owner, 256)?;
+    }
+    for operation in &details.operations {
+        check_text("details.operations.name", &operation.name, 128)?;
+        for resource in &operation.resources {
+            check_text("details.operations.resources.name", &resource.name, 128)?;
+            if resource.value.len() > 256 || resource.value.contains(char::is_control) {
+                return Err(invalid(
+                    "details.operations.resources.value",
+                    "expected at most 256 bytes, and no control characters",
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn check_time(field: &str, time_ms: u64, span_ms: u32, now_ms: u64) -> Result<(), Status> {
@@ -120,7 +157,7 @@ mod tests {
             }],
             ..v1::ReportCallsRequest::default()
         };
-        check(&report, NOW_MS)
+        check(&crate::calls::report::widen(report), NOW_MS)
     }
 
     #[test]

@@ -124,6 +124,27 @@ impl GatewayService for Gateways {
         Ok(Response::new(v1::RemoveConnectionResponse { committed }))
     }
 
+    async fn put_recording(
+        &self,
+        request: Request<v1::PutRecordingRequest>,
+    ) -> Result<Response<v1::PutRecordingResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let settings = message
+            .recording
+            .ok_or_else(|| parse::invalid("recording", "the field is required"))?;
+        let command = Command::PutRecording {
+            connection: parse::field("connection", &message.connection)?,
+            recording: chancery_authority::Recording {
+                resources: settings.resources,
+                paths: settings.paths,
+                required: settings.required,
+            },
+        };
+        let mut response = v1::PutRecordingResponse::default();
+        response.committed = self.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(response))
+    }
+
     async fn put_routes(
         &self,
         request: Request<v1::PutRoutesRequest>,

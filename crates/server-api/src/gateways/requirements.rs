@@ -43,6 +43,10 @@ pub(super) fn requirements_message(requirements: &Requirements) -> v1::Connectio
         .collect();
     message.is_model_api = requirements.is_model_api;
     message.routes = requirements.routes.to_string();
+    let recording = message.recording.get_or_insert_default();
+    recording.resources = requirements.recording.resources;
+    recording.paths = requirements.recording.paths;
+    recording.required = requirements.recording.required;
     message
 }
 

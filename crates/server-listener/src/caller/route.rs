@@ -238,9 +238,29 @@ pub const ROUTES: &[Route] = &[
     ),
     route("/chancery.v1.CallService/ListCalls", &[ReadRegistry], Pages),
     route(
+        "/chancery.v1.CallService/ListSpending",
+        &[ReadRegistry],
+        Pages,
+    ),
+    route(
+        "/chancery.v1.CallService/ReadCallLogs",
+        &[ReadRegistry],
+        Pages,
+    ),
+    route(
+        "/chancery.v1.CallService/RecordCalls",
+        &[CheckTokens],
+        Unary,
+    ),
+    route(
         "/chancery.v1.CallService/ReportCalls",
         &[CheckTokens],
         Unary,
+    ),
+    route(
+        "/chancery.v1.CallService/SearchCalls",
+        &[ReadRegistry],
+        Pages,
     ),
     route(
         "/chancery.v1.CallService/WatchCallPolicy",
@@ -346,6 +366,11 @@ pub const ROUTES: &[Route] = &[
     ),
     route(
         "/chancery.v1.GatewayService/PutGateway",
+        &[ManageGateways],
+        Unary,
+    ),
+    route(
+        "/chancery.v1.GatewayService/PutRecording",
         &[ManageGateways],
         Unary,
     ),

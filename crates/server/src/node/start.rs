@@ -17,8 +17,8 @@ use chancery_server_minting::{
 };
 use chancery_server_replica::feed::{recent::Recent, subscriptions::Subscriptions};
 use chancery_wire::peer::{
-    FindCallsRequest, GetHandoversRequest, ListLogFilesRequest, ReadLogFileRequest,
-    StoreCallsRequest,
+    FindCallsRequest, GetHandoversRequest, ListLogFilesRequest, ReadCallsRequest,
+    ReadLogFileRequest, ReadSpendingRequest, StoreCallsRequest,
 };
 use tokio::runtime::Runtime;
 use tracing::{error, info, warn};
@@ -151,6 +151,8 @@ async fn options(
             .with(followers.escrow.clone())
             .with(followers.forwarded.clone())
             .with::<StoreCallsRequest>(followers.calls.clone())
+            .with::<ReadCallsRequest>(followers.calls.clone())
+            .with::<ReadSpendingRequest>(followers.calls.clone())
             .with::<FindCallsRequest>(followers.calls.clone())
             .with::<GetHandoversRequest>(followers.handover_requests.clone())
             .with::<ListLogFilesRequest>(followers.handover_requests.clone())

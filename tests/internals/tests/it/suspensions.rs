@@ -125,6 +125,8 @@ fn opened_by(command: &Command) -> Option<Way> {
         | RemoveBudget(_)
         | PutPrices(_)
         | PutRoutes { .. }
+        | PutRecording { .. }
+        | NoteCalls(_)
         | RemoveConnection(_)
         | RemoveGateway(_)
         | RemoveGrantSet(_)

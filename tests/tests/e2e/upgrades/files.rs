@@ -58,6 +58,9 @@ const INHERITED: [(&str, FirstRelease); 7] = [
     ("calls/inherited/#/#.index", Ignores),
 ];
 
+/// The spending totals, which no node writes below cluster version 16.
+const SPENDING: (&str, FirstRelease) = ("calls/spending/#.totals", MustNotSee);
+
 /// The files of a RocksDB database.
 const ROCKSDB: [&str; 9] = [
     "#.log",
@@ -90,6 +93,7 @@ pub fn of_node(directory: &Path) -> BTreeMap<PathBuf, (&'static str, FirstReleas
         let known = KINDS
             .into_iter()
             .chain(INHERITED)
+            .chain([SPENDING])
             .find(|(known, _)| *known == kind);
         let known = known.unwrap_or_else(|| panic!("no test rolls back a node with `{kind}`"));
         found.insert(path, known);

@@ -125,6 +125,8 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::RemoveTrustDomain(_)
         | Command::RenewTrustBundle(_)
         | Command::NoteRecords(_)
+        | Command::NoteCalls(_)
+        | Command::PutRecording { .. }
         | Command::LeaseBudgets(_)
         | Command::UpdateAccount(_)
         | Command::RaiseFinding(_)

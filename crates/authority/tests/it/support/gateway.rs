@@ -59,6 +59,17 @@ pub fn remove(name: &str) -> Command {
     Command::RemoveConnection(name.parse().unwrap())
 }
 
+pub fn recording(name: &str, required: bool) -> Command {
+    Command::PutRecording {
+        connection: name.parse().unwrap(),
+        recording: chancery_authority::Recording {
+            resources: true,
+            paths: false,
+            required,
+        },
+    }
+}
+
 pub fn routes(name: &str, text: &str) -> Command {
     Command::PutRoutes {
         connection: name.parse().unwrap(),

@@ -1,4 +1,5 @@
-//! `chancery calls --follow`: polls for the calls that nodes have received since the last poll.
+//! `chancery calls --follow` below cluster version 16: polls for the calls that nodes have received
+//! since the last poll.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -8,16 +9,12 @@ use std::{
 use chancery_admin::{Failure, Kind};
 use chancery_client::{Client, v1};
 
-use super::{
-    notes::Notes,
-    read,
-    view::{RECORD_COLUMNS, RecordView},
-};
+use super::{listing::Listing, notes::Notes, read};
 use crate::output::Output;
 
-const POLL_EVERY: Duration = Duration::from_secs(1);
+pub const POLL_EVERY: Duration = Duration::from_secs(1);
 /// Polls overlap by this much, to cover clock skew between nodes and batches that are being written.
-const OVERLAP_MS: u64 = 5_000;
+pub const OVERLAP_MS: u64 = 5_000;
 /// How long a printed record is remembered, so that a retried batch is not printed again.
 const REMEMBER_MS: u64 = 120_000;
 /// The most records that one poll prints.
@@ -26,22 +23,27 @@ const POLL_LIMIT: usize = 100_000;
 pub async fn run(
     client: &Client,
     mut request: v1::ListCallsRequest,
+    filter: &v1::CallFilter,
+    listing: &Listing,
     output: Output,
 ) -> Result<(), Failure> {
     if request.since_ms == 0 {
-        let notes = read(client, request.clone(), 1, |_| {}).await?;
+        let notes = read(client, request.clone(), filter, 1, |_| Ok(())).await?;
         request.received_since_ms = notes.began_ms.unwrap_or(0).saturating_sub(OVERLAP_MS);
     }
     let (mut printed, mut is_down) = (Printed::default(), false);
     loop {
         let mut records = Vec::new();
-        let reading = read(client, request.clone(), POLL_LIMIT, |it| records.push(it));
+        let reading = read(client, request.clone(), filter, POLL_LIMIT, |it| {
+            records.push(it);
+            Ok(())
+        });
         match reading.await {
             Ok(mut notes) => {
                 let now_ms = notes.began_ms.unwrap_or(0);
                 printed.keep_new(&mut records, &mut notes, now_ms);
                 for record in records.into_iter().rev() {
-                    output.event(&RecordView::of(record), &RECORD_COLUMNS)?;
+                    listing.event(record)?;
                 }
                 if std::mem::take(&mut notes.truncated) {
                     output.note_always(
@@ -75,7 +77,7 @@ struct Printed {
 
 impl Printed {
     /// Removes the records, gaps and unanswered nodes that an earlier poll has reported.
-    fn keep_new(&mut self, records: &mut Vec<v1::CallRecord>, notes: &mut Notes, now_ms: u64) {
+    fn keep_new(&mut self, records: &mut Vec<v1::DetailedRecord>, notes: &mut Notes, now_ms: u64) {
         records.retain(|record| self.ids.insert(record.id.clone(), (now_ms, 0)).is_none());
         notes.gaps.retain_mut(|gap| {
             let Some((_, before)) = self.ids.insert(gap.id.clone(), (now_ms, gap.count)) else {
@@ -99,18 +101,18 @@ mod tests {
     fn overlapping_polls_print_each_record_and_each_lost_call_once() {
         let mut printed = Printed::default();
         let mut poll = |ids: &[&str], lost, now_ms| {
-            let record = |id: &&str| v1::CallRecord {
+            let record = |id: &&str| v1::DetailedRecord {
                 id: (*id).to_owned(),
-                ..v1::CallRecord::default()
+                ..v1::DetailedRecord::default()
             };
-            let mut page = v1::ListCallsResponse {
+            let mut page = v1::SearchCallsResponse {
                 records: ids.iter().map(record).collect(),
                 gaps: vec![v1::CallGap {
                     count: lost,
                     ..v1::CallGap::default()
                 }],
                 unanswered_nodes: vec!["n2".to_owned()],
-                ..v1::ListCallsResponse::default()
+                ..v1::SearchCallsResponse::default()
             };
             let mut notes = Notes::default();
             notes.add(&page);

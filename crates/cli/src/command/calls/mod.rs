@@ -1,19 +1,24 @@
 //! `chancery calls`: searches the call logs of all nodes.
 
+mod details;
 mod follow;
+mod listing;
 mod notes;
+mod sequential;
 mod view;
 
-use std::time::SystemTime;
+use std::{path::PathBuf, time::SystemTime};
 
 use chancery_admin::{Failure, caller::agent_id, time::Moment};
 use chancery_client::{Client, Error, v1};
 use chancery_credential::TokenId;
 use clap::{Args, ValueEnum};
+use prost::Message as _;
 
 use self::{
+    listing::Listing,
     notes::Notes,
-    view::{RECORD_COLUMNS, RecordView, SUMMARY_COLUMNS, Summary},
+    view::{SUMMARY_COLUMNS, Summary},
 };
 use crate::{
     cluster_args::ClusterArgs,
@@ -52,6 +57,18 @@ pub struct CallsArgs {
     /// Show only calls of this tool or gRPC method
     #[arg(long, value_name = "NAME")]
     tool: Option<String>,
+    /// List only the calls through a gateway that may have changed something
+    #[arg(long)]
+    changes: bool,
+    /// List only calls with this operation, such as `contents.write` or `pulls.*`
+    #[arg(long, value_name = "NAME")]
+    operation: Option<String>,
+    /// List only operations on this resource, such as `repo=acme/app` or `repo=acme/*` (repeatable)
+    #[arg(long, value_name = "NAME=VALUE")]
+    resource: Vec<String>,
+    /// Read all of this archive, oldest first, instead of the cluster. Repeat it for each node's archive
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["follow", "limit", "person"])]
+    archive: Vec<PathBuf>,
     /// Show only calls with these outcomes, separated by commas
     #[arg(long, value_delimiter = ',')]
     outcome: Vec<Outcome>,
@@ -83,7 +100,71 @@ enum Outcome {
 }
 
 pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
-    let mut request = args.request(SystemTime::now())?;
+    let (mut request, filter) = (args.request(SystemTime::now())?, args.filter()?);
+    let is_by_details = filter != v1::CallFilter::default();
+    let (mut listing, mut summary) = (Listing::new(output, is_by_details), Summary::default());
+    if args.follow {
+        let client = connect(args, &mut request, output).await?;
+        return sequential::follow(&client, request, &filter, &listing, output).await;
+    }
+    let is_listed = args.each || is_by_details;
+    let visit = |record| {
+        if is_listed {
+            return listing.add(record);
+        }
+        summary.add(record);
+        Ok(())
+    };
+    let notes = if args.archive.is_empty() {
+        let limit = match args.limit {
+            Some(0) => usize::MAX,
+            Some(limit) => limit,
+            None if args.each => EACH_LIMIT,
+            None => SUMMARY_LIMIT,
+        };
+        let client = connect(args, &mut request, output).await?;
+        read(&client, request, &filter, limit, visit).await?
+    } else {
+        let mut name = args.agent.clone();
+        request.principal = name
+            .take_if(|it| it.starts_with("spiffe://"))
+            .unwrap_or_default();
+        sequential::archives(
+            &args.archive,
+            &sequential::query_of(&request, &filter)?,
+            name.as_deref(),
+            visit,
+        )?
+    };
+    if is_listed {
+        listing.finish()?;
+    } else if output.is_json() {
+        output.record(&summary.view(&notes), &[])?;
+    } else {
+        let view = summary.view(&notes);
+        output.list(&view.groups, &SUMMARY_COLUMNS)?;
+        print(&format!("total calls: {}", view.total))?;
+    }
+    if notes.records == 0 {
+        output.note("no calls match; filters match exactly, and only services that report their calls appear here");
+    }
+    if !filter.resources.is_empty() && notes.records == 0 {
+        output.note(
+            "`chancery connection recording NAME` shows whether a connection records resources",
+        );
+    }
+    for note in notes.sentences() {
+        output.note_always(&note);
+    }
+    Ok(())
+}
+
+/// Connects to the cluster, and fills in the request's `principal`.
+async fn connect(
+    args: &CallsArgs,
+    request: &mut v1::ListCallsRequest,
+    output: Output,
+) -> Result<Client, Failure> {
     let client = args.cluster.client()?;
     if let Some(agent) = &args.agent {
         request.principal = agent_id(&client, agent).await?;
@@ -98,37 +179,7 @@ pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
             request.principal
         ));
     }
-    if args.follow {
-        return follow::run(&client, request, output).await;
-    }
-    let limit = match args.limit {
-        Some(0) => usize::MAX,
-        Some(limit) => limit,
-        None if args.each => EACH_LIMIT,
-        None => SUMMARY_LIMIT,
-    };
-    let (mut records, mut summary) = (Vec::new(), Summary::default());
-    let notes = read(&client, request, limit, |record| match args.each {
-        true => records.push(RecordView::of(record)),
-        false => summary.add(record),
-    });
-    let notes = notes.await?;
-    if args.each {
-        output.list(&records, &RECORD_COLUMNS)?;
-    } else if output.is_json() {
-        output.record(&summary.view(&notes), &[])?;
-    } else {
-        let view = summary.view(&notes);
-        output.list(&view.groups, &SUMMARY_COLUMNS)?;
-        print(&format!("total calls: {}", view.total))?;
-    }
-    if notes.records == 0 {
-        output.note("no calls match; filters match exactly, and only services that report their calls appear here");
-    }
-    for note in notes.sentences() {
-        output.note_always(&note);
-    }
-    Ok(())
+    Ok(client)
 }
 
 /// Whether the cluster reports that no agent has this ID. That only merits a warning, because a
@@ -146,21 +197,43 @@ async fn is_unknown(client: &Client, id: &str) -> bool {
 async fn read(
     client: &Client,
     mut request: v1::ListCallsRequest,
+    filter: &v1::CallFilter,
     limit: usize,
-    mut visit: impl FnMut(v1::CallRecord),
+    mut visit: impl FnMut(v1::DetailedRecord) -> Result<(), Failure>,
 ) -> Result<Notes, Failure> {
     let mut notes = Notes::default();
     loop {
         request.page_size = PAGE.min(limit - notes.records) as u32;
-        let page = client.list_calls(request.clone()).await.map_err(failure)?;
+        let page = search(client, &request, filter).await?;
         notes.add(&page);
-        page.records.into_iter().for_each(&mut visit);
+        page.records.into_iter().try_for_each(&mut visit)?;
         notes.truncated = !page.next_page_token.is_empty();
         if !notes.truncated || notes.records >= limit {
             return Ok(notes);
         }
         request.page_token = page.next_page_token;
     }
+}
+
+async fn search(
+    client: &Client,
+    request: &v1::ListCallsRequest,
+    filter: &v1::CallFilter,
+) -> Result<v1::SearchCallsResponse, Failure> {
+    let mut search = v1::SearchCallsRequest::default();
+    (search.query, search.filter) = (Some(request.clone()), Some(filter.clone()));
+    match client.search_calls(search).await {
+        Err(error) if error.reason() == Some("METHOD_NOT_IN_TABLE") => {}
+        answer => return Ok(answer?),
+    }
+    if *filter != v1::CallFilter::default() {
+        return Err(Failure::refused(
+            "the node runs an older release, which records no operations",
+        )
+        .next("upgrade the nodes, or leave out --changes, --operation and --resource"));
+    }
+    let page = client.list_calls(request.clone()).await.map_err(failure)?;
+    v1::SearchCallsResponse::decode(page.encode_to_vec().as_slice()).map_err(Failure::local)
 }
 
 fn failure(error: Error) -> Failure {
@@ -174,6 +247,22 @@ fn failure(error: Error) -> Failure {
 }
 
 impl CallsArgs {
+    fn filter(&self) -> Result<v1::CallFilter, Failure> {
+        let mut filter = v1::CallFilter::default();
+        filter.only_changes = self.changes;
+        filter.operation = self.operation.clone().unwrap_or_default();
+        for text in &self.resource {
+            let (name, value) = text.split_once('=').ok_or_else(|| {
+                Failure::usage("--resource needs a name and a value, such as repo=acme/app")
+                    .next("`chancery connection operations NAME` lists the arguments")
+            })?;
+            let mut resource = v1::CallResource::default();
+            (resource.name, resource.value) = (name.to_owned(), value.to_owned());
+            filter.resources.push(resource);
+        }
+        Ok(filter)
+    }
+
     /// Validates the filters and builds the search request. The caller fills in `principal`.
     fn request(&self, now: SystemTime) -> Result<v1::ListCallsRequest, Failure> {
         // The value is not repeated in the error: it may be a whole token.

@@ -33,14 +33,18 @@ pub struct GapView {
 }
 
 impl Notes {
-    pub fn add(&mut self, page: &v1::ListCallsResponse) {
+    pub fn add(&mut self, page: &v1::SearchCallsResponse) {
         self.records += page.records.len();
         self.began_ms.get_or_insert(page.now_ms);
         if let Some(calls) = page.records.last().and_then(|it| it.calls.as_ref()) {
             self.oldest_ms = calls.time_ms;
         }
         (self.unanswered_nodes).extend(page.unanswered_nodes.iter().cloned());
-        self.gaps.extend(page.gaps.iter().map(|gap| GapView {
+        self.add_gaps(&page.gaps);
+    }
+
+    pub fn add_gaps(&mut self, gaps: &[v1::CallGap]) {
+        self.gaps.extend(gaps.iter().map(|gap| GapView {
             id: gap.id.clone(),
             time: Moment::format(gap.time_ms),
             count: gap.count,

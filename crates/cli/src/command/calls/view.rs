@@ -6,7 +6,7 @@ use chancery_admin::time::Moment;
 use chancery_client::v1;
 use serde::Serialize;
 
-use super::notes::Notes;
+use super::{details::DetailsView, notes::Notes};
 use crate::output::Column;
 
 pub const RECORD_COLUMNS: [Column; 10] = [
@@ -20,6 +20,21 @@ pub const RECORD_COLUMNS: [Column; 10] = [
     ("reason", "/reason"),
     ("calls", "/count"),
     ("token", "/token_id"),
+];
+/// The columns that follow those of a record with details.
+pub const DETAIL_COLUMNS: [Column; 4] = [
+    ("operations", "/action"),
+    ("result", "/result"),
+    ("model", "/usage/model"),
+    ("usd", "/usage/cost_usd"),
+];
+/// The columns of a search by details.
+pub const ACTION_COLUMNS: [Column; 5] = [
+    ("time", "/time"),
+    ("agent", "/agent"),
+    ("audience", "/audience"),
+    ("operations", "/action"),
+    ("result", "/result"),
 ];
 pub const SUMMARY_COLUMNS: [Column; 8] = [
     ("agent", "/agent"),
@@ -53,10 +68,12 @@ pub struct RecordView {
     outcome: &'static str,
     reason: String,
     reporter: String,
+    #[serde(flatten)]
+    pub details: Option<DetailsView>,
 }
 
 impl RecordView {
-    pub fn of(record: v1::CallRecord) -> Self {
+    pub fn of(record: v1::DetailedRecord) -> Self {
         let token = record.token.unwrap_or_default();
         let calls = record.calls.unwrap_or_default();
         let (agent, on_behalf_of) = match token.actors.first() {
@@ -64,6 +81,7 @@ impl RecordView {
             None => (token.subject.clone(), String::new()),
         };
         Self {
+            details: record.details.map(|it| DetailsView::of(it, &calls)),
             id: record.id,
             time: Moment::format(calls.time_ms),
             time_ms: calls.time_ms,
@@ -122,7 +140,7 @@ pub struct SummaryView<'a> {
 }
 
 impl Summary {
-    pub fn add(&mut self, record: v1::CallRecord) {
+    pub fn add(&mut self, record: v1::DetailedRecord) {
         let record = RecordView::of(record);
         let group = Group {
             agent: record.agent,

@@ -6,6 +6,7 @@ mod operations;
 mod options;
 mod put;
 mod read;
+mod recording;
 pub(super) mod sealing_key;
 mod secret;
 mod setup;
@@ -75,6 +76,8 @@ pub enum ConnectionCommand {
     /// existing grants at once, and does not need the secret.
     #[command(after_help = operations::ROUTES_HELP)]
     Routes(operations::RoutesArgs),
+    /// Show or change what the call log records about a connection's calls
+    Recording(recording::RecordingArgs),
     /// Remove a connection and revoke its tokens; its name cannot be used again
     ///
     /// For an OAuth account, the command also waits up to 15 seconds for a gateway to revoke the
@@ -113,6 +116,7 @@ impl ConnectionCommand {
             Self::List(args) => read::list(args, output).await,
             Self::Show(args) => read::show(args, output).await,
             Self::Operations(args) => operations::list(args, output).await,
+            Self::Recording(args) => recording::run(args, output).await,
             Self::Routes(args) => operations::routes(args, output).await,
             Self::Remove(args) => remove(args, output).await,
             Self::Presets => read::presets(output),

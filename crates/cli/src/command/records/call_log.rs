@@ -11,7 +11,10 @@ use chancery_records::{inherited_directory, inherited_nodes};
 use serde::Serialize;
 
 use super::FilesArgs;
-use crate::output::{Column, Output};
+use crate::{
+    cluster_args::ClusterArgs,
+    output::{Column, Output},
+};
 
 #[derive(Serialize)]
 struct VerifiedView {
@@ -24,6 +27,8 @@ struct VerifiedView {
     missing_calls: u64,
     torn_bytes: u64,
     head: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    heads_found: Option<u64>,
     damage: Vec<DamageView>,
 }
 
@@ -58,13 +63,23 @@ const ARCHIVED_COLUMNS: [Column; 3] = [
     ("head", "/head"),
 ];
 
-pub fn verify(files: &FilesArgs, output: Output) -> Result<(), Failure> {
+/// With a `cluster`, also checks the heads that were committed up to `until_ms`.
+pub async fn verify(
+    files: &FilesArgs,
+    cluster: Option<&ClusterArgs>,
+    until_ms: Option<u64>,
+    output: Output,
+) -> Result<(), Failure> {
     let directory = directory(files)?;
-    let log = chancery_calls::verify(&directory).map_err(|it| unreadable(&directory, &it))?;
+    let (log, heads_found) = verify_log(&directory, cluster, until_ms, false).await?;
+    if heads_found == Some(0) {
+        output
+            .note_always("no committed head matches these files; a node commits one every minute");
+    }
     let mut intact = check(&directory, &log);
     for node in inherited_nodes(&directory).map_err(|it| unreadable(&directory, &it))? {
         let copy = inherited_directory(&directory, node);
-        let log = chancery_calls::verify(&copy).map_err(|it| unreadable(&copy, &it))?;
+        let (log, _) = verify_log(&copy, cluster, until_ms, true).await?;
         intact = intact.and(check(&copy, &log));
     }
     let damage = log.damage.iter().map(|damage| DamageView {
@@ -82,10 +97,37 @@ pub fn verify(files: &FilesArgs, output: Output) -> Result<(), Failure> {
         missing_calls: log.missing_calls,
         torn_bytes: log.torn_bytes,
         head: log.segments.map(|_| hex::encode(log.head)),
+        heads_found,
         damage: damage.collect(),
     };
-    output.record(&view, &VERIFIED_COLUMNS)?;
+    let mut columns = VERIFIED_COLUMNS.to_vec();
+    columns.extend(heads_found.map(|_| ("hashes matched in the log", "/heads_found")));
+    output.record(&view, &columns)?;
     intact
+}
+
+async fn verify_log(
+    directory: &Path,
+    cluster: Option<&ClusterArgs>,
+    until_ms: Option<u64>,
+    is_inherited: bool,
+) -> Result<(Verified, Option<u64>), Failure> {
+    let mut log = chancery_calls::verify(directory).map_err(|it| unreadable(directory, &it))?;
+    let Some((cluster, node)) = cluster.zip(log.node) else {
+        return Ok((log, cluster.map(|_| 0)));
+    };
+    let mut heads = super::heads::call_log_heads(cluster, node, until_ms).await?;
+    if is_inherited {
+        // The copy of a surviving voter's log ends where another node was lost.
+        heads.retain(|head| {
+            let file = chancery_calls::segment_path(directory, head.segment).metadata();
+            file.is_ok_and(|it| it.len() >= head.length)
+        });
+    }
+    let (found, damage) =
+        chancery_calls::verify_heads(directory, &heads).map_err(|it| unreadable(directory, &it))?;
+    log.damage.extend(damage);
+    Ok((log, Some(found)))
 }
 
 fn check(directory: &Path, log: &Verified) -> Result<(), Failure> {

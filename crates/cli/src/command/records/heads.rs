@@ -1,6 +1,7 @@
-//! Reads the heads (position and hash) of its issuance log that a node committed to the Raft log.
+//! Reads the heads (position and hash) of its logs that a node committed to the Raft log.
 
 use chancery_admin::{ClusterAccess, Failure, pages};
+use chancery_calls::Head;
 use chancery_client::v1;
 use chancery_credential::{Lineage, NodeNumber};
 use chancery_records::{CommittedHead, RecordsHead, SumsHead};
@@ -57,4 +58,33 @@ fn noted(entry: &v1::HistoryEntry) -> Option<CommittedHead> {
         },
         at_ms: entry.log_time_ms,
     })
+}
+
+/// The same for a node's call log.
+pub async fn call_log_heads(
+    cluster: &ClusterAccess,
+    node: u64,
+    until_ms: Option<u64>,
+) -> Result<Vec<Head>, Failure> {
+    let request = v1::ListHistoryRequest {
+        command: "NOTE_CALLS".to_owned(),
+        via: node,
+        until_ms: until_ms.unwrap_or(0),
+        page_size: PAGE,
+        ..v1::ListHistoryRequest::default()
+    };
+    let mut heads = Vec::new();
+    pages::for_each(&cluster.client()?, request, |entry| {
+        if entry.done
+            && let Some(CommittedHead { head, .. }) = noted(&entry)
+        {
+            heads.push(Head {
+                segment: head.segment,
+                length: head.length,
+                hash: head.hash,
+            });
+        }
+    })
+    .await?;
+    Ok(heads)
 }

@@ -49,13 +49,13 @@ pub struct VerifyArgs {
     files: FilesArgs,
     /// Verify the call log (a node's `calls` directory) instead of the issuance log, and print its
     /// last hash
-    #[arg(long, conflicts_with = "log")]
+    #[arg(long)]
     calls: bool,
     /// Also compare the files with the hashes that the node committed to the Raft log
     #[arg(long)]
     log: bool,
     /// When this copy of the files was made: a timestamp (2027-01-31T00:00:00Z) or an age (1h)
-    /// [default: the time that `records archive` made the copy, or else now]
+    /// [default: the time that `records archive` copied an issuance log, or else now]
     #[arg(long, value_name = "TIME", requires = "log")]
     until: Option<Moment>,
     #[command(flatten)]
@@ -167,7 +167,14 @@ const TOTAL_COLUMNS: [Column; 5] = [
 
 pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
     if args.calls {
-        return super::call_log::verify(&args.files, output);
+        let until_ms = args.until.map(|it| it.milliseconds(SystemTime::now()));
+        return super::call_log::verify(
+            &args.files,
+            args.log.then_some(&args.cluster),
+            until_ms,
+            output,
+        )
+        .await;
     }
     let directory = args.files.directory();
     let view_of = |report: &Report| ReportView {

@@ -1,8 +1,8 @@
 //! Strategies for arbitrary commands.
 
 use chancery_authority::{
-    CLUSTER_VERSION, Command, KeyChange, OperatorChange, RecordsHead, RecordsTree, Seat,
-    ServiceChange, SumsHead,
+    CLUSTER_VERSION, CallLogHead, Command, KeyChange, OperatorChange, Recording, RecordsHead,
+    RecordsTree, Seat, ServiceChange, SumsHead,
 };
 use chancery_credential::{InstanceNumber, Lineage, Revision};
 use proptest::{collection::vec, option, prelude::*};
@@ -235,6 +235,28 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
         account_update()
             .prop_map(|it| Command::UpdateAccount(Box::new(it)))
             .boxed(),
+        (connection_name(), any::<[bool; 3]>())
+            .prop_map(
+                |(connection, [resources, paths, required])| Command::PutRecording {
+                    connection,
+                    recording: Recording {
+                        resources,
+                        paths,
+                        required,
+                    },
+                },
+            )
+            .boxed(),
+        (node_number(), any::<[u64; 2]>(), any::<[u8; 32]>())
+            .prop_map(|(node, [segment, length], hash)| {
+                Command::NoteCalls(CallLogHead {
+                    node,
+                    segment,
+                    length,
+                    hash,
+                })
+            })
+            .boxed(),
     ]
 }
 
@@ -323,5 +345,7 @@ pub(in crate::codec) fn command_kind(command: &Command) -> usize {
         Command::PutPrices(_) => 70,
         Command::PutRoutes { .. } => 71,
         Command::UpdateAccount(_) => 72,
+        Command::PutRecording { .. } => 73,
+        Command::NoteCalls(_) => 74,
     }
 }

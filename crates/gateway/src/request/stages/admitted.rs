@@ -52,6 +52,10 @@ impl<'a> Admitted<'a> {
             deadline: Instant::now() + context.limits.stream_age,
         });
         let upstream = find_upstream(secret, &route)?;
+        summary.host = route.upstream.to_string();
+        if connection.recording.paths {
+            route.target.path().clone_into(&mut summary.path);
+        }
         let query = route.target.query();
         hygiene::check_request(&head.headers, query, &connection.credential_names)?;
         let is_websocket = websocket::is_handshake(&head, !body.is_end_stream())?;

@@ -142,7 +142,7 @@ fn is_allowed(state: &State<'_>, call: &Call<'_>) -> bool {
     matches!(decide(state.rules(), call), Decision::Allow(_))
 }
 
-fn request<'a>(state: &'a State<'_>) -> Request<'a> {
+pub(super) fn request<'a>(state: &'a State<'_>) -> Request<'a> {
     let (body, is_complete) = match &state.body {
         RequestBody::Streamed(body, _) => (body.unread(), body.is_end_stream()),
         other => (other.buffered(), true),

@@ -14,6 +14,7 @@ mod aws;
 mod classify;
 mod credentialed;
 mod inspected;
+mod observe;
 mod permitted;
 mod resend;
 mod reserved;
@@ -59,9 +60,10 @@ pub(super) async fn forward(
         caller,
     };
     let inspected = admitted.inspect(&ids, &mut record.summary).await?;
-    let permitted = inspected.permit(&mut record.summary).await?;
+    let mut permitted = inspected.permit(&mut record.summary).await?;
+    permitted.observe(&ids, &mut record.summary).await?;
     let reserved = permitted.reserve().await?;
     let credentialed = reserved.attach_credential(caller).await?;
     let sent = credentialed.send(shared, caller, record).await?;
-    sent.respond(shared, caller)
+    sent.respond(shared, caller, record)
 }

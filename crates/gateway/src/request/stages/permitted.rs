@@ -6,7 +6,9 @@ use chancery_credential::SpiffeId;
 
 use super::{
     aws,
+    classify::ResolveIds,
     inspected::Inspected,
+    observe,
     state::{BodyNeed, State},
 };
 use crate::{
@@ -26,6 +28,7 @@ impl<'a> Inspected<'a> {
         let (mut state, operations) = self.into_parts();
         summary.operations = operations;
         state.is_anonymous = checked?;
+        summary.is_anonymous = state.is_anonymous;
         state.checks_messages =
             state.is_websocket && summary.operations.iter().any(|it| !it.any.is_empty());
         if state.checks_messages && state.endpoint != Endpoint::ResponsesSocket {
@@ -48,6 +51,15 @@ impl<'a> Inspected<'a> {
 }
 
 impl<'a> Permitted<'a> {
+    /// Finds out for the record what the rules did not need to know.
+    pub(super) async fn observe(
+        &mut self,
+        ids: &dyn ResolveIds,
+        summary: &mut Summary,
+    ) -> Result<(), Refusal> {
+        observe::complete(&mut self.0, ids, &mut summary.operations).await
+    }
+
     pub(super) fn into_state(self) -> Box<State<'a>> {
         self.0
     }

@@ -38,8 +38,8 @@ pub(super) struct Sent<'a> {
 }
 
 impl<'a> Credentialed<'a> {
-    /// Sends the request. It is recorded and charged from just before its first byte is written,
-    /// even if no response arrives.
+    /// Sends the request. A change is recorded first. The request counts as accepted and is charged
+    /// from just before its first byte is written, even if no response arrives.
     pub(super) async fn send(
         self,
         shared: &Shared,
@@ -47,6 +47,13 @@ impl<'a> Credentialed<'a> {
         record: &mut Record<'_>,
     ) -> Result<Sent<'a>, Refusal> {
         let (mut state, mut charge, target) = self.into_parts();
+        if record.open().is_change() {
+            Box::pin(record.open().store_in_advance()).await?;
+        }
+        let (is_model_call, name) = (
+            matches!(state.endpoint, Endpoint::Countable(_)),
+            state.route.connection,
+        );
         // A signed range cannot change. It needs no margin, because AWS's secret key is never sent.
         let margin = if state.aws.is_some() {
             0
@@ -87,7 +94,13 @@ impl<'a> Credentialed<'a> {
             body,
             &mut is_unapplied,
             || {
-                record.accept();
+                record.open().accept();
+                if is_model_call {
+                    record.open().expect_usage(
+                        shared.connections.budgets.prices(name),
+                        charge.reserved_money(),
+                    );
+                }
                 charge.sent();
                 if let Some(must_finish) = must_finish {
                     must_finish.set();
@@ -102,9 +115,11 @@ impl<'a> Credentialed<'a> {
         })?;
         if is_unapplied {
             std::mem::take(&mut charge).release();
+            record.open().clear_usage();
         }
         let (response, lease) =
             sent.map_err(|refusal| refusals::scrubbed(refusal, stream.scrubber()))?;
+        record.open().set_status(response.status());
         if let Some((provider, issued)) = state.provider.zip(stream.issued.get()) {
             provider.observe(caller.token, issued, &response);
         }
@@ -143,6 +158,7 @@ impl Sent<'_> {
         self,
         shared: &Arc<Shared>,
         caller: &Caller<'_>,
+        record: &mut Record<'_>,
     ) -> Result<Response<ResponseBody>, Refusal> {
         let (mut head, body) = self.response.into_parts();
         let state = self.state;
@@ -154,6 +170,7 @@ impl Sent<'_> {
                     connection.clone(),
                     self.charge,
                     !state.is_unbounded,
+                    record.take(),
                 );
                 Some(Box::new(BodyMeter::new(
                     meter,

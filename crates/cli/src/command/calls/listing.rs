@@ -1,0 +1,78 @@
+//! Prints any number of records in bounded memory.
+
+use chancery_admin::Failure;
+use chancery_client::v1;
+
+use super::{
+    PAGE,
+    view::{ACTION_COLUMNS, DETAIL_COLUMNS, RECORD_COLUMNS, RecordView},
+};
+use crate::output::{Column, Output, print};
+
+/// One JSON array, or a table for each page of records.
+pub struct Listing {
+    output: Output,
+    is_by_details: bool,
+    waiting: Vec<RecordView>,
+    has_printed: bool,
+}
+
+impl Listing {
+    pub const fn new(output: Output, is_by_details: bool) -> Self {
+        Self {
+            output,
+            is_by_details,
+            waiting: Vec::new(),
+            has_printed: false,
+        }
+    }
+
+    pub fn add(&mut self, record: v1::DetailedRecord) -> Result<(), Failure> {
+        if self.waiting.len() == PAGE {
+            self.flush()?;
+        }
+        self.waiting.push(RecordView::of(record));
+        Ok(())
+    }
+
+    pub fn finish(mut self) -> Result<(), Failure> {
+        if self.output.is_json() && !self.has_printed {
+            return self.output.list(&self.waiting, &[]);
+        }
+        self.flush()?;
+        if self.output.is_json() {
+            print("]")?;
+        }
+        Ok(())
+    }
+
+    /// Prints a record at once, on a line of its own.
+    pub fn event(&self, record: v1::DetailedRecord) -> Result<(), Failure> {
+        self.output
+            .event(&RecordView::of(record), &self.columns(true))
+    }
+
+    fn flush(&mut self) -> Result<(), Failure> {
+        let records = std::mem::take(&mut self.waiting);
+        if !self.output.is_json() {
+            return self.output.list(
+                &records,
+                &self.columns(records.iter().any(|it| it.details.is_some())),
+            );
+        }
+        for record in &records {
+            print(if self.has_printed { "," } else { "[" })?;
+            self.has_printed = true;
+            self.output.event(record, &[])?;
+        }
+        Ok(())
+    }
+
+    fn columns(&self, has_details: bool) -> Vec<Column> {
+        match (self.is_by_details, has_details) {
+            (true, _) => ACTION_COLUMNS.to_vec(),
+            (false, true) => RECORD_COLUMNS.into_iter().chain(DETAIL_COLUMNS).collect(),
+            (false, false) => RECORD_COLUMNS.to_vec(),
+        }
+    }
+}

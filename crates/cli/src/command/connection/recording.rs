@@ -1,0 +1,71 @@
+//! `connection recording`.
+
+use chancery_admin::{
+    Failure,
+    connection::{Registry, delivery},
+};
+use chancery_client::v1;
+use clap::Args;
+use serde_json::json;
+
+use crate::{
+    cluster_args::ClusterArgs,
+    output::{Column, Output},
+    write_args::WriteArgs,
+};
+
+/// Arguments of `connection recording`.
+#[derive(Debug, Args)]
+pub struct RecordingArgs {
+    /// Name of the connection
+    name: String,
+    /// Record the arguments that name resources, such as a repository and a branch
+    #[arg(long, value_name = "BOOL")]
+    resources: Option<bool>,
+    /// Record each request's path. Paths can contain secrets, and every operator can read them
+    #[arg(long, value_name = "BOOL")]
+    paths: Option<bool>,
+    /// Refuse a change unless a majority of the voters has stored its record
+    #[arg(long, value_name = "BOOL")]
+    required: Option<bool>,
+    #[command(flatten)]
+    write: WriteArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+const COLUMNS: [Column; 4] = [
+    ("name", "/name"),
+    ("resources", "/resources"),
+    ("paths", "/paths"),
+    ("required", "/required"),
+];
+
+pub async fn run(args: &RecordingArgs, output: Output) -> Result<(), Failure> {
+    let (client, name) = (args.cluster.client()?, &args.name);
+    let registry = Registry::read(&client, String::new()).await?;
+    registry.spec(name)?;
+    let mut settings = registry.recording(name).unwrap_or_default();
+    if args.resources.or(args.paths).or(args.required).is_none() {
+        let view = json!({
+            "name": name,
+            "resources": settings.resources,
+            "paths": settings.paths,
+            "required": settings.required,
+        });
+        return output.record(&view, &COLUMNS);
+    }
+    settings.resources = args.resources.unwrap_or(settings.resources);
+    settings.paths = args.paths.unwrap_or(settings.paths);
+    settings.required = args.required.unwrap_or(settings.required);
+    let write = args.write.request()?;
+    let mut request = v1::PutRecordingRequest::default();
+    (request.meta, request.connection, request.recording) =
+        (write.meta(), name.clone(), Some(settings));
+    let committed = write.send(client.put_recording(request)).await?.committed;
+    let committed = write.committed(committed).await?;
+    let changed = Registry::read(&client, committed.consistency_token.clone()).await?;
+    let gateways = delivery::wait(&changed, &[name.as_str()]).await;
+    output.committed(name, delivery::qualify(committed, &gateways))?;
+    delivery::report(&gateways, output.notes())
+}

@@ -1,0 +1,178 @@
+//! `chancery spending`: the usage and cost of model calls.
+
+use std::time::{Duration, SystemTime};
+
+use chancery_admin::{Failure, caller::agent_id, time::Moment};
+use chancery_budget::Unit;
+use chancery_client::v1;
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::{
+    cluster_args::ClusterArgs,
+    output::{Column, Output, print},
+};
+
+const DAY_MS: u64 = 86_400_000;
+const GROUPS: [Column; 5] = [
+    ("day", "/day"),
+    ("owner", "/owner"),
+    ("agent", "/agent"),
+    ("connection", "/connection"),
+    ("model", "/model"),
+];
+const AMOUNTS: [Column; 6] = [
+    ("calls", "/calls"),
+    ("input", "/input_tokens"),
+    ("cached", "/cached_tokens"),
+    ("cache write", "/cache_write_tokens"),
+    ("output", "/output_tokens"),
+    ("usd", "/cost_usd"),
+];
+
+/// Arguments of `spending`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Nodes keep daily totals for 400 days, so a period is widened to whole days in UTC. A call counts for
+the agent that made it, and for every owner in its delegation chain. The total counts it once. Any
+operator may run this command.")]
+pub struct SpendingArgs {
+    /// Agent name (`billing`) or full SPIFFE ID [default: all agents]
+    agent: Option<String>,
+    /// Count only the calls of this owner's agents
+    #[arg(long, value_name = "NAME")]
+    owner: Option<String>,
+    /// Count only the calls to this connection
+    #[arg(long, value_name = "NAME")]
+    connection: Option<String>,
+    /// Group the calls by these fields, separated by commas
+    #[arg(long, value_name = "FIELDS", value_delimiter = ',', default_value = "owner,model", value_parser = GROUPS.map(|it| it.0))]
+    by: Vec<String>,
+    /// Count calls since this time: a timestamp (2027-01-01T00:00:00Z) or an age (90d) [default: the
+    /// start of this month in UTC]
+    #[arg(long, value_name = "TIME")]
+    since: Option<Moment>,
+    /// Count only calls before this time: a timestamp (2027-02-01T00:00:00Z) or an age (1d)
+    #[arg(long, value_name = "TIME", requires = "since")]
+    until: Option<Moment>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
+    let now = SystemTime::now();
+    let now_ms = Moment::Ago(Duration::ZERO).milliseconds(now);
+    let since_ms = args
+        .since
+        .map_or_else(|| start_of_month(now_ms), |it| it.milliseconds(now));
+    let until_ms = args.until.map(|it| it.milliseconds(now));
+    if until_ms.is_some_and(|it| it <= since_ms) {
+        return Err(Failure::usage("--until must be later than --since"));
+    }
+    let client = args.cluster.client()?;
+    let mut columns = Vec::from_iter(
+        GROUPS
+            .into_iter()
+            .filter(|it| args.by.iter().any(|by| by == it.0)),
+    );
+    let mut request = v1::ListSpendingRequest::default();
+    (request.since_ms, request.until_ms) = (since_ms, until_ms.unwrap_or(0));
+    request.owner = args.owner.clone().unwrap_or_default();
+    request.connection = args.connection.clone().unwrap_or_default();
+    request.group_by = columns.iter().map(|it| it.0.to_owned()).collect();
+    if let Some(agent) = &args.agent {
+        request.agent = agent_id(&client, agent).await?;
+    }
+    let sums = client.list_spending(request).await.map_err(|error| {
+        match error.reason() == Some("METHOD_NOT_IN_TABLE") {
+            true => Failure::refused("the node runs an older release, which keeps no totals")
+                .next("upgrade the nodes, and raise the cluster version"),
+            false => error.into(),
+        }
+    })?;
+    let (groups, total) = (
+        Vec::from_iter(sums.groups.iter().map(view)),
+        sums.total.unwrap_or_default(),
+    );
+    let [counted_since, counted_until] =
+        [sums.counted_since_ms, sums.counted_until_ms].map(Moment::format);
+    if output.is_json() {
+        let answer = json!({
+            "groups": groups,
+            "total": view(&total),
+            "truncated": sums.is_truncated,
+            "has_gaps": sums.has_gaps,
+            "counted_since": counted_since,
+            "counted_until": counted_until,
+        });
+        return output.record(&answer, &[]);
+    }
+    columns.extend(AMOUNTS);
+    output.list(&groups, &columns)?;
+    print(&format!(
+        "total since {}: ${}",
+        date(since_ms),
+        Unit::Nanodollars.amount(total.cost_nanodollars)
+    ))?;
+    let (unpriced, estimated) = (total.unpriced_calls, total.estimated_calls);
+    for (applies, note) in [
+        (
+            unpriced > 0,
+            format!("calls without a price: {unpriced}; see `chancery price import`"),
+        ),
+        (
+            estimated > 0,
+            format!("calls that ended without their final usage: {estimated}"),
+        ),
+        (
+            sums.has_gaps,
+            "the call log had gaps, so the totals may be too low".to_owned(),
+        ),
+        (
+            sums.is_truncated,
+            "there are more groups: add a filter, or shorten --by".to_owned(),
+        ),
+        (
+            sums.counted_since_ms > since_ms,
+            format!("the totals begin at {counted_since}"),
+        ),
+        (
+            now_ms.saturating_sub(sums.counted_until_ms) > 60_000,
+            format!("the node has counted only up to {counted_until}"),
+        ),
+    ] {
+        if applies {
+            output.note_always(&note);
+        }
+    }
+    Ok(())
+}
+
+fn view(sum: &v1::Spending) -> Value {
+    let is_priced = sum.calls == 0 || sum.unpriced_calls < sum.calls;
+    json!({
+        "day": (sum.day_ms != 0).then(|| date(sum.day_ms)),
+        "owner": sum.owner,
+        "agent": sum.agent,
+        "connection": sum.connection,
+        "model": sum.model,
+        "calls": sum.calls,
+        "input_tokens": sum.input_tokens,
+        "cached_tokens": sum.cached_tokens,
+        "cache_write_tokens": sum.cache_write_tokens,
+        "output_tokens": sum.output_tokens,
+        "cost_nanodollars": sum.cost_nanodollars,
+        "unpriced_calls": sum.unpriced_calls,
+        "estimated_calls": sum.estimated_calls,
+        "cost_usd": is_priced.then(|| Unit::Nanodollars.amount(sum.cost_nanodollars)),
+    })
+}
+
+fn date(time_ms: u64) -> String {
+    Moment::format(time_ms).chars().take(10).collect()
+}
+
+fn start_of_month(now_ms: u64) -> u64 {
+    let mut days = (0..=now_ms / DAY_MS).rev().map(|day| day * DAY_MS);
+    days.find(|it| date(*it).ends_with("-01")).unwrap_or(0)
+}

@@ -1,0 +1,206 @@
+//! Builds a call's record, and reports it: in advance if it is a change, and when it has ended.
+
+mod resources;
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+use chancery_budget::{Usage, prices::Prices};
+use chancery_client::{
+    Accepted, Verifier,
+    v1::{self, CallOutcome},
+};
+use chancery_connection::{Protocol, Refusal};
+use http::StatusCode;
+use tokio::time::Instant;
+
+use self::resources::label;
+use crate::{
+    connections::Connection,
+    refusals::{INCOMPLETE, NOT_RECORDED},
+    request::Summary,
+};
+
+static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
+
+/// The record of a call in progress. Dropping it reports the call, however that has ended.
+pub(crate) struct OpenRecord {
+    verifier: Verifier,
+    token: Accepted,
+    connection: Option<Arc<Connection>>,
+    call: v1::DetailedCall,
+    details: v1::CallDetails,
+    started: Instant,
+    requested_model: String,
+    prices: Option<Arc<Prices>>,
+}
+
+impl OpenRecord {
+    pub(crate) fn new(
+        verifier: &Verifier,
+        token: &Accepted,
+        connection: Option<&Arc<Connection>>,
+        summary: &Summary,
+    ) -> Self {
+        let mut details = v1::CallDetails::default();
+        details.owners = token.own.iter().map(|it| it.as_str().to_owned()).collect();
+        details.owners.sort();
+        details.owners.dedup();
+        details.host.clone_from(&summary.host);
+        details.is_anonymous = summary.is_anonymous;
+        details.is_change = !matches!(&*summary.method, "GET" | "HEAD" | "OPTIONS");
+        if let Some(connection) = connection {
+            details.path = label(connection, &summary.path, 1_024);
+            match connection.protocol {
+                Protocol::Http => {
+                    resources::add_operations(&mut details, connection, &summary.operations)
+                }
+                Protocol::Mcp { .. } => {
+                    details.is_change = !summary.tool.is_empty();
+                    let mut tool = v1::CallOperation::default();
+                    tool.name = label(connection, &summary.tool, 128);
+                    details.operations.extend(details.is_change.then_some(tool));
+                }
+            }
+        }
+        let model = summary
+            .operations
+            .iter()
+            .find_map(|it| it.arguments.get("model")?.as_str());
+        Self {
+            verifier: verifier.clone(),
+            token: token.clone(),
+            connection: connection.cloned(),
+            call: v1::DetailedCall {
+                time_ms: u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0),
+                method: summary.method.clone(),
+                tool: summary.tool.clone(),
+                outcome: CallOutcome::Refused.into(),
+                reason: INCOMPLETE.as_str().to_owned(),
+                ..v1::DetailedCall::default()
+            },
+            details,
+            started: Instant::now(),
+            requested_model: model.unwrap_or_default().to_owned(),
+            prices: None,
+        }
+    }
+
+    pub(crate) const fn is_change(&self) -> bool {
+        self.details.is_change
+    }
+
+    /// Stores the record as pending. Fails only if the connection requires recording.
+    pub(crate) async fn store_in_advance(&mut self) -> Result<(), Refusal> {
+        self.details.number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
+        let mut details = self.details.clone();
+        details.is_pending = true;
+        let pending = v1::DetailedCall {
+            outcome: CallOutcome::Accepted.into(),
+            reason: String::new(),
+            details: Some(details),
+            ..self.call.clone()
+        };
+        let is_required = self
+            .connection
+            .as_ref()
+            .is_some_and(|it| it.recording.required);
+        if self
+            .verifier
+            .record_in_advance(&self.token, &pending, is_required)
+            .await
+        {
+            return Ok(());
+        }
+        Err(NOT_RECORDED.because(
+            "the connection requires recording, and the cluster did not store this call's record, \
+             so the call was not sent: try again",
+        ))
+    }
+
+    /// Marks the call as sent. It counts as abandoned until it gets a status or an error.
+    pub(crate) fn accept(&mut self) {
+        if self.call.outcome() != CallOutcome::Accepted {
+            self.call.outcome = CallOutcome::Accepted.into();
+            self.details.error = std::mem::take(&mut self.call.reason);
+        }
+    }
+
+    pub(crate) fn set_status(&mut self, status: StatusCode) {
+        self.details.status = status.as_u16().into();
+        self.details.error.clear();
+    }
+
+    /// Notes why the call was refused or, if it was sent, why it failed.
+    pub(crate) fn fail(&mut self, reason: &str) {
+        match self.call.outcome() {
+            CallOutcome::Accepted => reason.clone_into(&mut self.details.error),
+            _ => reason.clone_into(&mut self.call.reason),
+        }
+    }
+
+    /// Marks a model call, which costs what it has `reserved` unless a response says otherwise.
+    pub(crate) fn expect_usage(&mut self, prices: Option<Arc<Prices>>, reserved: Option<u64>) {
+        self.prices = prices;
+        self.set_usage(&Usage::default(), reserved, true);
+    }
+
+    /// `charged` is the cost according to a money budget, if one covers the call.
+    pub(crate) fn set_usage(&mut self, usage: &Usage, charged: Option<u64>, is_estimate: bool) {
+        let mut recorded = v1::CallUsage::default();
+        if let Some(connection) = &self.connection {
+            let is_from_request = usage.model.is_empty() && connection.recording.resources;
+            recorded.model = label(
+                connection,
+                if is_from_request {
+                    &self.requested_model
+                } else {
+                    &usage.model
+                },
+                128,
+            );
+        }
+        (recorded.input_tokens, recorded.output_tokens) = (usage.input, usage.output);
+        (recorded.cached_tokens, recorded.cache_write_tokens) = (usage.cached, usage.cache_write);
+        recorded.cost_nanodollars = charged.or_else(|| self.price(usage));
+        recorded.is_estimate = is_estimate;
+        self.details.usage = Some(recorded);
+    }
+
+    pub(crate) fn clear_usage(&mut self) {
+        self.details.usage = None;
+    }
+
+    fn price(&self, usage: &Usage) -> Option<u64> {
+        let cost = [&self.requested_model, &usage.model]
+            .into_iter()
+            .find_map(|model| {
+                let request = Usage {
+                    model: model.clone(),
+                    ..Usage::default()
+                };
+                let (quote, _) = self
+                    .prices
+                    .as_ref()?
+                    .quote(&request, self.call.time_ms / 1_000)
+                    .ok()?;
+                quote.cost(usage)
+            });
+        cost.or((usage.billed > 0).then_some(usage.billed))
+    }
+}
+
+impl Drop for OpenRecord {
+    fn drop(&mut self) {
+        self.details.duration_ms = self
+            .started
+            .elapsed()
+            .as_millis()
+            .try_into()
+            .unwrap_or(u32::MAX);
+        self.call.details = Some(std::mem::take(&mut self.details));
+        self.verifier.record_detailed(&self.token, &self.call);
+    }
+}

@@ -1,0 +1,106 @@
+//! Bounds and scrubs the texts in a record. A node refuses a whole batch if one text is invalid.
+
+use bytes::Bytes;
+use chancery_client::v1;
+use chancery_connection::operations::Operation;
+use prost::Message as _;
+use serde_json::Value;
+
+use crate::connections::Connection;
+
+const MAX_VALUE_BYTES: usize = 256;
+/// The limit for all operations of a call, which is enough for a push of some 250 refs.
+const MAX_OPERATIONS_BYTES: usize = 16 << 10;
+
+/// Adds the distinct operations, and sets `is_change` from them if there are any.
+pub(super) fn add_operations(
+    details: &mut v1::CallDetails,
+    connection: &Connection,
+    operations: &[Operation],
+) {
+    let reads_only = |operation: &Operation| {
+        connection
+            .api
+            .definition(&operation.name)
+            .is_some_and(|it| it.reads_only)
+    };
+    let mut operations = Vec::from_iter(operations);
+    operations.sort_by_key(|it| reads_only(it));
+    if let Some(first) = operations.first() {
+        details.is_change = !reads_only(first);
+    }
+    let mut bytes = 0;
+    for operation in operations {
+        let recorded = with_resources(connection, operation);
+        if details.operations.contains(&recorded) {
+            continue;
+        }
+        bytes += recorded.encoded_len();
+        if bytes > MAX_OPERATIONS_BYTES {
+            details.has_more_operations = true;
+            return;
+        }
+        details.operations.push(recorded);
+    }
+}
+
+fn with_resources(connection: &Connection, operation: &Operation) -> v1::CallOperation {
+    let mut recorded = v1::CallOperation::default();
+    recorded.name = visible(&operation.name, 128);
+    let arguments = connection
+        .api
+        .definition(&operation.name)
+        .into_iter()
+        .flat_map(|it| &it.arguments);
+    for name in arguments.filter(|it| it.is_resource).map(|it| &it.name) {
+        let is_unknown = operation.why_unknown(name).is_some()
+            || operation.any.contains(name)
+            || operation.lookups.iter().any(|it| it.argument == *name);
+        let text = match operation.arguments.get(name) {
+            None if !is_unknown => continue,
+            _ if !connection.recording.resources => None,
+            Some(Value::String(text)) => Some(text.clone()),
+            Some(value @ (Value::Number(_) | Value::Bool(_))) => Some(value.to_string()),
+            _ => None,
+        };
+        let mut resource = v1::CallResource::default();
+        resource.name = visible(name, 128);
+        for letter in scrubbed(connection, text.as_deref().unwrap_or_default()).chars() {
+            if resource.value.len() + letter.len_utf8() > MAX_VALUE_BYTES {
+                break;
+            }
+            resource
+                .value
+                .push(if letter.is_control() { '?' } else { letter });
+        }
+        // A prefix stands for many values.
+        resource.is_inexact =
+            text.as_ref() != Some(&resource.value) || operation.prefix.as_ref() == Some(name);
+        recorded.resources.push(resource);
+    }
+    recorded
+}
+
+/// At most `limit` characters of visible ASCII, without the connection's secret.
+pub(super) fn label(connection: &Connection, text: &str, limit: usize) -> String {
+    visible(&scrubbed(connection, text), limit)
+}
+
+fn visible(text: &str, limit: usize) -> String {
+    text.chars()
+        .take(limit)
+        .map(|it| if it.is_ascii_graphic() { it } else { '?' })
+        .collect()
+}
+
+fn scrubbed(connection: &Connection, text: &str) -> String {
+    let Some(secret) = connection.secret.as_ref().filter(|_| !text.is_empty()) else {
+        return text.to_owned();
+    };
+    String::from_utf8_lossy(
+        &secret
+            .scrubber
+            .whole(Bytes::copy_from_slice(text.as_bytes())),
+    )
+    .into_owned()
+}

@@ -1,0 +1,91 @@
+//! Classifies a permitted request for its record. Whatever cannot be found out stays unknown: only a
+//! body that breaks off fails the request.
+
+use chancery_connection::{
+    Protocol, Refusal,
+    operations::{Inspection, Operation},
+    provider::AWS_SCOPE_HEADER,
+};
+use http_body::Body;
+
+use super::{
+    classify::{ResolveIds, request},
+    state::State,
+};
+use crate::body::{RequestBody, read_at_least};
+
+/// How much of a body is read only for the record.
+const MAX_BYTES: usize = 1 << 20;
+
+pub(super) async fn complete(
+    state: &mut State<'_>,
+    ids: &dyn ResolveIds,
+    operations: &mut Vec<Operation>,
+) -> Result<(), Refusal> {
+    let connection = state.context.connection;
+    let has_resources = connection.recording.resources;
+    let is_partial = has_resources && operations.iter().any(|it| !it.unknown.is_empty());
+    if !matches!(connection.protocol, Protocol::Http) || !(operations.is_empty() || is_partial) {
+        return Ok(());
+    }
+    let mut inspection = inspect(state);
+    while (has_resources || inspection.operations.is_err()) && read_more(state, &inspection).await?
+    {
+        inspection = inspect(state);
+    }
+    if let Ok(found) = inspection.operations {
+        *operations = found;
+    }
+    if has_resources && operations.iter().any(|it| !it.lookups.is_empty()) {
+        let mut resolved = operations.clone();
+        if ids.resolve(&state.route, &mut resolved).await.is_ok() {
+            *operations = resolved;
+        }
+    }
+    Ok(())
+}
+
+fn inspect(state: &mut State<'_>) -> Inspection {
+    // The classifier needs the signing scope, which must not be sent.
+    let scope = state.aws.as_ref().and_then(|it| it.scope.clone());
+    state
+        .head
+        .headers
+        .extend(scope.map(|it| (AWS_SCOPE_HEADER, it)));
+    let inspection = state.context.connection.api.inspect(&request(state));
+    if state.aws.is_some() {
+        state.head.headers.remove(AWS_SCOPE_HEADER);
+    }
+    inspection
+}
+
+/// Reads the part of the body that the classifier asks for, if that fits. Returns whether it did.
+async fn read_more(state: &mut State<'_>, inspection: &Inspection) -> Result<bool, Refusal> {
+    let RequestBody::Streamed(body, _) = &mut state.body else {
+        return Ok(false);
+    };
+    let (read, length) = (body.unread().len(), body.size_hint().exact());
+    let wanted = match (inspection.wanted_bytes(read), length) {
+        (Some(usize::MAX), Some(length)) => usize::try_from(length).unwrap_or(usize::MAX),
+        // A body of unknown length may be a stream that waits for the response.
+        (Some(wanted), _) if inspection.operations.is_err() => wanted.min(MAX_BYTES),
+        _ => return Ok(false),
+    };
+    if wanted <= read
+        || wanted > MAX_BYTES
+        || state
+            .agent
+            .reserve(&mut state.memory, wanted - read)
+            .is_err()
+    {
+        return Ok(false);
+    }
+    // A body of known length is read to its end.
+    let wanted = wanted + usize::from(length == Some(wanted as u64));
+    let bytes = Box::pin(read_at_least(body, wanted, |_, _| Ok(()))).await?;
+    match bytes.len() < wanted || body.is_end_stream() {
+        true => state.body = RequestBody::Buffered(bytes),
+        false => body.put_back(bytes),
+    }
+    Ok(true)
+}
