@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 import socket
 import subprocess
 import sys
@@ -178,4 +179,11 @@ worker.join()
 def test_a_process_and_its_fork_each_report_their_own_calls_at_exit(endpoint: Endpoint) -> None:
     command: list[Any] = [sys.executable, "-c", PROGRAM, endpoint.path]
     subprocess.run(command, check=True, timeout=120)
+    assert [call["method"] for call in endpoint.calls()] == ["WORKER", "PARENT"]
+
+
+def test_a_process_reports_its_calls_before_it_dies_of_sigterm(endpoint: Endpoint) -> None:
+    program = PROGRAM + "import signal; signal.raise_signal(signal.SIGTERM); signal.pause()"
+    command: list[Any] = [sys.executable, "-c", program, endpoint.path]
+    assert subprocess.run(command, check=False, timeout=120).returncode == -signal.SIGTERM
     assert [call["method"] for call in endpoint.calls()] == ["WORKER", "PARENT"]

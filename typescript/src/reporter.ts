@@ -46,8 +46,14 @@ export class Reporter {
   /** The process's reporter for a socket. */
   static of(socket: string): Reporter {
     if (reporters.size === 0) {
-      process.once("exit", () => {
+      const flush = () => {
         for (const reporter of reporters.values()) reporter.#flushAtExit();
+      };
+      process.once("exit", flush);
+      // This listener is gone before the others run, so they behave as they would without it.
+      process.prependOnceListener("SIGTERM", () => {
+        flush();
+        if (process.listenerCount("SIGTERM") === 0) process.kill(process.pid, "SIGTERM");
       });
     }
     const reporter = reporters.get(socket) ?? new Reporter(socket);

@@ -117,6 +117,7 @@ test("a batch waits for a workload agent that is starting", async () => {
 for (const [how, end, status] of [
   ["runs out of work", "", 0],
   ["calls process.exit", "process.exit(3)", 3],
+  ["gets SIGTERM", "setInterval(() => {}, 1000); process.kill(process.pid)", null],
 ] as const) {
   test(`the last calls are reported when a process ${how}`, async () => {
     const { socket, calls } = await acceptingEndpoint();
@@ -131,7 +132,7 @@ for (const [how, end, status] of [
       cwd,
       stdio: "inherit",
     });
-    assert.deepEqual(await once(child, "exit"), [status, null]);
+    assert.deepEqual(await once(child, "exit"), [status, status === null ? "SIGTERM" : null]);
     await until(() => calls().length > 0, "the report");
     assert.deepEqual(calls(), ["GET accepted"]);
   });

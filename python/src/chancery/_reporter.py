@@ -12,6 +12,7 @@ import logging
 import math
 import os
 import re
+import signal
 import threading
 import time
 from collections import deque
@@ -30,6 +31,7 @@ TICK_SECONDS = 0.2
 OUTCOME_SECONDS = 0.5
 """How long the report of a running call waits for its handler to name a tool or to refuse."""
 SEND_SECONDS = 5.0
+TERMINATE_SECONDS = 2.0
 NOT_ALLOWED = "TOOL_CALL_NOT_ALLOWED"
 
 
@@ -180,7 +182,39 @@ _reporters: dict[Endpoint, Reporter] = {}
 
 
 def reporter_for(endpoint: Endpoint) -> Reporter:
+    # Only the main thread may set a handler. A program's own handler stays in place.
+    with suppress(ValueError):
+        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+            signal.signal(signal.SIGTERM, _terminate)
     return _reporters.setdefault(endpoint, Reporter(endpoint))
+
+
+def _terminate(number: int, _frame: object) -> None:
+    """Send the waiting calls, and then die of the signal."""
+    # A later handler may call the one that it replaced. It then decides when to exit.
+    if signal.getsignal(number) is not _terminate:
+        return
+    signal.signal(number, signal.SIG_DFL)
+
+    def flush() -> None:
+        for reporter in list(_reporters.values()):
+            reporter.flush()
+
+    def flush_and_die() -> None:
+        try:
+            flushing = threading.Thread(target=flush, daemon=True)
+            flushing.start()
+            flushing.join(TERMINATE_SECONDS)
+        finally:
+            os.kill(os.getpid(), number)
+
+    # The interrupted code may hold a reporter's lock. It continues if the flush has to wait for it.
+    try:
+        dying = threading.Thread(target=flush_and_die)
+        dying.start()
+        dying.join(TERMINATE_SECONDS / 2)
+    except RuntimeError:
+        os.kill(os.getpid(), number)
 
 
 def _reset_all() -> None:
