@@ -168,6 +168,14 @@ kubernetes: $(BUILD_DEPLOYED) released ## Run the Kubernetes docs in a real one-
 drill-expiry: $(BUILD_DEPLOYED) install-test-tools ## Step the clocks past day 400 with only the packaged renewal, and check that agents still work (needs root)
 	@deploy/check/expiry.sh "$(DEPLOYED)"
 
+drill-records: rocksdb ## Kill gateways and nodes during 10,000 writes, and check that each has a record
+	@cargo build --workspace --bin chancery --bin drill-records
+	@"$$CARGO_TARGET_DIR/debug/drill-records"
+
+bench-records: rocksdb $(BUILD_DEPLOYED) ## Measure the latency of recording in advance, and the size of a record on a node
+	@cargo build --workspace --bin drill-records
+	@CHANCERY_BIN="$(DEPLOYED)" "$$CARGO_TARGET_DIR/debug/drill-records" benchmark
+
 drill-replace: rocksdb ## Replace every node, restart every gateway and rotate all keys and certificates under load
 	@cargo build --workspace --bin chancery --bin drill-replace
 	@"$$CARGO_TARGET_DIR/debug/drill-replace"

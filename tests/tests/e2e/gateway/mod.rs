@@ -15,6 +15,7 @@ mod limits;
 mod providers;
 mod proxy;
 mod published_faults;
+mod records;
 mod registry;
 mod run_notes;
 mod stop;

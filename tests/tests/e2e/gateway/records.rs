@@ -1,0 +1,223 @@
+//! What the call log says about a gateway's calls, also after a crash.
+
+use std::{
+    fs::{self, File},
+    future::ready,
+    io::Write as _,
+};
+
+use axum::{Json, Router};
+use chancery_tests::{
+    agent::OWNER,
+    cluster::Cluster,
+    gateway::{Deployment, Process, Program, SECRET, Upstream, text_body},
+    until::until,
+};
+use serde_json::{Value, json};
+
+const ANY: &str = "connection:api ANY /";
+
+fn run(deployment: &Deployment, line: &str) -> Value {
+    deployment.json(&Vec::from_iter(line.split(' ')))
+}
+
+async fn eventually(
+    deployment: &Deployment,
+    line: &str,
+    is_done: impl Fn(&Value) -> bool,
+) -> Value {
+    until(line, || ready(Some(run(deployment, line)).filter(&is_done))).await
+}
+
+#[tokio::test]
+async fn a_change_under_a_path_rule_has_its_operation_and_only_the_chosen_details() {
+    let deployment = Deployment::start(&[]).await;
+    deployment
+        .add_connection("github", SECRET, &["--preset=github"])
+        .await;
+    let agent = deployment.agent("a", &["connection:github ANY /"]).await;
+    let caller = deployment
+        .caller(0, &agent, "github")
+        .await
+        .with_prefix("/github/api.github.com");
+    let merge = async |repo: &str| {
+        let request = caller.request(
+            "PUT",
+            &format!("/repos/acme/{repo}/pulls/1/merge?q=private"),
+        );
+        caller
+            .fetch(request.body(text_body("")).unwrap())
+            .await
+            .assert_ok();
+    };
+    caller.get("/repos/acme/app").await.assert_ok();
+    merge("app").await;
+    let found = eventually(
+        &deployment,
+        "calls --changes --resource repo=ACME/*",
+        |it| it[0]["status"] == 200,
+    )
+    .await;
+    assert_eq!(found.as_array().unwrap().len(), 1);
+    assert_eq!(found[0]["operations"][0]["name"], "pulls.merge");
+    assert_eq!(found[0]["path"], "");
+
+    run(&deployment, "connection recording github --resources false");
+    merge("private").await;
+    run(&deployment, "connection recording github --paths true");
+    merge(SECRET).await;
+    let found = eventually(&deployment, "calls --operation pulls.*", |it| {
+        it[2].is_object()
+    })
+    .await
+    .to_string();
+    assert!(
+        found.contains("/pulls/1/merge") && !found.contains("private") && !found.contains(SECRET),
+        "{found}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn spending_without_a_budget_outlives_the_records() {
+    let answer = || async {
+        let usage = json!({ "prompt_tokens": 1_000, "completion_tokens": 100 });
+        Json(json!({ "model": "small", "usage": usage }))
+    };
+    let upstream = Upstream::serving(Router::new().fallback(answer));
+    let mut deployment = Deployment::with_upstream(Cluster::of(1).await, upstream, 1, &[]).await;
+    deployment
+        .add_connection("openai", SECRET, &["--preset=openai"])
+        .await;
+    deployment.succeed(&["price", "set", "openai", "small", "1", "10"]);
+    let agent = deployment.agent("a", &["connection:openai ANY /"]).await;
+    let caller = deployment
+        .caller(0, &agent, "openai")
+        .await
+        .with_prefix("/openai/api.openai.com");
+    caller
+        .post("/v1/chat/completions", r#"{"model":"small"}"#)
+        .await
+        .assert_ok();
+    let spending = "spending --since 1d";
+    let sums = eventually(&deployment, spending, |it| it["total"]["calls"] == 1).await;
+    let group = ["owner", "model", "cost_usd"].map(|it| sums["groups"][0][it].as_str().unwrap());
+    assert_eq!(group, [OWNER, "small", "0.002"]);
+
+    // The node commits its head when it stops, and saves its totals when it starts.
+    let calls = deployment.cluster.nodes[0].directory().join("calls");
+    deployment.cluster.nodes[0].stop();
+    fs::remove_file(calls.join("spending/0.totals")).unwrap();
+    deployment.cluster.start(0);
+    deployment.cluster.serving(0).await;
+    until("the totals were saved", || {
+        ready(calls.join("spending/0.totals").exists().then_some(()))
+    })
+    .await;
+    assert_ne!(
+        run(&deployment, "records verify --calls --log --data-dir n1")["heads_found"],
+        0
+    );
+    deployment.cluster.nodes[0].kill();
+    fs::remove_file(calls.join("000000000001.calls")).unwrap();
+    deployment.cluster.start(0);
+    deployment.cluster.serving(0).await;
+    assert_eq!(run(&deployment, "calls")["total"], 0);
+    assert_eq!(run(&deployment, spending)["groups"], sums["groups"]);
+}
+
+#[tokio::test]
+async fn a_killed_gateway_leaves_its_changes_and_a_gap_and_a_stopped_one_no_gap() {
+    let mut deployment = Deployment::on(Cluster::of(1).await, 2, &[]).await;
+    run(&deployment, "connection recording api --required true");
+    let agent = deployment.agent("a", &[ANY]).await;
+    deployment.gateways[1].stop().await;
+    let caller = deployment.caller(0, &agent, "api").await;
+    for _ in 0..10 {
+        caller.post("/orders", "{}").await.assert_ok();
+    }
+    deployment.gateways[0].kill();
+    let found = eventually(&deployment, "calls a", |it| it["gaps"][0].is_object()).await;
+    assert_eq!(found["total"], 10);
+    assert_eq!(found["gaps"].as_array().unwrap().len(), 1);
+    assert_eq!(found["gaps"][0]["reporter"], "service:g1");
+}
+
+#[tokio::test]
+async fn a_change_that_cannot_be_recorded_is_refused_where_recording_is_required() {
+    let mut cluster = Cluster::of(1).await;
+    cluster.nodes[0].stop();
+    let configuration = File::options()
+        .append(true)
+        .open(cluster.nodes[0].configuration());
+    configuration
+        .unwrap()
+        .write_all(b"\n[calls]\nreporter_bytes_per_second = 8192\n")
+        .unwrap();
+    cluster.start(0);
+    cluster.serving(0).await;
+    let deployment = Deployment::on(cluster, 1, &[]).await;
+    run(
+        &deployment,
+        "connection recording api --required true --paths true",
+    );
+    let agent = deployment.agent("a", &[ANY]).await;
+    let (caller, path) = (deployment.caller(0, &agent, "api").await, "/a".repeat(500));
+    for sent in 0..10_000 {
+        let answer = caller.post(&path, "{}").await;
+        if answer.status != 200 {
+            answer.assert_refused(503, "RECORDING_UNAVAILABLE");
+            assert_eq!(deployment.upstream.requests().len(), sent);
+            caller.get("/orders").await.assert_ok();
+            return;
+        }
+    }
+    panic!("no change was refused");
+}
+
+#[tokio::test]
+async fn every_attempt_of_a_stopped_agent_is_recorded() {
+    let deployment = Deployment::start(&[]).await;
+    deployment.agent("a", &[ANY]).await;
+    let program = Program::of_agent(&deployment, "a");
+    let caller = program.connect("api.test").await;
+    caller.get("/orders").await.assert_ok();
+    deployment.succeed(&["stop", "a", "--reason=test"]);
+    for _ in 0..3 {
+        assert_eq!(caller.post("/orders", "{}").await.status, 403);
+    }
+    eventually(&deployment, "calls a --outcome refused", |it| {
+        it["total"] == 3
+    })
+    .await;
+    assert_eq!(deployment.upstream.requests().len(), 1);
+}
+
+#[tokio::test]
+async fn following_findings_survives_an_outage() {
+    let mut deployment = Deployment::start(&[]).await;
+    for name in ["before", "after"] {
+        deployment.agent(name, &[]).await;
+    }
+    let log = deployment.cluster.path().join("findings.log");
+    let _following =
+        Process::start_logged(&mut deployment.command(&["findings", "--follow"]), &log).unwrap();
+    let printed = async |text: &str| {
+        until(text, || {
+            ready(
+                fs::read_to_string(&log)
+                    .unwrap()
+                    .contains(text)
+                    .then_some(()),
+            )
+        })
+        .await;
+    };
+    run(&deployment, "slow before --reason=test");
+    printed("/before").await;
+    deployment.cluster.nodes[0].kill();
+    printed("trying again").await;
+    deployment.cluster.start(0);
+    deployment.cluster.serving(0).await;
+    run(&deployment, "slow after --reason=test");
+    printed("/after").await;
+}
