@@ -2,8 +2,14 @@
 
 use std::{future::Future, sync::Arc, time::Duration};
 
-use chancery_wire::v1::{self, revocation_service_client::RevocationServiceClient};
-use tonic::{Response, Status, transport::Channel};
+use chancery_wire::{
+    headers,
+    v1::{
+        self, revocation_service_client::RevocationServiceClient,
+        token_service_client::TokenServiceClient,
+    },
+};
+use tonic::{Response, Status, metadata::MetadataValue, transport::Channel};
 
 use crate::{
     attempt::Attempt,
@@ -170,6 +176,20 @@ impl Client {
         Ok(Minted::from(response))
     }
 
+    /// As [`Self::mint`], for a token that nobody needs yet. The header rules out a shared stream.
+    pub(crate) async fn prefetch(&self, message: v1::MintRequest) -> Result<Minted, Error> {
+        let mint = |attempt: Attempt| {
+            let mut request = tonic::Request::new(message.clone());
+            request
+                .metadata_mut()
+                .insert(headers::PREFETCH, MetadataValue::from_static("1"));
+            async move { TokenServiceClient::new(attempt).mint(request).await }
+        };
+        let (node, response) = self.call_any(Idempotence::Repeatable, mint).await?;
+        self.endpoints.minted(&node, &response);
+        Ok(Minted::from(response))
+    }
+
     /// Shorthand for [`Self::mint`] with only an audience and scopes. All other options have their
     /// defaults, within the agent's grant.
     ///
@@ -222,6 +242,19 @@ impl Client {
         F: Fn(Attempt) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
+        Ok(self.call_any(idempotence, attempt).await?.1)
+    }
+
+    /// As [`Self::call`], and also returns the node that answered.
+    async fn call_any<T, F, Fut>(
+        &self,
+        idempotence: Idempotence,
+        attempt: F,
+    ) -> Result<(Arc<Node>, T), Error>
+    where
+        F: Fn(Attempt) -> Fut,
+        Fut: Future<Output = Result<Response<T>, Status>>,
+    {
         let trace = self.trace.current();
         let attempt = |node: Arc<Node>, this: Try| {
             let (attempt, endpoints, trace) = (&attempt, &self.endpoints, &trace);
@@ -243,9 +276,7 @@ impl Client {
                 }
             }
         };
-        call(&self.endpoints, self.retry, idempotence, attempt)
-            .await
-            .map(|(_, answer)| answer)
+        call(&self.endpoints, self.retry, idempotence, attempt).await
     }
 
     /// Waits until an earlier change reaches the enforcement stage `wait`, or until `within` has

@@ -34,6 +34,8 @@ pub struct Issued {
     pub bound: bool,
     /// Whether the token is in a status list. Its id encodes the index.
     pub listed: bool,
+    /// Whether the token was minted before anybody needed it. It is not stored.
+    pub is_prefetch: bool,
 }
 
 /// The grant that allowed a token.
@@ -96,6 +98,7 @@ impl Issued {
             expires_at: exp,
             bound,
             listed: false,
+            is_prefetch: false,
         }
     }
 }

@@ -58,7 +58,8 @@ impl UsageCounter {
         let way = UsageKey {
             agent,
             audience: Some(issued.audience),
-            grant: issued.grant,
+            // The audience still counts, so that an agent cannot hide a new one from anomaly detection.
+            grant: issued.grant.filter(|_| !issued.is_prefetch),
             // Instance keys change all the time, so they are not tracked.
             key: instance.is_none().then_some(issued.key),
             network: issued.address.map(Network::of),

@@ -6,6 +6,8 @@ use tonic::codegen::http::HeaderValue;
 pub const CONSISTENCY_TOKEN: &str = "chancery-consistency-token";
 /// Request header: the consistency token of the oldest state that may serve the request.
 pub const MIN_REVISION: &str = "chancery-min-revision";
+/// Request header of `Mint`: nobody needs the token yet, so it does not count as use of its grant.
+pub const PREFETCH: &str = "chancery-prefetch";
 /// Standard gRPC request header: the number of previous attempts.
 pub const PREVIOUS_ATTEMPTS: &str = "grpc-previous-rpc-attempts";
 /// Standard gRPC request header: the client's timeout.

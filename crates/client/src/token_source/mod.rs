@@ -4,7 +4,13 @@
 mod policy;
 mod schedule;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use chancery_revocation::BootTime;
 use chancery_wire::v1::MintRequest;
@@ -50,6 +56,7 @@ pub struct TokenSource(Arc<Inner>);
 struct Inner {
     client: Client,
     request: MintRequest,
+    is_prefetching: AtomicBool,
     began: BootTime,
     schedule: Mutex<Schedule>,
     /// Locked by the task that mints.
@@ -70,10 +77,28 @@ impl TokenSource {
         Self(Arc::new(Inner {
             client,
             request,
+            is_prefetching: AtomicBool::new(false),
             began: SystemClock::boot(),
             schedule: Mutex::new(Schedule::new(policy)),
             minting: Arc::default(),
         }))
+    }
+
+    /// Keeps this source's mints from counting as use of their grant, until [`Self::report_use`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn prefetching(self) -> Self {
+        self.0.is_prefetching.store(true, Ordering::Relaxed);
+        self
+    }
+
+    /// Ends prefetching with one ordinary mint. If that fails, the next renewal counts instead.
+    #[doc(hidden)]
+    pub async fn report_use(&self) {
+        if self.0.is_prefetching.load(Ordering::Relaxed) {
+            let _ = self.0.client.mint(self.0.request.clone()).await;
+            self.0.is_prefetching.store(false, Ordering::Relaxed);
+        }
     }
 
     /// Returns an unexpired token, usually from the cache without waiting. After a token was
@@ -158,7 +183,11 @@ impl Inner {
         // If this mint is cancelled, there is no error to return to other tasks.
         attempts.failure = None;
         let began = self.now();
-        let outcome = self.client.mint(self.request.clone()).await;
+        let outcome = match self.is_prefetching.load(Ordering::Relaxed) {
+            // Boxed, so that other sources do not carry this future.
+            true => Box::pin(self.client.prefetch(self.request.clone())).await,
+            false => self.client.mint(self.request.clone()).await,
+        };
         attempts.count += 1;
         let mut schedule = self.schedule.lock();
         match outcome {

@@ -189,6 +189,7 @@ pub(super) fn issued(agent: u64, issued_at: u64) -> Issued {
         expires_at: issued_at + 300,
         bound: true,
         listed: false,
+        is_prefetch: false,
     }
 }
 

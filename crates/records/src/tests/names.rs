@@ -51,6 +51,7 @@ fn issued_by_anybody() -> impl Strategy<Value = Issued> {
             expires_at: issued_at + lifetime,
             bound,
             listed,
+            is_prefetch: false,
         }
     })
 }

@@ -29,7 +29,7 @@ use chancery_server_listener::{
 use chancery_server_minting::tokens::{Delegator, MintError, Minter, Requester, TokenRequest};
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::{
-    reasons,
+    headers, reasons,
     v1::{self, mint_stream_response::Outcome, token_service_server::TokenService},
 };
 use futures::{Stream, StreamExt, future::join_all, stream};
@@ -86,8 +86,9 @@ impl TokenService for Tokens {
         &self,
         request: Request<v1::MintRequest>,
     ) -> Result<Response<v1::MintResponse>, Status> {
+        let is_prefetch = request.metadata().contains_key(headers::PREFETCH);
         let (caller, message) = split(request)?;
-        counted(self.mint_one(&caller, message).await).map(Response::new)
+        counted(self.mint_one(&caller, message, is_prefetch).await).map(Response::new)
     }
 
     type MintStreamStream =
@@ -276,8 +277,12 @@ impl Tokens {
         &self,
         caller: &Caller,
         message: v1::MintRequest,
+        is_prefetch: bool,
     ) -> Result<v1::MintResponse, Status> {
-        let requester = requester(caller, &message.agent)?;
+        let requester = Requester {
+            is_prefetch,
+            ..requester(caller, &message.agent)?
+        };
         let wanted = parse_request(&self.0.replica, &message)?;
         self.0
             .replica
@@ -441,6 +446,7 @@ pub(crate) fn requester<'a>(caller: &'a Caller, named: &str) -> Result<Requester
         certificate: caller.certificate,
         certified: caller.certified.as_deref(),
         address: Some(caller.address),
+        is_prefetch: false,
     })
 }
 

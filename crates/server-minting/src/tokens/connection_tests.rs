@@ -111,6 +111,7 @@ fn mint_at(
         certificate: Some(certificate()),
         certified: None,
         address: None,
+        is_prefetch: false,
     };
     let wanted = TokenRequest {
         audience: audience.parse().unwrap(),

@@ -266,6 +266,7 @@ impl World {
             certificate: Some(certificate),
             certified: certified.as_ref(),
             address: None,
+            is_prefetch: false,
         };
         let narrowed = Restrictions {
             key: mint.by_key.then(|| dpop_key(mint.agent)),

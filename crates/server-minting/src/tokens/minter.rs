@@ -175,6 +175,8 @@ pub struct Requester<'a> {
     pub certified: Option<&'a CertifiedCaller>,
     /// The requester's IP address.
     pub address: Option<IpAddr>,
+    /// Whether the requester says that nobody needs the token yet.
+    pub is_prefetch: bool,
 }
 
 /// The state needed to issue a credential. It is read after the credential's revision.
@@ -292,6 +294,7 @@ impl<C: Clock + Clone> Minter<C> {
             listed: minted.is_listed,
             grant: Some(grant),
             address: requester.address,
+            is_prefetch: requester.is_prefetch,
             ..Issued::new(claims, requester.key)
         };
         self.records.record(issued, when_behind)?;

@@ -252,6 +252,7 @@ fn a_grant_that_limits_tools_still_allows_a_jwt_svid() {
         certificate: Some(certificate()),
         certified: None,
         address: None,
+        is_prefetch: false,
     };
     let svid = |audience| TokenRequest {
         bearer: Bearer::Yes,

@@ -77,6 +77,7 @@ impl CertifierFixture {
             certificate: Some(certificate()),
             certified: None,
             address: None,
+            is_prefetch: false,
         };
         let minter = &self.fixture.minter;
         let issued = minter.certify(requester, &request, &[], &self.ca, &self.issued);

@@ -149,6 +149,7 @@ impl MinterFixture {
             certificate: Some(certificate()),
             certified: None,
             address: None,
+            is_prefetch: false,
         }
     }
 
