@@ -30,6 +30,7 @@ mod peer;
 mod record;
 mod refusals;
 mod tool_list;
+mod traffic;
 mod tunnel;
 
 #[cfg(any(test, fuzzing))]
@@ -61,6 +62,7 @@ pub use crate::{
         serve::Network,
     },
     environment::{Environment, Variables, runtime::check_runtime},
+    traffic::{SharedTraffic, Traffic},
 };
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -191,6 +193,12 @@ impl Proxy {
             policy: self.shared.policy.clone()?,
             shared: self.shared.clone(),
         })
+    }
+
+    /// What the program has sent.
+    #[must_use]
+    pub fn traffic(&self) -> SharedTraffic {
+        self.shared.refusals.traffic.clone()
     }
 
     /// Switches to a new instance's client, after the agent has enrolled again.

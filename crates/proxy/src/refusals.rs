@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::{
-    BoxError, Notify,
+    BoxError, Notify, SharedTraffic,
     body::{Body, full, refuse},
 };
 
@@ -81,6 +81,7 @@ fn failed_push(message: &str) -> String {
 pub(crate) struct Refusals {
     notify: Notify,
     recent: Mutex<Vec<Reported>>,
+    pub(crate) traffic: SharedTraffic,
 }
 
 struct Reported {
@@ -94,6 +95,7 @@ impl Refusals {
         Self {
             notify,
             recent: Mutex::default(),
+            traffic: SharedTraffic::default(),
         }
     }
 
@@ -109,6 +111,14 @@ impl Refusals {
         let Some(reason) = reason.and_then(|it| it.to_str().ok()).map(str::to_owned) else {
             return explain_cut(response, client, spec);
         };
+        if !is_mcp_probe(&reason) {
+            *self
+                .traffic
+                .lock()
+                .refusals
+                .entry(reason.clone())
+                .or_default() += 1;
+        }
         if client == ClientKind::Git {
             let text = HeaderValue::from_static("text/plain");
             response.headers_mut().insert(header::CONTENT_TYPE, text);
@@ -264,10 +274,17 @@ fn needs_user(status: StatusCode, reason: &str) -> bool {
         BUDGET_EXHAUSTED | "ADDRESS_NOT_ALLOWED" | "PROVIDER_REFUSED" | "SECRET_UNAVAILABLE" => {
             true
         }
-        // MCP clients probe for OAuth metadata and event streams, and replace lost sessions.
-        "NOT_MCP_PATH" | "METHOD_NOT_ALLOWED" | "UNKNOWN_MCP_SESSION" => false,
+        _ if is_mcp_probe(reason) => false,
         _ => !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS,
     }
+}
+
+/// MCP clients probe for OAuth metadata and event streams, and replace lost sessions.
+fn is_mcp_probe(reason: &str) -> bool {
+    matches!(
+        reason,
+        "NOT_MCP_PATH" | "METHOD_NOT_ALLOWED" | "UNKNOWN_MCP_SESSION"
+    )
 }
 
 /// A refusal's message, wherever the API's error format has it.

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_admin::{Failure, Notes, caller::who_am_i};
+use chancery_admin::{Failure, caller::who_am_i};
 use chancery_client::Client;
 use chancery_proxy::{AgentStatus, BlockedHosts, Gate, Network, NetworkPlan};
 use chancery_workload::Agent;
@@ -56,11 +56,9 @@ impl Egress {
         Ok(())
     }
 
-    /// Prints the network's section of the run's summary, if anything was blocked.
-    pub(crate) fn report(&self, notes: Notes) {
-        if let Some(section) = blocked_section(&self.network.blocked()) {
-            notes.note_always(&section);
-        }
+    /// The network's section of the run's summary, if anything was blocked.
+    pub(crate) fn summary(&self) -> Option<String> {
+        blocked_section(&self.network.blocked())
     }
 }
 

@@ -21,10 +21,12 @@ mod renewer;
 mod replaced_keys;
 mod run;
 mod session;
+mod summary;
 mod suspension;
 pub mod svid;
 mod terminal;
 mod token_files;
+mod token_use;
 
 pub use chancery_proxy::HostPattern;
 

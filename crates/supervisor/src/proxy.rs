@@ -11,7 +11,8 @@ use chancery_admin::{Failure, Notes, is_unsupported};
 use chancery_client::{Client, Profile, v1};
 use chancery_connection::AUDIENCE_PREFIX;
 use chancery_proxy::{
-    Config, Environment, Isolation, Network, NetworkPlan, Proxy, Variables, check_runtime,
+    Config, Environment, Isolation, Network, NetworkPlan, Proxy, SharedTraffic, Variables,
+    check_runtime,
 };
 use rustix::process::{Resource, getrlimit, setrlimit};
 
@@ -154,6 +155,10 @@ impl ProgramProxy {
         let network = self.proxy.network()?;
         let plan = network.plan(self.environment.trust_stores.clone());
         Some((network, plan))
+    }
+
+    pub(crate) fn traffic(&self) -> SharedTraffic {
+        self.proxy.traffic()
     }
 
     /// Prints what the user should know before `program` starts.

@@ -26,6 +26,7 @@ use crate::{
     program::{Launcher, Program, Signals, endpoint_url},
     renewer::CredentialRenewer,
     replaced_keys,
+    summary::Summary,
     terminal::SharedTerminal,
 };
 
@@ -33,6 +34,8 @@ use crate::{
 const REMOVE_INSTANCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for finding out whether a suspension ended the program. It delays the exit too.
 const SUSPENSION_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for reporting the token files that the program opened in its last second.
+const TOKEN_USE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The program to run, and the credentials that it gets.
 pub struct RunOptions {
@@ -51,6 +54,8 @@ pub struct RunOptions {
     pub proxy: bool,
     /// Runs the program in a sandbox.
     pub isolation: Option<IsolationOptions>,
+    /// Whether to print what the program changed, was refused and spent.
+    pub summary: bool,
     pub terminate_on_suspension: bool,
     /// The time between SIGTERM and SIGKILL.
     pub grace_period: Duration,
@@ -128,6 +133,8 @@ async fn run_in(
     if options.terminate_on_suspension {
         Program::adopt_orphans()?;
     }
+    let summary = options.summary.then(|| Summary::begin(options, &prepared));
+    let token_use = prepared.tokens.usage.clone();
     let (mut program, isolated) = start(options, home, instance, &prepared, signals, notes).await?;
     let (notify, terminate) = oneshot::channel();
     let suspension = prepared
@@ -148,11 +155,24 @@ async fn run_in(
     renewing.abort();
     // Waiting for the aborted task drops the renewer, which removes the socket's directory.
     let _ = renewing.await;
+    let mut sections = Vec::new();
     if let Some((sandbox, egress)) = isolated {
         for warning in sandbox.finish() {
             notes.note_always(&format!("warning: {warning}"));
         }
-        egress.report(notes);
+        sections.extend(egress.summary());
+    }
+    let _ = tokio::time::timeout(TOKEN_USE_TIMEOUT, token_use.report()).await;
+    if let Some(summary) = summary {
+        sections.insert(
+            0,
+            summary
+                .finish(options, instance, number.load(Ordering::Relaxed))
+                .await,
+        );
+    }
+    if !sections.is_empty() {
+        notes.note_always(&sections.join("\n"));
     }
     // A program whose stream was cut knows only that a connection broke.
     if let (Ok(_), Some(check)) = (&ended, suspension)

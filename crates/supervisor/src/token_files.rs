@@ -14,6 +14,8 @@ use chancery_client::{Client, Minted, TokenPolicy, TokenSource, v1};
 use chancery_connection::AUDIENCE_PREFIX;
 use futures::future::join_all;
 
+use crate::token_use::TokenUse;
+
 /// The maximum length of a file name that is derived from an audience.
 const MAX_NAME: usize = 100;
 
@@ -23,6 +25,7 @@ pub struct TokenFiles {
     /// Whether tokens are minted and written at all.
     is_enabled: bool,
     files: Vec<TokenFile>,
+    pub(crate) usage: Arc<TokenUse>,
     /// The agent's active grants, including those that get no token file.
     grants: Vec<v1::Grant>,
     /// The names of registered connections.
@@ -32,6 +35,7 @@ pub struct TokenFiles {
 struct TokenFile {
     path: PathBuf,
     source: TokenSource,
+    usage: Arc<TokenUse>,
     request: v1::MintRequest,
     /// The token in the file, unless it was revoked.
     written: Option<Arc<Minted>>,
@@ -41,6 +45,7 @@ impl TokenFiles {
     pub fn in_directory(directory: PathBuf, is_enabled: bool) -> Result<Self, Failure> {
         create_private_directory(&directory)?;
         Ok(Self {
+            usage: Arc::new(TokenUse::new(&directory)),
             directory,
             is_enabled,
             files: Vec::new(),
@@ -80,7 +85,10 @@ impl TokenFiles {
     /// Marks all tokens as revoked, so that the next [`Self::write`] replaces them.
     pub fn invalidate(&mut self, client: &Client) {
         for file in &mut self.files {
-            file.source = TokenSource::new(client.clone(), file.request.clone(), policy());
+            file.source = self.usage.track(
+                &file.path,
+                TokenSource::new(client.clone(), file.request.clone(), policy()),
+            );
             file.written = None;
         }
     }
@@ -88,7 +96,7 @@ impl TokenFiles {
     /// Removes the files of revoked tokens that were not replaced.
     pub fn remove_invalid(&self) {
         for file in self.files.iter().filter(|file| file.written.is_none()) {
-            CredentialFile::Token.remove(&file.path);
+            file.remove();
         }
     }
 
@@ -119,8 +127,12 @@ impl TokenFiles {
                 .position(|file| file.path == path && file.request == request)
                 .map(|position| former.swap_remove(position));
             self.files.push(known.unwrap_or_else(|| TokenFile {
+                source: self.usage.track(
+                    &path,
+                    TokenSource::new(client.clone(), request.clone(), policy()),
+                ),
+                usage: self.usage.clone(),
                 path,
-                source: TokenSource::new(client.clone(), request.clone(), policy()),
                 request,
                 written: None,
             }));
@@ -128,7 +140,7 @@ impl TokenFiles {
         for file in former {
             let is_replaced = self.files.iter().any(|other| other.path == file.path);
             if !is_replaced {
-                CredentialFile::Token.remove(&file.path);
+                file.remove();
             }
         }
     }
@@ -137,6 +149,7 @@ impl TokenFiles {
     /// missing.
     pub async fn write(&mut self) -> Result<(), Failure> {
         let written = join_all(self.files.iter_mut().map(TokenFile::write)).await;
+        self.usage.report().await;
         written.into_iter().collect()
     }
 }
@@ -150,11 +163,18 @@ fn policy() -> TokenPolicy {
 }
 
 impl TokenFile {
+    fn remove(&self) {
+        self.usage
+            .ignoring(&self.path, || CredentialFile::Token.remove(&self.path));
+    }
+
     async fn write(&mut self) -> Result<(), Failure> {
         let token = self.source.token().await?;
         let written = self.written.as_ref().map(|written| &written.token_id);
         if written != Some(&token.token_id) || !self.path.exists() {
-            CredentialFile::Token.replace(&self.path, &token.token)?;
+            self.usage.ignoring(&self.path, || {
+                CredentialFile::Token.replace(&self.path, &token.token)
+            })?;
             self.written = Some(token);
         }
         Ok(())

@@ -83,6 +83,7 @@ operations! {
     ManageTrustDomains: "Add, change and remove federated trust domains", Who::ADMIN, KEY;
     ManageGateways: "Add, change and remove gateways and connections", Who::ADMIN, KEY;
     ListConnections: "List gateways, connections and budgets, without secrets (an agent gets only those that apply to it)", Who::AGENT.or(Who::OPERATOR), KEY_OR_CERTIFICATE;
+    ReadOwnCalls: "Read the calling instance's own calls to connections", Who::AGENT, KEY;
     WatchConnections: "Receive connections with their sealed secrets, and mint assertions (only gateways, which count as services in this table)", Who::SERVICE, KEY;
     ManageBudgets: "Set and remove budgets and prices (a team's operators can only create and lower the budgets of that team's agents and owners)", Who::REGISTRAR, KEY;
     LeaseBudgets: "Lease slices of budgets (only gateways)", Who::SERVICE, KEY;

@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio_util::io::InspectReader;
 
 use crate::{
-    Shared, aws,
+    Shared, SharedTraffic, aws,
     body::{Body, Upload, full, refuse},
     catalog::Table,
     choice::{Choice, ProgramCall, ToolRequest},
@@ -126,6 +126,7 @@ struct Prepared {
     presented: Presented,
     tool: Option<ToolRequest>,
     websocket: Option<OnUpgrade>,
+    traffic: SharedTraffic,
 }
 
 impl Prepared {
@@ -198,6 +199,7 @@ impl Prepared {
             presented,
             tool,
             websocket,
+            traffic: shared.refusals.traffic.clone(),
         })
     }
 
@@ -418,7 +420,9 @@ impl Prepared {
             body: &self.body,
             is_upgrade: self.websocket.is_some(),
         };
+        self.traffic.lock().sent += 1;
         let sent = table.gateways.send(&outgoing).await;
+        self.traffic.lock().finish(&sent);
         sent.map_err(|failure| match failure {
             Failure::NotSent(why) => unavailable(
                 "GATEWAY_UNREACHABLE",

@@ -5,6 +5,7 @@ mod heads;
 mod intake;
 mod list;
 mod local;
+mod own;
 mod peers;
 mod policy;
 mod read;
@@ -41,6 +42,8 @@ pub struct Calls {
     local: Arc<LocalCalls>,
     peers: Peers,
     policy: Policy,
+    /// Agents search one at a time, so that they cannot crowd out an operator's search.
+    agents_search: tokio::sync::Mutex<()>,
 }
 
 impl Calls {
@@ -60,6 +63,7 @@ impl Calls {
             scheduler,
             report_turns: FairScheduler::new(report_threads),
             local,
+            agents_search: tokio::sync::Mutex::default(),
         }
     }
 
@@ -167,6 +171,12 @@ impl CallService for Calls {
             request.query.unwrap_or_default(),
             request.filter.unwrap_or_default(),
         );
+        if let Some(agent) = caller.identity.agent() {
+            return self
+                .list_own(&caller, agent, query)
+                .await
+                .map(Response::new);
+        }
         self.list(&caller, query, filter).await.map(Response::new)
     }
 

@@ -153,9 +153,9 @@ use Operation::{
     Approve, BackUp, BeginRun, Certify, CertifyIssuingCas, ChangeSettings, CheckTokens,
     EndInstance, Enrol, FindSignIns, Introduce, LeaseBudgets, ListConnections, ManageBudgets,
     ManageGateways, ManageNodes, ManageTrustDomains, Mint, Probe, RaiseVersion, ReadHistory,
-    ReadMetrics, ReadPrincipals, ReadRegistry, RegisterAgents, RegisterOperators, RegisterServices,
-    Resume, RevokeKeys, RevokeToken, RevokeTokenId, RotateKeys, SignIn, SignOut, SlowAgents,
-    Suspend, UpdateAccounts, UseOauth, WatchConnections,
+    ReadMetrics, ReadOwnCalls, ReadPrincipals, ReadRegistry, RegisterAgents, RegisterOperators,
+    RegisterServices, Resume, RevokeKeys, RevokeToken, RevokeTokenId, RotateKeys, SignIn, SignOut,
+    SlowAgents, Suspend, UpdateAccounts, UseOauth, WatchConnections,
 };
 use Shape::{Batches, Connections, Form, Http, HttpPages, Pages, Policy, Streaming, Unary, Urgent};
 
@@ -259,7 +259,7 @@ pub const ROUTES: &[Route] = &[
     ),
     route(
         "/chancery.v1.CallService/SearchCalls",
-        &[ReadRegistry],
+        &[ReadRegistry, ReadOwnCalls],
         Pages,
     ),
     route(

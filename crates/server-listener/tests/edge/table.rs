@@ -169,6 +169,7 @@ fn auditors_are_read_only_and_agents_have_only_self_service_routes() {
         [
             "BudgetService/ListBudgetStatuses",
             "BudgetService/ListBudgets",
+            "CallService/SearchCalls",
             "CertificateService/Authorities",
             "CertificateService/Issue",
             "GatewayService/AwaitGateways",

@@ -1,10 +1,14 @@
 //! `agent run`: runs a program as an instance of an agent.
 
-use std::{ffi::OsString, path::PathBuf};
+use std::{
+    ffi::OsString,
+    io::{self, IsTerminal},
+    path::PathBuf,
+};
 
 use chancery_admin::{ClusterAccess, Failure, time::DurationArg};
 use chancery_supervisor::{EnrolmentOptions, RunOptions, describe, program::exit_like};
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use super::isolation::IsolationArgs;
 use crate::{cluster_args::ClusterArgs, output::Output, write_args::ReasonArgs};
@@ -51,8 +55,9 @@ pub struct RunArgs {
     exclusive: bool,
     /// Write no token files; the program gets its tokens from `CHANCERY_SOCKET`
     ///
-    /// By default, a token is minted for every grant before the program starts, so every grant
-    /// counts as used. With this option, only the tokens that the program requests are minted.
+    /// By default, a token is minted for every grant before the program starts. The grant
+    /// counts as used once its file is opened. With this option, only the tokens that the program
+    /// requests are minted.
     #[arg(long)]
     no_token_files: bool,
     /// Start no proxy, even if the agent has grants for connections
@@ -78,6 +83,16 @@ pub struct RunArgs {
     /// enrol again without a new secret.
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     grace_period: DurationArg,
+    /// When to end with a summary of changes, refusals and cost on standard error. It can delay the
+    /// exit by up to five seconds
+    #[arg(
+        long,
+        value_name = "WHEN",
+        value_enum,
+        default_value = "auto",
+        conflicts_with = "no_proxy"
+    )]
+    summary: When,
     /// Text that tells operators where the instance runs [default: the host name, program name and
     /// process ID]
     #[arg(long, value_name = "TEXT")]
@@ -91,6 +106,16 @@ pub struct RunArgs {
     cluster: ClusterArgs,
     #[command(flatten)]
     isolation: IsolationArgs,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum When {
+    /// If standard error is a terminal
+    Auto,
+    /// Also in logs and pipes
+    Always,
+    /// List only blocked hosts
+    Never,
 }
 
 impl RunArgs {
@@ -117,6 +142,11 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         exclusive: args.exclusive,
         token_files: !args.no_token_files,
         proxy: !args.no_proxy,
+        summary: match args.summary {
+            When::Auto => !args.no_proxy && io::stderr().is_terminal(),
+            When::Always => true,
+            When::Never => false,
+        },
         terminate_on_suspension: args.terminate_on_suspension,
         grace_period: args.grace_period.0,
         isolation: args

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use chancery_budget::Unit;
 use chancery_client::v1;
+use chancery_connection::digest::describe;
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -101,20 +102,5 @@ impl DetailsView {
                     .map(|cost| Unit::Nanodollars.amount(cost)),
             }),
         }
-    }
-}
-
-/// `pulls.merge(repo=acme/app)`. A `?` follows a value that is not exact.
-fn describe(operation: &v1::CallOperation) -> String {
-    let resources = Vec::from_iter(operation.resources.iter().map(|it| {
-        let (name, value, mark) = (&it.name, &it.value, if it.is_inexact { "?" } else { "" });
-        match value.contains([' ', ',', '(', ')', '?', '"']) {
-            true => format!("{name}={value:?}{mark}"),
-            false => format!("{name}={value}{mark}"),
-        }
-    }));
-    match resources.is_empty() {
-        true => operation.name.clone(),
-        false => format!("{}({})", operation.name, resources.join(",")),
     }
 }

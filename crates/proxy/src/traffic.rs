@@ -1,0 +1,44 @@
+//! Counts what the program sent, so that a run's summary knows which records to wait for.
+
+use std::collections::BTreeMap;
+
+use chancery_connection::REASON_HEADER;
+use http::{Response, StatusCode};
+
+use crate::{body::Body, gateways::Failure};
+
+/// The requests of one run.
+#[derive(Clone, Debug, Default)]
+pub struct Traffic {
+    /// The requests that may have reached a gateway.
+    pub sent: u64,
+    /// The responses for which a gateway is certain to write a record.
+    pub answered: u64,
+    /// Whether a WebSocket was opened, whose messages can have further records.
+    pub has_websocket: bool,
+    /// The refusals that the program received, by reason code. A refusal after which the proxy
+    /// succeeded with another token is not among them.
+    pub refusals: BTreeMap<String, u64>,
+}
+
+/// A run's [`Traffic`], which outlives its proxy.
+pub type SharedTraffic = std::sync::Arc<parking_lot::Mutex<Traffic>>;
+
+impl Traffic {
+    /// Counts the outcome of a request that is already in `sent`.
+    pub(crate) fn finish(&mut self, outcome: &Result<Response<Body>, Failure>) {
+        match outcome {
+            Ok(response) => {
+                let status = response.status();
+                // Other refusals can come before the gateway knows the caller.
+                self.answered += u64::from(
+                    !response.headers().contains_key(REASON_HEADER)
+                        || status == StatusCode::FORBIDDEN,
+                );
+                self.has_websocket |= status == StatusCode::SWITCHING_PROTOCOLS;
+            }
+            Err(Failure::NotSent(_)) => self.sent -= 1,
+            Err(Failure::Interrupted(_)) => {}
+        }
+    }
+}
