@@ -11,6 +11,7 @@ pub mod caller;
 mod cluster;
 pub mod connection;
 pub mod credential_file;
+pub mod evidence;
 mod failure;
 pub mod grant;
 pub mod http_rule;

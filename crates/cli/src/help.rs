@@ -6,7 +6,9 @@ use clap::{Command, builder::StyledStr};
 pub const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Getting started",
-        &["dev", "start", "allow", "stop", "show", "status", "doctor"],
+        &[
+            "dev", "start", "allow", "disallow", "stop", "show", "status", "doctor",
+        ],
     ),
     (
         "Incident response",

@@ -11,6 +11,7 @@ mod connections;
 mod dry_run;
 mod execute;
 mod files;
+mod impact;
 mod operations;
 mod plan;
 mod recording;
@@ -20,9 +21,13 @@ mod siblings;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
-use chancery_admin::{Failure, Notes, caller::agent_id};
+use chancery_admin::{Failure, Notes, caller::agent_id, evidence::Evidence, time::Moment};
 use chancery_client::{Client, v1};
 
 use crate::{
@@ -33,11 +38,12 @@ use crate::{
     siblings::Siblings,
 };
 
-pub use self::{confirmation::Unconfirmed, plan::ChangeView};
+pub use self::{confirmation::Unconfirmed, impact::AffectedCalls, plan::ChangeView};
 
 /// The changes that make a registry match the files, in the order in which they are applied.
 pub struct Plan {
     planned: Vec<Planned>,
+    found: Registered,
     /// Whether the files list no agent for an owner in `complete.agents-of`. That usually means that
     /// a file was emptied by mistake.
     empties_owner: bool,
@@ -83,9 +89,29 @@ impl Plan {
             }
             _ => Ok(Self {
                 planned,
+                found,
                 empties_owner,
             }),
         }
+    }
+
+    /// Replays the recorded calls, and sets each change's `affected_calls`. Returns those that were
+    /// read, or `None` if the plan takes no access away.
+    pub async fn replay(
+        &mut self,
+        client: &Client,
+        since: Moment,
+    ) -> Result<Option<Evidence>, Failure> {
+        let now = SystemTime::now();
+        let seconds = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        impact::replay(
+            client,
+            &mut self.planned,
+            &mut self.found,
+            since.milliseconds(now),
+            seconds,
+        )
+        .await
     }
 
     /// A description of each change.

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::{
     files::{Complete, DesiredService, DesiredState},
+    impact::AffectedCalls,
     registered::Registered,
 };
 
@@ -70,6 +71,9 @@ pub struct ChangeView {
     /// For a removal: a neighbouring file that defines the object, but is not being applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub defined_in: Option<PathBuf>,
+    /// The recorded calls that the change would or might have refused.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub affected_calls: Vec<AffectedCalls>,
 }
 
 /// A change and how it is shown.
@@ -97,6 +101,7 @@ impl Planned {
             removed_keys: Vec::new(),
             keys_to_confirm: Vec::new(),
             defined_in: None,
+            affected_calls: Vec::new(),
         };
         Self { change, view }
     }

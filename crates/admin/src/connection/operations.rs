@@ -66,6 +66,12 @@ impl Catalog {
         self.0.get(name).map(|entry| &entry.spec)
     }
 
+    /// The operations of a connection. `None` unless it exists and is an HTTP API.
+    pub fn api(&self, name: &str) -> Result<Option<Arc<Api>>, Failure> {
+        let entry = self.0.get(name).filter(|it| it.spec.mcp_path.is_empty());
+        entry.map(|it| it.api().cloned()).transpose()
+    }
+
     /// Replaces a grant's bundles with their rules, and normalizes values. Fails, without changing
     /// the grant, if a rule names no operation or has a limit that gateways cannot enforce.
     pub fn expand(&self, grant: &mut v1::Grant) -> Result<(), Failure> {
@@ -121,7 +127,7 @@ impl Entry {
 }
 
 /// Refuses rules that no token could carry. A bundle repeats its values in each of its rules.
-fn check_size(rules: &[ToolCalls]) -> Result<(), Failure> {
+pub(crate) fn check_size(rules: &[ToolCalls]) -> Result<(), Failure> {
     // The JSON that remains after Base64, the header, the signature and typical claims.
     const MAX_JSON_BYTES: usize = MAX_TOKEN_BYTES / 4 * 3 - 900;
     let json_bytes = |rule: &ToolCalls| {

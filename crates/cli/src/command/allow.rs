@@ -89,7 +89,7 @@ pub async fn run(args: &AllowArgs, output: Output) -> Result<(), Failure> {
     if let Some(broader) = broader {
         output.note_always(&format!(
             "rules only add access, so one rule's limits do not restrict what another in \
-             `{broader}` allows; to replace the agent's grants, use `chancery agent update --grant`"
+             `{broader}` allows; to remove a rule, use `chancery disallow`"
         ));
     }
     let scopes = args.grants.iter().flat_map(|grant| &grant.0.scopes);
@@ -170,8 +170,8 @@ async fn extend(
             serde_json::to_string(&GrantView::from(wider.clone())).unwrap_or_default()
         ))
         .next(
-            "`chancery allow` only adds access; to restrict the agent, replace all its grants \
-         with `chancery agent update --grant`",
+            "`chancery allow` only adds access; to restrict the agent, remove that grant with \
+             `chancery disallow`, or replace all with `chancery agent update --grant`",
         ));
     }
     grants.iter().for_each(|grant| add(&mut spec.grants, grant));

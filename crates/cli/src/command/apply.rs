@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use chancery_admin::Failure;
+use chancery_admin::{Failure, evidence::Evidence, plain::plain, time::Moment};
 use chancery_reconciler::{Plan, Unconfirmed};
 use clap::Args;
 
@@ -66,6 +66,16 @@ A key that was removed from an agent during a suspension may be stolen. Register
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub struct DiffArgs {
+    /// Show which of the calls since this time the changes would have refused: a timestamp, or a
+    /// duration before now
+    #[arg(long, value_name = "TIME", default_value = "7d")]
+    since: Moment,
+    #[command(flatten)]
+    files: FileArgs,
+}
+
+#[derive(Debug, Args)]
+struct FileArgs {
     /// TOML file, or a directory that is searched recursively for `.toml` files
     #[arg(short = 'f', long = "file", value_name = "PATH")]
     path: PathBuf,
@@ -78,7 +88,7 @@ pub struct DiffArgs {
 #[command(after_help = HELP)]
 pub struct ApplyArgs {
     #[command(flatten)]
-    diff: DiffArgs,
+    files: FileArgs,
     /// Confirm the total number of objects to remove
     ///
     /// Required if the command would remove more than 3 of them, all agents of an owner, a connection,
@@ -93,6 +103,9 @@ pub struct ApplyArgs {
     reason: ReasonArgs,
 }
 
+/// The most affected calls that are shown without `--output json`.
+const MAX_AFFECTED: usize = 50;
+
 const COLUMNS: [Column; 4] = [
     ("action", "/action"),
     ("kind", "/kind"),
@@ -101,9 +114,18 @@ const COLUMNS: [Column; 4] = [
 ];
 
 pub async fn diff(args: &DiffArgs, output: Output) -> Result<(), Failure> {
-    let client = args.cluster.client()?;
-    let plan = Plan::compute(&client, &args.path, output.notes()).await?;
+    let client = args.files.cluster.client()?;
+    let mut plan = Plan::compute(&client, &args.files.path, output.notes()).await?;
+    let replayed = plan.replay(&client, args.since).await;
     show(&plan, output)?;
+    match replayed {
+        Ok(Some(evidence)) => show_affected(&plan, &evidence, output),
+        Ok(None) => {}
+        Err(failure) => output.note_always(&format!(
+            "recorded calls were not checked: {}",
+            failure.message
+        )),
+    }
     plan.check_safe(&client).await?;
     plan.dry_run(&client, output.notes()).await?;
     if let Err(unconfirmed) = plan.check_confirmed(None, &[]) {
@@ -116,14 +138,14 @@ pub async fn diff(args: &DiffArgs, output: Output) -> Result<(), Failure> {
 }
 
 pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
-    let client = args.diff.cluster.client()?;
-    let plan = Plan::compute(&client, &args.diff.path, output.notes()).await?;
+    let client = args.files.cluster.client()?;
+    let plan = Plan::compute(&client, &args.files.path, output.notes()).await?;
     show(&plan, output)?;
     plan.check_confirmed(args.remove, &args.allowed_keys)
         .map_err(needs_confirmation)?;
     plan.check_safe(&client).await?;
     for spec in plan.connections() {
-        confirmed::remember(&args.diff.cluster, spec, output);
+        confirmed::remember(&args.files.cluster, spec, output);
     }
     plan.apply(&client, args.reason.reason(), output.notes())
         .await
@@ -157,4 +179,37 @@ fn show(plan: &Plan, output: Output) -> Result<(), Failure> {
         return Ok(());
     }
     output.list(&views, &COLUMNS)
+}
+
+/// Writes notes, so that standard output stays one table.
+fn show_affected(plan: &Plan, evidence: &Evidence, output: Output) {
+    if evidence.calls.is_empty() {
+        output.note("\nno recorded call concerns these changes");
+    } else {
+        let mut affected = Vec::from_iter(plan.changes().flat_map(|it| &it.affected_calls));
+        affected.sort_by_key(|it| it.verdict != "refused");
+        let [refused, unknown] = ["refused", "cannot tell"].map(|verdict| {
+            affected
+                .iter()
+                .filter(|it| it.verdict == verdict)
+                .map(|it| it.count)
+                .sum::<u64>()
+        });
+        output.note(&format!(
+            "\nOf {}, {refused} would have been refused, and {unknown} cannot be checked",
+            evidence.extent()
+        ));
+        for it in affected.iter().take(MAX_AFFECTED) {
+            output.note(&plain(&format!(
+                "  {:11} {:5}  {}  {}  {}",
+                it.verdict, it.count, it.agent, it.audience, it.call
+            )));
+        }
+        if affected.len() > MAX_AFFECTED {
+            output.note("  and more: --output json lists all");
+        }
+    }
+    for warning in &evidence.warnings {
+        output.note_always(warning);
+    }
 }

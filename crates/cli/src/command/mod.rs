@@ -16,6 +16,7 @@ mod completions;
 mod connection;
 mod console;
 mod dev;
+mod disallow;
 mod discovery;
 mod doctor;
 mod epoch;
@@ -75,6 +76,8 @@ pub enum Command {
     Start(start::StartArgs),
     /// Grant an agent access to an audience, and register the agent if it is new
     Allow(allow::AllowArgs),
+    /// Remove a grant from an agent, or some of its rules or scopes
+    Disallow(disallow::DisallowArgs),
     /// Suspend an agent: revoke its tokens, and refuse new ones until it is resumed
     Stop(stop_agent::StopArgs),
 
@@ -215,7 +218,7 @@ pub enum Command {
     Spending(spending::SpendingArgs),
     /// Show agents' recent activity and unused grants
     Activity(activity::ActivityArgs),
-    /// Review an owner's agents, and remove their unused grants
+    /// Find unused grants, and propose narrower ones from recorded calls
     Review(review::ReviewArgs),
     /// Open the web console for agents, calls, approvals and the audit log
     Console(console::ConsoleArgs),
@@ -268,6 +271,7 @@ impl Command {
             Self::Dev(args) => dev::run(args, output).await,
             Self::Start(args) => start::run(args),
             Self::Allow(args) => allow::run(args, output).await,
+            Self::Disallow(args) => disallow::run(args, output).await,
             Self::Stop(args) => stop_agent::run(args, output).await,
             Self::Init(args) => init::run(args, output).await,
             Self::Join(args) => join::run(args, output).await,

@@ -221,7 +221,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "reconciler",
-        &["admin", "budget", "client", "credential", "files"],
+        &[
+            "admin",
+            "budget",
+            "client",
+            "connection",
+            "credential",
+            "files",
+        ],
     ),
     (
         "loadtest",

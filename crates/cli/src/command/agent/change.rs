@@ -2,8 +2,13 @@
 
 use std::time::SystemTime;
 
-use chancery_admin::{Failure, agent::get_agent, caller::agent_id, write::CommittedView};
-use chancery_client::{reasons, v1};
+use chancery_admin::{
+    Failure,
+    agent::get_agent,
+    caller::agent_id,
+    write::{CommittedView, WriteRequest},
+};
+use chancery_client::{Client, reasons, v1};
 use clap::Args;
 use serde::Serialize;
 
@@ -136,6 +141,16 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
         keep_held: args.keep_tokens,
         changed_at: former.changed_at,
     };
+    replace(&client, &write, request, output).await
+}
+
+/// Replaces a registration, and shows the result.
+pub async fn replace(
+    client: &Client,
+    write: &WriteRequest,
+    request: v1::UpdateRequest,
+    output: Output,
+) -> Result<(), Failure> {
     let updated = write.send(client.update_agent(request)).await?;
     let view = ChangeView {
         agent: updated.agent.map(AgentView::from),

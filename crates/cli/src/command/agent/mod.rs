@@ -1,7 +1,7 @@
 //! `chancery agent`: manages agents, their grants and their instances.
 
 mod can;
-mod change;
+pub(super) mod change;
 mod fleet;
 pub(crate) mod fleet_file;
 mod helper;

@@ -76,7 +76,7 @@ pub struct RegistrationArgs {
 pub struct UpdateOnlyArgs {
     #[command(flatten)]
     keys: ReplacementKeyArgs,
-    /// Remove all of the agent's own grants
+    /// Remove all of the agent's own grants; `chancery disallow` removes single ones
     #[arg(long, conflicts_with = "grants")]
     no_grants: bool,
     /// Remove the agent from all of its grant sets

@@ -1,14 +1,16 @@
 //! `chancery review`: finds and removes the unused grants of an owner's agents.
 
+mod propose;
 mod verdict;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use chancery_admin::{
     Failure,
+    agent::get_agent,
     grant::{GrantView, audience},
     pages,
-    time::{DurationArg, instant},
+    time::{DurationArg, Moment, instant},
 };
 use chancery_client::{Client, v1};
 use clap::Args;
@@ -41,10 +43,24 @@ counts as use. Otherwise, minting a token does. BASIS says which the review rest
 from a grant set are not removed: use `chancery grant-set` to change the set for all its agents.
 
 An agent is skipped if its registration changed during the period. All agents are skipped if the
-nodes' activity data does not cover the whole period.")]
+nodes' activity data does not cover the whole period.
+
+--propose instead prints the narrowest grants that cover the calls in the call log, as a file for
+`chancery apply`. It changes nothing, skips no agent, and never proposes more than an agent has.")]
 pub struct ReviewArgs {
     /// Name of the owner whose agents to review
-    owner: String,
+    #[arg(required_unless_present = "agent")]
+    owner: Option<String>,
+    /// Review one agent instead of an owner's agents
+    #[arg(long, value_name = "NAME", conflicts_with = "owner")]
+    agent: Option<String>,
+    /// Print the narrowest grants that cover the recorded calls, as input for `chancery apply`
+    #[arg(long, conflicts_with_all = ["narrow", "unused"])]
+    propose: bool,
+    /// With --propose, cover the calls since this time: a timestamp, or a duration before now
+    /// [default: 90d, or as much as the nodes keep]
+    #[arg(long, value_name = "TIME", requires = "propose")]
+    since: Option<Moment>,
     /// Treat a grant or an agent as unused after this long without use, such as 30d
     #[arg(long, value_name = "DURATION", default_value = DEFAULT_UNUSED)]
     unused: DurationArg,
@@ -97,8 +113,17 @@ const COLUMNS: [Column; 7] = [
 pub async fn run(args: &ReviewArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let since = now().saturating_sub(args.unused.0.as_secs());
-    check_is_known(&client, &args.owner).await?;
-    let agents = of_owner(&client, &args.owner).await?;
+    let agents = selected(&client, args).await?;
+    if args.propose {
+        let since = args.since.unwrap_or(Moment::Ago(args.unused.0));
+        return propose::run(
+            &client,
+            agents,
+            since.milliseconds(SystemTime::now()),
+            output,
+        )
+        .await;
+    }
     let all = agents.len();
     let looking = stream::iter(agents).map(|agent| review(&client, agent, since));
     let reviewed: Vec<_> = looking.buffered(LOOKUPS).try_collect().await?;
@@ -115,7 +140,7 @@ pub async fn run(args: &ReviewArgs, output: Output) -> Result<(), Failure> {
     if all > 0 && known_since > since {
         output.note_always(&format!(
             "activity data starts at {}, which does not cover the whole period; try a shorter \
-             --unused",
+             --unused, or --propose",
             instant(known_since).unwrap_or_default()
         ));
         return Ok(());
@@ -124,14 +149,33 @@ pub async fn run(args: &ReviewArgs, output: Output) -> Result<(), Failure> {
         output.note_always(note);
     }
     output.note(&format!(
-        "\n{} of {all} agents of {} need review",
+        "\n{} of {all} agents{} need review",
         views.len(),
         args.owner
+            .as_ref()
+            .map(|it| format!(" of {it}"))
+            .unwrap_or_default()
     ));
     if !args.narrow && views.iter().any(|view| !view.unused.is_empty()) {
         output.note("next: add --narrow to remove the unused grants");
     }
     Ok(())
+}
+
+async fn selected(client: &Client, args: &ReviewArgs) -> Result<Vec<v1::Agent>, Failure> {
+    if let Some(agent) = &args.agent {
+        return Ok(vec![get_agent(client, agent, String::new()).await?]);
+    }
+    let owner = args.owner.as_deref().unwrap_or_default();
+    match check_is_known(client, owner).await {
+        Ok(()) => of_owner(client, owner).await,
+        Err(failure) => Err(match get_agent(client, owner, String::new()).await {
+            Ok(_) => failure.next(format_args!(
+                "to review the agent of that name, pass --agent {owner}"
+            )),
+            Err(_) => failure,
+        }),
+    }
 }
 
 /// The current time, in seconds since the Unix epoch.

@@ -1,0 +1,198 @@
+//! `chancery disallow`: removes some of an agent's grants, rules or scopes.
+
+use chancery_admin::{
+    Failure,
+    agent::get_agent,
+    connection::{Registry, grants::connection_of, operations::Catalog},
+    grant::{Grant, GrantView, audience},
+};
+use chancery_client::v1;
+use clap::Args;
+
+use super::agent::change::replace;
+use crate::{cluster_args::ClusterArgs, output::Output, write_args::WriteArgs};
+
+/// Arguments of `disallow`.
+#[derive(Debug, Args)]
+pub struct DisallowArgs {
+    /// Agent name, such as `billing`, or its full SPIFFE ID
+    agent: String,
+    /// Grant to remove, as one argument and as for `chancery allow`
+    ///
+    /// Name only some of a grant's rules or scopes to remove just those. Name only an audience, such
+    /// as `connection:github`, to remove all grants for it. Without options such as `until=`, grants
+    /// match whatever their options are.
+    ///
+    /// This is not a deny rule: it cannot take one operation out of `ANY /` or out of a wildcard.
+    #[arg(value_name = "GRANT", required = true)]
+    grants: Vec<String>,
+    /// Keep the agent's existing tokens valid
+    #[arg(long)]
+    keep_tokens: bool,
+    #[command(flatten)]
+    write: WriteArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+pub async fn run(args: &DisallowArgs, output: Output) -> Result<(), Failure> {
+    let named: Vec<_> = args
+        .grants
+        .iter()
+        .map(|it| selector(it))
+        .collect::<Result<_, _>>()?;
+    let (client, write) = (args.cluster.client()?, args.write.request()?);
+    let agent = get_agent(&client, &args.agent, String::new()).await?;
+    let mut spec = agent
+        .spec
+        .ok_or_else(|| Failure::unexpected("registration"))?;
+    let registry = Registry::read_if_supported(&client, String::new()).await?;
+    let catalog = Catalog::of(&registry.unwrap_or_default());
+    let held = listed(spec.grants.iter());
+    for (mut grant, text) in named.iter().cloned().zip(&args.grants) {
+        // A rule must stay removable after its operation or its connection is gone.
+        let _ = catalog.expand(&mut grant);
+        if !remove(&mut spec.grants, grant) && !write.is_repeated() {
+            return Err(Failure::usage(format_args!("`{}` has no grant of its own with `{text}`; nothing was changed. Its grants: {held}", args.agent))
+                .next("name one of these, or some of its rules or scopes. To narrow a wider rule, remove it and use `chancery allow`. For a grant set, use `chancery grant-set put`"));
+        }
+    }
+    let left = Vec::from_iter(
+        spec.grants
+            .iter()
+            .filter(|it| named.iter().any(|named| audience(named) == audience(it))),
+    );
+    let mut notes = Vec::from_iter(
+        (!left.is_empty()).then(|| format!("still allowed: {}", listed(left.into_iter()))),
+    );
+    if !spec.grant_sets.is_empty() {
+        notes.push(format!(
+            "the agent keeps what its grant sets allow: {}",
+            spec.grant_sets.join(", ")
+        ));
+    }
+    let request = v1::UpdateRequest {
+        meta: write.meta(),
+        agent: Some(spec),
+        keep_held: args.keep_tokens,
+        changed_at: agent.changed_at,
+    };
+    replace(&client, &write, request, output).await?;
+    notes.iter().for_each(|note| output.note_always(note));
+    Ok(())
+}
+
+/// A grant, or an audience alone.
+fn selector(text: &str) -> Result<v1::Grant, Failure> {
+    match text.split_ascii_whitespace().count() {
+        1 => Ok(v1::Grant {
+            audience: text.trim().to_owned(),
+            ..v1::Grant::default()
+        }),
+        _ => text.parse::<Grant>().map(|it| it.0).map_err(Failure::usage),
+    }
+}
+
+fn listed<'a>(grants: impl Iterator<Item = &'a v1::Grant>) -> String {
+    let texts = Vec::from_iter(grants.map(|it| format!("'{}'", GrantView::from(it.clone()))));
+    if texts.is_empty() {
+        "none".to_owned()
+    } else {
+        texts.join(" ")
+    }
+}
+
+/// Removes what `named` names, and returns whether all of it was found.
+fn remove(grants: &mut Vec<v1::Grant>, mut named: v1::Grant) -> bool {
+    named.tool_calls = named.tool_calls.iter().map(sorted).collect();
+    let options = |it: &v1::Grant| (it.max_ttl_seconds, it.from, it.until, it.depth);
+    let has_options = options(&named) != options(&v1::Grant::default());
+    // At a service, rules are conditions on the scopes, and a grant without any allows more.
+    let removes_rules = connection_of(&named).is_some() && named.scopes.is_empty();
+    let (mut missing, mut is_found) = (named.clone(), false);
+    grants.retain_mut(|grant| {
+        if audience(grant) != audience(&named)
+            || has_options && options(grant) != options(&named)
+            || named.bearer && !grant.bearer
+        {
+            return true;
+        }
+        let rules = Vec::from_iter(grant.tool_calls.iter().map(sorted));
+        let is_whole = named.scopes.is_empty() && named.tool_calls.is_empty();
+        let has_same_rules = rules.len() == named.tool_calls.len()
+            && rules.iter().all(|it| named.tool_calls.contains(it));
+        if !(removes_rules || named.tool_calls.is_empty() || has_same_rules) {
+            return true;
+        }
+        is_found = true;
+        missing.tool_calls.retain(|it| !rules.contains(it));
+        missing.scopes.retain(|it| !grant.scopes.contains(it));
+        let is_emptied = match removes_rules {
+            true => take(&mut grant.tool_calls, |it| {
+                named.tool_calls.contains(&sorted(it))
+            }),
+            false => take(&mut grant.scopes, |it| named.scopes.contains(it)),
+        };
+        !(is_whole || is_emptied)
+    });
+    is_found && missing.scopes.is_empty() && missing.tool_calls.is_empty()
+}
+
+/// Removes the matching items, and returns whether that emptied the list.
+fn take<T>(items: &mut Vec<T>, matches: impl Fn(&T) -> bool) -> bool {
+    let had_items = !items.is_empty();
+    items.retain(|it| !matches(it));
+    had_items && items.is_empty()
+}
+
+fn sorted(rule: &v1::ToolCalls) -> v1::ToolCalls {
+    let mut rule = rule.clone();
+    rule.actions.sort();
+    rule.locations.sort();
+    rule.arguments.sort_by(|a, b| a.name.cmp(&b.name));
+    rule.arguments.iter_mut().for_each(|it| it.one_of.sort());
+    rule
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_is_named_is_removed_and_no_grant_becomes_wider() {
+        let all =
+            |text: &str| Vec::from_iter(text.split_terminator(';').map(|it| selector(it).unwrap()));
+        for (held, named, left) in [
+            ("mail send;pay send", "mail", Some("pay send")),
+            (
+                "mail read send bearer",
+                "mail send",
+                Some("mail read bearer"),
+            ),
+            (
+                "mail send;mail send depth=0",
+                "mail send depth=0",
+                Some("mail send"),
+            ),
+            ("pay send tool=a", "pay send tool=a", Some("")),
+            ("pay send tool=a tool=b", "pay send tool=a", None),
+            (
+                "connection:a tool=a(x=1|2) tool=b",
+                "connection:a tool=a(x=2|1)",
+                Some("connection:a tool=b"),
+            ),
+            ("connection:a GET / depth=1", "connection:a GET /", Some("")),
+            ("connection:a ANY /", "connection:a tool=merge", None),
+            ("mail send", "mail send typo", None),
+            ("mail send", "male", None),
+        ] {
+            let mut grants = all(held);
+            let is_found = remove(&mut grants, selector(named).unwrap());
+            assert_eq!(
+                is_found.then_some(grants),
+                left.map(all),
+                "{held} without {named}"
+            );
+        }
+    }
+}
