@@ -27,12 +27,15 @@ const replace = (old, fresh) => {
   const focused = document.activeElement;
   const href = focused && old.contains(focused) ? focused.getAttribute('href') : null;
   const label = focused && old.contains(focused) ? focused.getAttribute('aria-label') : null;
+  const fold = focused?.matches('summary') && old.contains(focused) ? focused.parentElement?.id : null;
   const scrolled = [...old.querySelectorAll('.scroll')].map((region) => region.scrollLeft);
   old.replaceChildren(...fresh.childNodes);
   old.querySelectorAll('.scroll').forEach((region, position) => {
     region.scrollLeft = scrolled[position] ?? 0;
   });
-  if (href !== null) {
+  if (fold) {
+    document.getElementById(fold)?.querySelector('summary')?.focus({ preventScroll: true });
+  } else if (href !== null) {
     const links = [...old.querySelectorAll('a')];
     links.find((link) => link.getAttribute('href') === href)?.focus({ preventScroll: true });
   } else if (label !== null) {
@@ -45,6 +48,11 @@ const replace = (old, fresh) => {
 const show = (page) => {
   const next = page.getElementById('main');
   if (!next) return;
+  // What the operator has folded or unfolded stays that way.
+  for (const fold of main.querySelectorAll('details[data-toggled]')) {
+    page.getElementById(fold.id)?.toggleAttribute('data-toggled', true);
+    page.getElementById(fold.id)?.toggleAttribute('open', fold.hasAttribute('open'));
+  }
   const [old, fresh] = [sections(main), sections(next)];
   const isSame = old.length === fresh.length && old.every((section, at) => section.id === fresh[at]?.id);
   if (!isSame) {
@@ -71,6 +79,11 @@ const refresh = async () => {
   const after = news();
   if (after !== before) announce.textContent = after || 'All problems are resolved.';
 };
+
+main.addEventListener('click', ({ target }) => {
+  if (!(target instanceof Element)) return;
+  target.closest('summary')?.parentElement?.toggleAttribute('data-toggled', true);
+});
 
 let isPaused = false;
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use chancery_client::{Client, Error, RetryPolicy, reasons, v1};
+use chancery_connection::digest;
 
 use crate::{problem::Problem, text::grouped};
 
@@ -122,16 +123,32 @@ impl Cluster {
     pub(crate) async fn calls(
         &self,
         request: v1::ListCallsRequest,
-    ) -> Result<v1::ListCallsResponse, Problem> {
+        filter: v1::CallFilter,
+    ) -> Result<v1::SearchCallsResponse, Problem> {
         let client = self.reads.with_retry(RetryPolicy {
             try_timeout: CALL_LOG_TIMEOUT,
             ..RetryPolicy::default()
         });
-        match client.list_calls(request).await {
+        match digest::search(&client, request, filter).await {
             Err(error) if is_unknown_method(&error) => Err(Problem::new(
                 "The node that answered runs a release without a call log.",
                 "Upgrade all nodes to see calls.",
             )),
+            answer => Ok(answer?),
+        }
+    }
+
+    /// Spending totals. A cluster that is too old to keep any returns none.
+    pub(crate) async fn spending(
+        &self,
+        request: v1::ListSpendingRequest,
+    ) -> Result<v1::ListSpendingResponse, Problem> {
+        match self.reads.list_spending(request).await {
+            Err(error)
+                if is_unknown_method(&error) || error.reason() == Some("VERSION_TOO_LOW") =>
+            {
+                Ok(v1::ListSpendingResponse::default())
+            }
             answer => Ok(answer?),
         }
     }

@@ -61,6 +61,7 @@ impl Console {
             surveys: Scans::default(),
             rankings: Scans::default(),
             call_scans: Scans::default(),
+            story_scans: Scans::default(),
             mint_scans: Scans::default(),
             suspension_scans: Scans::default(),
             grantee_scans: Scans::default(),

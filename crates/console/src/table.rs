@@ -64,6 +64,8 @@ enum Part {
     Faint(String),
     /// Faint text on a line of its own.
     Line(String),
+    /// Text as it is typed, on a line of its own.
+    Code(String),
     Number(String),
     /// A percentage, as a bar and as text.
     Meter(u64),
@@ -118,6 +120,11 @@ impl Table {
     /// A sentence in place of a table.
     pub(crate) fn message(text: String) -> Self {
         Self::default().if_empty(text)
+    }
+
+    /// Whether it has no rows, no link to further rows and no error.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows.is_empty() && self.next.is_none() && self.problem.is_none()
     }
 
     pub(crate) fn if_empty(mut self, text: impl Into<String>) -> Self {
@@ -241,6 +248,10 @@ impl Cell {
 
     pub(crate) fn faint(text: impl Into<String>) -> Self {
         Self::of(Part::Faint(text.into()), None)
+    }
+
+    pub(crate) fn code(text: &str) -> Self {
+        Self::of(Part::Code(text.to_owned()), None)
     }
 
     pub(crate) fn number(number: u64) -> Self {

@@ -1,6 +1,7 @@
 //! Reads the last hour of the call log, for charts and tables.
 
 mod chart;
+pub(crate) mod story;
 
 use std::collections::BTreeMap;
 
@@ -35,7 +36,7 @@ pub(crate) struct Calls {
     is_cut: bool,
     gaps: Vec<v1::CallGap>,
     unanswered: Vec<String>,
-    pub(crate) newest: Vec<v1::CallRecord>,
+    pub(crate) newest: Vec<v1::DetailedRecord>,
     /// Call totals for delegated tokens, by the subject on whose behalf the calls were made.
     pub(crate) delegators: BTreeMap<String, Total>,
     pub(crate) reporters: BTreeMap<String, Total>,
@@ -60,7 +61,9 @@ pub(crate) async fn scan(
     filter.since_ms = calls.since * 1_000;
     filter.page_size = PAGE_SIZE;
     for _ in 0..MAX_PAGES {
-        let page = cluster.calls(filter.clone()).await?;
+        let page = cluster
+            .calls(filter.clone(), v1::CallFilter::default())
+            .await?;
         filter.page_token.clone_from(&page.next_page_token);
         calls.add(page);
         if !calls.is_cut || calls.counts.len() >= MAX_ENTRIES {
@@ -82,7 +85,7 @@ impl Calls {
         }
     }
 
-    fn add(&mut self, page: v1::ListCallsResponse) {
+    fn add(&mut self, page: v1::SearchCallsResponse) {
         self.is_cut = !page.next_page_token.is_empty();
         self.gaps.extend(page.gaps);
         self.unanswered.extend(page.unanswered_nodes);
@@ -178,8 +181,8 @@ mod tests {
     pub(super) const NOW: u64 = 1_000_020;
 
     /// A page with the age in seconds, outcome and number of calls of each entry.
-    pub(super) fn page(entries: &[(u64, v1::CallOutcome, u32)]) -> v1::ListCallsResponse {
-        let record = |(ago, outcome, count): &(u64, v1::CallOutcome, u32)| v1::CallRecord {
+    pub(super) fn page(entries: &[(u64, v1::CallOutcome, u32)]) -> v1::SearchCallsResponse {
+        let record = |(ago, outcome, count): &(u64, v1::CallOutcome, u32)| v1::DetailedRecord {
             token: Some(v1::CallToken::default()),
             calls: Some(v1::CallCount {
                 time_ms: (NOW - ago) * 1_000,
@@ -187,18 +190,18 @@ mod tests {
                 outcome: (*outcome).into(),
                 ..v1::CallCount::default()
             }),
-            ..v1::CallRecord::default()
+            ..v1::DetailedRecord::default()
         };
-        v1::ListCallsResponse {
+        v1::SearchCallsResponse {
             records: entries.iter().map(record).collect(),
-            ..v1::ListCallsResponse::default()
+            ..v1::SearchCallsResponse::default()
         }
     }
 
     #[test]
     fn warnings_report_a_truncated_scan_log_gaps_and_unanswered_nodes() {
         let mut calls = Calls::ending(NOW);
-        calls.add(v1::ListCallsResponse {
+        calls.add(v1::SearchCallsResponse {
             next_page_token: "more".to_owned(),
             unanswered_nodes: vec!["n3".to_owned()],
             gaps: vec![v1::CallGap {

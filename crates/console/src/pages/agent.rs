@@ -1,4 +1,6 @@
-//! The page of one agent: its state, calls, grants and delegations.
+//! The page of one agent: what it did and spent, and what it may do.
+//!
+//! On this page, tokens are model tokens. Those that the agent mints are called credentials.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -14,6 +16,8 @@ use super::{
     frame::{Frame, Nothing},
     on_call::Finding,
     page, person,
+    spending::Spending,
+    story::StoryView,
 };
 use crate::{
     agent_state,
@@ -44,6 +48,10 @@ struct Agent {
     is_suspended: bool,
     ends: Option<When>,
     has_ended: bool,
+    story: StoryView,
+    spending: Option<Spending>,
+    /// Why parts of the page are missing.
+    problems: Vec<Problem>,
     calls: RecentCalls,
     budgets: Table,
     pace: Pace,
@@ -52,8 +60,8 @@ struct Agent {
     keys: Table,
     networks: Table,
     acts_for: Vec<Delegator>,
-    instances: Result<Vec<Instance>, Problem>,
-    findings: Result<Vec<Finding>, Problem>,
+    instances: Vec<Instance>,
+    findings: Vec<Finding>,
     slowed_until: Option<When>,
     changes: Table,
 }
@@ -65,7 +73,7 @@ struct Pace {
     day: String,
     busiest_hour: String,
     busiest_day: String,
-    refused: String,
+    refused: u64,
 }
 
 struct Instance {
@@ -85,7 +93,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
     match (agent, activity) {
         (Ok(agent), Ok(activity)) => page(
             StatusCode::OK,
-            &read(&context, frame, agent, activity).await,
+            &read(&context, &fields, frame, agent, activity).await,
         ),
         (Err(problem), _) | (_, Err(problem)) if problem.is_unknown() => {
             person::show(&context, frame, id).await
@@ -98,13 +106,16 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
 
 async fn read(
     context: &Context,
+    fields: &Fields,
     frame: Frame,
     agent: v1::Agent,
     activity: v1::AgentActivity,
 ) -> Agent {
     let (cluster, now, id) = (&context.cluster, frame.now, activity.agent.as_str());
     let spec = agent.spec.clone().unwrap_or_default();
-    let (findings, instances, terms, calls, budgets, changes) = tokio::join!(
+    let (story, spending, findings, instances, terms, calls, budgets, changes) = tokio::join!(
+        context.story_of(id, fields, now),
+        context.spending_of(id, now),
         cluster.findings(true),
         cluster.instances(id),
         grant_terms(cluster, &spec),
@@ -123,9 +134,22 @@ async fn read(
     let slowed_until = agent_state::throttled_until(id, all_findings, now);
     let findings = findings.map(|findings| {
         let findings = findings.into_iter().filter(|finding| finding.agent == id);
-        let findings = findings.map(|finding| Finding::of(finding, now));
+        let findings = findings.map(|mut finding| {
+            if finding.signal != "budget" {
+                finding.what = finding.what.replace(" token", " credential");
+            }
+            Finding::of(finding, now)
+        });
         findings.take(LISTED).collect::<Vec<_>>()
     });
+    let errors = [
+        story.problem.as_ref(),
+        spending.as_ref().err(),
+        findings.as_ref().err(),
+        instances.as_ref().err(),
+    ];
+    let mut problems = Vec::from_iter(errors.into_iter().flatten().cloned());
+    problems.dedup();
     let no_terms = Terms::new();
     let used = |label, terms: &Terms| used(&activity.uses, label, terms, now);
     Agent {
@@ -141,6 +165,9 @@ async fn read(
         is_suspended: agent.suspended,
         ends: (spec.expires_at != 0).then(|| When::at(spec.expires_at, now)),
         has_ended: spec.expires_at <= now,
+        story,
+        spending: spending.unwrap_or_default(),
+        problems,
         calls,
         budgets,
         pace: Pace {
@@ -149,22 +176,27 @@ async fn read(
             day: grouped(activity.minted_day),
             busiest_hour: grouped(activity.busiest_hour),
             busiest_day: grouped(activity.busiest_day),
-            refused: grouped(activity.refused),
+            refused: activity.refused,
         },
         grants: terms.map_or_else(Table::from, |terms| used("Grant", &terms)),
         audiences: used("Audience", &no_terms),
         keys: used("Key", &no_terms).without("Calls"),
         networks: used("Network", &no_terms).without("Calls"),
         acts_for,
-        instances: instances.map(|found| found.instances.into_iter().map(Instance::of).collect()),
+        instances: instances
+            .unwrap_or_default()
+            .instances
+            .into_iter()
+            .map(Instance::of)
+            .collect(),
         slowed_until: slowed_until.map(|until| When::at(until, now)),
-        findings,
+        findings: findings.unwrap_or_default(),
         changes,
         frame,
     }
 }
 
-/// Each grant's scopes and limits as text, keyed by `AUDIENCE` or `GRANT-SET: AUDIENCE`.
+/// Each grant as it is typed, keyed by `AUDIENCE` or `GRANT-SET: AUDIENCE`.
 type Terms = BTreeMap<String, Vec<String>>;
 
 /// Formats the scopes and limits of an agent's own grants, and of those in its grant sets.
@@ -177,7 +209,11 @@ async fn grant_terms(cluster: &Cluster, spec: &v1::AgentSpec) -> Result<Terms, P
     for (prefix, grants) in shared.chain([(String::new(), &spec.grants)]) {
         for grant in grants {
             let name = format!("{prefix}{}", grant::audience(grant));
-            terms.entry(name).or_default().push(grant::terms(grant));
+            terms.entry(name).or_default().push(format!(
+                "{} {}",
+                grant::audience(grant),
+                grant::terms(grant)
+            ));
         }
     }
     Ok(terms)
@@ -194,16 +230,26 @@ fn used(uses: &[v1::AgentUse], label: &'static str, terms: &Terms, now: u64) -> 
         if matches!(kind.as_str(), "grant" | "key") && !used.held {
             name = name.and(Cell::faint("(removed)"));
         }
-        let lines = terms.get(&used.name).into_iter().flatten();
+        if let Some(grants) = terms.get(&used.name) {
+            let set = used
+                .name
+                .split_once(": ")
+                .map(|(set, _)| format!("from the grant set {set}"));
+            name = grants
+                .iter()
+                .map(|it| Cell::code(it))
+                .fold(Cell::default(), Cell::and)
+                .line(set.unwrap_or_default());
+        }
         let is_reported = used.calls_reported || used.calls > 0;
         vec![
-            lines.fold(name, Cell::line),
+            name,
             Cell::time_or(last(used), now, "no recorded use"),
             Cell::number(used.minted),
             Cell::number_or(is_reported.then_some(used.calls), "not reported"),
         ]
     };
-    let headings = [label, "Last used", "Tokens", "Calls"];
+    let headings = [label, "Last used", "Credentials", "Calls"];
     Table::new(label, &headings, uses.into_iter().map(row))
 }
 

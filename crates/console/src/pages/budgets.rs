@@ -85,8 +85,7 @@ impl Context {
             };
             filters.push((shared, href("/budgets", "owner", owner)));
         }
-        let table = self.budget_summary(filters, now).await;
-        table.if_empty("Neither this agent nor its owners have a budget.")
+        self.budget_summary(filters, now).await
     }
 
     /// The budgets at a connection.

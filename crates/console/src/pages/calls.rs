@@ -5,6 +5,7 @@ use std::sync::Arc;
 use askama::{Template, filters::HtmlSafe};
 use axum::{extract::State, response::Response};
 use chancery_client::v1::{self, CallOutcome};
+use chancery_connection::digest;
 use http::StatusCode;
 
 use super::{Context, frame::Frame, page};
@@ -69,6 +70,10 @@ impl Context {
 }
 
 impl RecentCalls {
+    pub(super) const fn has_calls(&self) -> bool {
+        self.chart.is_some()
+    }
+
     pub(super) fn of(scanned: &Scanned<Calls>, table: Table, now: u64) -> Self {
         let chart = CallChart::of(&scanned.value, now);
         let empty = match (&chart, scanned.is_complete) {
@@ -130,13 +135,13 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
 
 fn table(calls: &Calls, rows: usize, now: u64) -> Table {
     let headings = [
-        "When", "Caller", "Audience", "Tool", "Calls", "Outcome", "Token", "Reporter",
+        "When", "Caller", "Audience", "What", "Calls", "Outcome", "Token", "Reporter",
     ];
     let rows = calls.newest.iter().take(rows);
     Table::new("Calls", &headings, rows.filter_map(|it| row(it, now)))
 }
 
-fn row(record: &v1::CallRecord, now: u64) -> Option<Vec<Cell>> {
+fn row(record: &v1::DetailedRecord, now: u64) -> Option<Vec<Cell>> {
     let (token, calls) = (record.token.as_ref()?, record.calls.as_ref()?);
     let chain = token.actors.iter().chain([&token.subject]);
     let chain = chain.filter(|id| !id.is_empty());
@@ -145,17 +150,23 @@ fn row(record: &v1::CallRecord, now: u64) -> Option<Vec<Cell>> {
     let outcome = OUTCOMES.iter().find(|known| known.0 == calls.outcome());
     let (name, level) = outcome.map_or(("unknown", Level::Warning), |known| (known.1, known.2));
     let reason = calls.reason.to_lowercase().replace('_', " ");
+    // On an agent's page, tokens are model tokens.
+    let reason = reason.replace("token", "credential");
+    let status = record
+        .details
+        .as_ref()
+        .filter(|it| it.status != 0)
+        .map(|it| format!("HTTP {}", it.status));
     Some(vec![
         // A reporter's clock may be ahead.
         Cell::time((calls.time_ms / 1_000).min(now), now),
         caller.unwrap_or_else(|| Cell::faint("no valid token")),
         Cell::audience(&token.audience),
-        match calls.tool.is_empty() {
-            true => Cell::faint(&calls.method),
-            false => Cell::text(&calls.tool),
-        },
+        Cell::text(digest::action(calls, record.details.as_ref())),
         Cell::number(calls.count.into()),
-        Cell::badge(level, name).line(if reason == name { "" } else { &reason }),
+        Cell::badge(level, name)
+            .line(if reason == name { "" } else { &reason })
+            .line(status.unwrap_or_default()),
         match token.token_id.as_str() {
             "" => Cell::default(),
             id => Cell::link(href("/calls", "token", id), "same token"),

@@ -19,6 +19,8 @@ mod owners;
 mod people;
 mod person;
 mod services;
+mod spending;
+mod story;
 
 use std::sync::Arc;
 
@@ -34,7 +36,7 @@ pub(crate) use self::{assets::is_asset, frame::Message};
 use crate::{
     access::{self, Access},
     actions::Actions,
-    calls::Calls,
+    calls::{Calls, story::Story},
     cluster::Cluster,
     grantees::Grantees,
     people::Suspensions,
@@ -52,6 +54,7 @@ pub(crate) struct Context {
     pub(crate) surveys: Scans<Survey>,
     pub(crate) rankings: Scans<Ranking>,
     pub(crate) call_scans: Scans<Calls>,
+    pub(crate) story_scans: Scans<Story>,
     pub(crate) mint_scans: Scans<Vec<Sample>>,
     pub(crate) suspension_scans: Scans<Suspensions>,
     pub(crate) grantee_scans: Scans<Grantees>,

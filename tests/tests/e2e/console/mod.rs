@@ -310,7 +310,7 @@ async fn pages_load_and_stay_small_with_a_hundred_thousand_agents() {
         (format!("/owner?name={OWNER}"), "fleet/worker-000049"),
         (
             format!("/agent?id=spiffe://{TRUST_DOMAIN}/fleet/worker-050000"),
-            "This agent acts only for itself.",
+            "The call log has no calls",
         ),
     ] {
         browser.open(&console.page(&path));

@@ -137,7 +137,7 @@ async fn pages_show_states_and_past_calls_and_every_link_leads_to_a_page() {
     screenshot(&browser, "console-agents.png");
 
     press(&browser, "payer");
-    let page = sees(&browser, "No such calls were reported").await;
+    let page = sees(&browser, "The call log has no calls").await;
     assert!(page.contains(LIMITED), "{page}");
     assert!(page.contains("read tool=files.read"), "{page}");
 

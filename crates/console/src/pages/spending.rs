@@ -1,0 +1,125 @@
+//! An agent's spending by day and by model, from the totals that outlive the call log.
+
+use std::fmt::Write as _;
+
+use chancery_client::v1;
+use chancery_connection::digest::{cost, dollars};
+
+use super::Context;
+use crate::{
+    problem::Problem,
+    table::{Cell, Table},
+    text::grouped,
+};
+
+const DAYS: u64 = 30;
+const DAY_S: u64 = 86_400;
+/// The horizontal distance between bars, and the chart's height, in SVG units.
+const STEP: u64 = 24;
+const HEIGHT: u64 = 150;
+const MAX_MODELS: usize = 20;
+
+pub(super) struct Spending {
+    pub(super) today: String,
+    pub(super) total: String,
+    /// The cost of the most expensive day.
+    pub(super) peak: String,
+    /// The SVG path of a bar for each day. Empty if no call had a price.
+    pub(super) bars: String,
+    pub(super) models: Table,
+}
+
+impl Context {
+    /// `None` if the agent has called no model in the period.
+    pub(super) async fn spending_of(
+        &self,
+        id: &str,
+        now: u64,
+    ) -> Result<Option<Spending>, Problem> {
+        let first_day = (now / DAY_S).saturating_sub(DAYS - 1);
+        let by = |keys: &[&str]| {
+            let mut request = v1::ListSpendingRequest::default();
+            (request.agent, request.since_ms) = (id.to_owned(), first_day * DAY_S * 1_000);
+            request.group_by = keys.iter().map(|it| (*it).to_owned()).collect();
+            self.cluster.spending(request)
+        };
+        let (days, models) = tokio::try_join!(by(&["day"]), by(&["connection", "model"]))?;
+        let Some(total) = models.total.as_ref().filter(|it| it.calls > 0) else {
+            return Ok(None);
+        };
+        let position = |day: &v1::Spending| (day.day_ms / 1_000 / DAY_S).saturating_sub(first_day);
+        let peak = days
+            .groups
+            .iter()
+            .map(|it| it.cost_nanodollars)
+            .max()
+            .unwrap_or(0);
+        let mut bars = String::new();
+        for day in days.groups.iter().filter(|it| it.cost_nanodollars > 0) {
+            let height = (day.cost_nanodollars.saturating_mul(HEIGHT) / peak).max(2);
+            let _ = write!(
+                bars,
+                "M{} {HEIGHT}h20v-{height}h-20z",
+                position(day) * STEP + 2
+            );
+        }
+        let headings = [
+            "Model",
+            "Connection",
+            "Calls",
+            "Input tokens",
+            "Output tokens",
+            "Cost",
+        ];
+        Ok(Some(Spending {
+            today: days
+                .groups
+                .iter()
+                .find(|it| position(it) == DAYS - 1)
+                .map_or_else(|| dollars(0), amount),
+            total: amount(total),
+            peak: dollars(peak),
+            bars,
+            models: Table::new(
+                "Spending by model",
+                &headings,
+                models.groups.iter().take(MAX_MODELS).map(row),
+            )
+            .note(
+                models
+                    .has_gaps
+                    .then(|| "The call log had a gap, so these totals may be too low.".to_owned()),
+            )
+            .note(
+                (models.groups.len() > MAX_MODELS)
+                    .then(|| "“chancery spending” lists further models.".to_owned()),
+            ),
+        }))
+    }
+}
+
+fn amount(group: &v1::Spending) -> String {
+    cost(group.cost_nanodollars, group.unpriced_calls)
+}
+
+fn row(group: &v1::Spending) -> Vec<Cell> {
+    let estimated = (group.estimated_calls > 0)
+        .then(|| format!("{} estimated", grouped(group.estimated_calls)));
+    vec![
+        if group.model.is_empty() {
+            Cell::faint("unknown")
+        } else {
+            Cell::text(&group.model)
+        },
+        Cell::text(&group.connection),
+        Cell::number(group.calls).line(estimated.unwrap_or_default()),
+        Cell::number(
+            group
+                .input_tokens
+                .saturating_add(group.cached_tokens)
+                .saturating_add(group.cache_write_tokens),
+        ),
+        Cell::number(group.output_tokens),
+        Cell::quantity(group.cost_nanodollars, amount(group)),
+    ]
+}

@@ -1,0 +1,154 @@
+//! The top of an agent's page: its changes, refusals and runs, with reads folded away.
+
+use std::cmp::Reverse;
+
+use chancery_connection::{
+    AUDIENCE_PREFIX,
+    digest::{Digest, Effect, Group, Totals, cost},
+};
+
+use super::{Context, changes::spoken};
+use crate::{
+    calls::story::{self, Story},
+    fields::Fields,
+    problem::Problem,
+    pulse::Level,
+    table::{Cell, Table, page_of},
+    text::{When, href},
+};
+
+/// The number of rows on one page of each table.
+const ROWS: usize = 10;
+
+pub(super) struct StoryView {
+    pub(super) problem: Option<Problem>,
+    pub(super) warnings: Vec<String>,
+    /// The run to which the tables are limited.
+    pub(super) run: Option<u64>,
+    /// The oldest call that was read.
+    pub(super) since: Option<When>,
+    pub(super) totals: Totals,
+    /// Whether some calls have no details, so that they are not known to be reads.
+    pub(super) has_unknown: bool,
+    /// Whether the operator is paging through the reads.
+    pub(super) shows_reads: bool,
+    pub(super) changes: Table,
+    pub(super) refusals: Table,
+    pub(super) runs: Table,
+    pub(super) reads: Table,
+}
+
+impl Context {
+    pub(super) async fn story_of(&self, id: &str, fields: &Fields, now: u64) -> StoryView {
+        let scan = |partial| story::scan(self.cluster.clone(), id.to_owned(), partial);
+        let scanned = self.story_scans.get(id.to_owned(), scan).await;
+        let (story, nothing) = (&scanned.value, Digest::default());
+        let run: Option<u64> = fields.get("run").parse().ok();
+        let shown = run.map_or(&story.all, |run| {
+            story
+                .runs
+                .iter()
+                .find(|it| it.0.0 == run)
+                .map_or(&nothing, |it| it.1)
+        });
+        let mut warnings = story.warnings(now);
+        warnings.extend(scanned.age(now));
+        if !scanned.is_complete && scanned.problem.is_none() {
+            warnings.push("Reading the call log…".to_owned());
+        }
+        let table = |label: &'static str, effects: &[Effect]| {
+            let groups = Vec::from_iter(effects.iter().flat_map(|it| shown.groups(*it)));
+            let (page, next) = page_of(groups, ROWS, fields, &label.to_lowercase());
+            let rows = page
+                .into_iter()
+                .map(|(group, totals)| row(group, totals, now));
+            Table::new(label, &["Last", "Where", "What", "Calls", "Result"], rows)
+                .next(next, "Earlier calls")
+        };
+        StoryView {
+            problem: scanned.problem.clone(),
+            warnings,
+            run,
+            since: (shown.totals.calls > 0)
+                .then(|| When::at(seconds(shown.totals.first_ms, now), now)),
+            totals: shown.totals,
+            has_unknown: !shown.groups(Effect::Unknown).is_empty(),
+            shows_reads: !fields.get("reads-from").is_empty(),
+            changes: table("Changes", &[Effect::Change]),
+            refusals: table("Refusals", &[Effect::Refusal]),
+            reads: table("Reads", &[Effect::Read, Effect::Unknown]),
+            runs: runs(story, id, fields, now),
+        }
+    }
+}
+
+/// A reporter's clock may be ahead.
+fn seconds(time_ms: u64, now: u64) -> u64 {
+    (time_ms / 1_000).min(now)
+}
+
+fn row(group: &Group, totals: &Totals, now: u64) -> Vec<Cell> {
+    let result = if group.result.starts_with("HTTP ") {
+        group.result.clone()
+    } else {
+        spoken(&group.result)
+    };
+    vec![
+        Cell::time(seconds(totals.last_ms, now), now),
+        Cell::link(
+            href("/calls", "audience", &group.audience),
+            group.audience.trim_start_matches(AUDIENCE_PREFIX),
+        ),
+        Cell::text(&group.action),
+        Cell::number(totals.calls),
+        match group.effect {
+            Effect::Refusal => Cell::badge(Level::Fault, &result.replace("token", "credential")),
+            Effect::Unknown => Cell::faint("accepted"),
+            _ if group.is_success => Cell::text(result),
+            _ => Cell::badge(Level::Warning, &result),
+        },
+    ]
+}
+
+fn runs(story: &Story, id: &str, fields: &Fields, now: u64) -> Table {
+    let mut runs = Vec::from_iter(&story.runs);
+    runs.sort_by_key(|it| Reverse(it.1.totals.last_ms));
+    let (page, next) = page_of(runs, ROWS, fields, "runs");
+    let rows = page.into_iter().map(|((number, agent), digest)| {
+        let totals = &digest.totals;
+        let link = Cell::link(
+            format!("{}&run={number}", href("/agent", "id", id)),
+            &format!("Run {number}"),
+        );
+        vec![
+            if agent == id {
+                link
+            } else {
+                link.and(Cell::faint("of")).and(Cell::principal(agent))
+            },
+            Cell::time(seconds(totals.first_ms, now), now),
+            Cell::time(seconds(totals.last_ms, now), now),
+            Cell::number(totals.calls),
+            Cell::number(totals.changes),
+            Cell::number(totals.refused),
+            Cell::quantity(
+                totals.nanodollars,
+                cost(totals.nanodollars, totals.unpriced),
+            ),
+        ]
+    });
+    Table::new(
+        "Runs",
+        &[
+            "Run",
+            "First call",
+            "Last call",
+            "Calls",
+            "Changes",
+            "Refused",
+            "Cost",
+        ],
+        rows,
+    )
+    .next(next, "Earlier runs")
+}
