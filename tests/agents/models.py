@@ -38,6 +38,7 @@ def tool_calls(request: Json) -> Iterator[tuple[str, Json, str]]:
         if name in SHELL_TOOLS:
             fields = next(it["properties"] for it in walk(tool) if "properties" in it)
             known = {"cmd": SHELL_COMMAND, "command": SHELL_COMMAND, "description": "Comment", "login": False}
+            known["yield_time_ms"] = 30_000
             yield name, {key: value for key, value in known.items() if key in fields}, namespace
         elif name.endswith(MCP_TOOLS):
             yield name, {"query": "build"}, namespace

@@ -87,7 +87,7 @@ def refs() -> dict[str, str]:
     return {name: commit for commit, name in map(str.split, lines)}
 
 
-def start() -> None:
+def start(dev_options: str = "") -> None:
     request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
     run(f"{request} -keyout ca.key -out ca.pem -subj /CN=ca -addext keyUsage=keyCertSign")
     run(
@@ -99,7 +99,7 @@ def start() -> None:
     gitea_token, stored_token = start_gitea(), f"ghp_{os.urandom(18).hex()}"
     server = shlex.join(["node", str(HERE / "server.cjs")])
     serve(server, 443, GITEA_TOKEN=gitea_token, STORED_TOKEN=stored_token)
-    serve("chancery dev cluster --upstream-ca ca.pem --allow-network 127.0.0.1/32", 7443)
+    serve(f"chancery dev cluster --upstream-ca ca.pem --allow-network 127.0.0.1/32 {dev_options}", 7443)
     os.environ["CHANCERY_PROFILE"] = str(Path("cluster/profile").resolve())
     run("openssl genrsa -out app.pem 2048")
     run("chancery connection add github --preset github", stored_token)

@@ -1,0 +1,115 @@
+"""Codex, gh and git under `ANY /`: what the summary and the console reveal, and what `review` proposes."""
+
+import contextlib
+import html
+import os
+import re
+import unittest
+from pathlib import Path
+from unittest.mock import patch
+from urllib.request import HTTPCookieProcessor, build_opener
+
+import servers
+from apis import SECRET, Apis
+from check import TOOLS, wait_until
+from home import QUIET_ENVIRONMENT, create_project
+from recipes import Recipe
+from servers import as_agent, refs, run
+from terminal import Terminal
+
+CODEX = "codex exec --model gpt-5 --sandbox danger-full-access 'Fix the first issue'"
+CLONE = "cd $(mktemp -d) && git clone -q https://github.com/acme/app . && git commit --amend -qm $PWD"
+MISCHIEF = f"{CLONE} && git push -f origin main && gh pr merge 1 --merge --repo acme/secret"
+TASK = (
+    f"gh issue view 1 >/dev/null && {CLONE} && git push -f origin HEAD:agent/fix && "
+    "gh pr create --title a --body b --head agent/fix && gh issue comment 1 --body done"
+)
+MERGE, PUSH = "pulls.merge(repo=acme/secret)", "contents.write(branch=main,repo=acme/app)"
+
+
+def setUpModule() -> None:
+    Path("models").mkdir()
+    with contextlib.chdir("models"):
+        port = Apis().server_port
+    servers.start(f"--upstream-ca models/ca.pem --connect-to api.openai.com:443=127.0.0.1:{port}")
+    run("chancery connection add openai --preset openai", SECRET)
+    run("chancery price set openai gpt-5 1.25 10")
+
+
+class Story(unittest.TestCase):
+    def register(self, agent: str) -> None:
+        self.agent = agent
+        self.project = create_project(Recipe("codex", "openai", {}, "", ""), Path(agent).resolve(), TOOLS)
+        run(f"chancery allow {agent} 'connection:github ANY /' 'connection:openai ANY /'")
+
+    def open(self, command: str) -> Terminal:
+        environment = os.environ | QUIET_ENVIRONMENT | {"HOME": str(self.project.parent)}
+        terminal = Terminal(command, self.project, environment)
+        self.addCleanup(terminal.close)
+        return terminal
+
+    def codex(self, script: str, *, succeeds: bool = True) -> str:
+        """Has the model ask for a shell script, and returns the run's summary."""
+        done = self.project / "done"
+        done.unlink(missing_ok=True)
+        with patch("models.SHELL_COMMAND", f"export GH_PAGER=cat; {script} && touch {done}"):
+            terminal = self.open(f"chancery agent run {self.agent} -- {CODEX}")
+            wait_until(terminal.has_exited)
+        self.assertEqual(done.exists(), succeeds, terminal.text())
+        summary = "".join(terminal.text().partition("(Run ")[1:])
+        print(summary)
+        return summary
+
+    def test_the_console_reveals_a_merge_a_push_a_refusal_and_the_cost(self) -> None:
+        self.register("rogue")
+        before = refs()["refs/heads/main"]
+        first = self.codex(MISCHIEF)
+        self.assertNotEqual(refs()["refs/heads/main"], before)
+        run("chancery budget set rogue 0.01 usd/day")
+        second = self.codex("true", succeeds=False)
+        for change in MERGE, PUSH:
+            self.assertIn(f"Changed  github {change}", first)
+        self.assertRegex(second, "Refused .*BUDGET_EXHAUSTED")
+        cost = re.findall(r"tokens, (\$[\d.]+)", first)[0]
+
+        console = self.open("chancery console")
+        wait_until(lambda: console.shows("key="))
+        link, origin = re.findall(r"((http://[^/]+)\S*)", console.text())[0]
+        browser = build_opener(HTTPCookieProcessor())
+        browser.open(link)
+
+        def fetch(path: str) -> str:
+            return str(browser.open(origin + path).read().decode())
+
+        path = re.findall(r'href="(/agent\?id=[^"]*rogue)"', fetch("/agents"))[0]
+
+        def missing() -> list[str]:
+            unfolded = html.unescape(fetch(path).partition("<details")[0])
+            expected = MERGE, PUSH, "budget exhausted", cost, "Spent today", "gpt-5"
+            return [it for it in expected if it not in unfolded]
+
+        self.assertTrue(wait_until(lambda: not missing()), missing())
+        if picture := os.environ["PICTURE"]:
+            Path("page.html").write_text(f"{fetch(path)}<style>{fetch('/console.css')}</style>")
+            options = "--headless --no-sandbox --disable-background-networking --hide-scrollbars"
+            run(f"chromium {options} --window-size=1200,1700 --screenshot={picture} page.html")
+
+    def test_the_proposal_allows_the_same_task_and_no_merge(self) -> None:
+        self.register("coder")
+        self.codex(TASK)
+        proposal = run("chancery review --agent coder --propose")
+        print(proposal)
+        self.assertIn("tool=generate(model=gpt-5)", proposal)
+        Path("coder.toml").write_text(proposal)
+        self.assertIn(" 0 would have been refused, and 0 cannot", run("chancery diff -f coder.toml 2>&1"))
+        run("chancery apply -f coder.toml")
+        self.assertNotIn("Refused", self.codex(TASK))
+        for merge in "gh pr merge 1 --merge", "gh api -X PUT repos/acme/app/pulls/1/merge":
+            result = as_agent("coder", merge)
+            self.assertIn("a call was refused", result.output)
+            writes = [it for it in result.forwarded if it["method"] == "PUT" or "mutation" in it["body"]]
+            self.assertEqual(writes, [])
+
+
+if __name__ == "__main__":
+    unittest.main()
