@@ -80,6 +80,7 @@ pub(crate) struct Inner {
     /// The store that the audit log is read from. Dropped when this node stops.
     pub(crate) history: Mutex<Option<(StateStore, Hold)>>,
     pub(crate) readers: history::Readers,
+    pub(crate) history_bounds: history::HistoryBounds,
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) failure: Failure,
     pub(crate) reached: Reached,
@@ -164,6 +165,21 @@ impl Consensus {
                 return Err(history::stopping());
             };
             history::page(&store, &query, is_wanted)
+        };
+        self.inner.readers.read(reading).await
+    }
+
+    /// As [`history`](Self::history), oldest entries first, from the revision `first` on.
+    ///
+    /// # Errors
+    /// The disk failed, or this node is stopping.
+    pub async fn history_from(&self, first: Revision) -> io::Result<history::ForwardPage> {
+        let inner = self.inner.clone();
+        let reading = move |_: &dyn Fn() -> bool| {
+            let Some((store, _hold)) = inner.history.lock().clone() else {
+                return Err(history::stopping());
+            };
+            history::page_from(&store, inner.history_bounds, first)
         };
         self.inner.readers.read(reading).await
     }

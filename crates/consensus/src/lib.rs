@@ -103,7 +103,7 @@ pub use error::{BootstrapError, Ended, Removed, StartError};
 pub use events::{Events, Missed, Step};
 pub use export::{Export, ExportHead};
 pub use freshness::Unproved;
-pub use history::{HistoryBounds, HistoryEntry, HistoryPage, HistoryQuery};
+pub use history::{ForwardPage, HistoryBounds, HistoryEntry, HistoryPage, HistoryQuery};
 pub use membership::{ChangeError, Departure, MembershipChange, Progress};
 pub use messaging::{PeerContext, PeerHandler, PeerHandlers, PeerMessage, SendError};
 pub use options::{Compaction, DirectoryIdentity, Options, Timing};

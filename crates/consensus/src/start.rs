@@ -310,6 +310,7 @@ impl Consensus {
                 enforcement_client,
                 history,
                 readers: Readers::default(),
+                history_bounds: options.history,
                 dialer,
                 failure: directory.failure().clone(),
                 reached: directory.reached(),

@@ -161,7 +161,10 @@ pub fn is_agent(agent: &str, sought: &str) -> bool {
 }
 
 impl Found {
-    fn from_record(record: &Record, reader: &SegmentReader) -> Option<Self> {
+    pub(super) fn from_record<R: io::Read>(
+        record: &Record,
+        reader: &SegmentReader<R>,
+    ) -> Option<Self> {
         let names = reader.names();
         let scope = match record.scope {
             Scope::Named(number) => names.text(NameKind::Scopes, number),

@@ -57,6 +57,7 @@ mod rollups;
 mod segment;
 mod start;
 mod statement;
+mod stream;
 mod syncer;
 mod tail;
 #[cfg(test)]
@@ -82,6 +83,7 @@ pub use refusals::Refused;
 pub use rollups::{HourlyRollupKey, ROLLUPS_KEEP_MS, sums};
 pub use start::RecordsError;
 pub use start::{Records, WriterIdentity, start};
+pub use stream::{SegmentStream, Streamed};
 pub use verify::{Report, SegmentReport, node_of, verify, verify_against_heads};
 pub use walk::{Damage, Standing};
 

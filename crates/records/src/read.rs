@@ -128,6 +128,10 @@ impl<R: Read> SegmentReader<R> {
         })
     }
 
+    pub(super) fn input_mut(&mut self) -> &mut R {
+        self.input.get_mut()
+    }
+
     pub(super) const fn header(&self) -> &SegmentHeader {
         &self.header
     }

@@ -8,7 +8,7 @@
 //! | `registry` | agents, instances, grant sets, audiences, principals, approvals, dry runs |
 //! | `federation` | identity providers, sign-in, trust domains, the SPIFFE bundle |
 //! | `cluster` | membership, settings, signing keys and the JWKS, backups |
-//! | `handover` | copies the logs of removed nodes between members |
+//! | `handover` | copies the logs of removed nodes between members; `ExportService` |
 //! | `audit` | the audit log, proofs, activity, findings |
 //! | `calls` | `CallService` |
 //! | `gateways` | `GatewayService` |

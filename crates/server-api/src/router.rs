@@ -11,10 +11,11 @@ use chancery_wire::v1::{
     approval_service_server::ApprovalServiceServer, audience_service_server::AudienceServiceServer,
     backup_service_server::BackupServiceServer, budget_service_server::BudgetServiceServer,
     call_service_server::CallServiceServer, certificate_service_server::CertificateServiceServer,
-    cluster_service_server::ClusterServiceServer, finding_service_server::FindingServiceServer,
-    gateway_service_server::GatewayServiceServer, grant_set_service_server::GrantSetServiceServer,
-    history_service_server::HistoryServiceServer, instance_service_server::InstanceServiceServer,
-    key_service_server::KeyServiceServer, membership_service_server::MembershipServiceServer,
+    cluster_service_server::ClusterServiceServer, export_service_server::ExportServiceServer,
+    finding_service_server::FindingServiceServer, gateway_service_server::GatewayServiceServer,
+    grant_set_service_server::GrantSetServiceServer, history_service_server::HistoryServiceServer,
+    instance_service_server::InstanceServiceServer, key_service_server::KeyServiceServer,
+    membership_service_server::MembershipServiceServer,
     platform_service_server::PlatformServiceServer, price_service_server::PriceServiceServer,
     principal_service_server::PrincipalServiceServer, proof_service_server::ProofServiceServer,
     registry_service_server::RegistryServiceServer,
@@ -28,7 +29,12 @@ use tonic_health::server::HealthReporter;
 
 use crate::{
     Components,
-    audit::{activity::Activities, findings::Findings, history::Histories, proofs::Proofs},
+    audit::{
+        activity::Activities,
+        findings::Findings,
+        history::{Histories, Readers},
+        proofs::Proofs,
+    },
     budgets::{Budgets, LEASE_REQUEST_BYTES, PRICES_REQUEST_BYTES},
     cluster::{
         Clusters, backups::Backups, clients::Members, jwks, keys::Keys, membership::Membership,
@@ -40,6 +46,7 @@ use crate::{
         trust_domains::TrustDomains,
     },
     gateways::Gateways,
+    handover::Exports,
     health,
     oauth::{self, Assertions, OauthContext},
     openapi,
@@ -319,6 +326,10 @@ fn add_audit(grpc: &mut GrpcServices, node: Components) {
             replica: replica.clone(),
             scheduler: scheduler.clone(),
             activity: activity.clone()
+        }),
+        ExportServiceServer(Exports {
+            handover: node.handover.clone(),
+            readers: Readers::new()
         }),
         FindingServiceServer(Findings {
             replica: replica.clone(),

@@ -53,7 +53,7 @@ operations! {
     ReadMetrics: "Read metrics", Who::SERVICE.or(Who::OPERATOR), KEY;
     ReadRegistry: "Read agents, owners, grant sets, settings, node status and the call log", Who::OPERATOR, KEY;
     ReadPrincipals: "Read operators and services", Who::AUDITOR.or(Who::ADMIN).or(Who::REGISTRAR), KEY;
-    ReadHistory: "Read the audit log, and obtain proofs that tokens were minted", Who::AUDITOR, KEY;
+    ReadHistory: "Read the audit log and the issuance log, and obtain proofs that tokens were minted", Who::AUDITOR, KEY;
     BackUp: "Back up the registry and the audit log", Who::AUDITOR, KEY;
     RegisterAgents: "Register, change and remove agents, owners, grant sets and identity providers (a team's operators can manage only that team's agents)", Who::REGISTRAR, KEY;
     Enrol: "Enrol as an instance of an agent", Who::ANYONE, TO_ENROL;

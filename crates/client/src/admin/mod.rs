@@ -40,6 +40,7 @@ mod budgets;
 mod call;
 mod cluster;
 mod command;
+mod export;
 mod gateways;
 mod principals;
 mod streams;

@@ -85,6 +85,7 @@ fn every_public_rpc_has_a_typed_method_with_matching_message_types() {
         cluster::METHODS,
         gateways::METHODS,
         super::budgets::METHODS,
+        super::export::METHODS,
         principals::METHODS,
         tokens::METHODS,
     ];

@@ -12,6 +12,7 @@
 //! the entries of others, and refusals displace only refusals. Commands that come through one node
 //! displace that node's own entries first. Issuance log heads are a separate class.
 
+mod forward;
 mod named;
 mod part;
 mod read;
@@ -26,6 +27,8 @@ use bytes::Bytes;
 use chancery_authority::{Answer, Command, Meta, Rejection};
 use chancery_credential::Revision;
 
+pub use forward::ForwardPage;
+pub(crate) use forward::page_from;
 pub(crate) use named::named;
 pub(crate) use read::page;
 pub use read::{HistoryPage, HistoryQuery};

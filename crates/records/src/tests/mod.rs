@@ -14,6 +14,7 @@ mod names;
 mod proving;
 mod retention;
 mod running_node;
+mod stream;
 
 use std::{
     fs,

@@ -36,18 +36,22 @@ impl Histories {
         Self {
             replica,
             scheduler,
-            readers: Readers(QuotaCounter::new()),
+            readers: Readers::new(),
         }
     }
 }
 
 /// The slots for reading the audit log, counted by principal.
-struct Readers(Arc<QuotaCounter>);
+pub(crate) struct Readers(Arc<QuotaCounter>);
 
 impl Readers {
+    pub(crate) fn new() -> Self {
+        Self(QuotaCounter::new())
+    }
+
     /// Takes one of the caller's slots for concurrent audit log reads, or fails with
     /// `HISTORY_BUSY`.
-    fn slot(&self, reader: &Identity) -> Result<QuotaSlot, Status> {
+    pub(crate) fn slot(&self, reader: &Identity) -> Result<QuotaSlot, Status> {
         self.0
             .take(QuotaKey::of(reader), PER_PRINCIPAL)
             .map_err(|_| {
@@ -86,14 +90,7 @@ impl HistoryService for Histories {
             .consensus
             .history(query)
             .await
-            .map_err(|error| {
-                refuse(
-                    Code::Unavailable,
-                    "HISTORY_UNREADABLE",
-                    format!("this node cannot read its audit log: {error}"),
-                    "try another node, and ask an operator to check this node",
-                )
-            })?;
+            .map_err(unreadable)?;
         // Check the read lease again: it may have expired while the audit log was read.
         let ((), current) = self.replica.read(|| ())?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
@@ -133,7 +130,16 @@ fn query(message: &v1::ListHistoryRequest) -> Result<HistoryQuery, Status> {
     })
 }
 
-fn entry(entry: &HistoryEntry) -> v1::HistoryEntry {
+pub(crate) fn unreadable(error: std::io::Error) -> Status {
+    refuse(
+        Code::Unavailable,
+        "HISTORY_UNREADABLE",
+        format!("this node cannot read its audit log: {error}"),
+        "try another node, and ask an operator to check this node",
+    )
+}
+
+pub(crate) fn entry(entry: &HistoryEntry) -> v1::HistoryEntry {
     let HistoryEntry {
         revision,
         log_time_ms: _,

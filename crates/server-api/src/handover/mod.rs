@@ -7,8 +7,10 @@
 //! - `serve`: answers other members;
 //! - `pull`: copies what this node lacks;
 //! - `removal`: what `RemoveNode` waits for;
+//! - `export`: serves the same files to `chancery export`;
 //! - `retention`: deletes old copies.
 
+mod export;
 mod pull;
 mod removal;
 mod retention;
@@ -37,6 +39,7 @@ use tokio::{
 };
 use tracing::warn;
 
+pub(crate) use self::export::Exports;
 pub use self::{serve::HandoverRequests, store::LogStore};
 use crate::LocalCalls;
 
@@ -126,8 +129,7 @@ impl Handover {
     /// Records that a removed node's logs are missing, unless this node has a handover receipt for
     /// them or the removed node never served.
     pub(crate) async fn record_gap(&self, record: &NodeRecord) {
-        let has_served = record.newest_issuer.is_some() || record.check_only;
-        if !has_served || self.receipt_of(record).is_some() {
+        if !has_served(record) || self.receipt_of(record).is_some() {
             return;
         }
         let (node, mut receipt) = (record.number, receipt_for(record, false));
@@ -176,6 +178,10 @@ fn receipt_for(record: &NodeRecord, complete: bool) -> Receipt {
         time_ms: SystemClock::wall_ms(),
         peer_key: key_of(record),
     }
+}
+
+fn has_served(record: &NodeRecord) -> bool {
+    record.newest_issuer.is_some() || record.check_only
 }
 
 fn key_of(record: &NodeRecord) -> String {

@@ -267,6 +267,7 @@ impl Handover {
                 node: node.0,
                 file: Some(file),
                 offset,
+                allow_unfinished: false,
             };
             let chunk = self.ask(source, request).await?.chunk;
             if chunk.is_empty() {
@@ -286,7 +287,11 @@ impl Handover {
             .await
     }
 
-    async fn files_of(&self, source: NodeNumber, node: NodeNumber) -> io::Result<Vec<LogFile>> {
+    pub(super) async fn files_of(
+        &self,
+        source: NodeNumber,
+        node: NodeNumber,
+    ) -> io::Result<Vec<LogFile>> {
         let request = peer::ListLogFilesRequest {
             from: 0,
             node: node.0,
@@ -294,7 +299,11 @@ impl Handover {
         Ok(self.ask(source, request).await?.files)
     }
 
-    async fn ask<M: PeerMessage>(&self, peer: NodeNumber, message: M) -> io::Result<M::Response> {
+    pub(super) async fn ask<M: PeerMessage>(
+        &self,
+        peer: NodeNumber,
+        message: M,
+    ) -> io::Result<M::Response> {
         let sending = self.replica.consensus.send(peer, message, READ_TIMEOUT);
         sending.await.map_err(io::Error::other)
     }

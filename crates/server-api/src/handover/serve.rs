@@ -97,7 +97,8 @@ impl PeerHandler<peer::ReadLogFileRequest> for HandoverRequests {
         let handover = self.authorize(context)?;
         let (node, file) = (NodeNumber(request.node), request.file.unwrap_or_default());
         let is_own_issuance_log = node == context.to && file.kind() != peer::log_file::Kind::Calls;
-        if is_own_issuance_log && handover.own_receipt.lock().is_none() {
+        if is_own_issuance_log && !request.allow_unfinished && handover.own_receipt.lock().is_none()
+        {
             return Err(Status::failed_precondition(
                 "the node's issuance log is not finished",
             ));

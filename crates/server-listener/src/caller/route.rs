@@ -326,6 +326,26 @@ pub const ROUTES: &[Route] = &[
         &[RaiseVersion],
         Unary,
     ),
+    route(
+        "/chancery.v1.ExportService/ListLogSegments",
+        &[ReadHistory],
+        Unary,
+    ),
+    route(
+        "/chancery.v1.ExportService/ListLogWriters",
+        &[ReadHistory],
+        Unary,
+    ),
+    route(
+        "/chancery.v1.ExportService/ReadAuditLog",
+        &[ReadHistory],
+        Pages,
+    ),
+    route(
+        "/chancery.v1.ExportService/ReadLogSegment",
+        &[ReadHistory],
+        Pages,
+    ),
     route("/chancery.v1.FindingService/Close", &[SlowAgents], Unary),
     route("/chancery.v1.FindingService/List", &[ReadRegistry], Urgent),
     route("/chancery.v1.FindingService/Slow", &[SlowAgents], Urgent),

@@ -1,0 +1,225 @@
+//! `ExportService`: serves every node's issuance log, with the peer messages of a handover, and
+//! the audit log (decision 0074).
+
+use std::{collections::BTreeSet, fmt::Display, io, sync::Arc, time::Duration};
+
+use chancery_authority::State;
+use chancery_credential::{NodeNumber, Revision};
+use chancery_machine::SystemClock;
+use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_replica::parse;
+use chancery_wire::{
+    peer::{self, log_file::Kind},
+    v1::{self, LogState, export_service_server::ExportService},
+};
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use tonic::{Code, Request, Response, Status};
+
+use super::{Handover, has_served, key_of};
+use crate::{
+    audit::history::{self, Readers},
+    split,
+};
+
+const PAGE_SEGMENTS: usize = 1_000;
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The `ExportService` of a node.
+pub(crate) struct Exports {
+    pub(crate) handover: Arc<Handover>,
+    pub(crate) readers: Readers,
+}
+
+#[tonic::async_trait]
+impl ExportService for Exports {
+    async fn list_log_writers(
+        &self,
+        _: Request<v1::ListLogWritersRequest>,
+    ) -> Result<Response<v1::ListLogWritersResponse>, Status> {
+        let replica = &self.handover.replica;
+        replica.read(|| ())?;
+        let mut nodes = BTreeSet::from_iter(self.handover.store.receipts().into_keys());
+        replica.consensus.read_state(|state| {
+            let writers = state.nodes().filter(|record| has_served(record));
+            nodes.extend(writers.map(|record| record.number));
+        });
+        let lineage = replica
+            .consensus
+            .read_state(State::lineage)
+            .unwrap_or_default();
+        let mut response = v1::ListLogWritersResponse::default();
+        response.nodes = nodes.into_iter().map(|node| node.0).collect();
+        response.lineage_generation = lineage.generation;
+        response.lineage_random = lineage.random;
+        Ok(Response::new(response))
+    }
+
+    async fn list_log_segments(
+        &self,
+        request: Request<v1::ListLogSegmentsRequest>,
+    ) -> Result<Response<v1::ListLogSegmentsResponse>, Status> {
+        let (caller, request) = split(request)?;
+        let (handover, node) = (&self.handover, NodeNumber(request.node));
+        handover.replica.read(|| ())?;
+        let (holder, state) = in_time(&caller, node, handover.holder_of(node)).await?;
+        let mut files = in_time(&caller, node, handover.list_at(holder, node)).await?;
+        files.retain(|file| matches!(file.kind(), Kind::Segment | Kind::Compressed));
+        let mut response = v1::ListLogSegmentsResponse::default();
+        response.newest = files.last().map_or(0, |file| file.number);
+        response.holder = holder.0;
+        response.set_state(state);
+        files.retain(|file| file.number >= request.first);
+        for file in files.iter().take(PAGE_SEGMENTS) {
+            let mut segment = v1::LogSegment::default();
+            (segment.number, segment.bytes) = (file.number, file.bytes);
+            segment.compressed = file.kind() == Kind::Compressed;
+            response.segments.push(segment);
+        }
+        Ok(Response::new(response))
+    }
+
+    async fn read_log_segment(
+        &self,
+        request: Request<v1::ReadLogSegmentRequest>,
+    ) -> Result<Response<v1::ReadLogSegmentResponse>, Status> {
+        let (caller, request) = split(request)?;
+        let Some(segment) = &request.segment else {
+            return Err(parse::invalid("segment", "the field is required"));
+        };
+        let file = peer::LogFile {
+            kind: match segment.compressed {
+                true => Kind::Compressed.into(),
+                false => Kind::Segment.into(),
+            },
+            number: segment.number,
+            bytes: segment.bytes,
+            modified_ms: 0,
+        };
+        self.handover.replica.read(|| ())?;
+        let (holder, node) = (NodeNumber(request.holder), NodeNumber(request.node));
+        let reading = self.handover.read_at(holder, node, file, request.offset);
+        let mut response = v1::ReadLogSegmentResponse::default();
+        response.chunk = in_time(&caller, node, reading).await?;
+        Ok(Response::new(response))
+    }
+
+    async fn read_audit_log(
+        &self,
+        request: Request<v1::ReadAuditLogRequest>,
+    ) -> Result<Response<v1::ReadAuditLogResponse>, Status> {
+        let (caller, request) = split(request)?;
+        let replica = &self.handover.replica;
+        replica.read(|| ())?;
+        let _slot = self.readers.slot(&caller.identity)?;
+        let page = replica
+            .consensus
+            .history_from(Revision(request.first_revision));
+        let page = page.await.map_err(history::unreadable)?;
+        let mut response = v1::ReadAuditLogResponse::default();
+        response.entries = page.entries.iter().map(history::entry).collect();
+        response.has_more = page.has_more;
+        response.evicted_before_revision = page.evicted_before.map_or(0, |revision| revision.0);
+        response.retention_ms = u64::try_from(page.retention.as_millis()).unwrap_or(u64::MAX);
+        Ok(Response::new(response))
+    }
+}
+
+impl Handover {
+    /// The member that has the most complete copy of a node's logs.
+    async fn holder_of(&self, node: NodeNumber) -> io::Result<(NodeNumber, LogState)> {
+        let consensus = &self.replica.consensus;
+        let record = consensus.read_state(|state| state.node(node).cloned());
+        if let Some(record) = record.as_ref().filter(|it| it.removed_at.is_none()) {
+            return match record.barred {
+                true => Err(io::Error::other("the node is revoked")),
+                false => Ok((node, LogState::Live)),
+            };
+        }
+        if node.0 >= consensus.read_state(State::next_node) {
+            return Err(io::Error::other("there is no such node"));
+        }
+        // A restore drops the records of some nodes. They get no receipt.
+        let key = record.as_deref().map(key_of);
+        let is_current = |peer_key: &String| key.as_ref().is_none_or(|key| key == peer_key);
+        let state_of = |complete| match complete {
+            true => LogState::HandedOver,
+            false => LogState::Lost,
+        };
+        let own = self.store.receipts().remove(&node);
+        if let Some(own) = own.filter(|it| is_current(&it.peer_key)) {
+            return Ok((self.store.own, state_of(own.complete)));
+        }
+        let mut answers = FuturesUnordered::new();
+        for voter in self.nodes().voters {
+            answers.push(async move { (voter, self.status_of(voter).await) });
+        }
+        while let Some((voter, status)) = answers.next().await {
+            for receipt in status.ok().flatten().unwrap_or_default().receipts {
+                if receipt.node == node.0 && is_current(&receipt.peer_key) {
+                    return Ok((voter, state_of(receipt.complete)));
+                }
+            }
+        }
+        match record.as_deref().is_some_and(has_served) {
+            true => Err(io::Error::other("no voter has its logs yet")),
+            false => Ok((self.store.own, LogState::Lost)),
+        }
+    }
+
+    async fn list_at(
+        &self,
+        holder: NodeNumber,
+        node: NodeNumber,
+    ) -> io::Result<Vec<peer::LogFile>> {
+        match holder == self.store.own {
+            true => self.on_disk(move |store| store.list(node)).await,
+            false => self.files_of(holder, node).await,
+        }
+    }
+
+    async fn read_at(
+        &self,
+        holder: NodeNumber,
+        node: NodeNumber,
+        file: peer::LogFile,
+        offset: u64,
+    ) -> io::Result<Vec<u8>> {
+        if holder == self.store.own {
+            return self
+                .on_disk(move |store| store.read(node, &file, offset))
+                .await;
+        }
+        let request = peer::ReadLogFileRequest {
+            from: 0,
+            node: node.0,
+            file: Some(file),
+            offset,
+            allow_unfinished: true,
+        };
+        Ok(self.ask(holder, request).await?.chunk.into())
+    }
+}
+
+/// Fails before the caller's deadline, so that the caller does not take this node for the one that
+/// hangs.
+async fn in_time<T>(
+    caller: &Caller,
+    node: NodeNumber,
+    work: impl Future<Output = io::Result<T>>,
+) -> Result<T, Status> {
+    let left = caller.answer_by.since(SystemClock::boot());
+    match tokio::time::timeout(TIMEOUT.min(left.unwrap_or_default() * 3 / 4), work).await {
+        Ok(result) => result.map_err(|error| unavailable(node, error)),
+        Err(_) => Err(unavailable(node, "the request timed out")),
+    }
+}
+
+/// The code is not `UNAVAILABLE`, because a retry at another node would fail too.
+fn unavailable(node: NodeNumber, why: impl Display) -> Status {
+    refuse(
+        Code::FailedPrecondition,
+        "LOG_UNAVAILABLE",
+        format!("cannot read the logs of node {node}: {why}"),
+        "check that the node runs and has been upgraded, or remove it if it is lost",
+    )
+}
