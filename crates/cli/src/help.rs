@@ -45,6 +45,7 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
             "activity",
             "review",
             "records",
+            "export",
             "prove",
             "checkpoint",
             "watch",

@@ -1,4 +1,4 @@
-//! Small JSON documents below a prefix. Unlike a backup, a document replaces the previous one.
+//! Small documents and files below a prefix. Unlike a backup, each replaces the previous one.
 
 use object_store::{Attribute, Attributes, ObjectStore as _, ObjectStoreExt as _};
 use tokio::runtime::Handle;
@@ -34,6 +34,16 @@ impl Object {
         attributes.insert(Attribute::CacheControl, cache_control.into());
         let written = (to.store).put_opts(&to.path, json.into(), attributes.into());
         let written = written.await.map(drop);
+        written.map_err(|error| to.object.fault(explained(&error)))
+    }
+
+    /// Writes the file `path` below this location, in one request.
+    ///
+    /// # Errors
+    /// The request to the bucket fails.
+    pub async fn put_file(&self, path: &str, contents: Vec<u8>) -> Result<(), BackupError> {
+        let to = self.connect_below(path)?;
+        let written = to.store.put(&to.path, contents.into()).await.map(drop);
         written.map_err(|error| to.object.fault(explained(&error)))
     }
 

@@ -20,6 +20,7 @@ mod disallow;
 mod discovery;
 mod doctor;
 mod epoch;
+mod export;
 mod findings;
 mod gateway;
 mod grant_set;
@@ -225,6 +226,8 @@ pub enum Command {
     /// Search, verify, summarize and archive a node's issuance log
     #[command(subcommand)]
     Records(records::RecordsCommand),
+    /// Export calls, mints and the audit log as Parquet or JSON lines
+    Export(export::ExportArgs),
     /// Create or verify a proof that a token was minted
     Prove(prove::ProveArgs),
     /// Follow the nodes' signed checkpoints, to detect a rewritten log
@@ -322,6 +325,7 @@ impl Command {
             Self::Review(args) => review::run(args, output).await,
             Self::Console(args) => console::run(args, output).await,
             Self::Records(command) => command.run(output).await,
+            Self::Export(args) => export::run(args).await,
             Self::Prove(args) => args.run(output).await,
             Self::Checkpoint(command) => command.run(output).await,
             Self::Watch(args) => watch::run(args, output).await,

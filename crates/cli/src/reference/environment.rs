@@ -196,7 +196,7 @@ const VARIABLES: [(&str, &[(&str, &str)]); 5] = [
         ],
     ),
     (
-        "Read for backups in S3",
+        "Read for backups and exports in S3",
         &[
             (
                 "AWS_ACCESS_KEY_ID",

@@ -231,6 +231,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "export",
+        &["admin", "backup", "calls", "client", "files", "records"],
+    ),
+    (
         "loadtest",
         &["admin", "client", "credential", "load", "machine"],
     ),
@@ -246,6 +250,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "connection",
             "console",
             "credential",
+            "export",
             "files",
             "gateway",
             "keystore",
@@ -264,6 +269,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 /// Pairs of a restricted library and a crate that may use it. No unlisted crate may use it.
 const RESTRICTED_LIBRARIES: &[(&str, &str)] = &[
     ("clap", "cli"),
+    ("parquet", "export"),
     ("rocksdb", "storage"),
     ("openraft", "consensus"),
     ("openraft-rt", "consensus"),

@@ -386,6 +386,11 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "decode",
         By("tool_calls_argument"),
     ),
+    (
+        "export/src/destination.rs",
+        "Destination",
+        Not("a path, or the location of a bucket as for backups"),
+    ),
     ("files/src/text.rs", "decode", By("file_text")),
     ("keystore/src/uri.rs", "TokenUri", By("token_uri")),
     (

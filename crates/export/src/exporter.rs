@@ -1,0 +1,365 @@
+//! Reads the logs in turn, and commits what was read.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::mpsc::{Receiver, RecvTimeoutError},
+    time::{Duration, Instant},
+};
+
+use chancery_admin::{Failure, Kind};
+use chancery_calls::Tail;
+use chancery_client::v1;
+use chancery_records::Found;
+use tracing::{info, warn};
+
+use crate::{
+    Destination, Log, Options, Source, Status, now_ms,
+    output::Output,
+    readers::{LogId, MintReader, Page, pending_calls, read_audit, read_calls},
+    state::{Checkpoint, StateDirectory, spooled_name},
+    tables::{Call, Gap, Row},
+};
+
+/// The pause before a log that was read to its end is read again.
+const POLL: Duration = Duration::from_secs(1);
+/// How often the list of nodes and removed nodes' logs are read, and the longest pause after a
+/// failed read.
+const REFRESH: Duration = Duration::from_secs(15);
+const PUBLISH_RETRY: Duration = Duration::from_secs(5);
+/// How many reads in a row must fail before that is logged, or ends a single pass.
+const ATTEMPTS: u32 = 3;
+
+/// Exports until `stop` gets a message or is disconnected, or to the end of the logs with
+/// [`Options::once`]. Call it on a blocking thread of a Tokio runtime.
+///
+/// # Errors
+/// The state directory cannot be used, or the cluster or the destination refuses the first request.
+/// Later failures of those two are retried, except with [`Options::once`].
+pub fn run(
+    source: &Source,
+    options: &Options,
+    status: &Status,
+    stop: &Receiver<()>,
+) -> Result<(), Failure> {
+    let exported = Exporter::open(source, options, status, stop).and_then(Exporter::run);
+    match (exported, &options.state) {
+        (Ok(()), _) => Ok(()),
+        (Err(Error::Failed(failure)), _) => Err(failure),
+        (Err(Error::Io(error)), None) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        (Err(Error::Io(error)), None) => Err(Failure::local(error)),
+        (Err(Error::Io(error)), Some(state)) => Err(Failure::local(format_args!(
+            "cannot export with the state directory `{}`: {error}",
+            state.display()
+        ))),
+    }
+}
+
+/// Ends the export without a commit, because the positions may be ahead of the output.
+enum Error {
+    Io(io::Error),
+    Failed(Failure),
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+struct Exporter<'a> {
+    source: &'a Source,
+    options: &'a Options,
+    status: &'a Status,
+    stop: &'a Receiver<()>,
+    state: Option<StateDirectory>,
+    checkpoint: Checkpoint,
+    is_new: bool,
+    output: Output,
+    /// The rows of each table since the last commit.
+    rows: BTreeMap<&'static str, usize>,
+    /// When each log is read next.
+    due: BTreeMap<LogId, Instant>,
+    /// For each failing log, the number of failures in a row and the last one.
+    failing: BTreeMap<LogId, (u32, Failure)>,
+    mint_readers: BTreeMap<u64, MintReader>,
+}
+
+impl<'a> Exporter<'a> {
+    fn open(
+        source: &'a Source,
+        options: &'a Options,
+        status: &'a Status,
+        stop: &'a Receiver<()>,
+    ) -> Result<Self, Error> {
+        let opened = options.state.as_deref().map(StateDirectory::open);
+        let (state, saved) = opened.transpose()?.unzip();
+        let saved = saved.flatten();
+        let output = match (&options.destination, &state) {
+            (Destination::Standard, _) => Output::Standard,
+            (_, Some(state)) => Output::files(state.spool(), options.format),
+            (_, None) => {
+                let failure = Failure::usage("the export needs a directory to save its position");
+                return Err(failure.next("add --state DIR, on a persistent disk").into());
+            }
+        };
+        Ok(Self {
+            source,
+            options,
+            status,
+            stop,
+            state,
+            is_new: saved.is_none(),
+            checkpoint: saved.unwrap_or_else(|| Checkpoint {
+                since_ms: options.since_ms,
+                calls: Tail::new(options.since_ms),
+                ..Checkpoint::default()
+            }),
+            output,
+            rows: BTreeMap::new(),
+            due: BTreeMap::new(),
+            failing: BTreeMap::new(),
+            mint_readers: BTreeMap::new(),
+        })
+    }
+
+    fn run(mut self) -> Result<(), Error> {
+        self.start()?;
+        let (mut committed, mut refreshed) = (Instant::now(), Instant::now());
+        while let Some((&id, &due)) = self.due.iter().min_by_key(|(_, due)| **due) {
+            if self.is_stopped_within(due.saturating_duration_since(Instant::now())) {
+                break;
+            }
+            if !self.options.once && refreshed.elapsed() >= REFRESH {
+                // The reads report an outage.
+                if let Ok(writers) = self.source.writers() {
+                    self.follow(&writers)?;
+                }
+                refreshed = Instant::now();
+            }
+            self.step(id)?;
+            if self.output.is_full() || committed.elapsed() >= self.options.interval {
+                self.commit(!self.options.once)?;
+                committed = Instant::now();
+            }
+        }
+        let is_complete = self.due.is_empty();
+        if self.state.is_none() || (is_complete && matches!(self.source, Source::Archives(_))) {
+            let page = pending_calls(&mut self.checkpoint);
+            self.write(page)?;
+        }
+        self.commit(false)?;
+        match self.failing.pop_first() {
+            _ if !self.options.once => Ok(()),
+            Some((_, (_, failure))) => Err(failure.into()),
+            None if is_complete => Ok(()),
+            None => Err(Failure::local("the export was interrupted").into()),
+        }
+    }
+
+    /// Finishes the last commit, and fails early if the source or the destination is misconfigured.
+    fn start(&mut self) -> Result<(), Error> {
+        self.publish()?;
+        let writers = self.source.writers()?;
+        self.follow(&writers)?;
+        if self.is_new {
+            self.output.create_table::<Call>()?;
+            self.output.create_table::<Found>()?;
+            self.output.create_table::<v1::HistoryEntry>()?;
+            self.output.create_table::<Gap>()?;
+        }
+        self.commit(false)
+    }
+
+    /// Checks the cluster's identity, and schedules the logs that are new.
+    fn follow(&mut self, writers: &v1::ListLogWritersResponse) -> Result<(), Error> {
+        let mut nodes = writers.nodes.clone();
+        if matches!(self.source, Source::Cluster(_)) {
+            self.check_cluster((writers.lineage_generation, writers.lineage_random))?;
+            // A restored cluster has forgotten some nodes, and reports their logs as lost.
+            nodes.extend(self.checkpoint.mints.keys());
+        }
+        for &log in &self.options.logs {
+            let nodes = match log {
+                Log::Mints => nodes.iter().copied().map(Some).collect(),
+                Log::Calls | Log::Audit => vec![None],
+            };
+            for node in nodes {
+                self.due
+                    .entry(LogId { log, node })
+                    .or_insert_with(Instant::now);
+            }
+        }
+        Ok(())
+    }
+
+    fn check_cluster(&mut self, lineage: (u64, u64)) -> Result<(), Error> {
+        let saved = (
+            self.checkpoint.lineage_generation,
+            self.checkpoint.lineage_random,
+        );
+        if saved.0 != 0 && saved != lineage {
+            if lineage.0 <= saved.0 {
+                let failure = Failure::usage("the saved position belongs to another cluster");
+                return Err(failure
+                    .next("use a separate destination and --state for each cluster")
+                    .into());
+            }
+            let mut page = Page::default();
+            for &log in &self.options.logs {
+                page.gaps
+                    .push(Gap::new(log, 0, now_ms(), "the cluster was restored"));
+            }
+            self.write(page)?;
+        }
+        (
+            self.checkpoint.lineage_generation,
+            self.checkpoint.lineage_random,
+        ) = lineage;
+        Ok(())
+    }
+
+    /// Reads one page of a log, and schedules its next read.
+    fn step(&mut self, id: LogId) -> io::Result<()> {
+        let began = Instant::now();
+        let (failure, pause) = match self.read(id) {
+            Ok(page) if page.has_more => {
+                self.due.insert(id, Instant::now());
+                if !(page.calls.is_empty() && page.mints.is_empty() && page.audit.is_empty()) {
+                    self.failing.remove(&id);
+                }
+                return self.write(page);
+            }
+            Ok(page) => {
+                let failure = unanswered(&page.unanswered_nodes);
+                self.write(page)?;
+                let position = id.node.and_then(|node| self.checkpoint.mints.get(&node));
+                let is_removed = position.is_some_and(|it| it.is_finished);
+                (failure, if is_removed { REFRESH } else { POLL })
+            }
+            // A node that hangs must not take the time of the others.
+            Err(failure) => (Some(failure), (began.elapsed() * 10).clamp(POLL, REFRESH)),
+        };
+        let earlier = self.failing.remove(&id).map_or(0, |(count, _)| count);
+        let count = earlier.saturating_add(1);
+        if self.options.once && (failure.is_none() || count >= ATTEMPTS) {
+            self.due.remove(&id);
+        } else {
+            self.due.insert(id, Instant::now() + pause);
+        }
+        if let Some(failure) = failure {
+            if count % 60 == ATTEMPTS {
+                warn!(log = id.log.name(), node = id.node, next = %failure.next, "{failure}");
+            }
+            self.status.0.lock().failures += 1;
+            self.failing.insert(id, (count, failure));
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, id: LogId) -> Result<Page, Failure> {
+        let checkpoint = &mut self.checkpoint;
+        match (id.log, id.node.unwrap_or(0)) {
+            (Log::Calls, _) => read_calls(self.source, checkpoint, self.options.result_timeout),
+            (Log::Audit, _) => read_audit(self.source, &mut checkpoint.audit),
+            (Log::Mints, node) => {
+                let reader = self.mint_readers.entry(node).or_default();
+                reader.read(self.source, node, checkpoint.mints.entry(node).or_default())
+            }
+        }
+    }
+
+    fn write(&mut self, mut page: Page) -> io::Result<()> {
+        // The nodes apply this limit to calls. A mint's time is in whole seconds.
+        let since_ms = self.checkpoint.since_ms;
+        page.mints.retain(|mint| mint.issued_at >= since_ms / 1_000);
+        page.audit.retain(|entry| entry.log_time_ms >= since_ms);
+        page.gaps
+            .retain(|gap| gap.log == Log::Calls || gap.time_ms >= since_ms);
+        self.write_rows(&mut page.calls)?;
+        self.write_rows(&mut page.mints)?;
+        self.write_rows(&mut page.audit)?;
+        self.write_rows(&mut page.gaps)
+    }
+
+    fn write_rows<R: Row>(&mut self, rows: &mut [R]) -> io::Result<()> {
+        *self.rows.entry(R::TABLE).or_default() += rows.len();
+        self.output.write(rows)
+    }
+
+    /// Nothing more is read until the files are published, so the spool holds one commit at most.
+    fn commit(&mut self, may_retry: bool) -> Result<(), Error> {
+        self.checkpoint.files = self.output.finish()?;
+        if let Some(state) = &self.state {
+            state.save(&self.checkpoint)?;
+        }
+        while let Err(failure) = self.publish() {
+            self.status.0.lock().failures += 1;
+            if !may_retry || self.is_stopped_within(PUBLISH_RETRY) {
+                return Err(failure.into());
+            }
+            warn!("{failure}; retrying");
+        }
+        self.report();
+        Ok(())
+    }
+
+    fn publish(&self) -> Result<(), Failure> {
+        let Some(state) = &self.state else {
+            return Ok(());
+        };
+        for path in &self.checkpoint.files {
+            let spooled = state.spool().join(spooled_name(path));
+            self.options.destination.publish(&spooled, path)?;
+        }
+        Ok(())
+    }
+
+    fn report(&mut self) {
+        let (mut progress, now_ms) = (self.status.0.lock(), now_ms());
+        for id in self.due.keys() {
+            progress.published_ms.entry(*id).or_insert(now_ms);
+        }
+        for (id, published_ms) in &mut progress.published_ms {
+            let read_ms = match (id.log, id.node.unwrap_or(0)) {
+                (Log::Calls, _) => self.checkpoint.calls_read_ms,
+                (Log::Audit, _) => self.checkpoint.audit.read_ms,
+                (Log::Mints, node) => self.checkpoint.mints.get(&node).map_or(0, |it| it.read_ms),
+            };
+            if read_ms != 0 {
+                *published_ms = read_ms;
+            }
+        }
+        let rows = std::mem::take(&mut self.rows);
+        for (&table, count) in &rows {
+            *progress.rows.entry(table).or_default() += count;
+        }
+        let oldest_ms = progress.published_ms.values().copied().min();
+        let lag_seconds = now_ms.saturating_sub(oldest_ms.unwrap_or(now_ms)) / 1_000;
+        drop(progress);
+        let [calls, mints, audit, gaps] =
+            ["calls", "mints", "audit", "gaps"].map(|table| rows.get(table).copied().unwrap_or(0));
+        if calls + mints + audit + gaps > 0 {
+            info!(calls, mints, audit, gaps, lag_seconds, "exported");
+        }
+    }
+
+    fn is_stopped_within(&self, timeout: Duration) -> bool {
+        self.stop.recv_timeout(timeout) != Err(RecvTimeoutError::Timeout)
+    }
+}
+
+fn unanswered(nodes: &[String]) -> Option<Failure> {
+    (!nodes.is_empty()).then(|| Failure {
+        kind: Kind::Outage,
+        reason: String::new(),
+        message: format!("cannot read the call logs of {}", nodes.join(", ")),
+        next: "check the nodes with `chancery status`".to_owned(),
+    })
+}

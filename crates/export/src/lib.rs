@@ -1,0 +1,95 @@
+//! `chancery export`: copies calls, mints and the audit log to the user's own storage (decision 0074).
+//!
+//! ```text
+//! source (nodes or archives) ─► readers ─► output ─► spool ─► commit ─► directory or bucket
+//! ```
+//!
+//! A commit saves the readers' positions and the names of the finished files in one atomic write.
+//! Files are published only after that, and again after a crash, so each record appears once.
+
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+mod destination;
+mod exporter;
+mod output;
+mod readers;
+mod source;
+mod state;
+mod status;
+mod tables;
+
+use std::{
+    path::PathBuf,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+pub use destination::Destination;
+pub use exporter::run;
+pub use source::{Archives, Source};
+pub use status::Status;
+
+const DAY_MS: u64 = 86_400_000;
+
+/// A log that can be exported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Log {
+    /// The call log.
+    Calls,
+    /// The issuance log.
+    Mints,
+    /// The audit log.
+    Audit,
+}
+
+impl Log {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Calls => "calls",
+            Self::Mints => "mints",
+            Self::Audit => "audit",
+        }
+    }
+}
+
+/// The format of exported files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    /// One JSON object on each line.
+    JsonLines,
+    /// Apache Parquet, compressed with Zstandard.
+    Parquet,
+}
+
+/// What to export, and where to.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// Where the records go.
+    pub destination: Destination,
+    /// The format of files. Standard output always gets JSON lines.
+    pub format: Format,
+    /// The directory for the saved position and unpublished files. Only standard output works
+    /// without one.
+    pub state: Option<PathBuf>,
+    /// The logs to export.
+    pub logs: Vec<Log>,
+    /// Where a new export starts, in milliseconds since the Unix epoch.
+    pub since_ms: u64,
+    /// How often files are published and the position is saved.
+    pub interval: Duration,
+    /// How long a call that was recorded in advance waits for its result.
+    pub result_timeout: Duration,
+    /// Whether to return at the end of the logs.
+    pub once: bool,
+}
+
+fn now_ms() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    now.unwrap_or_default().as_millis() as u64
+}
+
+/// Formats a time as in RFC 3339, which ends with the year 9999.
+fn timestamp(time_ms: u64) -> humantime::Rfc3339Timestamp {
+    let time = UNIX_EPOCH + Duration::from_millis(time_ms.min(253_402_300_799_999));
+    humantime::format_rfc3339_millis(time)
+}
