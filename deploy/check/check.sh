@@ -29,7 +29,7 @@ conforms() {
     --set cluster.trustDomain=example.org,backup.publicKey=age1,backup.s3=s3://backups/,backup.envSecret=bucket | conforms
 "$tools/helm" lint --quiet --kube-version 1.30.0 ../helm/chancery --set gateway.enabled=true
 "$tools/helm" template chancery ../helm/chancery --kube-version 1.30.0 --namespace chancery \
-    --set 'gateway.enabled=true,gateway.upstreamCaConfigMap=roots,gateway.env[0].name=NO_PROXY' | conforms
+    --set 'gateway.enabled=true,gateway.upstreamCaConfigMap=roots,gateway.env[0].name=NO_PROXY,export.volumeClaim=history' | conforms
 ok "Kubernetes knows each field"
 
 if command -v systemd-analyze >/dev/null 2>&1; then

@@ -42,6 +42,7 @@ func TestChartValuesAreAppliedToTheRenderedObjects(t *testing.T) {
 		"--set", "pod.priorityClassName=system-cluster-critical,service.type=LoadBalancer",
 		"--set", "settings=snapshot_every = 100000",
 		"--set", "admit.enabled=true,admit.names=identity.example,gateway.enabled=true,discovery.s3=s3://issuer",
+		"--set", "export.s3=s3://audit,export.args={--format=jsonl}",
 		"--set", "cluster.trustDomain=example.org,backup.publicKey=age1,backup.s3=s3://backups/,backup.envSecret=bucket")
 	text := contains(t, made,
 		"image: registry.example/chancery:2", "replicas: 5", "storageClassName: fast", "type: LoadBalancer",
@@ -49,6 +50,8 @@ func TestChartValuesAreAppliedToTheRenderedObjects(t *testing.T) {
 		"name: identity-token-review", "value: identity.example", "--san=identity.example",
 		"--issuer-url=https://chancery.identity.svc:7411", "s3://backups/", "name: bucket", "s3://issuer")
 	isRestricted(t, "the JWKS publisher", podOf(t, made, "Deployment chancery-discovery"))
+	contains(t, made, "s3://audit", "--format=jsonl")
+	isRestricted(t, "the exporter", podOf(t, made, "StatefulSet chancery-export"))
 	if strings.Contains(text, "namespace: chancery") {
 		t.Error("an object is in another namespace")
 	}

@@ -62,6 +62,26 @@ discovery:
   # A Secret with an operator's profile. The default is the auditor's profile that the chart creates.
   profileSecret: chancery-backup
 
+# Exports calls, mints and the audit log: see docs/operations/export.md.
+export:
+  # Set one destination to enable the exporter: a location such as s3://audit/chancery, an existing
+  # PersistentVolumeClaim, or the pod's standard output.
+  s3: ""
+  volumeClaim: ""
+  stdout: false
+  # For S3, a Secret with environment variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and so on.
+  envSecret: ""
+  # A Secret with an auditor's profile. The default is the one that the chart creates.
+  profileSecret: chancery-backup
+  # More options of `chancery export`, such as `--format=jsonl`.
+  args: []
+  resources:
+    requests:
+      cpu: 100m
+      memory: 256Mi
+    limits:
+      memory: 512Mi
+
 # Gateways, through which agents call outside APIs: see docs/operations/gateway.md.
 gateway:
   enabled: false
