@@ -52,7 +52,7 @@ INSTALL := install-test-tools,install-packages
 INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console,install-differential,install-github,install-agents
 SCRIPTED := beside:handbook beside:typescript python
 BOTH_TIERS := binary released wait idle:build-tests,build-sim-smoke,loom \
-	oauth-clients examples conformance differential-quick github-quick beside:agents-quick isolation $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo test-docs
+	oauth-clients examples conformance differential-quick github-quick beside:agents-quick isolation $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo export-quick test-docs
 
 test: rocksdb ## Run the Rust tests, the commands in the docs, and the tests of the Python and TypeScript packages
 	@tests/steps.sh binary idle:build-tests install-test-tools $(SCRIPTED) wait test-rust test-docs
@@ -179,6 +179,14 @@ bench-records: rocksdb $(BUILD_DEPLOYED) ## Measure the latency of recording in 
 drill-replace: rocksdb ## Replace every node, restart every gateway and rotate all keys and certificates under load
 	@cargo build --workspace --bin chancery --bin drill-replace
 	@"$$CARGO_TARGET_DIR/debug/drill-replace"
+
+drill-export: rocksdb ## Export 10 million calls while the exporter and nodes are killed, query them with DuckDB and ClickHouse, and measure the exporter
+	@cargo build --workspace --bin chancery --bin drill-export
+	@tests/export/run.sh "$$CARGO_TARGET_DIR" "$(or $(RECORDS),10000000)" duckdb chdb
+
+export-quick: rocksdb
+	@cargo build --workspace --bin chancery --bin drill-export
+	@tests/export/run.sh "$$CARGO_TARGET_DIR" 20000 duckdb
 
 attacks: rocksdb ## Run known attacks against a local three-node cluster, and check that each one fails
 	@cargo build --workspace --bin chancery --bin attacks

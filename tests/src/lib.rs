@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod collector;
 pub mod delegation;
 pub mod enrolment;
+pub mod exporter;
 pub mod flood;
 pub mod gateway;
 pub mod history;

@@ -21,6 +21,7 @@ mod delegation;
 mod disk_model;
 mod enforcement;
 mod every_mint;
+mod export;
 mod federated_suspensions;
 mod flipped_bits;
 mod full_disks;

@@ -1,0 +1,162 @@
+//! `make drill-export`: `drill-export RECORDS CHECKER…` reports calls to three nodes, and exports them
+//! while the exporter and the nodes are killed. It runs CHECKER in the directory that has `history`
+//! and `expected.json`. It then measures a second exporter, which starts with the whole backlog.
+
+mod load;
+
+use std::{
+    fs::{self, File},
+    io::Write as _,
+    path::Path,
+    process::Command,
+    time::Instant,
+};
+
+use chancery_client::{
+    Client, Idempotence,
+    v1::{self, call_service_client::CallServiceClient},
+};
+use chancery_tests::{
+    agent::{Agent, mint},
+    cluster::{Cluster, long_retries},
+    exporter::{Exporter, files},
+    network::Network,
+    node::Node,
+    until::until,
+};
+use serde_json::json;
+
+use crate::load::{BATCH, Load};
+
+const MINTS: u64 = 100;
+const MAX_MEMORY_MB: u64 = 256;
+
+#[tokio::main]
+async fn main() {
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    let [records, checker, options @ ..] = arguments.as_slice() else {
+        panic!("usage: drill-export RECORDS CHECKER…");
+    };
+    let records: u64 = records.parse().expect("a number of records");
+    let settings = ["--jwks-max-age", "1s"];
+    let mut cluster = Cluster::create_on(Network::loopback(), &settings, lift_quota).await;
+    for _ in 1..3 {
+        let joined = cluster.join_as(lift_quota).await;
+        cluster.promote(joined).await;
+    }
+    let agent = Agent::register(&cluster, "coder").await.at(&cluster, &[0]);
+    for _ in 0..MINTS {
+        mint(&agent).await.unwrap();
+    }
+    let load = export_under_faults(&mut cluster, records).await;
+    let expected = json!({
+        "calls": records,
+        "duration_ms": load.duration_ms,
+        "cost_nanodollars": load.cost_nanodollars,
+        "mints": MINTS,
+    });
+    fs::write(cluster.path().join("expected.json"), expected.to_string()).unwrap();
+    let checked = Command::new(checker)
+        .args(options)
+        .current_dir(cluster.path())
+        .status();
+    assert!(checked.unwrap().success(), "the export is wrong");
+    fs::remove_dir_all(cluster.path().join("history")).unwrap();
+    measure(&cluster, records).await;
+}
+
+/// One principal reports all calls, as fast as it can.
+fn lift_quota(node: &mut Node) {
+    let mut file = File::options()
+        .append(true)
+        .open(node.configuration())
+        .unwrap();
+    file.write_all(b"[calls]\nreporter_bytes_per_second = 1073741824\n")
+        .unwrap();
+}
+
+/// Kills the exporter in each round, and a node in every other round.
+async fn export_under_faults(cluster: &mut Cluster, records: u64) -> Load {
+    let rounds = (records / 500_000).clamp(2, 20);
+    let clients = [[0, 1, 2], [1, 2, 0], [2, 0, 1]]
+        .map(|order| cluster.client(&order, Some(cluster.operator_identity()), long_retries()));
+    let any_client = || &clients[fastrand::usize(..3)];
+    let mut load = Load::new();
+    for round in 1..=rounds {
+        let exporter = Exporter::start(cluster, "history --interval 1s").await;
+        let (first, end) = (load.calls, records * round / rounds);
+        let victim = round.is_multiple_of(2).then_some((round / 2 % 3) as usize);
+        let mut fault_at = Some(fastrand::u64(first..end));
+        while load.calls < end {
+            let batch = load.batch(BATCH.min(end - load.calls));
+            let sending = tokio::spawn(send(any_client().clone(), batch.clone()));
+            let is_fault = fault_at.take_if(|at| *at < load.calls).is_some();
+            if let Some(victim) = victim.filter(|_| is_fault) {
+                cluster.nodes[victim].kill();
+            }
+            sending.await.unwrap();
+            if batch.sequence.is_multiple_of(50) {
+                send(any_client().clone(), batch).await;
+            }
+        }
+        until("calls are exported", || async {
+            (exporter.calls() > 0).then_some(())
+        })
+        .await;
+        drop(exporter);
+        if let Some(victim) = victim {
+            cluster.start(victim);
+            cluster.serving(victim).await;
+        }
+        println!("round {round} of {rounds}: {end} calls");
+    }
+    send(any_client().clone(), load.batch(0)).await;
+    let finish = ["export", "history", "--once", "--profile=profile"];
+    cluster.build.succeed(&cluster.path(), &finish);
+    load
+}
+
+async fn send(client: Client, batch: v1::RecordCallsRequest) {
+    let attempt = |channel| {
+        let batch = batch.clone();
+        async move { CallServiceClient::new(channel).record_calls(batch).await }
+    };
+    let response = client.call(Idempotence::Repeatable, attempt).await.unwrap();
+    assert!(
+        response.copies > 0 || batch.tokens.is_empty(),
+        "no node stored a batch"
+    );
+}
+
+/// The time includes the wait for the last commit, so the rate is a lower bound.
+async fn measure(cluster: &Cluster, records: u64) {
+    let began = Instant::now();
+    let seconds = (records / 500_000).clamp(1, 20);
+    let exporter = Exporter::start(cluster, &format!("measured --interval {seconds}s")).await;
+    let mut exported = 0;
+    while exported < records {
+        let before = exported;
+        let more = || async { Some(exporter.calls()).filter(|now| *now > before) };
+        exported = until("more calls are exported", more).await;
+    }
+    assert_eq!(exported, records);
+    let rate = records as f64 / began.elapsed().as_secs_f64();
+    let memory_mb = exporter.peak_kib().unwrap() * 1_024 / 1_000_000;
+    exporter.stop();
+    let per_record = |directory: &Path| {
+        let sizes = files(directory)
+            .into_iter()
+            .map(|it| fs::metadata(it).unwrap().len());
+        sizes.sum::<u64>() as f64 / records as f64
+    };
+    let logs = cluster
+        .nodes
+        .iter()
+        .map(|node| node.directory().join("calls"));
+    let on_nodes: f64 = logs.map(|log| per_record(&log)).sum();
+    let in_parquet = per_record(&cluster.path().join("measured/calls"));
+    println!("records per second: {rate:.0} (twice the design load is 56000)");
+    println!("peak memory: {memory_mb} MB");
+    println!("bytes per record: {in_parquet:.1} in Parquet, {on_nodes:.1} on all nodes together");
+    assert!(memory_mb < MAX_MEMORY_MB);
+}
