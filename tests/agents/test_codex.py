@@ -75,12 +75,15 @@ class Codex(unittest.TestCase):
         link, origin = re.findall(r"((http://[^/]+)\S*)", console.text())[0]
         browser = build_opener(HTTPCookieProcessor())
         browser.open(link)
-        page = browser.open(f"{origin}/agent?id=spiffe://dev.internal/{AGENT}").read().decode()
+        address = f"{origin}/agent?id=spiffe://dev.internal/{AGENT}"
+        parts = b'id="changed"', b'id="refusals"', b"Spent today"
+        self.assertTrue(wait_until(lambda: all(it in browser.open(address).read() for it in parts)))
+        page = browser.open(address).read().decode()
         for sheet in re.findall(r'href="([^"]+\.css)', page):
             page += f"<style>{browser.open(origin + sheet).read().decode()}</style>"
         Path("page.html").write_text(page)
         options = "--headless --no-sandbox --disable-background-networking --hide-scrollbars"
-        shell(f"chromium {options} --window-size=1250,690 --screenshot={path} page.html")
+        shell(f"chromium {options} --window-size=1250,830 --screenshot={path} page.html")
 
     def test_its_own_sandbox(self) -> None:
         self.start(Recipe("codex", "openai", {}, "", ""))

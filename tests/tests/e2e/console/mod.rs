@@ -4,6 +4,7 @@ mod connections;
 mod pages;
 mod roles;
 pub mod served;
+mod story;
 mod traffic;
 
 use std::{fs, path::Path};

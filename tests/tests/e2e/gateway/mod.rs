@@ -7,6 +7,7 @@ mod budgets;
 mod classified;
 mod commands;
 mod enforcement;
+mod evidence;
 mod failover;
 mod forwarding;
 mod grants;
