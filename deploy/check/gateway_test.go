@@ -34,6 +34,10 @@ func TestChartValuesAreAppliedToTheGatewayObjects(t *testing.T) {
 	isRestricted(t, "the gateway", pod)
 }
 
+func TestAShortDrainLeavesTimeForAnOAuthRefresh(t *testing.T) {
+	contains(t, chartWithGateways(t, "gateway.drainSeconds=5"), "terminationGracePeriodSeconds: 185")
+}
+
 func TestGatewayGracePeriodCoversATenMinuteResponse(t *testing.T) {
 	const drain, lastReports = 660, 15
 	contains(t, chartWithGateways(t), fmt.Sprintf("--drain-timeout=%ds", drain))

@@ -105,8 +105,8 @@ pub use command::rejection::{Kind, Reason, Rejection};
 pub use command::stamped::{Actor, Meta, RequestId, Stamp, Stamped};
 pub use command::{Bootstrap, Command, OpenIssuer, ProvedP256Key, Seat};
 pub use connection::account::{
-    ACCOUNT_PROVIDER, ACCOUNTS_SINCE, Account, AccountPhase, AccountPosition, AccountStep,
-    AccountUpdate,
+    ACCOUNT_PROVIDER, ACCOUNT_TOKENS_PREFIX, ACCOUNTS_SINCE, Account, AccountPhase,
+    AccountPosition, AccountStep, AccountUpdate,
 };
 pub use connection::capability::MONEY_BUDGETS;
 pub use connection::gateway::{

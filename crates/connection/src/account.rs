@@ -8,12 +8,28 @@ use chancery_client::v1;
 use http::{Request, header};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use sha2::{Digest, Sha256};
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
 use crate::{PublicSealingKey, SealError, SealingKey, provider::Kind};
 
 /// The reason with which nodes refuse an outdated step.
 pub const ACCOUNT_CHANGED: &str = "ACCOUNT_CHANGED";
+/// The reason with which nodes refuse to reseal before an admin's [`key_change`].
+pub const KEY_NOT_APPROVED: &str = "ACCOUNT_KEY_NOT_APPROVED";
+/// The state machine's `ACCOUNT_TOKENS_PREFIX`.
+const PREFIX: &[u8] = b"account1";
+const HEADER_BYTES: usize = PREFIX.len() + 32;
+
+/// The secret of a `PutConnection` that lets gateways reseal an account to `key`. It has no tokens,
+/// so it can wait for approval while they are refreshed.
+#[must_use]
+pub fn key_change(key: &PublicSealingKey) -> v1::SealedSecret {
+    v1::SealedSecret {
+        key_id: key.id(),
+        ciphertext: PREFIX.to_vec(),
+    }
+}
 
 /// Whether a connection signs in with OAuth.
 #[must_use]
@@ -102,8 +118,9 @@ pub struct Tokens {
     pub lifetime_ms: Option<u64>,
     /// The refresh token's lifetime, if the provider states it.
     pub refresh_lifetime_ms: Option<u64>,
-    /// Whether the latest refresh showed that the provider does not rotate refresh tokens.
-    pub is_reusable: bool,
+    /// Chosen when a sign-in is first sealed, and inherited by each generation. Anybody can seal to a
+    /// public key, but nodes pin this secret's hash, so a successor needs the private key.
+    pub sign_in_secret: Vec<u8>,
     /// How many refreshes in a row were caused by a 401.
     pub rejections: u32,
     /// The last bytes of earlier tokens, each with the time until which gateways scrub it.
@@ -142,10 +159,15 @@ impl Tokens {
             lifetime_ms: duration("expires_in"),
             refresh_lifetime_ms: duration("refresh_expires_in")
                 .or_else(|| duration("refresh_token_expires_in")),
-            is_reusable: false,
+            sign_in_secret: Vec::new(),
             rejections: 0,
             earlier: Vec::new(),
         })
+    }
+
+    /// What precedes the ciphertext. Nodes let no gateway change it.
+    fn header(&self) -> Vec<u8> {
+        [PREFIX, &Sha256::digest(&self.sign_in_secret)[..]].concat()
     }
 
     /// When the access token expires, or `u64::MAX` if that is unknown.
@@ -216,13 +238,22 @@ impl<'a> Binding<'a> {
         key: &PublicSealingKey,
         mut tokens: Tokens,
     ) -> Result<v1::SealedSecret, SealError> {
+        if tokens.sign_in_secret.is_empty() {
+            tokens.sign_in_secret = vec![0; 32];
+            aws_lc_rs::rand::fill(&mut tokens.sign_in_secret)
+                .map_err(|it| SealError::Library(it.to_string()))?;
+        }
         loop {
             let json = Zeroizing::new(serde_json::to_vec(&tokens).unwrap_or_default());
             match key.seal(&self.context(), self.spec, &json) {
                 Err(SealError::Length) if !tokens.earlier.is_empty() => {
                     tokens.earlier.remove(0).zeroize()
                 }
-                sealed => return sealed,
+                sealed => {
+                    let mut sealed = sealed?;
+                    sealed.ciphertext = [tokens.header(), sealed.ciphertext].concat();
+                    return Ok(sealed);
+                }
             }
         }
     }
@@ -238,11 +269,22 @@ impl<'a> Binding<'a> {
     ) -> Result<(Tokens, PublicSealingKey), String> {
         let key = keys.iter().find(|it| it.public().id() == sealed.key_id);
         let key = key.ok_or_else(|| format!("sealing key {} is missing", sealed.key_id))?;
+        let unknown = "the tokens have an unknown format";
+        let (header, ciphertext) = sealed
+            .ciphertext
+            .split_at_checked(HEADER_BYTES)
+            .ok_or(unknown)?;
+        let inner = v1::SealedSecret {
+            key_id: sealed.key_id.clone(),
+            ciphertext: ciphertext.to_vec(),
+        };
         let json = key
-            .open(&self.context(), self.spec, sealed)
+            .open(&self.context(), self.spec, &inner)
             .map_err(|it| it.to_string())?;
-        let tokens =
-            serde_json::from_slice(&json).map_err(|_| "the tokens have an unknown format")?;
+        let tokens: Tokens = serde_json::from_slice(&json).map_err(|_| unknown)?;
+        if tokens.header() != header {
+            return Err("the tokens do not belong to the approved sign-in".to_owned());
+        }
         Ok((tokens, key.public().clone()))
     }
 }
@@ -275,6 +317,15 @@ mod tests {
         assert_eq!(opened.earlier[0].1, 2);
         assert!(at(1, 3).open(&keys, &sealed).is_err());
         assert!(at(2, 2).open(&keys, &sealed).is_err());
-        assert!(keys[0].open("a.org", &spec, &sealed).is_err());
+        let mut bare = sealed.clone();
+        bare.ciphertext.drain(..HEADER_BYTES);
+        assert!(keys[0].open("a.org", &spec, &bare).is_err());
+
+        // Copying the header does not make another account's tokens a successor.
+        for (tokens, opens) in [(opened, true), (Tokens::default(), false)] {
+            let mut next = at(1, 3).seal(keys[0].public(), tokens).unwrap();
+            next.ciphertext[..HEADER_BYTES].copy_from_slice(&sealed.ciphertext[..HEADER_BYTES]);
+            assert_eq!(at(1, 3).open(&keys, &next).is_ok(), opens);
+        }
     }
 }

@@ -32,7 +32,8 @@ pub(crate) struct Scrubber {
     finders: Vec<AhoCorasick>,
     outlines: Vec<Outline>,
     found: Counter,
-    successor: OnceLock<Arc<Scrubber>>,
+    /// Clones share it.
+    successor: Arc<OnceLock<Scrubber>>,
 }
 
 impl Scrubber {
@@ -59,7 +60,7 @@ impl Scrubber {
             finders: vec![finder],
             outlines,
             found,
-            successor: OnceLock::new(),
+            successor: Arc::default(),
         })
     }
 
@@ -80,29 +81,29 @@ impl Scrubber {
         Ok(wider)
     }
 
-    /// Makes the streams that use this scrubber use `next`, and its successors, from now on.
-    pub(crate) fn hand_over(&self, next: Arc<Self>) {
-        self.successor.get_or_init(|| next);
+    /// Makes this scrubber also find the texts of `next`, or of the newest of its successors.
+    pub(crate) fn hand_over(&self, next: &Self) {
+        self.successor.get_or_init(|| next.clone());
     }
 
-    fn newest_successor(&self) -> Option<&Arc<Self>> {
-        std::iter::successors(self.successor.get(), |&it| it.successor.get()).last()
+    fn with_newest(&self) -> impl Iterator<Item = &Self> + Clone {
+        let newest = std::iter::successors(self.successor.get(), |&it| it.successor.get()).last();
+        std::iter::once(self).chain(newest)
     }
 
     /// How many bytes on each side of a text decide whether part of it belongs to the secret.
     pub(crate) fn margin(&self) -> u64 {
-        self.outlines
-            .iter()
+        self.with_newest()
+            .flat_map(|it| &it.outlines)
             .map(|it| it.length as u64)
             .max()
             .unwrap_or(0)
     }
 
     fn is_match(&self, text: &[u8]) -> bool {
-        if let Some(newest) = self.newest_successor() {
-            return newest.is_match(text);
-        }
-        self.finders.iter().any(|it| it.is_match(text))
+        self.with_newest()
+            .flat_map(|it| &it.finders)
+            .any(|it| it.is_match(text))
     }
 
     /// Scrubs a complete text.
@@ -113,25 +114,27 @@ impl Scrubber {
     /// Scrubs the next chunk of a stream. Unless it is the last, a suffix that could begin the
     /// secret stays in `held`, and is returned with the next chunk.
     pub(crate) fn chunk(&self, held: &mut Held, chunk: Bytes, is_last: bool) -> Bytes {
-        if let Some(newest) = self.newest_successor() {
-            return newest.chunk(held, chunk, is_last);
-        }
+        let scrubbers = self.with_newest();
         let mut text = match held.0.is_empty() {
             true => chunk,
             false => [&std::mem::take(&mut held.0), &*chunk].concat().into(),
         };
         let undecided_from = |from| match is_last {
             true => text.len(),
-            false => self.possible_start(&text, from),
+            false => scrubbers
+                .clone()
+                .map(|it| it.possible_start(&text, from))
+                .fold(text.len(), usize::min),
         };
         let mut decided = undecided_from(0);
         let mut masked: Option<Vec<u8>> = None;
-        let mut matches: Vec<_> = self
-            .finders
-            .iter()
+        let mut matches: Vec<_> = scrubbers
+            .clone()
+            .flat_map(|it| &it.finders)
             .flat_map(|it| it.find_iter(&text))
             .collect();
         matches.sort_by_key(aho_corasick::Match::start);
+        matches.dedup_by_key(|it| it.range());
         for found in matches {
             if found.start() >= decided {
                 break;

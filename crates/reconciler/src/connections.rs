@@ -155,7 +155,10 @@ fn difference(
     }
     if let Some(previous) = known.spec.as_ref().filter(|previous| *previous != spec) {
         parts.push(format!("{} → {}", describe(previous), describe(spec)));
-        parts.extend(has_account(spec).then(|| "signs the account out".to_owned()));
+        parts.extend(
+            has_account(spec)
+                .then(|| "signs the account out, without revoking its tokens".to_owned()),
+        );
     }
     parts.join("; ")
 }

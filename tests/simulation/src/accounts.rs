@@ -4,8 +4,8 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{
-    ACCOUNT_PROVIDER, AccountPhase, AccountStep, AccountUpdate, Actor, Command, Connection,
-    ConnectionRecord, Evidence, Reason, SealedSecret,
+    ACCOUNT_PROVIDER, ACCOUNT_TOKENS_PREFIX, AccountPhase, AccountStep, AccountUpdate, Actor,
+    Command, Connection, ConnectionRecord, Evidence, Reason, SealedSecret,
 };
 use chancery_consensus::Proposal;
 
@@ -88,7 +88,7 @@ async fn refresh(client: &mut Client, gateway: usize) -> Option<()> {
         client.rest(1..300).await;
         match is_faulty(client) {
             true => AccountStep::SignOut,
-            false => AccountStep::Commit(new_tokens(client)),
+            false => AccountStep::Commit(next_tokens(client, tokens)),
         }
     };
     while client.board.is_before_healing() && !is_faulty(client) {
@@ -137,9 +137,22 @@ async fn deliver(mut client: Client, gateway: usize, update: AccountUpdate) -> O
 }
 
 fn new_tokens(client: &mut Client) -> SealedSecret {
+    let mut bytes = ACCOUNT_TOKENS_PREFIX.to_vec();
+    bytes.extend((0..32).map(|_| client.random.u8(..)));
     SealedSecret {
         key_id: "0123456789abcdef".into(),
-        ciphertext: client.random.u128(..).to_be_bytes().into(),
+        ciphertext: bytes.into(),
+    }
+}
+
+/// Other tokens of the same sign-in.
+fn next_tokens(client: &mut Client, previous: &SealedSecret) -> SealedSecret {
+    let mut bytes = previous.ciphertext.to_vec();
+    bytes.truncate(ACCOUNT_TOKENS_PREFIX.len() + 32);
+    bytes.extend(client.random.u128(..).to_be_bytes());
+    SealedSecret {
+        key_id: previous.key_id.clone(),
+        ciphertext: bytes.into(),
     }
 }
 

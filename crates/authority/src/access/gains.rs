@@ -400,6 +400,14 @@ one(Grantee::Connection(connection.clone()), gains)
         gains.extend(holders.map(|count| setting("agents-and-grant-sets-with-access", count)));
         gains.extend(spec.upstreams.iter().map(|it| setting("upstream", it)));
         gains.extend(spec.options().map(|(name, value)| setting(name, value)));
+        if connection.has_account() {
+            let effect = match secret {
+                Some(secret) if secret.is_key_change() => "reseal",
+                Some(_) => "sign-in",
+                None => "no-tokens",
+            };
+            gains.push(setting("account", effect));
+        }
         if let Some(secret) = secret {
             gains.push(setting("sealing-key", &secret.key_id));
             let hash = KeyThumbprint::from_bytes(secret.ciphertext_sha256());

@@ -337,6 +337,9 @@ reasons! {
     AccountChanged "ACCOUNT_CHANGED" FailedPrecondition
         "the account of connection {} has changed, or another gateway is refreshing it"
         "read the account again"
+    AccountKeyNotApproved "ACCOUNT_KEY_NOT_APPROVED" FailedPrecondition
+        "no admin has chosen this sealing key for the account of connection {}"
+        "run `chancery gateway reseal` as an admin"
     ConnectionRemoved "CONNECTION_REMOVED" FailedPrecondition
         "connection {} was removed, and its name is never reused because grants may still refer to it"
         "choose another name"

@@ -19,6 +19,23 @@ use crate::state::encoding::Canonical;
 pub const ACCOUNTS_SINCE: u32 = 16;
 /// The kind of provider whose connections have an account.
 pub const ACCOUNT_PROVIDER: &str = "oauth-account";
+/// Sealed tokens begin with this, and then with the SHA-256 of a secret that is sealed with them and
+/// identifies their sign-in. By itself, as a connection's secret, it allows resealing to its key.
+pub const ACCOUNT_TOKENS_PREFIX: &[u8] = b"account1";
+
+impl SealedSecret {
+    /// `None` unless these are an account's tokens.
+    pub(super) fn sign_in_hash(&self) -> Option<&[u8]> {
+        self.ciphertext
+            .strip_prefix(ACCOUNT_TOKENS_PREFIX)?
+            .get(..32)
+    }
+
+    /// Whether this only names the next sealing key of an account.
+    pub(crate) fn is_key_change(&self) -> bool {
+        *self.ciphertext == *ACCOUNT_TOKENS_PREFIX
+    }
+}
 
 /// Identifies one chance to spend a refresh token. An account never returns to an earlier position,
 /// so delayed and repeated updates have no effect.
@@ -56,6 +73,8 @@ pub struct Account {
     pub phase: AccountPhase,
     /// The tokens, sealed for the connection, the sign-in and the generation.
     pub tokens: Option<SealedSecret>,
+    /// The id of the sealing key that an admin chose last. Gateways can reseal only to that key.
+    pub approved_key: String,
     /// When a claim becomes overdue, or else the earliest time for the next one. Like `changed_ms`,
     /// it is by the cluster wall clock.
     pub until_ms: u64,
@@ -87,14 +106,14 @@ pub struct AccountUpdate {
 pub enum AccountStep {
     /// Takes the sole right to send the refresh token.
     Claim,
-    /// Stores the next generation.
+    /// Stores the next generation, of the same sign-in and under the same key.
     Commit(SealedSecret),
     /// Gives up a claim, even one that is still in transit, whose token was not spent. Gateways then
     /// wait this many milliseconds.
     Release(u32),
     /// Records that the account needs a new sign-in.
     SignOut,
-    /// Stores the same generation under another sealing key.
+    /// Stores the same generation under [`Account::approved_key`].
     Reseal(SealedSecret),
     /// Deletes the tokens of a removed connection, and records whether they were revoked.
     Close(bool),
@@ -146,6 +165,7 @@ impl Account {
                 },
             phase,
             tokens,
+            approved_key,
             until_ms,
             changed_ms,
             detail,
@@ -165,6 +185,7 @@ impl Account {
             AccountPhase::NotRevoked => out.u8(5),
         }
         out.text(detail);
+        out.text(approved_key);
         out.list(tokens.as_slice(), |out, tokens| {
             out.text(&tokens.key_id);
             out.bytes(&tokens.ciphertext);

@@ -7,7 +7,7 @@ use chancery_credential::{ConnectionName, Revision};
 use super::account::{
     ACCOUNTS_SINCE, Account, AccountPhase, AccountPosition, AccountStep, AccountUpdate,
 };
-use super::{Connection, ConnectionRecord, checks::check_secret};
+use super::{Connection, ConnectionRecord, SealedSecret, checks::check_secret};
 use crate::command::Command;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
@@ -36,19 +36,39 @@ impl Transition<'_> {
         let changed = || Rejection::new(Reason::AccountChanged, &update.connection);
         let record = self.state.connection(update.connection.as_str());
         let mut record = ConnectionRecord::clone(record.ok_or_else(changed)?);
-        let account = record
-            .account
-            .take()
-            .and_then(|it| it.updated(update, self.now.calendar_ms()));
-        record.account = Some(account.ok_or_else(changed)?);
+        let before = record.account.take().ok_or_else(changed)?;
+        let after = before.clone().updated(update, self.now.calendar_ms());
+        record.account = Some(after.ok_or_else(changed)?);
+        before.check_approved(update)?;
         // `changed_at` stays, so that a refresh does not invalidate a change that awaits approval.
         self.put(Row::Connection(Arc::new(record)));
         self.emit(Event::ConnectionsChanged);
         Ok(Answer::Nothing)
     }
 
-    /// The account once a connection has become `next`, or has been removed. A secret in `next` is
-    /// a new sign-in, and moves into the account, where no release's `gateway reseal` can copy it.
+    /// Refuses a secret that would only destroy an account's tokens, such as that of an earlier
+    /// release's `connection rotate`, or a copy of the current sign-in.
+    pub(super) fn check_account_secret(&self, next: &Connection) -> Result<(), Rejection> {
+        let applies = self.state.version() >= ACCOUNTS_SINCE && next.has_account();
+        let Some(secret) = next.secret.as_ref().filter(|_| applies) else {
+            return Ok(());
+        };
+        let record = self.state.connection(next.spec.name.as_str());
+        let spec = record.and_then(|it| it.current.as_ref()).map(|it| &it.spec);
+        let tokens = record.and_then(|it| it.account.as_ref()?.tokens.as_ref());
+        let is_valid = match secret.sign_in_hash() {
+            Some(hash) => tokens.and_then(SealedSecret::sign_in_hash) != Some(hash),
+            None => secret.is_key_change() && tokens.is_some() && spec == Some(&next.spec),
+        };
+        if !is_valid {
+            let why = "an OAuth account takes only a new sign-in from `chancery connection login`";
+            return refuse(Reason::ConnectionInvalid, why);
+        }
+        Ok(())
+    }
+
+    /// The account once a connection has become `next`, or has been removed. Tokens in `next` are
+    /// a new sign-in, and move into the account, where no release's `gateway reseal` can copy them.
     pub(super) fn next_account(
         &self,
         name: &ConnectionName,
@@ -71,6 +91,13 @@ impl Transition<'_> {
             return None;
         }
         let tokens = next.secret.take();
+        let approved_key = tokens
+            .as_ref()
+            .map(|it| it.key_id.clone())
+            .unwrap_or_default();
+        if tokens.as_ref().is_some_and(SealedSecret::is_key_change) {
+            return previous.map(|it| Account { approved_key, ..it });
+        }
         let (phase, detail) = match (tokens.is_some(), previous.is_some()) {
             (true, _) => (AccountPhase::Ready, ""),
             (false, true) if spec == Some(&next.spec) => return previous,
@@ -87,6 +114,7 @@ impl Transition<'_> {
             },
             phase,
             tokens,
+            approved_key,
             until_ms: 0,
             changed_ms: now_ms,
             detail: detail.to_owned(),
@@ -96,6 +124,32 @@ impl Transition<'_> {
 }
 
 impl Account {
+    /// A gateway needs no approval, so it may change neither the sign-in nor the sealing key.
+    fn check_approved(&self, update: &AccountUpdate) -> Result<(), Rejection> {
+        let (current, next, is_key_approved) = match (&self.tokens, &update.step) {
+            (Some(current), AccountStep::Commit(next)) => {
+                (current, next, next.key_id == current.key_id)
+            }
+            // No admin can change a removed connection, and no request uses its tokens.
+            (Some(current), AccountStep::Reseal(next)) => (
+                current,
+                next,
+                next.key_id == self.approved_key || self.removed.is_some(),
+            ),
+            _ => return Ok(()),
+        };
+        if next.sign_in_hash() != current.sign_in_hash() {
+            return refuse(
+                Reason::ConnectionInvalid,
+                "the tokens belong to another sign-in",
+            );
+        }
+        if !is_key_approved {
+            return refuse(Reason::AccountKeyNotApproved, &update.connection);
+        }
+        Ok(())
+    }
+
     /// `None` if the update is outdated, or another gateway has the claim.
     fn updated(mut self, update: &AccountUpdate, now_ms: u64) -> Option<Self> {
         if self.position != update.position || self.tokens.is_none() {
@@ -104,6 +158,7 @@ impl Account {
         let is_ready = self.phase == AccountPhase::Ready;
         let is_holder = self.phase == AccountPhase::Claimed(update.holder);
         let is_idle = !matches!(self.phase, AccountPhase::Claimed(_)) || self.is_overdue(now_ms);
+        let is_signed_out = self.phase == AccountPhase::SignedOut;
         let next_attempt = self.position.attempt.saturating_add(1);
         match &update.step {
             AccountStep::Claim if is_holder => return Some(self),
@@ -112,15 +167,14 @@ impl Account {
                 self.until_ms = now_ms.saturating_add(CLAIM_MS);
                 return Some(self);
             }
-            AccountStep::Reseal(tokens) if is_idle => {
+            // Even an overdue claim's holder may still commit under the previous key.
+            AccountStep::Reseal(tokens) if is_ready || is_signed_out => {
                 self.tokens = Some(tokens.clone());
-                // A gateway that has not seen the new key would commit under the previous one.
-                if is_ready {
-                    self.position.attempt = next_attempt;
-                }
+                self.position.attempt = next_attempt;
                 return Some(self);
             }
-            AccountStep::Commit(tokens) if is_holder => {
+            // An account without a refresh token returns if the API accepts its access token again.
+            AccountStep::Commit(tokens) if is_holder || is_signed_out && self.removed.is_none() => {
                 self.position.generation = self.position.generation.saturating_add(1);
                 self.position.attempt = 0;
                 self.phase = AccountPhase::Ready;
@@ -132,7 +186,9 @@ impl Account {
                 self.phase = AccountPhase::Ready;
                 self.until_ms = now_ms.saturating_add(u64::from(*wait_ms));
             }
-            AccountStep::SignOut if is_holder || is_ready => self.phase = AccountPhase::SignedOut,
+            AccountStep::SignOut if is_holder || is_ready => {
+                (self.phase, self.until_ms) = (AccountPhase::SignedOut, 0);
+            }
             AccountStep::Close(is_revoked) if is_idle && self.removed.is_some() => {
                 (self.tokens, self.removed) = (None, None);
                 self.phase = if *is_revoked {

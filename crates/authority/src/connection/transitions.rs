@@ -88,6 +88,7 @@ impl Transition<'_> {
         replaces: Option<Revision>,
     ) -> Result<Answer, Rejection> {
         connection.check(self.state.version())?;
+        self.check_account_secret(connection)?;
         let name = &connection.spec.name;
         let created_at = match (self.state.connection(name.as_str()), replaces) {
             (Some(former), _) if former.current.is_none() => {

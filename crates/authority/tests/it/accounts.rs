@@ -1,7 +1,7 @@
 //! OAuth accounts: no generation can be claimed twice, whatever is repeated, delayed or restored.
 
 use chancery_authority::{
-    ACCOUNT_PROVIDER, ACCOUNTS_SINCE, Account, AccountPhase,
+    ACCOUNT_PROVIDER, ACCOUNT_TOKENS_PREFIX, ACCOUNTS_SINCE, Account, AccountPhase,
     AccountStep::{self, Claim, Close, Commit, Release, Reseal, SignOut},
     Answer, Command, Connection, Provider, Reason, Role, SealedSecret, SettingsChange,
 };
@@ -13,11 +13,23 @@ use crate::support::{
     operator_spec, service_spec,
 };
 
-fn tokens(byte: u8) -> SealedSecret {
+const KEY: &str = "0123456789abcdef";
+const NEW_KEY: &str = "fedcba9876543210";
+
+fn sealed(key_id: &str, bytes: &[u8]) -> SealedSecret {
     SealedSecret {
-        key_id: "0123456789abcdef".to_owned(),
-        ciphertext: [byte; 64].into(),
+        key_id: key_id.to_owned(),
+        ciphertext: [ACCOUNT_TOKENS_PREFIX, bytes].concat().into(),
     }
+}
+
+/// Tokens of the first sign-in.
+fn tokens(byte: u8) -> SealedSecret {
+    sealed(KEY, &[[0; 32], [byte; 32]].concat())
+}
+
+fn other_sign_in() -> SealedSecret {
+    sealed(KEY, &[5; 64])
 }
 
 fn notes(secret: Option<SealedSecret>) -> Connection {
@@ -71,7 +83,14 @@ fn a_claim_excludes_others_for_ever_and_its_holder_may_commit_late() {
     assert!(accepts(&mut world, 1, Claim));
     assert!(!accepts(&mut world, 2, Reseal(tokens(9))));
     world.pass_ms(61_000);
-    for step in [Claim, Release(0), SignOut, Commit(tokens(2)), Close(true)] {
+    for step in [
+        Claim,
+        Release(0),
+        SignOut,
+        Commit(tokens(2)),
+        Reseal(tokens(9)),
+        Close(true),
+    ] {
         assert!(!accepts(&mut world, 2, step));
     }
     assert!(account(&world).is_overdue(world.state.calendar_ms()));
@@ -88,7 +107,7 @@ fn a_release_a_reseal_and_a_sign_in_each_outdate_a_delayed_claim() {
         if let Some(step) = step {
             assert!(accepts(&mut world, 1, step));
         } else {
-            put(&mut world, notes(Some(tokens(5))));
+            put(&mut world, notes(Some(other_sign_in())));
         }
         assert_eq!(world.refused("service:g", claim), Reason::AccountChanged);
         assert!(accepts(&mut world, 2, Claim));
@@ -124,8 +143,7 @@ fn a_removal_during_a_refresh_leaves_the_new_tokens_for_revocation() {
     );
 }
 
-#[test]
-fn a_pending_sign_in_survives_a_refresh_but_no_token_survives_a_restore() {
+fn with_approvals() -> World {
     let mut world = signed_in(ACCOUNTS_SINCE);
     for admin in ["anna", "ben"] {
         world.must(
@@ -138,13 +156,19 @@ fn a_pending_sign_in_survives_a_refresh_but_no_token_survives_a_restore() {
         ..SettingsChange::default()
     };
     world.must("root", Command::SetSettings(change));
-    let Answer::Pending(number) = put(&mut world, notes(Some(tokens(5)))) else {
+    world
+}
+
+#[test]
+fn a_pending_sign_in_survives_a_refresh_but_no_token_survives_a_restore() {
+    let mut world = with_approvals();
+    let Answer::Pending(number) = put(&mut world, notes(Some(other_sign_in()))) else {
         panic!("the sign-in did not wait for approval");
     };
     assert!(accepts(&mut world, 1, Claim) && accepts(&mut world, 1, Commit(tokens(1))));
     let pending = world.state.clone();
     world.must("anna", Command::Approve(number));
-    assert_eq!(account(&world).tokens, Some(tokens(5)));
+    assert_eq!(account(&world).tokens, Some(other_sign_in()));
     world.must("root", gateway::remove("notes"));
     for mut state in [pending, world.state.clone()] {
         state
@@ -178,4 +202,47 @@ fn earlier_cluster_versions_store_the_connection_as_earlier_builds_do() {
         (&record.current, &record.account),
         (&Some(notes(Some(tokens(0)))), &None)
     );
+}
+
+#[test]
+fn a_gateway_changes_neither_the_sign_in_nor_the_key_without_approval() {
+    let mut world = with_approvals();
+    let resealed = sealed(NEW_KEY, &[0; 64]);
+    let Answer::Pending(number) = put(&mut world, notes(Some(sealed(NEW_KEY, &[])))) else {
+        panic!("the new key did not wait for approval");
+    };
+    for unapproved in [other_sign_in(), resealed.clone()] {
+        assert!(!accepts(&mut world, 1, Reseal(unapproved.clone())));
+        assert!(accepts(&mut world, 1, Claim));
+        assert!(!accepts(&mut world, 1, Commit(unapproved)));
+        assert!(accepts(&mut world, 1, Commit(tokens(1))));
+    }
+    // The approval brings back no spent token, and ends no claim.
+    assert!(accepts(&mut world, 1, Claim));
+    world.must("anna", Command::Approve(number));
+    assert_eq!(account(&world).tokens, Some(tokens(1)));
+    assert!(accepts(&mut world, 1, Commit(tokens(2))));
+    assert!(accepts(&mut world, 1, Reseal(resealed)));
+    assert!(!accepts(&mut world, 1, Reseal(tokens(2))));
+}
+
+#[test]
+fn only_a_new_sign_in_replaces_the_tokens() {
+    let mut world = signed_in(ACCOUNTS_SINCE);
+    let replaces = world.state.connection("notes").map(|it| it.changed_at);
+    let rotated = notes(gateway::connection("notes").secret);
+    let mut disguised = notes(Some(sealed(NEW_KEY, &[])));
+    disguised.spec.upstreams[0].port = 8443;
+    for connection in [rotated, notes(Some(tokens(0))), disguised] {
+        let reason = world.refused("root", gateway::put(connection, replaces));
+        assert_eq!(reason, Reason::ConnectionInvalid);
+    }
+}
+
+#[test]
+fn a_signed_out_generation_is_never_claimed_again() {
+    let mut world = signed_in(ACCOUNTS_SINCE);
+    assert!(accepts(&mut world, 1, Claim) && accepts(&mut world, 1, SignOut));
+    assert!(accepts(&mut world, 1, Reseal(tokens(9))));
+    assert!(!accepts(&mut world, 1, Release(0)) && !accepts(&mut world, 1, Claim));
 }

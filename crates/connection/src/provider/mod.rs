@@ -120,6 +120,10 @@ const ACCOUNT: &[Setting] = &[
         "if the client has a secret, how it is sent: basic or post",
     ),
     optional(
+        "rotation",
+        "never, if the provider's refresh tokens may be sent twice",
+    ),
+    optional(
         "redirect-port",
         "the port in your client's redirect URI, http://127.0.0.1:PORT/",
     ),
@@ -398,6 +402,7 @@ fn check(name: &str, value: &str) -> Result<(), &'static str> {
         _ if value.len() > 1_024 || !is_made_of(value, |it| matches!(it, b' '..=b'~')) => {
             (false, "must have 1 to 1,024 printable ASCII characters")
         }
+        "rotation" => (value == "never", "must be never, or be left out"),
         "redirect-port" => (value.parse::<u16>().is_ok(), "must be a port number"),
         _ if name.ends_with("-url") => (
             split_url(value).is_some(),

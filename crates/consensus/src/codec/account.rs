@@ -57,6 +57,7 @@ pub(super) fn row(account: &Account) -> pb::Account {
         position,
         phase,
         tokens,
+        approved_key,
         until_ms,
         changed_ms,
         detail,
@@ -65,6 +66,7 @@ pub(super) fn row(account: &Account) -> pb::Account {
     pb::Account {
         position: Some(position_message(*position)),
         tokens: tokens.as_ref().map(sealed_secret),
+        approved_key: approved_key.clone(),
         until_ms: *until_ms,
         changed_ms: *changed_ms,
         detail: detail.clone(),
@@ -87,6 +89,7 @@ pub(super) fn read_row(row: &pb::Account) -> Result<Account, Undecodable> {
     Ok(Account {
         position: read_position(row.position.as_ref())?,
         tokens: row.tokens.as_ref().map(read_sealed_secret),
+        approved_key: row.approved_key.clone(),
         until_ms: row.until_ms,
         changed_ms: row.changed_ms,
         detail: row.detail.clone(),
@@ -185,18 +188,21 @@ pub(super) mod samples {
             phase,
             option::of(tokens()),
             any::<[u64; 2]>(),
-            text(),
+            (text(), text()),
             removed,
         )
             .prop_map(
-                |(position, phase, tokens, [until_ms, changed_ms], detail, removed)| Account {
-                    position,
-                    phase,
-                    tokens,
-                    until_ms,
-                    changed_ms,
-                    detail,
-                    removed,
+                |(position, phase, tokens, [until_ms, changed_ms], (detail, key), removed)| {
+                    Account {
+                        approved_key: key,
+                        position,
+                        phase,
+                        tokens,
+                        until_ms,
+                        changed_ms,
+                        detail,
+                        removed,
+                    }
                 },
             )
             .boxed()

@@ -49,3 +49,22 @@ fn state(account: &v1::Account) -> Cell {
         _ => Cell::badge(Level::Warning, "refresh failing").line(&account.detail),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_account_that_needs_a_sign_in_shows_the_command() {
+        for (given, expected) in [
+            (AccountState::SignInNeeded, true),
+            (AccountState::Refreshing, false),
+        ] {
+            let mut account = v1::Account::default();
+            account.set_state(given);
+            account.connection.push_str("notes");
+            let cell = format!("{:?}", state(&account));
+            assert_eq!(cell.contains("chancery connection login notes"), expected);
+        }
+    }
+}

@@ -160,6 +160,16 @@ impl Account {
         .await
     }
 
+    /// Handles a successful response, which disproves an earlier 401.
+    pub(crate) fn accept(&self, used: &Arc<Issued>) {
+        let view = self.views.borrow();
+        if view.record.state() == v1::AccountState::SignInNeeded
+            && let Some(current) = view.generation().filter(|it| Arc::ptr_eq(&it.issued, used))
+        {
+            current.is_accepted.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Waits briefly for a refresh in progress, which may end the current token.
     pub(crate) async fn await_refresh(&self) {
         self.wait_until(PROPAGATION, |view| !view.is_refreshing(now_ms()))

@@ -13,7 +13,7 @@ use chancery_connection::{
     account::{OAuthClient, error_code},
     provider::split_url,
 };
-use http::{HeaderValue, Response, header};
+use http::{HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -24,6 +24,9 @@ use crate::dial::{Dialer, Permission, SocketHandle};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Long, because giving up on a response loses the account.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a live gateway may take from a claim to its commit.
+pub(super) const REFRESH_TIMEOUT: Duration =
+    RESPONSE_TIMEOUT.saturating_add(Duration::from_secs(45));
 const MAX_BODY_BYTES: usize = 1 << 20;
 
 /// The socket carries nothing of an agent's, so no revocation closes it.
@@ -76,15 +79,30 @@ impl Endpoint {
         })
     }
 
+    /// Sends a request without a token, whose failure costs nothing.
+    pub(super) async fn probe(self) -> Result<Response<Bytes>, Failure> {
+        let request = Request::get(self.target.as_str()).body(Vec::new());
+        let request = request.map_err(|_| Failure::NotSent)?;
+        self.send(request, CONNECT_TIMEOUT).await
+    }
+
     /// Sends the form at most once.
     pub(super) async fn post(
-        mut self,
+        self,
         client: &OAuthClient,
         form: &[(&str, &str)],
     ) -> Result<Response<Bytes>, Failure> {
         let request = client
             .post(&self.target, form)
             .map_err(|_| Failure::NotSent)?;
+        self.send(request, RESPONSE_TIMEOUT).await
+    }
+
+    async fn send(
+        mut self,
+        request: Request<Vec<u8>>,
+        limit: Duration,
+    ) -> Result<Response<Bytes>, Failure> {
         let mut request = request.map(|body| Full::new(Bytes::from(body)));
         let headers = request.headers_mut();
         headers.insert(header::HOST, self.host.clone());
@@ -108,7 +126,7 @@ impl Endpoint {
                 Err(_) => Err(Failure::MaybeProcessed),
             }
         };
-        timeout(RESPONSE_TIMEOUT, exchange)
+        timeout(limit, exchange)
             .await
             .unwrap_or(Err(Failure::MaybeProcessed))
     }

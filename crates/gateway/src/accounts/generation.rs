@@ -32,10 +32,10 @@ pub(super) struct Generation {
     pub(super) issued: Arc<Issued>,
     /// Whether a 401 has asked for a refresh.
     pub(super) is_rejected: AtomicBool,
+    /// Whether the API has accepted the access token since the account was signed out.
+    pub(super) is_accepted: AtomicBool,
     /// The ends of these tokens and of unexpired earlier ones, with their expiry times.
     scrubbed: Zeroizing<Vec<(String, u64)>>,
-    /// The link through which streams of earlier generations reach later scrubbers.
-    scrubber: Arc<Scrubber>,
 }
 
 impl Generation {
@@ -72,7 +72,7 @@ impl Generation {
             .filter(|it| it.len() >= MIN_SCRUBBED_BYTES)
             .map(|it| Text::new(it.into()))
             .collect();
-        let scrubber = Arc::new(Scrubber::new(&texts, found).map_err(|it| it.to_string())?);
+        let scrubber = Scrubber::new(&texts, found).map_err(|it| it.to_string())?;
         let issued = Arc::new(Issued {
             answer: FetchedCredential {
                 token: Zeroizing::new(tokens.access.clone()),
@@ -81,19 +81,18 @@ impl Generation {
                     tokens.expires_ms().saturating_sub(now_ms).min(DAY_MS),
                 ),
             },
-            scrubber: Scrubber::clone(&scrubber),
+            scrubber,
             requested_at: Instant::now(),
         });
-        issued.scrubber.hand_over(scrubber.clone());
         if let Some(previous) = previous {
-            previous.scrubber.hand_over(scrubber.clone());
+            previous.issued.scrubber.hand_over(&issued.scrubber);
         }
         Ok(Self {
             tokens,
             issued,
             is_rejected: AtomicBool::new(false),
+            is_accepted: AtomicBool::new(false),
             scrubbed,
-            scrubber,
         })
     }
 
@@ -127,7 +126,7 @@ impl Generation {
             next.refresh.clone_from(&self.tokens.refresh);
             next.refresh_lifetime_ms = next.refresh_lifetime_ms.or(self.tokens.refresh_lifetime_ms);
         }
-        next.is_reusable = next.refresh == self.tokens.refresh;
+        next.sign_in_secret.clone_from(&self.tokens.sign_in_secret);
         if next.issued_ms < self.due_ms() {
             next.rejections = self.tokens.rejections.saturating_add(1);
         }
@@ -215,5 +214,17 @@ mod tests {
             let waits = (0..MAX_SCRUBBED as u32 / 2).map(|it| hold_off(it, Some(lifetime_ms)));
             assert!(waits.sum::<Duration>() > Duration::from_millis(lifetime_ms + MINUTE_MS));
         }
+    }
+
+    #[test]
+    fn a_stream_scrubs_its_own_token_after_any_number_of_refreshes() {
+        let numbered = |it: usize| tokens(&json!({ "access_token": format!("token-{it:03}") }));
+        let first = open(numbered(0), None);
+        let stream = first.issued.clone();
+        let last = (1..=MAX_SCRUBBED).fold(first, |previous, it| {
+            open(previous.successor(numbered(it)), Some(&previous))
+        });
+        let text = format!("token-000 {}", last.tokens.access);
+        assert_eq!(stream.scrubber.whole(text.into()), "********* *********");
     }
 }

@@ -34,8 +34,6 @@ use crate::{shared::Shared, telemetry::Telemetry};
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The minimum time between two attempts of this gateway for one account.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long a shutdown waits for the refreshes that have begun.
-const FINISH_TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Default)]
 pub(crate) struct Accounts {
@@ -95,7 +93,10 @@ impl Accounts {
         if !self.tasks.is_empty() {
             tracing::info!("waiting for refreshes of accounts");
         }
-        if timeout(FINISH_TIMEOUT, self.tasks.wait()).await.is_err() {
+        if timeout(endpoint::REFRESH_TIMEOUT, self.tasks.wait())
+            .await
+            .is_err()
+        {
             tracing::error!("a refresh has not finished, so its account may need a new sign-in");
         }
     }

@@ -1,10 +1,10 @@
-//! One refresh: connect, claim, send the refresh token once, and report the outcome. The new tokens
+//! One refresh: probe, claim, send the refresh token once, and report the outcome. The new tokens
 //! reach this gateway's requests as they reach the others', from a node.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_client::v1::AccountStep;
+use chancery_client::v1::{self, AccountState, AccountStep};
 use chancery_connection::account::{
     ACCOUNT_CHANGED, Binding, Tokens, error_code, now_ms, update_request,
 };
@@ -33,33 +33,17 @@ pub(super) async fn run(shared: &Shared, view: &View, meters: &Meters) -> Result
     let (current, key) = view.opened.as_ref().ok_or("the tokens cannot be opened")?;
     let mut request = update_request(&view.record, AccountStep::Claim);
     request.holder = getrandom::u64().map_err(|it| it.to_string())?;
-    let outcome = if current.tokens.refresh.is_empty() {
+    let outcome = if !current.tokens.refresh.is_empty() {
+        match exchange(shared, view, &current.tokens, &request).await? {
+            Some(outcome) => outcome,
+            None => return Ok(()),
+        }
+    } else if view.record.state() == AccountState::SignedIn {
         let cause = "its access token has expired or was rejected, and it has no refresh token";
         Outcome::SignInNeeded(cause.to_owned())
     } else {
-        let Some(endpoint) = shared
-            .draining
-            .run_until_cancelled(connect(shared, view))
-            .await
-        else {
-            return Ok(());
-        };
-        let (endpoint, connected_at) = (endpoint?, Instant::now());
-        match shared.client.update_account(request.clone()).await {
-            Ok(_) => {
-                let endpoint = (connected_at.elapsed() < MAX_IDLE).then_some(endpoint);
-                let issued_ms = now_ms();
-                classify(
-                    send(shared, view, endpoint, &current.tokens).await,
-                    &current.tokens,
-                    issued_ms,
-                )
-            }
-            // Another gateway was first.
-            Err(error) if error.reason() == Some(ACCOUNT_CHANGED) => return Ok(()),
-            // The claim may still be applied, unless a release makes it outdated.
-            Err(_) => Outcome::Unspent("the cluster did not confirm a claim".to_owned(), None),
-        }
+        // The API has accepted the token since, so the 401 had another cause.
+        Outcome::Issued(Box::new(current.tokens.clone()))
     };
     let (step, counter) = match outcome {
         Outcome::Issued(tokens) => {
@@ -106,6 +90,59 @@ pub(super) async fn run(shared: &Shared, view: &View, meters: &Meters) -> Result
     Ok(())
 }
 
+/// Claims the refresh token and sends it. `None` if this gateway is draining, or another was first.
+async fn exchange(
+    shared: &Shared,
+    view: &View,
+    tokens: &Tokens,
+    claim: &v1::UpdateAccountRequest,
+) -> Result<Option<Outcome>, String> {
+    let is_reusable = view.setting("rotation") == Some("never");
+    let prepare = async {
+        // Sending a rotating token into an outage would cost a sign-in.
+        if !is_reusable {
+            let response = connect(shared, view).await?.probe().await;
+            let response = response.map_err(|_| "the provider did not answer".to_owned())?;
+            // Some healthy servers answer a GET with 500 or 501.
+            if response.status().as_u16() >= 502 {
+                let cause = format!(
+                    "the token endpoint answered a GET with {}",
+                    summary(&response)
+                );
+                return Ok(Err(Outcome::Unspent(
+                    cause,
+                    retry_after(response.headers()),
+                )));
+            }
+        }
+        Ok::<_, String>(Ok(connect(shared, view).await?))
+    };
+    let endpoint = match shared
+        .draining
+        .run_until_cancelled(prepare)
+        .await
+        .transpose()?
+    {
+        Some(Ok(endpoint)) => endpoint,
+        Some(Err(outage)) => return Ok(Some(outage)),
+        None => return Ok(None),
+    };
+    let connected_at = Instant::now();
+    match shared.client.update_account(claim.clone()).await {
+        Ok(_) => {}
+        Err(error) if error.reason() == Some(ACCOUNT_CHANGED) => return Ok(None),
+        // The claim may still be applied, unless a release makes it outdated.
+        Err(_) => {
+            let cause = "the cluster did not confirm a claim".to_owned();
+            return Ok(Some(Outcome::Unspent(cause, None)));
+        }
+    }
+    let endpoint = (connected_at.elapsed() < MAX_IDLE).then_some(endpoint);
+    let issued_ms = now_ms();
+    let result = send(shared, view, endpoint, tokens).await;
+    Ok(Some(classify(result, tokens, issued_ms, is_reusable)))
+}
+
 async fn connect(shared: &Shared, view: &View) -> Result<Endpoint, String> {
     Endpoint::connect(
         &shared.dialer,
@@ -132,9 +169,18 @@ async fn send(
     endpoint.post(&tokens.client, &form).await
 }
 
-fn classify(result: Result<Response<Bytes>, Failure>, sent: &Tokens, issued_ms: u64) -> Outcome {
-    let uncertain = |cause: &str| match sent.is_reusable {
-        true => Outcome::Unspent(cause.to_owned(), None),
+fn classify(
+    result: Result<Response<Bytes>, Failure>,
+    sent: &Tokens,
+    issued_ms: u64,
+    is_reusable: bool,
+) -> Outcome {
+    let wait = result
+        .as_ref()
+        .ok()
+        .and_then(|it| retry_after(it.headers()));
+    let uncertain = |cause: &str| match is_reusable {
+        true => Outcome::Unspent(cause.to_owned(), wait),
         false => Outcome::SignInNeeded(format!("{cause}, and may have spent the refresh token")),
     };
     let response = match result {
@@ -153,19 +199,19 @@ fn classify(result: Result<Response<Bytes>, Failure>, sent: &Tokens, issued_ms: 
         "the provider answered a refresh with {}",
         summary(&response)
     );
-    let wait = retry_after(response.headers());
     match (
         response.status().as_u16(),
         error_code(response.body()).as_deref(),
     ) {
         (_, Some("invalid_grant")) => Outcome::SignInNeeded(cause),
-        (429 | 503, _) | (_, Some("temporarily_unavailable" | "slow_down")) => {
+        (429, _) | (200..500 | 503, Some("temporarily_unavailable" | "slow_down")) => {
             Outcome::Unspent(cause, wait)
         }
         (_, Some("server_error" | "internal_error")) => uncertain(&cause),
         // GitHub and Slack report errors with status 200.
         (400 | 401, _) | (200..300, Some(_)) => Outcome::SignInNeeded(cause),
-        (300..500, _) => Outcome::Unspent(cause, wait),
+        (301 | 307 | 308 | 403..=407 | 421, _) => Outcome::Unspent(cause, wait),
+        // A proxy also answers 503 or 408 when it has forwarded a request and lost the response.
         _ => uncertain(&cause),
     }
 }
@@ -179,7 +225,12 @@ mod tests {
         // Whether it is sent again if the provider rotates refresh tokens, and if it does not.
         for (status, body, expected) in [
             (429_u16, "", [true, true]),
-            (503, "", [true, true]),
+            (503, r#"{"error":"temporarily_unavailable"}"#, [true, true]),
+            (504, r#"{"error":"temporarily_unavailable"}"#, [false, true]),
+            (503, "", [false, true]),
+            (303, "", [false, true]),
+            (408, "", [false, true]),
+            (409, "", [false, true]),
             (403, "<html>", [true, true]),
             (400, r#"{"error":"temporarily_unavailable"}"#, [true, true]),
             (500, "", [false, true]),
@@ -189,14 +240,16 @@ mod tests {
             (401, r#"{"error":"invalid_client"}"#, [false, false]),
             (200, r#"{"error":"bad_refresh_token"}"#, [false, false]),
         ] {
-            let mut sent = Tokens::default();
+            let sent = Tokens::default();
             let retries = [false, true].map(|is_reusable| {
-                sent.is_reusable = is_reusable;
                 let response = Response::builder()
                     .status(status)
                     .body(Bytes::from(body))
                     .unwrap();
-                matches!(classify(Ok(response), &sent, 0), Outcome::Unspent(..))
+                matches!(
+                    classify(Ok(response), &sent, 0, is_reusable),
+                    Outcome::Unspent(..)
+                )
             });
             assert_eq!(retries, expected, "{status} {body}");
         }

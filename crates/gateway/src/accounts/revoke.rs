@@ -72,7 +72,7 @@ async fn revoke(
             .await
             .is_ok_and(|it| is_confirmation(&it));
     // A server also confirms the revocation of a spent token, whose successor may live on.
-    Ok(match view.sign_in_cause(now_ms()) {
+    Ok(match view.sign_in_cause(now_ms()).filter(|_| has_refresh) {
         Some(_) => (
             AccountStep::NotRevoked,
             "the account needed a sign-in, so the provider may have newer tokens".to_owned(),

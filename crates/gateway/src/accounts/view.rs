@@ -5,7 +5,7 @@ use std::sync::{Arc, atomic::Ordering};
 use chancery_client::v1::{self, AccountState};
 use chancery_connection::{PublicSealingKey, account::Binding};
 
-use super::generation::Generation;
+use super::{endpoint::REFRESH_TIMEOUT, generation::Generation};
 
 /// The longest wait after a failed refresh.
 pub(super) const MAX_WAIT_MS: u32 = 15 * 60_000;
@@ -70,12 +70,38 @@ impl View {
     /// Whether to refresh now or, if the connection was removed, to revoke.
     pub(super) fn is_due(&self, now_ms: u64) -> bool {
         if self.record.removed.is_some() {
-            return !self.is_refreshing(now_ms);
+            // An overdue claim's holder may still commit the tokens that need revoking.
+            let overdue_ms = now_ms.saturating_sub(self.record.until_ms);
+            return self.record.state() == AccountState::SignedIn
+                || u128::from(overdue_ms) >= REFRESH_TIMEOUT.as_millis();
+        }
+        if self.record.state() == AccountState::SignInNeeded {
+            return self.generation().is_some_and(|it| {
+                it.tokens.refresh.is_empty()
+                    && now_ms < it.tokens.expires_ms()
+                    && it.is_accepted.load(Ordering::Relaxed)
+            });
         }
         self.record.state() == AccountState::SignedIn
             && self.wait_ms(now_ms) == 0
             && self
                 .generation()
                 .is_some_and(|it| now_ms >= it.due_ms() || it.is_rejected.load(Ordering::Relaxed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_revocation_waits_for_a_slow_refresh() {
+        for state in [AccountState::Refreshing, AccountState::SignInNeeded] {
+            let mut view = View::default();
+            view.record.set_state(state);
+            view.record.removed = Some(v1::ConnectionSpec::default());
+            view.record.until_ms = 60_000;
+            assert!(!view.is_due(120_000) && view.is_due(300_000));
+        }
     }
 }

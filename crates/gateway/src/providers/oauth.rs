@@ -4,12 +4,16 @@ use std::time::Duration;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use chancery_connection::{Refusal, provider::Settings};
+use chancery_connection::{
+    Refusal,
+    provider::{Settings, split_url},
+};
 use http::{Response, header, request::Builder};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
 use super::{CredentialRequest, FetchedCredential, ProviderError, Source, json_text, with_form};
+use crate::hygiene::normalized_path;
 
 /// The lifetime assumed if a response omits `expires_in`, which RFC 6749 §5.1 only recommends.
 const DEFAULT_SECONDS: f64 = 300.0;
@@ -17,12 +21,23 @@ const DEFAULT_SECONDS: f64 = 300.0;
 pub(super) struct Client {
     settings: Settings,
     secret: Zeroizing<String>,
+    /// The paths at which an account's access token could obtain another grant, or end this one.
+    account_paths: Vec<String>,
 }
 
 impl Client {
     pub(super) fn new(settings: Settings, secret: &[u8]) -> Self {
         let secret = Zeroizing::new(String::from_utf8_lossy(secret).into_owned());
-        Self { settings, secret }
+        let account_paths = ["authorization-url", "revocation-url"]
+            .into_iter()
+            .filter_map(|name| Some(normalized_path(split_url(settings.get(name)?)?.1)))
+            .filter(|it| !it.is_empty())
+            .collect();
+        Self {
+            settings,
+            secret,
+            account_paths,
+        }
     }
 }
 
@@ -52,6 +67,14 @@ impl Source for Client {
             post.header(header::ACCEPT, "application/json"),
             form,
         ))
+    }
+
+    fn is_credential_path(&self, path: &str) -> bool {
+        let mut rests = self
+            .account_paths
+            .iter()
+            .filter_map(|it| path.strip_prefix(it.as_str()));
+        rests.any(|it| it.is_empty() || it.starts_with(['/', '.']))
     }
 
     fn answer(&self, body: &[u8]) -> Option<FetchedCredential> {

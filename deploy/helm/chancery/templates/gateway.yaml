@@ -19,8 +19,8 @@ topologySpreadConstraints:
     labelSelector:
       matchLabels:
         app.kubernetes.io/name: chancery-gateway
-# The preStop hook, the drain, and time to report the last calls.
-terminationGracePeriodSeconds: {{ add 5 $drain 15 }}
+# The preStop hook, the drain or an OAuth refresh, and time to report the last calls.
+terminationGracePeriodSeconds: {{ add 5 (max $drain 165) 15 }}
 containers:
   - name: gateway
     image: {{ include "chancery.image" . | quote }}

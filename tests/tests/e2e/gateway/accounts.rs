@@ -26,7 +26,10 @@ use parking_lot::Mutex;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::interop::secret_search::{decrypted_backup, files_with};
+use super::{
+    commands::restore,
+    interop::secret_search::{decrypted_backup, files_with},
+};
 
 /// Part of every token.
 const MARK: &str = "7c1e94b0d35a68f2";
@@ -56,6 +59,9 @@ struct Grant {
     requests: u32,
     is_expired: bool,
     is_revoked: bool,
+    is_down: bool,
+    /// A proxy answers 503 after the provider has spent the token.
+    loses_responses: bool,
 }
 
 fn token_response(generation: u32) -> Value {
@@ -72,11 +78,21 @@ async fn refresh(State(provider): State<Arc<Provider>>, form: String) -> Respons
             return (StatusCode::BAD_REQUEST, r#"{"error":"invalid_grant"}"#).into_response();
         }
         grant.generation += 1;
+        if grant.loses_responses {
+            return StatusCode::SERVICE_UNAVAILABLE.into_response();
+        }
         grant.is_expired = false;
         grant.generation
     };
     drop(provider.gate.lock().await);
     Json(token_response(generation)).into_response()
+}
+
+async fn probe(State(provider): State<Arc<Provider>>) -> StatusCode {
+    match provider.grant.lock().is_down {
+        true => StatusCode::BAD_GATEWAY,
+        false => StatusCode::METHOD_NOT_ALLOWED,
+    }
 }
 
 async fn revoke(State(provider): State<Arc<Provider>>, form: String) {
@@ -97,9 +113,13 @@ async fn api(State(provider): State<Arc<Provider>>, headers: HeaderMap, body: St
 }
 
 async fn start(gateways: usize) -> (Deployment, Arc<Provider>, Agent) {
+    start_with(gateways, &token_response(0)).await
+}
+
+async fn start_with(gateways: usize, sign_in: &Value) -> (Deployment, Arc<Provider>, Agent) {
     let provider = Arc::<Provider>::default();
     let router = Router::new()
-        .route("/token", post(refresh))
+        .route("/token", post(refresh).get(probe))
         .route("/revoke", post(revoke))
         .fallback(api);
     let upstream = Upstream::serving(router.with_state(provider.clone()));
@@ -126,7 +146,7 @@ async fn start(gateways: usize) -> (Deployment, Arc<Provider>, Agent) {
         generation: 0,
     };
     let tokens = Tokens::parse(
-        token_response(0).to_string().as_bytes(),
+        sign_in.to_string().as_bytes(),
         &OAuthClient::default(),
         now_ms(),
     );
@@ -231,4 +251,138 @@ async fn a_rejected_refresh_token_is_not_sent_again_and_everything_asks_for_a_si
     })
     .await;
     assert_eq!(provider.grant.lock().requests, 1);
+}
+
+fn run(deployment: &Deployment, line: &str) -> Value {
+    deployment.json(&Vec::from_iter(line.split(' ')))
+}
+
+/// Waits until a field of the account contains `text`.
+async fn await_account(deployment: &Deployment, field: &str, text: &str) {
+    until("the account changed", || {
+        let shown = run(deployment, "connection show notes");
+        std::future::ready(
+            shown["account"][field]
+                .to_string()
+                .contains(text)
+                .then_some(()),
+        )
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_token_that_was_spent_behind_a_503_is_not_sent_again() {
+    let (deployment, provider, agent) = start(1).await;
+    let caller = deployment.caller(0, &agent, "notes").await;
+    provider.grant.lock().loses_responses = true;
+    provider.grant.lock().is_expired = true;
+    caller
+        .get("/pages")
+        .await
+        .assert_refused(403, "ACCOUNT_SIGN_IN_NEEDED");
+    assert_eq!(provider.grant.lock().requests, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_token_is_sent_into_an_outage() {
+    let (deployment, provider, agent) = start(1).await;
+    let caller = deployment.caller(0, &agent, "notes").await;
+    provider.grant.lock().is_down = true;
+    provider.grant.lock().is_expired = true;
+    let call = tokio::spawn(async move { caller.get("/pages").await });
+    await_account(&deployment, "detail", "502").await;
+    assert_eq!(provider.grant.lock().requests, 0);
+    provider.grant.lock().is_down = false;
+    await_account(&deployment, "generation", "1").await;
+    call.abort();
+}
+
+#[tokio::test]
+async fn an_agent_cannot_end_an_account() {
+    let sign_in = json!({ "access_token": token_response(0)["access_token"] });
+    let (deployment, provider, agent) = start_with(1, &sign_in).await;
+    let caller = deployment.caller(0, &agent, "notes").await;
+    for path in ["/token", "/revoke", "/Revoke.json", "/authorize"] {
+        caller
+            .post(path, "")
+            .await
+            .assert_refused(403, "CREDENTIAL_CALL_REFUSED");
+    }
+    // There is no refresh token, so only a later success shows that a 401 was provoked.
+    provider.grant.lock().is_expired = true;
+    caller
+        .get("/pages")
+        .await
+        .assert_refused(403, "ACCOUNT_SIGN_IN_NEEDED");
+    provider.grant.lock().is_expired = false;
+    caller.get("/pages").await.assert_ok();
+    await_account(&deployment, "state", "signed in").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resealing_waits_for_approval_and_keeps_the_newest_tokens() {
+    let (d, provider, agent) = start(1).await;
+    for admin in ["carol", "dave"] {
+        run(&d, &format!("operator key {admin}"));
+        run(
+            &d,
+            &format!("operator add {admin} --role admin --public-key {admin}/identity.pub"),
+        );
+    }
+    run(&d, "settings set --second-person true");
+    let key = run(&d, "gateway new-key g1")["id"].clone();
+    let reseal = ["gateway", "reseal", "g1", "--to=g1/sealing-key.pub"];
+    assert!(!d.run(&reseal).status.success());
+    let caller = d.caller(0, &agent, "notes").await;
+    provider.grant.lock().is_expired = true;
+    caller.get("/pages").await.assert_ok();
+    assert_ne!(run(&d, "connection show notes")["sealing_key_id"], key);
+
+    let number = run(&d, "approve --profile carol")[0]["number"].clone();
+    run(&d, &format!("approve {number} --profile carol"));
+    d.succeed(&reseal);
+    assert_eq!(run(&d, "connection show notes")["sealing_key_id"], key);
+    caller.get("/pages").await.assert_ok();
+    assert_eq!(provider.grant.lock().requests, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_neither_refreshes_nor_revokes() {
+    let (mut d, provider, _) = start(1).await;
+    restore(&mut d).await;
+    d.succeed(&["apply", "--file=notes.toml"]);
+    let shown = run(&d, "connection show notes");
+    assert_eq!(shown["account"]["state"], "sign-in needed");
+    let removed = run(&d, "connection remove notes --reason=drill");
+    assert_eq!(removed["revocation"]["result"], "not revoked");
+    let grant = provider.grant.lock();
+    assert_eq!((grant.requests, grant.is_revoked), (0, false));
+}
+
+mod upgrades {
+    use chancery_tests::released::Release;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs a released binary: make test-extended"]
+    async fn a_released_gateway_does_not_serve_an_account() {
+        let Some(released) = Release::LATEST.build() else {
+            return;
+        };
+        let (mut d, provider, agent) = start(2).await;
+        let flags = d.flags();
+        assert_eq!(d.gateways[1].stop().await, Some(0));
+        d.gateways[1].build = released;
+        d.gateways[1].start(&flags).await;
+        provider.grant.lock().is_expired = true;
+        let callers = join_all([0, 1].map(|it| d.caller(it, &agent, "notes"))).await;
+        callers[1]
+            .get("/pages")
+            .await
+            .assert_refused(404, "UNKNOWN_CONNECTION");
+        callers[0].get("/pages").await.assert_ok();
+        assert_eq!(provider.grant.lock().requests, 1);
+    }
 }

@@ -393,7 +393,7 @@ async fn a_second_admin_approves_a_new_secret_and_a_new_sealing_key() {
 }
 
 /// Stops the gateway, replaces the cluster with a backup of it, and starts the gateway again.
-async fn restore(d: &mut Deployment) {
+pub(super) async fn restore(d: &mut Deployment) {
     assert_eq!(d.gateways[0].stop().await, Some(0));
     json(d, "backup key");
     json(d, "backup create all.age --for backup.pub");

@@ -385,6 +385,15 @@ impl<'a> Change<'a> {
             return Err(Failure::refused("OAuth accounts need cluster version 16")
                 .next("upgrade every node, and then run `chancery cluster upgrade`"));
         }
+        if registry
+            .account(&spec.name)
+            .is_some_and(|it| it.tokens.is_some())
+        {
+            output.note_always(
+                "this sign-in does not revoke the previous one. To end that, revoke the access in \
+                 the provider's settings before you continue",
+            );
+        }
         let tokens = browser.sign_in(spec, &self.sealing.secret, output).await?;
         let sign_in = registry
             .find(&spec.name)

@@ -16,7 +16,7 @@ use chancery_admin::{
 use chancery_client::{Client, Error, v1};
 use chancery_connection::{
     PublicSealingKey, SealingKey,
-    account::{ACCOUNT_CHANGED, Binding, update_request},
+    account::{ACCOUNT_CHANGED, Binding, KEY_NOT_APPROVED, key_change, update_request},
 };
 use clap::Args;
 use futures::StreamExt as _;
@@ -121,9 +121,10 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
                     ("resealed", String::new())
                 }
                 Err(failure) => {
+                    let is_pending = failure.reason == SECOND_PERSON_NEEDED;
                     let detail = failure.message.clone();
                     failures.push(failure);
-                    ("failed", detail)
+                    (if is_pending { "pending" } else { "failed" }, detail)
                 }
             };
         views.push(ResultView {
@@ -155,7 +156,11 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
         .into_iter()
         .min_by_key(|it| it.reason == SECOND_PERSON_NEEDED);
     if let Some(failure) = most_serious {
-        let next = format!("{}; keep the previous key until then", failure.next);
+        let until = match failure.reason == SECOND_PERSON_NEEDED && !accounts.is_empty() {
+            true => "you have run this command again, which reseals the OAuth accounts",
+            false => "then",
+        };
+        let next = format!("{}; keep the previous key until {until}", failure.next);
         return Err(failure.next(next));
     }
     if let Some(other) = left.first() {
@@ -288,7 +293,7 @@ fn reseal(
 }
 
 /// Reseals an account's newest tokens, and returns the change's consistency token, if there is one.
-/// It acts as a gateway: a change that waited for approval would bring back a spent token.
+/// The admin sends only the key, because tokens would be spent while they waited for approval.
 async fn reseal_account(
     args: &ResealArgs,
     admin: &Client,
@@ -327,11 +332,22 @@ async fn reseal_account(
             Err(error) if error.reason() == Some(ACCOUNT_CHANGED) => {
                 tokio::time::sleep(Duration::from_secs(1)).await
             }
+            Err(error) if error.reason() == Some(KEY_NOT_APPROVED) => {
+                let known = registry.connections.iter().find(|it| name_of(it) == name);
+                let write = args.reason.request()?;
+                let request = v1::PutConnectionRequest {
+                    meta: write.meta(),
+                    spec: Some(spec.clone()),
+                    secret: Some(key_change(target)),
+                    replaces_revision: known.map_or(0, |it| it.changed_revision),
+                };
+                write.send(admin.put_connection(request)).await?;
+            }
             response => return Ok(Some(response?.consistency_token)),
         }
     }
-    Err(
-        Failure::refused(format_args!("a gateway is still refreshing `{name}`"))
-            .next("run the command again in a minute"),
-    )
+    Err(Failure::refused(format_args!(
+        "a gateway has not finished refreshing `{name}`"
+    ))
+    .next("run the command again in a minute, or after `chancery connection login`"))
 }

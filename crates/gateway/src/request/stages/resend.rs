@@ -30,6 +30,9 @@ pub(super) async fn send(
     let (copy, replay) = (body.try_clone(), body.record());
     // Boxed, so that other requests do not carry these large futures.
     let first = Box::pin(upstream::send(to, head.clone(), body, on_dispatch)).await?;
+    if first.0.status().is_success() {
+        account.accept(used);
+    }
     let is_rejected = first.0.status() == StatusCode::UNAUTHORIZED;
     if !is_rejected || !account.reject(used).await {
         return Ok(first);
