@@ -72,6 +72,7 @@ pub fn read_log(
     let mut reader = Reader {
         request,
         since_ms,
+        last_hash: position.hash.clone(),
         position,
         text: Finder::new(&request.containing),
         decompressor: Decompressor::new()?,
@@ -172,6 +173,9 @@ struct Reader<'a> {
     request: &'a v1::ReadCallLogsRequest,
     since_ms: u64,
     position: v1::CallLogPosition,
+    /// The hash of the last whole frame, which the next segment continues. It is past `position` if
+    /// a crash has cut a batch.
+    last_hash: Vec<u8>,
     text: Finder<'a>,
     decompressor: Decompressor<'static>,
     page: v1::ReadCallLogsResponse,
@@ -181,15 +185,13 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn enter(&mut self, segment: u64, header: &Header) {
-        if segment > 1
-            && header.created_ms >= self.since_ms
-            && self.position.hash != header.previous
-        {
+        if segment > 1 && header.created_ms >= self.since_ms && self.last_hash != header.previous {
             self.add_gap(header.created_ms);
         }
         self.position.segment = segment;
         self.position.offset = HEADER_BYTES as u64;
         self.position.hash = header.encode().1.to_vec();
+        self.last_hash.clone_from(&self.position.hash);
         self.position.received_ms = header.created_ms;
     }
 
@@ -236,9 +238,10 @@ impl Reader<'_> {
                 self.add(batch.take());
                 self.add_gap(self.position.received_ms);
             }
+            self.last_hash = linked.get(length..).unwrap_or_default().to_vec();
             if batch.as_ref().is_none_or(|it| !it.has_next_part) {
                 self.position.offset = offset;
-                self.position.hash = linked.get(length..).unwrap_or_default().to_vec();
+                self.position.hash.clone_from(&self.last_hash);
             }
         }
         self.add(batch);

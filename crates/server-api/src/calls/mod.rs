@@ -42,6 +42,7 @@ pub struct Calls {
     local: Arc<LocalCalls>,
     peers: Peers,
     policy: Policy,
+    stragglers: read::Stragglers,
     /// Agents search one at a time, so that they cannot crowd out an operator's search.
     agents_search: tokio::sync::Mutex<()>,
 }
@@ -63,6 +64,7 @@ impl Calls {
             scheduler,
             report_turns: FairScheduler::new(report_threads),
             local,
+            stragglers: read::Stragglers::default(),
             agents_search: tokio::sync::Mutex::default(),
         }
     }

@@ -1,6 +1,6 @@
 //! `ReadCallLogs`: reads every member's log, and the copies of removed nodes' logs.
 
-use std::{io, time::Duration};
+use std::{collections::BTreeSet, io, time::Duration};
 
 use chancery_calls::{merge_reads, read_log};
 use chancery_consensus::{PeerContext, PeerHandler};
@@ -8,11 +8,49 @@ use chancery_credential::NodeNumber;
 use chancery_machine::SystemClock;
 use chancery_records::inherited_directory;
 use chancery_wire::{peer, v1};
-use futures::future::join_all;
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use parking_lot::Mutex;
 use prost::Message as _;
 use tonic::Status;
 
 use super::{Calls, LocalCalls};
+
+/// Remembers the members whose last read failed, so that one that hangs does not delay every page.
+#[derive(Default)]
+pub(super) struct Stragglers(Mutex<BTreeSet<NodeNumber>>);
+
+impl Stragglers {
+    /// Returns the members' reads, and the members that did not answer. It waits for a straggler
+    /// only if the others have nothing more to read.
+    async fn gather<F>(
+        &self,
+        members: Vec<(NodeNumber, F)>,
+    ) -> (Vec<v1::ReadCallLogsResponse>, BTreeSet<NodeNumber>)
+    where
+        F: Future<Output = Option<Vec<v1::ReadCallLogsResponse>>>,
+    {
+        let (mut reading, mut unanswered) = (FuturesUnordered::new(), BTreeSet::new());
+        for (node, read) in members {
+            unanswered.insert(node);
+            reading.push(async move { (node, read.await) });
+        }
+        let mut reads: Vec<v1::ReadCallLogsResponse> = Vec::new();
+        while let Some((node, read)) = reading.next().await {
+            let mut stragglers = self.0.lock();
+            if let Some(logs) = read {
+                reads.extend(logs);
+                unanswered.remove(&node);
+                stragglers.remove(&node);
+            } else {
+                stragglers.insert(node);
+            }
+            if unanswered.is_subset(&stragglers) && reads.iter().any(|it| it.has_more) {
+                break;
+            }
+        }
+        (reads, unanswered)
+    }
+}
 
 impl Calls {
     pub(super) async fn read_logs(
@@ -30,17 +68,20 @@ impl Calls {
         };
         let mut reading = Vec::new();
         for member in &members {
-            reading.push(self.read_at(member.number, message.clone(), timeout));
+            reading.push((
+                member.number,
+                self.read_at(member.number, message.clone(), timeout),
+            ));
         }
-        let (mut reads, mut unanswered) = (Vec::new(), Vec::new());
-        for (read, member) in join_all(reading).await.into_iter().zip(members) {
-            match read {
-                Some(logs) => reads.extend(logs),
-                None => unanswered.push(member.name),
-            }
-        }
+        let (reads, unanswered) = self.stragglers.gather(reading).await;
         let mut response = merge_reads(reads, now_ms);
-        response.unanswered_nodes = unanswered;
+        let voters = members.iter().filter(|it| it.is_voter).count();
+        let missing = members.iter().filter(|it| unanswered.contains(&it.number));
+        // A majority can have batches that no other node has.
+        if missing.clone().filter(|it| it.is_voter).count() > voters / 2 {
+            response.read_until_ms = 0;
+        }
+        response.unanswered_nodes = missing.map(|it| it.name.clone()).collect();
         if let Some(opened) = self.local.opened.get() {
             response.gaps.extend(opened.lost_nodes(request.since_ms));
         }
@@ -116,5 +157,38 @@ impl PeerHandler<peer::ReadCallsRequest> for LocalCalls {
         Ok(peer::ReadCallsResponse {
             logs: reads.iter().map(|it| it.encode_to_vec().into()).collect(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{
+        FutureExt as _,
+        future::{pending, ready},
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_member_that_keeps_hanging_delays_only_the_last_page() {
+        let stragglers = Stragglers::default();
+        // The number of unanswered members, or `None` if the page waits.
+        let gather = |has_more: bool, other| {
+            let mut read = v1::ReadCallLogsResponse::default();
+            read.has_more = has_more;
+            let members = vec![
+                (NodeNumber(1), ready(Some(vec![read])).boxed()),
+                (NodeNumber(2), other),
+            ];
+            stragglers
+                .gather(members)
+                .now_or_never()
+                .map(|it| it.1.len())
+        };
+        assert_eq!(gather(true, pending().boxed()), None);
+        assert_eq!(gather(true, ready(None).boxed()), Some(1));
+        assert_eq!(gather(true, pending().boxed()), Some(1));
+        assert_eq!(gather(false, ready(Some(Vec::new())).boxed()), Some(0));
+        assert_eq!(gather(true, pending().boxed()), None);
     }
 }
