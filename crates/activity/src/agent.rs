@@ -128,23 +128,39 @@ impl AgentActivity {
             }
             return;
         }
-        let kind = thing.kind;
-        let newest = self.of(kind).map(|known| known.first).max();
+        // The agent decides what is a prefetch, so detection treats it like any other mint.
+        let as_detected = |kind: Kind| match kind {
+            Kind::Prefetched => Kind::Grant,
+            other => other,
+        };
+        let kind = as_detected(thing.kind);
+        let used_since = self
+            .of(kind)
+            .find(|known| known.thing.name == thing.name)
+            .map(|known| known.first);
+        let alike = self
+            .uses
+            .iter()
+            .filter(|known| as_detected(known.thing.kind) == kind);
+        let newest = alike.map(|known| known.first).max();
         let is_settled = at.saturating_sub(self.first) >= QUIET_S
             && newest.is_some_and(|newest| at.saturating_sub(newest) >= QUIET_S);
         let count = self.of(kind).count();
         // A new network is not suspicious for an agent that already runs in many.
         let is_suspicious = match kind {
-            Kind::Audience | Kind::Grant | Kind::Delegator => is_settled,
+            Kind::Audience | Kind::Grant | Kind::Prefetched | Kind::Delegator => is_settled,
             Kind::Network => is_settled && count <= signal::FEW_NETWORKS,
             Kind::Key => false,
         };
-        if is_suspicious {
-            notice(Signal::New(thing.clone()));
+        if is_suspicious && used_since.is_none() {
+            notice(Signal::New(UsedResource {
+                kind,
+                name: thing.name.clone(),
+            }));
         }
         self.insert(Use {
             thing,
-            first: at,
+            first: used_since.unwrap_or(at),
             last: at,
             minted,
         });
@@ -163,7 +179,7 @@ impl AgentActivity {
             self.uses.insert(place, new);
         }
         let most = match kind {
-            Kind::Grant => MAX_GRANTS,
+            Kind::Grant | Kind::Prefetched => MAX_GRANTS,
             _ => MAX_RESOURCES,
         };
         if self.of(kind).count() > most {

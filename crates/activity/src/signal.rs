@@ -187,7 +187,7 @@ impl Signal {
             Self::RefusedCalls { .. } => REFUSED_CALLS,
             Self::New(thing) => match thing.kind {
                 crate::Kind::Audience => "new-audience",
-                crate::Kind::Grant => "new-grant",
+                crate::Kind::Grant | crate::Kind::Prefetched => "new-grant",
                 crate::Kind::Key => "new-key",
                 crate::Kind::Network => "new-network",
                 crate::Kind::Delegator => "new-delegator",

@@ -23,6 +23,8 @@ pub struct Uses {
     pub audience: Option<ArcStr>,
     /// The grant that allowed the requests.
     pub grant: Option<ArcStr>,
+    /// Whether the agent said that nobody needed the tokens yet.
+    pub is_prefetch: bool,
     /// The registered key that authenticated the requests.
     pub key: Option<ArcStr>,
     /// The network that the requests came from.
@@ -52,6 +54,7 @@ impl Uses {
             agent,
             audience: None,
             grant: None,
+            is_prefetch: false,
             key: None,
             network: None,
             delegator: None,
@@ -69,6 +72,7 @@ impl Uses {
             agent,
             audience: None,
             grant: None,
+            is_prefetch: false,
             key: None,
             network: Some(network),
             delegator: None,
@@ -80,9 +84,14 @@ impl Uses {
     }
 
     pub(crate) fn things(&self) -> impl Iterator<Item = UsedResource> {
+        let grant = if self.is_prefetch {
+            Kind::Prefetched
+        } else {
+            Kind::Grant
+        };
         let things = [
             (Kind::Audience, &self.audience),
-            (Kind::Grant, &self.grant),
+            (grant, &self.grant),
             (Kind::Key, &self.key),
             (Kind::Network, &self.network),
             (Kind::Delegator, &self.delegator),

@@ -18,6 +18,7 @@ fn uses(agent: &str, at: u64, requests: u32) -> Uses {
         requests,
         at,
         instance: None,
+        is_prefetch: false,
     }
 }
 
@@ -88,6 +89,24 @@ fn first_use_of_a_resource_is_reported_only_after_a_quiet_period() {
     assert_eq!(names(&again), [""; 0], "it changes now");
     let new_agent = activity.add(&[uses("b", NOW, 5_000)], NOW);
     assert_eq!(new_agent, [], "nothing is known of it");
+}
+
+#[test]
+fn a_prefetch_is_no_use_of_a_grant_and_hides_no_new_one() {
+    let mut activity = steady();
+    for (grant, expected) in [
+        ("https://*", vec![]),
+        ("admins: https://*", vec!["new-grant"]),
+    ] {
+        let prefetch = Uses {
+            grant: Some(grant.into()),
+            is_prefetch: true,
+            ..uses("a", NOW, 1)
+        };
+        assert_eq!(names(&activity.add(&[prefetch], NOW)), expected);
+    }
+    let agent = activity.agent(&uses("a", 0, 0).agent).unwrap();
+    assert!(agent.of(Kind::Grant).all(|it| it.last < NOW));
 }
 
 #[test]

@@ -15,16 +15,19 @@ pub enum Kind {
     Network = 4,
     /// Another agent, or a person, on whose behalf the agent acts.
     Delegator = 5,
+    /// A grant under which a token was minted in advance, which is not a use of the grant.
+    Prefetched = 6,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Audience,
         Self::Grant,
         Self::Key,
         Self::Network,
         Self::Delegator,
+        Self::Prefetched,
     ];
 
     /// The name in lower case.
@@ -36,6 +39,7 @@ impl Kind {
             Self::Key => "key",
             Self::Network => "network",
             Self::Delegator => "delegator",
+            Self::Prefetched => "prefetched",
         }
     }
 }

@@ -25,6 +25,7 @@ struct UsageKey {
     agent: SpiffeId,
     audience: Option<Audience>,
     grant: Option<GrantUsed>,
+    is_prefetch: bool,
     key: Option<KeyThumbprint>,
     network: Option<Network>,
     delegator: Option<SpiffeId>,
@@ -58,8 +59,8 @@ impl UsageCounter {
         let way = UsageKey {
             agent,
             audience: Some(issued.audience),
-            // The audience still counts, so that an agent cannot hide a new one from anomaly detection.
-            grant: issued.grant.filter(|_| !issued.is_prefetch),
+            grant: issued.grant,
+            is_prefetch: issued.is_prefetch,
             // Instance keys change all the time, so they are not tracked.
             key: instance.is_none().then_some(issued.key),
             network: issued.address.map(Network::of),
@@ -98,6 +99,7 @@ impl UsageCounter {
             agent: refused.agent.clone(),
             audience: refused.audience.clone(),
             grant: None,
+            is_prefetch: false,
             key: None,
             network: refused.network,
             delegator: None,
@@ -128,6 +130,7 @@ impl UsageCounter {
             agent: way.agent,
             audience: way.audience.map(|audience| audience.as_str().into()),
             grant: way.grant.map(|grant| grant.to_string().into()),
+            is_prefetch: way.is_prefetch,
             key: way.key.map(|key| key.to_string().into()),
             network: way.network.map(|network| network.to_string().into()),
             delegator: way.delegator.map(|delegator| delegator.as_str().into()),

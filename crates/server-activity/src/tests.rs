@@ -16,6 +16,7 @@ fn uses(agent: usize, requests: u32) -> Uses {
         requests,
         at: SystemClock.now().wall,
         instance: None,
+        is_prefetch: false,
     }
 }
 

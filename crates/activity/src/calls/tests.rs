@@ -39,6 +39,7 @@ fn mint(table: &mut Activity, audience: &str, requests: u32, at: u64) -> Vec<Age
         requests,
         at,
         instance: None,
+        is_prefetch: false,
     };
     table.add(&[uses], at)
 }

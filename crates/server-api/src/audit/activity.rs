@@ -208,7 +208,11 @@ fn uses(
     for thing in held {
         uses.insert(thing, entry(thing));
     }
-    for used in &known.uses {
+    for used in known
+        .uses
+        .iter()
+        .filter(|it| it.thing.kind != Kind::Prefetched)
+    {
         let entry = uses
             .entry(&used.thing)
             .or_insert_with(|| entry(&used.thing));
@@ -222,6 +226,17 @@ fn uses(
             continue;
         };
         entry.calls_reported = evidence.reported.is_some();
+        // An accepted call shows that a token file was used, even if nobody saw it being opened.
+        if thing.kind == Kind::Grant
+            && let Some(prefetched) = known
+                .of(Kind::Prefetched)
+                .find(|it| it.thing.name == thing.name)
+            && let Some(called) = evidence.last_call.filter(|it| *it >= prefetched.first)
+        {
+            entry.first_at = entry.first_at.or(Some(prefetched.first));
+            entry.last_at = entry.last_at.max(Some(called.min(prefetched.last)));
+            entry.minted = entry.minted.max(1);
+        }
         // A call does not name its grant, so it counts for each matching grant that has been used.
         if entry.minted > 0 {
             (entry.calls, entry.last_call_at) = (evidence.calls, evidence.last_call);
@@ -247,7 +262,7 @@ fn audiences_of(thing: &UsedResource) -> Option<AudiencePattern> {
     match thing.kind {
         // The name may begin with that of a grant set, and a pattern contains no space.
         Kind::Audience | Kind::Grant => thing.name.rsplit(' ').next()?.parse().ok(),
-        Kind::Key | Kind::Network | Kind::Delegator => None,
+        Kind::Key | Kind::Network | Kind::Delegator | Kind::Prefetched => None,
     }
 }
 
@@ -259,5 +274,33 @@ where
     match text {
         "" => Ok(None),
         text => parse::field(field, text).map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefetched_grant_is_used_once_a_service_accepts_a_call() {
+        let named = |kind| UsedResource {
+            kind,
+            name: "https://mail.example".into(),
+        };
+        let mut known = AgentActivity::default();
+        known.uses.push(chancery_activity::Use {
+            thing: named(Kind::Prefetched),
+            first: 10,
+            last: 30,
+            minted: 3,
+        });
+        for (last_call, used) in [(None, None), (Some(5), None), (Some(20), Some(20))] {
+            let listed = uses(&known, &[named(Kind::Grant)], |_| CallEvidence {
+                last_call,
+                ..CallEvidence::default()
+            });
+            assert_eq!(listed.len(), 1);
+            assert_eq!((listed[0].last_at, listed[0].last_call_at), (used, used));
+        }
     }
 }
