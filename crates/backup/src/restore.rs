@@ -1,13 +1,15 @@
 //! Verifies a complete backup, and restores it under a new cluster ID.
 
 use std::{
+    collections::BTreeMap,
     fs,
     io::{self, BufRead, Read},
     path::{Path, PathBuf},
 };
 
+use chancery_calls::{CALLS_DIRECTORY, Ledger};
 use chancery_consensus::{
-    DirectoryIdentity, FirstNode, Inheritance, Restoration, Restored, Survivor,
+    DirectoryIdentity, Export, FirstNode, Inheritance, Restoration, Restored, Survivor,
 };
 use chancery_credential::{KeyThumbprint, Lineage};
 use chancery_files::durable;
@@ -102,7 +104,8 @@ fn not_a_state(error: io::Error) -> BackupError {
 }
 
 /// Restores a backup into `data`, the data directory of a new cluster's first node. On failure, the
-/// directory is deleted. For `restorer`, see [`Restoration::finish`].
+/// directory is deleted. The spending totals go into the call log's directory, next to `data`.
+/// For `restorer`, see [`Restoration::finish`].
 ///
 /// # Errors
 /// [`BackupError`].
@@ -121,10 +124,23 @@ pub fn restore<R: Read>(
     let of = archive.head().rows;
     let mut rows = 0;
     let made = make(data, identity, first, reason, restorer, |restoration| {
+        let mut totals = BTreeMap::<u64, Vec<u8>>::new();
         while let Some(next) = archive.next_rows()? {
             rows += next.len() as u64;
+            for row in next.iter().filter(|it| it.table == Export::SPENDING_TABLE) {
+                let file = <[u8; 8]>::try_from(&*row.key).map_err(|_| {
+                    BackupError::Damaged("a row of spending totals has an invalid key".to_owned())
+                })?;
+                totals
+                    .entry(u64::from_be_bytes(file))
+                    .or_default()
+                    .extend_from_slice(&row.value);
+            }
             restoration.add(next).map_err(not_a_state)?;
             tell(Progress { rows, of });
+        }
+        for (file, bytes) in totals {
+            Ledger::restore(&data.with_file_name(CALLS_DIRECTORY), file, &bytes)?;
         }
         Ok(())
     })?;

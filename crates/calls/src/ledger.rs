@@ -23,6 +23,7 @@ use crate::{
     spending::{Day, Sums},
 };
 
+const DIRECTORY: &str = "spending";
 const KEEP_DAYS: u64 = 400;
 /// How long a day stays open after it has ended. A call that arrives later counts for the next day.
 const GRACE_MS: u64 = 2 * 3_600_000;
@@ -45,6 +46,9 @@ struct State {
     /// The days that have a file, in ascending order.
     #[prost(uint64, repeated, tag = "4")]
     closed: Vec<u64>,
+    /// Set in a backup, which lacks the calls between it and its restore.
+    #[prost(bool, tag = "5")]
+    is_backup: bool,
 }
 
 impl State {
@@ -53,6 +57,12 @@ impl State {
         self.open
             .entry(first_open.max(time_ms / DAY_MS))
             .or_default()
+    }
+
+    fn add_gap(&mut self, from_ms: u64, until_ms: u64) {
+        for day in from_ms.min(until_ms) / DAY_MS..=until_ms / DAY_MS {
+            self.day(day * DAY_MS).has_gaps = true;
+        }
     }
 
     const fn rank(&self) -> LedgerRank {
@@ -80,11 +90,17 @@ impl Ledger {
             ..State::default()
         };
         let ledger = Self {
-            directory: calls.join("spending"),
+            directory: calls.join(DIRECTORY),
             state: RwLock::new(state),
         };
         match files::read(&ledger.path(Self::STATE_FILE))?.map(|it| unpack::<State>(&it)) {
-            Some(Ok(state)) => *ledger.state.write() = state,
+            Some(Ok(mut state)) => {
+                if std::mem::take(&mut state.is_backup) {
+                    let from_ms = state.cursor.read_until_ms.max(state.cursor.since_ms);
+                    state.add_gap(from_ms, now_ms);
+                }
+                *ledger.state.write() = state;
+            }
             Some(Err(error)) => {
                 tracing::error!(%error, "the spending totals start anew, unless another node has them")
             }
@@ -129,9 +145,7 @@ impl Ledger {
         for gap in &response.gaps {
             if gap.time_ms > state.missed_ms {
                 state.missed_ms = gap.time_ms;
-                for day in previous_ms.min(gap.time_ms) / DAY_MS..=gap.time_ms / DAY_MS {
-                    state.day(day * DAY_MS).has_gaps = true;
-                }
+                state.add_gap(previous_ms, gap.time_ms);
             }
         }
         for report in response.reports {
@@ -214,6 +228,33 @@ impl Ledger {
         Ok(())
     }
 
+    /// The number and contents of each file for a backup. A damaged day becomes a gap.
+    pub fn backup(&self) -> impl Iterator<Item = io::Result<(u64, Vec<u8>)>> {
+        let mut state = self.state.read().clone();
+        state.is_backup = true;
+        let first = pack(&state).map(|bytes| (Self::STATE_FILE, bytes));
+        let days = state
+            .closed
+            .into_iter()
+            .map(move |day| match files::read(&self.path(day)) {
+                Ok(Some(bytes)) if checked(&bytes).is_ok() => Ok((day, bytes)),
+                _ => pack(&Day::lost()).map(|bytes| (day, bytes)),
+            });
+        std::iter::once(first).chain(days)
+    }
+
+    /// Writes a file of a [`backup`](Self::backup) for a node that has not started yet.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn restore(calls: &Path, file: u64, bytes: &[u8]) -> io::Result<()> {
+        let ledger = Self {
+            directory: calls.join(DIRECTORY),
+            state: RwLock::default(),
+        };
+        ledger.write(file, bytes)
+    }
+
     fn write(&self, file: u64, bytes: &[u8]) -> io::Result<()> {
         durable::create_private_directory(&self.directory)?;
         files::write(&self.path(file), bytes).map(drop)
@@ -272,14 +313,17 @@ fn pack(message: &impl Message) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// A file without its checksum.
+fn checked(bytes: &[u8]) -> io::Result<&[u8]> {
+    match bytes.split_last_chunk::<4>() {
+        Some((body, checksum)) if crc32c::crc32c(body).to_be_bytes() == *checksum => Ok(body),
+        _ => Err(io::Error::other("a file of spending totals is damaged")),
+    }
+}
+
 fn unpack<T: Message + Default>(bytes: &[u8]) -> io::Result<T> {
-    let checked = bytes
-        .split_last_chunk::<4>()
-        .filter(|(body, checksum)| crc32c::crc32c(body).to_be_bytes() == **checksum);
-    let (body, _) =
-        checked.ok_or_else(|| io::Error::other("a file of spending totals is damaged"))?;
     let mut encoded = Vec::new();
-    zstd::Decoder::new(body)?
+    zstd::Decoder::new(checked(bytes)?)?
         .take(MAX_DECOMPRESSED_BYTES)
         .read_to_end(&mut encoded)?;
     T::decode(encoded.as_slice()).map_err(io::Error::other)

@@ -21,6 +21,13 @@ pub(crate) struct Day {
 }
 
 impl Day {
+    pub(crate) const fn lost() -> Self {
+        Self {
+            rows: BTreeMap::new(),
+            has_gaps: true,
+        }
+    }
+
     pub(crate) fn add(&mut self, token: &v1::CallToken, owners: &[String], usage: &v1::CallUsage) {
         let Some(connection) = token.audience.strip_prefix("connection:") else {
             return;

@@ -102,6 +102,25 @@ fn next_node(rows: Rows) -> io::Result<u64> {
 }
 
 impl Export {
+    /// The table that holds the files of spending totals, which only backups have. A key is a file's
+    /// number in big-endian order, and the values with that key are its consecutive parts.
+    pub const SPENDING_TABLE: u8 = u8::MAX - 2;
+
+    /// The rows for a file of spending totals. They count in the tally, so send them next.
+    pub fn spending_rows(&mut self, file: u64, bytes: &[u8]) -> Vec<Row> {
+        let mut rows = Vec::new();
+        for part in bytes.chunks(MAX_CHUNK_BYTES) {
+            let row = Row {
+                table: Self::SPENDING_TABLE,
+                key: file.to_be_bytes().to_vec().into(),
+                value: part.to_vec().into(),
+            };
+            self.tally.add(&row);
+            rows.push(row);
+        }
+        rows
+    }
+
     /// The export's metadata.
     #[must_use]
     pub const fn head(&self) -> &ExportHead {

@@ -301,7 +301,7 @@ fn add_cluster(grpc: &mut GrpcServices, node: &Components, admin: Router) {
         KeyServiceServer(Keys {
             replica: replica.clone()
         }),
-        BackupServiceServer(Backups::new(replica.clone())),
+        BackupServiceServer(Backups::new(replica.clone(), node.calls.clone())),
     );
 }
 

@@ -120,10 +120,12 @@ async fn a_batch_that_a_crash_has_cut_does_not_hide_its_retry() {
     assert_eq!(verify_heads(path, &[head]).unwrap(), (1, None));
     let file = fs::File::options().write(true).open(segment_path(path, 1));
     file.unwrap().set_len(head.length - 1).unwrap();
+    fs::remove_file(files::index_path(path, 1)).unwrap();
     assert!(verify_heads(path, &[head]).unwrap().1.is_some());
     assert!(drain(tail, &[path], NOW_MS).records.is_empty());
     append(&open(path).await, &report).await;
-    assert_eq!(drain(tail, &[path], NOW_MS).records.len(), records(&report));
+    let page = drain(tail, &[path], NOW_MS);
+    assert_eq!((page.records.len(), page.gaps.len()), (records(&report), 0));
 }
 
 #[tokio::test]
@@ -226,6 +228,17 @@ async fn totals_count_a_call_once_and_outlive_its_record_and_its_node() {
         (sums.total.unwrap().cost_nanodollars, sums.has_gaps),
         (14, false)
     );
+
+    let restored = tempdir().unwrap();
+    for file in old.backup() {
+        let (number, bytes) = file.unwrap();
+        Ledger::restore(restored.path(), number, &bytes).unwrap();
+    }
+    let restored = Ledger::open(restored.path(), later_ms + DAY_MS).unwrap();
+    assert_eq!(restored.spending(&request).groups, sums.groups);
+    assert!(restored.spending(&request).has_gaps);
+    request.until_ms = NOW_MS + DAY_MS;
+    assert!(!restored.spending(&request).has_gaps);
 }
 
 #[tokio::test]

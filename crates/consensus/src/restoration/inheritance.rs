@@ -31,9 +31,10 @@ impl Inheritance {
         for row in rows {
             if row.table == history::TABLE {
                 history.push(row);
-            } else if row.table == transparency_log::TABLE {
+            } else if [transparency_log::TABLE, crate::Export::SPENDING_TABLE].contains(&row.table)
+            {
                 // A restored cluster starts a new transparency log, because the backup may lack
-                // some of the old one's entries.
+                // some of the old one's entries. Spending totals are not a part of the state.
             } else if Table::ALL.iter().any(|table| *table as u8 == row.table) {
                 self.state.load_row(decode_row(row.value)?);
             } else {

@@ -41,6 +41,15 @@ impl Calls {
         }
     }
 
+    /// The ledger for a backup. A node that has just started reads it from its disk.
+    pub(crate) fn ledger(&self) -> io::Result<Arc<Ledger>> {
+        if let Some(ledger) = self.local.ledger.get() {
+            return Ok(ledger.clone());
+        }
+        let opened = self.local.opened.get().ok_or(io::ErrorKind::NotConnected)?;
+        Ledger::open(&opened.directory, SystemClock::wall_ms()).map(Arc::new)
+    }
+
     /// Returns whether there is more to read.
     async fn update_ledger(&self, save_at: &mut Instant) -> io::Result<bool> {
         if !self.has_details() || self.replica.read(|| ()).is_err() {

@@ -1,7 +1,8 @@
-//! `BackupService`: streams the registry and the audit log for a backup.
+//! `BackupService`: streams the registry, the audit log and the spending totals for a backup.
 
 use std::{io, sync::Arc, time::Duration};
 
+use chancery_authority::RECORDING_SINCE;
 use chancery_consensus::{Export, ExportHead, Row};
 use chancery_server_listener::caller::{Refusal, refuse};
 use chancery_server_replica::Replica;
@@ -12,6 +13,8 @@ use chancery_wire::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
+
+use crate::calls::Calls;
 
 /// The version of the backup format.
 const FORMAT: u32 = 1;
@@ -24,14 +27,16 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// The `BackupService` of a node.
 pub(crate) struct Backups {
     replica: Replica,
+    calls: Arc<Calls>,
     /// Allows one backup at a time, because its checkpoint pins files that the node would delete.
     one_at_a_time: Arc<Semaphore>,
 }
 
 impl Backups {
-    pub(crate) fn new(replica: Replica) -> Self {
+    pub(crate) fn new(replica: Replica, calls: Arc<Calls>) -> Self {
         Self {
             replica,
+            calls,
             one_at_a_time: Arc::new(Semaphore::new(1)),
         }
     }
@@ -79,9 +84,10 @@ impl BackupService for Backups {
             )
         })?;
         let (parts, receiver) = mpsc::channel(PARTS_AHEAD);
+        let calls = self.calls.clone();
         tokio::task::spawn_blocking(move || {
             let _permit = turn;
-            if let Err(error) = send(export, &parts) {
+            if let Err(error) = send(export, &calls, &parts) {
                 let unreadable = refuse(
                     Code::Unavailable,
                     "BACKUP_UNREADABLE",
@@ -99,6 +105,7 @@ impl BackupService for Backups {
 /// Streams the export until it ends or the caller disconnects.
 fn send(
     mut export: Export,
+    calls: &Calls,
     parts: &mpsc::Sender<Result<v1::BackupPart, Status>>,
 ) -> io::Result<()> {
     let send = |part| {
@@ -116,6 +123,20 @@ fn send(
         let rows = rows.into_iter().map(row).collect();
         if !send(Part::Rows(v1::BackupRows { rows })) {
             return Ok(());
+        }
+    }
+    // A build that the cluster can still be rolled back to would refuse these rows.
+    if export.head().version >= RECORDING_SINCE {
+        let ledger = calls.ledger()?;
+        for file in ledger.backup() {
+            let (number, bytes) = file?;
+            for part in export.spending_rows(number, &bytes) {
+                if !send(Part::Rows(v1::BackupRows {
+                    rows: vec![row(part)],
+                })) {
+                    return Ok(());
+                }
+            }
         }
     }
     let tally = export.tally();

@@ -186,7 +186,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("load", &[]),
     (
         "backup",
-        &["consensus", "credential", "files", "outbound", "wire"],
+        &[
+            "calls",
+            "consensus",
+            "credential",
+            "files",
+            "outbound",
+            "wire",
+        ],
     ),
     (
         "admin",
