@@ -35,7 +35,17 @@ pub struct Proposal {
 /// Narrows the grants for one connection to the calls that they allow.
 pub fn propose(enforcer: &Enforcer, grants: &[v1::Grant], calls: &[&RecordedCall]) -> Proposal {
     let mut assigned = vec![Vec::new(); grants.len()];
+    let mut proposal = Proposal::default();
     for &call in calls {
+        // The agent chose the name, which a rule would take for a wildcard.
+        if matches!(enforcer, Enforcer::Mcp)
+            && let Some(name) = call.mcp_name().filter(|it| it.contains('*'))
+        {
+            proposal.warnings.insert(format!(
+                "the calls of `{name}` are left out, because that name is a wildcard"
+            ));
+            continue;
+        }
         let verdicts = Vec::from_iter(grants.iter().map(|it| enforcer.grant_verdict(it, call)));
         let is_certain = verdicts.contains(&Verdict::Allowed);
         let needed = if is_certain {
@@ -59,7 +69,6 @@ pub fn propose(enforcer: &Enforcer, grants: &[v1::Grant], calls: &[&RecordedCall
             }
         }
     }
-    let mut proposal = Proposal::default();
     for (grant, calls) in grants.iter().zip(assigned) {
         let mut narrowing = Narrowing::new(enforcer, grant, &calls);
         if let Some(parts) = narrowing.grants(grant, calls) {
@@ -270,7 +279,10 @@ impl<'a> Narrowing<'a> {
                 _ if operation.is_handshake => None,
                 (None, _) => encoded(Alternative::Absent),
                 (Some(None), _) => None,
-                (Some(Some(_)), Some(directory)) => under(directory),
+                (Some(Some(_)), Some(directory)) => {
+                    self.warnings.insert(format!("`{name}` had over {MAX_VALUES} values of `{argument}`, so `{directory}*` stands for them"));
+                    under(directory)
+                }
                 (Some(Some(value)), None) if is_prefix => under(value),
                 (Some(Some(value)), None) => {
                     encoded(Alternative::Literal(value)).filter(|_| !value.is_empty())

@@ -177,3 +177,12 @@ fn a_value_that_looks_like_syntax_stays_a_literal() {
         );
     }
 }
+
+#[test]
+fn calling_a_tool_that_is_named_like_a_wildcard_does_not_keep_the_wildcard() {
+    let calls = ["pay.*", "pay.list"].map(tool_call);
+    assert_eq!(
+        proposed(&Enforcer::Mcp, "tool=pay.*", &calls),
+        "tool=pay.list"
+    );
+}
