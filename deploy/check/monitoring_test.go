@@ -22,6 +22,7 @@ import (
 func TestAlertsAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 	cluster := startCluster(t)
 	cluster.startGateway()
+	cluster.startExporter()
 	prometheus := startPrometheus(t, cluster)
 	for name, query := range alerts(t) {
 		prometheus.findsEachSelector(t, "alert "+name, query)
@@ -38,6 +39,18 @@ func TestAlertsAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 			t.Errorf("docs/reference/metrics.md: no node reports %s", metric)
 		}
 	}
+}
+
+func (c *cluster) startExporter() {
+	exporter := exec.Command(c.chancery, "export", "-", "--profile", c.profile, "--health-listen=127.0.0.1:7445")
+	exporter.Stderr = os.Stderr
+	if err := exporter.Start(); err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(func() {
+		_ = exporter.Process.Kill()
+		_ = exporter.Wait()
+	})
 }
 
 // The metrics in the tables of docs/reference/metrics.md.
@@ -144,6 +157,7 @@ func startPrometheus(t *testing.T, cluster *cluster) *prometheus {
 	here := regexp.MustCompile(`targets: .node.*`).ReplaceAllString(string(text),
 		"targets: [127.0.0.1:7411, 127.0.0.1:7421, 127.0.0.1:7431]")
 	here = regexp.MustCompile(`targets: .gateway.*`).ReplaceAllString(here, "targets: [127.0.0.1:7444]")
+	here = regexp.MustCompile(`targets: .export.*`).ReplaceAllString(here, "targets: [127.0.0.1:7445]")
 	here = strings.ReplaceAll(here, "/etc/prometheus/chancery", keys)
 	configuration := filepath.Join(directory, "prometheus.yaml")
 	write(t, configuration, []byte(here+"\nglobal: { scrape_interval: 1s }\n"))
@@ -166,6 +180,7 @@ func startPrometheus(t *testing.T, cluster *cluster) *prometheus {
 	p := &prometheus{address: "http://127.0.0.1:9090"}
 	p.waitFor(t, `count(chancery_ready) == 3`)
 	p.waitFor(t, `chancery_gateway_ready == 1`)
+	p.waitFor(t, `chancery_export_lag_seconds`)
 	cluster.callsOfEveryKind()
 	p.waitFor(t, `chancery_budget_limit`)
 	// `rate` has a result only after two scrapes with mints between them.

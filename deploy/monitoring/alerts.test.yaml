@@ -509,3 +509,41 @@ tests:
               action: >-
                 The gateway's log says why the nodes did not store them. Run `chancery doctor`, and check the
                 gateway's clock.
+
+  - name: an exporter falls behind, finds a gap and stops
+    interval: 1m
+    input_series:
+      - series: 'up{job="export-chancery", instance="e1"}'
+        values: '1x10 0x30'
+      - series: 'chancery_export_lag_seconds{job="export-chancery", instance="e1", log="calls"}'
+        values: '300x10 2000x30'
+      - series: 'chancery_export_rows_total{job="export-chancery", instance="e1", table="gaps"}'
+        values: '0x10 1x30'
+    alert_rule_test:
+      - { eval_time: 9m, alertname: ChanceryExportDown }
+      - eval_time: 30m
+        alertname: ChanceryExportDown
+        exp_alerts:
+          - exp_labels: { severity: warning, job: export-chancery, instance: e1 }
+            exp_annotations:
+              summary: The exporter e1 is down.
+              action: >-
+                Read its log, and start it with the same state directory before the nodes delete their oldest records.
+      - { eval_time: 9m, alertname: ChanceryExportBehind }
+      - eval_time: 30m
+        alertname: ChanceryExportBehind
+        exp_alerts:
+          - exp_labels: { severity: warning, job: export-chancery, instance: e1 }
+            exp_annotations:
+              summary: The exporter e1 is over 30 minutes behind.
+              action: >-
+                Its log names the node or the destination that fails. A node's mints lag while that node is down.
+      - { eval_time: 9m, alertname: ChanceryExportGaps }
+      - eval_time: 30m
+        alertname: ChanceryExportGaps
+        exp_alerts:
+          - exp_labels: { severity: warning, job: export-chancery, instance: e1 }
+            exp_annotations:
+              summary: The exporter e1 found that records may be missing.
+              action: >-
+                The exported table `gaps` has the time and the cause.

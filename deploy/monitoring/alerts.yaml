@@ -336,3 +336,34 @@ groups:
           action: >-
             `chancery connection test NAME --agent AGENT` shows the provider's error. If the provider validates
             Chancery's assertions, run `chancery doctor` to check that the published JWKS is current.
+
+  - name: chancery-export
+    rules:
+      - alert: ChanceryExportDown
+        expr: up{job=~"export-chancery.*"} == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The exporter {{ $labels.instance }} is down.
+          action: >-
+            Read its log, and start it with the same state directory before the nodes delete their oldest records.
+
+      - alert: ChanceryExportBehind
+        expr: max by (job, instance) (chancery_export_lag_seconds) > 1800
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The exporter {{ $labels.instance }} is over 30 minutes behind.
+          action: >-
+            Its log names the node or the destination that fails. A node's mints lag while that node is down.
+
+      - alert: ChanceryExportGaps
+        expr: sum by (job, instance) (increase(chancery_export_rows_total{table="gaps"}[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: The exporter {{ $labels.instance }} found that records may be missing.
+          action: >-
+            The exported table `gaps` has the time and the cause.

@@ -22,3 +22,8 @@ scrape_configs:
   - job_name: gateway-chancery
     static_configs:
       - targets: [gateway-1.example.org:7444, gateway-2.example.org:7444]
+
+  # The `--health-listen` address of `chancery export`. Remove this job if you run no exporter.
+  - job_name: export-chancery
+    static_configs:
+      - targets: [export.example.org:7445]
