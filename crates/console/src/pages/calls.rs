@@ -156,7 +156,10 @@ fn row(record: &v1::DetailedRecord, now: u64) -> Option<Vec<Cell>> {
         .details
         .as_ref()
         .filter(|it| it.status != 0)
-        .map(|it| format!("HTTP {}", it.status));
+        .map(|it| match it.error.is_empty() {
+            true => format!("HTTP {}", it.status),
+            false => super::changes::spoken(&it.error),
+        });
     Some(vec![
         // A reporter's clock may be ahead.
         Cell::time((calls.time_ms / 1_000).min(now), now),

@@ -1,5 +1,6 @@
 //! Builds a call's record, and reports it: in advance if it is a change, and when it has ended.
 
+mod outcome;
 mod resources;
 
 use std::sync::{
@@ -16,9 +17,11 @@ use chancery_connection::{Protocol, Refusal};
 use http::StatusCode;
 use tokio::time::Instant;
 
+pub(crate) use self::outcome::{OutcomeFormat, OutcomeReader};
 use self::resources::label;
 use crate::{
     connections::Connection,
+    providers::Issued,
     refusals::{INCOMPLETE, NOT_RECORDED},
     request::Summary,
 };
@@ -30,6 +33,7 @@ pub(crate) struct OpenRecord {
     verifier: Verifier,
     token: Accepted,
     connection: Option<Arc<Connection>>,
+    issued: Option<Arc<Issued>>,
     call: v1::DetailedCall,
     details: v1::CallDetails,
     started: Instant,
@@ -51,17 +55,21 @@ impl OpenRecord {
         details.host.clone_from(&summary.host);
         details.is_anonymous = summary.is_anonymous;
         details.is_change = !matches!(&*summary.method, "GET" | "HEAD" | "OPTIONS");
+        let (issued, mut tool) = (summary.issued.as_deref(), summary.tool.clone());
         if let Some(connection) = connection {
-            details.path = label(connection, &summary.path, 1_024);
+            details.path = label(connection, issued, &summary.path, 1_024);
             match connection.protocol {
                 Protocol::Http => {
-                    resources::add_operations(&mut details, connection, &summary.operations)
+                    resources::add_operations(&mut details, connection, issued, &summary.operations)
                 }
                 Protocol::Mcp { .. } => {
                     details.is_change = !summary.tool.is_empty();
-                    let mut tool = v1::CallOperation::default();
-                    tool.name = label(connection, &summary.tool, 128);
-                    details.operations.extend(details.is_change.then_some(tool));
+                    tool = label(connection, issued, &summary.tool, 128);
+                    let mut operation = v1::CallOperation::default();
+                    operation.name.clone_from(&tool);
+                    details
+                        .operations
+                        .extend(details.is_change.then_some(operation));
                 }
             }
         }
@@ -73,10 +81,11 @@ impl OpenRecord {
             verifier: verifier.clone(),
             token: token.clone(),
             connection: connection.cloned(),
+            issued: summary.issued.clone(),
             call: v1::DetailedCall {
                 time_ms: u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0),
                 method: summary.method.clone(),
-                tool: summary.tool.clone(),
+                tool,
                 outcome: CallOutcome::Refused.into(),
                 reason: INCOMPLETE.as_str().to_owned(),
                 ..v1::DetailedCall::default()
@@ -154,6 +163,7 @@ impl OpenRecord {
             let is_from_request = usage.model.is_empty() && connection.recording.resources;
             recorded.model = label(
                 connection,
+                self.issued.as_deref(),
                 if is_from_request {
                     &self.requested_model
                 } else {

@@ -6,7 +6,7 @@ use chancery_connection::operations::Operation;
 use prost::Message as _;
 use serde_json::Value;
 
-use crate::connections::Connection;
+use crate::{connections::Connection, providers::Issued};
 
 const MAX_VALUE_BYTES: usize = 256;
 /// The limit for all operations of a call, which is enough for a push of some 250 refs.
@@ -16,6 +16,7 @@ const MAX_OPERATIONS_BYTES: usize = 16 << 10;
 pub(super) fn add_operations(
     details: &mut v1::CallDetails,
     connection: &Connection,
+    issued: Option<&Issued>,
     operations: &[Operation],
 ) {
     let reads_only = |operation: &Operation| {
@@ -31,7 +32,7 @@ pub(super) fn add_operations(
     }
     let mut bytes = 0;
     for operation in operations {
-        let recorded = with_resources(connection, operation);
+        let recorded = with_resources(connection, issued, operation);
         if details.operations.contains(&recorded) {
             continue;
         }
@@ -44,7 +45,11 @@ pub(super) fn add_operations(
     }
 }
 
-fn with_resources(connection: &Connection, operation: &Operation) -> v1::CallOperation {
+fn with_resources(
+    connection: &Connection,
+    issued: Option<&Issued>,
+    operation: &Operation,
+) -> v1::CallOperation {
     let mut recorded = v1::CallOperation::default();
     recorded.name = visible(&operation.name, 128);
     let arguments = connection
@@ -65,7 +70,7 @@ fn with_resources(connection: &Connection, operation: &Operation) -> v1::CallOpe
         };
         let mut resource = v1::CallResource::default();
         resource.name = visible(name, 128);
-        for letter in scrubbed(connection, text.as_deref().unwrap_or_default()).chars() {
+        for letter in scrubbed(connection, issued, text.as_deref().unwrap_or_default()).chars() {
             if resource.value.len() + letter.len_utf8() > MAX_VALUE_BYTES {
                 break;
             }
@@ -81,9 +86,15 @@ fn with_resources(connection: &Connection, operation: &Operation) -> v1::CallOpe
     recorded
 }
 
-/// At most `limit` characters of visible ASCII, without the connection's secret.
-pub(super) fn label(connection: &Connection, text: &str, limit: usize) -> String {
-    visible(&scrubbed(connection, text), limit)
+/// At most `limit` characters of visible ASCII, without the connection's secret or the call's
+/// short-lived credential.
+pub(super) fn label(
+    connection: &Connection,
+    issued: Option<&Issued>,
+    text: &str,
+    limit: usize,
+) -> String {
+    visible(&scrubbed(connection, issued, text), limit)
 }
 
 fn visible(text: &str, limit: usize) -> String {
@@ -93,14 +104,17 @@ fn visible(text: &str, limit: usize) -> String {
         .collect()
 }
 
-fn scrubbed(connection: &Connection, text: &str) -> String {
-    let Some(secret) = connection.secret.as_ref().filter(|_| !text.is_empty()) else {
-        return text.to_owned();
-    };
-    String::from_utf8_lossy(
-        &secret
-            .scrubber
-            .whole(Bytes::copy_from_slice(text.as_bytes())),
-    )
-    .into_owned()
+fn scrubbed(connection: &Connection, issued: Option<&Issued>, text: &str) -> String {
+    if text.is_empty() {
+        return String::new();
+    }
+    let stored = connection.secret.as_ref().map(|it| &it.scrubber);
+    let mut bytes = Bytes::copy_from_slice(text.as_bytes());
+    if let Some(issued) = issued {
+        bytes = issued.scrubber.whole(bytes);
+    }
+    if let Some(scrubber) = stored {
+        bytes = scrubber.whole(bytes);
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
 }

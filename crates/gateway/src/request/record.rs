@@ -7,7 +7,7 @@ use chancery_connection::{Refusal, operations::Operation};
 use http::Method;
 use serde_json::Value;
 
-use crate::{connections::Connection, recording::OpenRecord};
+use crate::{connections::Connection, providers::Issued, recording::OpenRecord};
 
 pub(super) struct Record<'a> {
     verifier: &'a Verifier,
@@ -32,6 +32,8 @@ pub(crate) struct Summary {
     /// The operations of an HTTP request.
     pub(crate) operations: Vec<Operation>,
     pub(crate) is_anonymous: bool,
+    /// The short-lived credential to mask.
+    pub(crate) issued: Option<Arc<Issued>>,
     /// The id of a JSON-RPC request, for its refusal.
     pub(crate) request_id: Option<Box<Value>>,
 }

@@ -33,6 +33,7 @@ use crate::{
     body::{Cut, Stream},
     hygiene,
     metering::{BodyMeter, hang_up::LingeringBody},
+    recording::OutcomeReader,
     scrub::Held,
     upstream::Lease,
 };
@@ -48,6 +49,8 @@ pub(crate) struct Relayed {
     held: Held,
     /// Set until the response of a model call has ended.
     meter: Option<Box<BodyMeter>>,
+    /// Set while the body may still say that a change failed.
+    outcome: Option<Box<OutcomeReader>>,
     /// Fires at the maximum stream age. Created only when the body first has to wait for data.
     timer: Option<Pin<Box<Sleep>>>,
     /// The trailers or the error to return after the last data frame.
@@ -66,6 +69,7 @@ impl Relayed {
         lease: Lease,
         stream: Arc<Stream>,
         meter: Option<Box<BodyMeter>>,
+        outcome: Option<Box<OutcomeReader>>,
     ) -> Self {
         Self {
             body,
@@ -74,6 +78,7 @@ impl Relayed {
             stream,
             held: Held::new(),
             meter,
+            outcome,
             timer: None,
             ending: None,
         }
@@ -117,6 +122,11 @@ impl Relayed {
                 Bytes::new()
             }
         };
+        if let Some(outcome) = &mut self.outcome
+            && (!outcome.push(&data) || self.ending.is_some())
+        {
+            self.outcome = None;
+        }
         if let Some(meter) = &mut self.meter {
             data = meter.pass(data, self.ending.is_some());
         }
@@ -158,7 +168,7 @@ impl Body for Relayed {
                 Ok(data) => return Poll::Ready(Some(Ok(Frame::data(data)))),
                 Err(cut) => {
                     this.stream.count(&cut);
-                    this.meter = None;
+                    (this.meter, this.outcome) = (None, None);
                     this.ending = Some(Ending::Cut(cut));
                     // At an error hyper discards what it has buffered, so let it write first.
                     cx.waker().wake_by_ref();

@@ -20,6 +20,7 @@ use crate::{
         scanner::{Document, Field},
         uncountable,
     },
+    providers::Issued,
     recording::OpenRecord,
     refusals::{BODY_TOO_LARGE, BUDGET_EXHAUSTED, TOO_MANY_STREAMS},
     request::Summary,
@@ -33,6 +34,7 @@ pub(crate) struct Session {
     pub(crate) connection: Arc<Connection>,
     pub(crate) agent: Arc<Agent>,
     pub(crate) token: Accepted,
+    pub(crate) issued: Option<Arc<Issued>>,
     pub(crate) host: String,
     /// Whether a token or money budget would have refused the handshake.
     pub(crate) is_uncountable: bool,
@@ -252,6 +254,7 @@ impl Session {
             method: WEBSOCKET.to_owned(),
             host: self.host.clone(),
             operations: vec![operation],
+            issued: self.issued.clone(),
             ..Summary::default()
         };
         OpenRecord::new(

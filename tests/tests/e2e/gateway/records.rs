@@ -123,6 +123,9 @@ async fn spending_without_a_budget_outlives_the_records() {
     deployment.cluster.serving(0).await;
     assert_eq!(run(&deployment, "calls")["total"], 0);
     assert_eq!(run(&deployment, spending)["groups"], sums["groups"]);
+
+    super::commands::restore(&mut deployment).await;
+    assert_eq!(run(&deployment, spending)["groups"], sums["groups"]);
 }
 
 #[tokio::test]
@@ -220,4 +223,16 @@ async fn following_findings_survives_an_outage() {
     deployment.cluster.serving(0).await;
     run(&deployment, "slow after --reason=test");
     printed("/after").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_that_fails_under_status_200_is_recorded_as_failed() {
+    let answer = || async { Json(json!({ "errors": [{ "message": "not mergeable" }] })) };
+    let upstream = Upstream::serving(Router::new().fallback(answer));
+    let deployment = Deployment::with_upstream(Cluster::of(1).await, upstream, 1, &[]).await;
+    let agent = deployment.agent("a", &[ANY]).await;
+    let caller = deployment.caller(0, &agent, "api").await;
+    caller.post("/graphql", "{}").await.assert_ok();
+    let found = eventually(&deployment, "calls --changes", |it| it[0]["status"] == 200).await;
+    assert_eq!(found[0]["result"], "UPSTREAM_REPORTED_ERROR");
 }

@@ -20,6 +20,7 @@ use crate::{
         hang_up::{LingeringBody, MustFinish},
     },
     providers::Caller,
+    recording::{OutcomeFormat, OutcomeReader},
     refusals::{self, STREAM_TOO_OLD},
     request::record::Record,
     response::{Decoded, Decoder, RangeRequest, Relayed, ResponseBody, links},
@@ -47,6 +48,7 @@ impl<'a> Credentialed<'a> {
         record: &mut Record<'_>,
     ) -> Result<Sent<'a>, Refusal> {
         let (mut state, mut charge, target) = self.into_parts();
+        record.summary.issued = state.stream.issued.get().cloned();
         if record.open().is_change() {
             Box::pin(record.open().store_in_advance()).await?;
         }
@@ -210,6 +212,7 @@ impl Sent<'_> {
                 connection: connection.clone(),
                 agent: state.agent.clone(),
                 token: caller.token.clone(),
+                issued: state.stream.issued.get().cloned(),
                 host: state.route.upstream.host().to_owned(),
                 is_uncountable: state.endpoint == Endpoint::Uncountable,
                 has_responses: state.endpoint == Endpoint::ResponsesSocket,
@@ -230,7 +233,12 @@ impl Sent<'_> {
             Either::Left(Full::default())
         } else {
             let body = Decoded::new(Received::new(body, head.version), decoder);
-            let body = Relayed::new(body, trim, self.lease, state.stream, meter);
+            let outcome = OutcomeFormat::of(&connection.protocol, state.route.target.path())
+                .filter(|_| {
+                    meter.is_none() && head.status == StatusCode::OK && record.open().is_change()
+                })
+                .map(|format| Box::new(OutcomeReader::new(format, record.take())));
+            let body = Relayed::new(body, trim, self.lease, state.stream, meter, outcome);
             Either::Right(LingeringBody::new(body, shared))
         };
         connection.meters.forwarded.increment(1);
