@@ -219,7 +219,7 @@ bench-growth: rocksdb ## Measure how the cost of a mint, a check and a write gro
 	@$(MEASURED)/bench-growth "$$CARGO_TARGET_DIR/bench"
 
 bench-peers: rocksdb ## Compare Chancery with SPIRE, Vault, nginx, etcd and Redis, if they are installed (8 minutes): PART=tokens, fleet, writes or checks
-	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-peers
+	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-minimal --bin bench-peers
 	@$(MEASURED)/bench-peers "$$CARGO_TARGET_DIR/bench" $(PART)
 
 bench-steps: rocksdb ## Benchmark each step of a mint, a check and a write; STEPS=text selects steps by name

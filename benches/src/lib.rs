@@ -7,8 +7,8 @@
 //!   `routed` (single-use tokens), `over_https` (tokens for OAuth clients);
 //! - `ratio`: a measurement divided by its control; `plot`.
 //!
-//! For `make bench-peers`: the servers `etcd`, `redis`, `spire` and `openbao`, their connections
-//! (`foreign`), their load (`closed_loop`), and its results (`sample`).
+//! For `make bench-peers`: the servers `minimal`, `etcd`, `redis`, `spire` and `openbao`, their
+//! connections (`foreign`), their load (`closed_loop`), and its results (`sample`).
 
 #![allow(clippy::cast_precision_loss)]
 
@@ -19,6 +19,7 @@ pub mod followed;
 pub mod foreign;
 pub mod load;
 pub mod memory_miss;
+pub mod minimal;
 pub mod nginx;
 pub mod openbao;
 pub mod over_https;

@@ -34,7 +34,7 @@ pub fn config(root: &str, identity: Option<&Identity>, protocols: &[&[u8]]) -> A
 }
 
 /// A mock server's configuration, which offers `protocols` (ALPN) in order of preference.
-pub(crate) fn server_config(
+pub fn server_config(
     certificate: &Certificate,
     key: &KeyPair,
     protocols: &[&[u8]],

@@ -1,9 +1,14 @@
-//! Compares token issuance on a few busy connections with SPIRE, and with Vault or `OpenBao`.
+//! Compares token issuance on a few busy connections with the minimal server, SPIRE, and Vault or
+//! `OpenBao`.
 
 use chancery_benches::{
     closed_loop::{CONNECTIONS, load},
+    minimal::Minimal,
     openbao::{self, OpenBao},
-    ratio::{Bound::AtLeast, Ratio},
+    ratio::{
+        Bound::{AtLeast, AtMost},
+        Ratio,
+    },
     sample::Comparison,
     spire::{self, Spire},
 };
@@ -12,6 +17,7 @@ use chancery_tests::{
     agent::{AUDIENCE, Agent, mint_request},
     chancery::succeed,
     cluster::Cluster,
+    node::LaunchOptions,
 };
 use tonic::transport::Channel;
 
@@ -19,6 +25,7 @@ use crate::{OURS, SPAN, clusters, turns};
 
 const ES256: &str = "ES256 tokens";
 const ES256_AUDIENCE: &str = "https://ledger.example/es256";
+const MINIMAL: &str = "Minimal";
 const IN_FLIGHT: usize = 8;
 
 #[tokio::main]
@@ -32,6 +39,9 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
         Some(server) => vault = Some((server.connections().await, server)),
         None => println!("  Vault is skipped: neither `vault` nor `bao` is on the PATH"),
     }
+    let minimal = Minimal::start(&LaunchOptions::default());
+    let connect = |_| (minimal.client().channel().unwrap(), ES256_AUDIENCE);
+    let of_minimal: Vec<Caller> = (0..CONNECTIONS).map(connect).collect();
     let clusters = clusters(1).await;
     for (name, cluster) in &clusters {
         let process = [cluster.nodes[0].pid().unwrap()];
@@ -42,7 +52,7 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
         let sample = load(node, eddsa, IN_FLIGHT, SPAN, mint).await;
         results.add("EdDSA tokens", name, sample);
     }
-    for turn in turns(nodes.len() + 2) {
+    for turn in turns(nodes.len() + 3) {
         if let Some((name, node, (_, es256))) = nodes.get(turn) {
             results.add(ES256, name, load(node, es256, IN_FLIGHT, SPAN, mint).await);
         } else if let (0, Some((callers, server))) = (turn - nodes.len(), &spire) {
@@ -51,6 +61,9 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
         } else if let (1, Some((callers, server))) = (turn - nodes.len(), &vault) {
             let sample = load(&[server.process()], callers, IN_FLIGHT, SPAN, openbao::mint).await;
             results.add(ES256, server.name(), sample);
+        } else if turn - nodes.len() == 2 {
+            let sample = load(&[minimal.process()], &of_minimal, IN_FLIGHT, SPAN, mint).await;
+            results.add(ES256, MINIMAL, sample);
         }
     }
     let targets = [
@@ -64,7 +77,14 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
         let meaning = "that server's CPU time for an ES256 token / a node's";
         (!pairs.is_empty()).then(|| Ratio::of(name, meaning, AtLeast(target), rounds))
     });
-    ratios.collect()
+    let rounds = results.pairs(ES256, [OURS, MINIMAL]).into_iter();
+    let overhead = Ratio::of(
+        "token_cpu_per_minimal",
+        "a node's CPU time for an ES256 token / the minimal server's",
+        AtMost(1.4),
+        rounds.map(|(ours, minimal)| ours.cpu_us / minimal.cpu_us),
+    );
+    ratios.chain([overhead]).collect()
 }
 
 /// A connection of an agent, and the audience that it asks for.

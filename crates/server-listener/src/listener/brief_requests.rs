@@ -27,7 +27,7 @@ const CONNECTION: u32 = 1 << MAX_SLOTS;
 
 /// The executor of one connection.
 #[derive(Clone, Default)]
-pub(super) struct BriefRequests(Arc<Mutex<Arrivals>>);
+pub struct BriefRequests(Arc<Mutex<Arrivals>>);
 
 #[derive(Default)]
 struct Arrivals {
@@ -41,12 +41,12 @@ struct Arrivals {
 impl BriefRequests {
     /// Sets whether the next request runs on the connection's task instead of its own. hyper
     /// executes a request right after it has called the service with it.
-    pub(super) fn announce(&self, is_brief: bool) {
+    pub fn announce(&self, is_brief: bool) {
         self.0.lock().is_next_brief = is_brief;
     }
 
     /// Drives `connection`, whose executor this is, together with its brief requests.
-    pub(super) fn drive<C>(self, connection: C) -> Driven<C> {
+    pub fn drive<C>(self, connection: C) -> Driven<C> {
         let woken = Arc::new(Woken::default());
         woken.set(CONNECTION);
         Driven {
@@ -78,7 +78,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for BriefRequests {
 ///
 /// This is no `FuturesUnordered`, which may poll a request that yields again at once. The
 /// [scheduler](crate::scheduler::FairScheduler) relies on other connections running in between.
-pub(super) struct Driven<C> {
+pub struct Driven<C> {
     slots: Vec<Slot>,
     requests: BriefRequests,
     connection: Pin<Box<C>>,

@@ -15,13 +15,13 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A connection that reports only after its first write that it has vectored writes.
-pub(super) struct CoalescedWrites<T> {
+pub struct CoalescedWrites<T> {
     inner: T,
     written: bool,
 }
 
 impl<T> CoalescedWrites<T> {
-    pub(super) fn new(inner: T) -> Self {
+    pub fn new(inner: T) -> Self {
         Self {
             inner,
             written: false,

@@ -21,4 +21,6 @@ mod idle;
 mod limits;
 
 pub use accept::{Drained, Listener};
+pub use brief_requests::{BriefRequests, Driven};
+pub use coalesced_writes::CoalescedWrites;
 pub use limits::Limits;
