@@ -218,7 +218,7 @@ bench-growth: rocksdb ## Measure how the cost of a mint, a check and a write gro
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-growth
 	@$(MEASURED)/bench-growth "$$CARGO_TARGET_DIR/bench"
 
-bench-peers: rocksdb ## Compare Chancery with SPIRE, Vault, nginx, etcd and Redis, if they are installed (8 minutes): PART=tokens, fleet, writes or checks
+bench-peers: rocksdb ## Compare Chancery with a minimal server, and with SPIRE, Vault, nginx, etcd and Redis if they are installed: PART=tokens, fleet, streams, sdk, writes or checks
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-minimal --bin bench-peers
 	@$(MEASURED)/bench-peers "$$CARGO_TARGET_DIR/bench" $(PART)
 

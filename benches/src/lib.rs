@@ -20,6 +20,7 @@ pub mod foreign;
 pub mod load;
 pub mod memory_miss;
 pub mod minimal;
+pub mod mint_caller;
 pub mod nginx;
 pub mod openbao;
 pub mod over_https;

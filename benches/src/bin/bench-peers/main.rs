@@ -6,6 +6,7 @@
 mod checks;
 mod fleet;
 mod replay;
+mod sdk;
 mod tokens;
 mod writes;
 
@@ -25,9 +26,11 @@ const ROUNDS: usize = 9;
 const SPAN: Duration = Duration::from_secs(2);
 
 type Part = fn(&mut Comparison) -> Vec<Ratio>;
-const PARTS: [(&str, Part); 4] = [
+const PARTS: [(&str, Part); 6] = [
     ("tokens", tokens::compare),
     ("fleet", fleet::compare),
+    ("streams", sdk::streams),
+    ("sdk", sdk::fleet),
     ("writes", writes::compare),
     ("checks", checks::compare),
 ];
