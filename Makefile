@@ -222,6 +222,11 @@ bench-peers: rocksdb ## Compare Chancery with a minimal server, and with SPIRE, 
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-minimal --bin bench-peers
 	@$(MEASURED)/bench-peers "$$CARGO_TARGET_DIR/bench" $(PART)
 
+bench-layers: rocksdb ## Count the instructions, allocations and copies of whole requests by layer (needs valgrind): PART=mints, writes or forwarded
+	@tests/need.sh valgrind:valgrind
+	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-minimal --bin bench-layers
+	@$(MEASURED)/bench-layers $(PART)
+
 bench-steps: rocksdb ## Benchmark each step of a mint, a check and a write; STEPS=text selects steps by name
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery
 	@$(RELEASE_CARGO) bench --workspace --bench micro -- "$(STEPS)"
