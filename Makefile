@@ -231,9 +231,9 @@ bench-steps: rocksdb ## Benchmark each step of a mint, a check and a write; STEP
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery
 	@$(RELEASE_CARGO) bench --workspace --bench micro -- "$(STEPS)"
 
-bench-guard: rocksdb ## Check the instruction counts of the hot paths against benches/budgets.toml (needs valgrind)
+bench-guard: rocksdb ## Check the work of hot paths and whole requests against their budgets (needs valgrind); RECORD=1 resets those of requests
 	@if tests/need.sh valgrind:valgrind; then \
-		cargo build --workspace --bin bench-guard && "$$CARGO_TARGET_DIR/debug/bench-guard"; \
+		cargo build --workspace --bin chancery --bin bench-guard && "$$CARGO_TARGET_DIR/debug/bench-guard" $(if $(filter 1,$(RECORD)),--record); \
 	else tests/skip.sh "bench-guard: valgrind is not installed"; fi
 
 revoke-report: rocksdb ## Measure how long a revoked token is still accepted, and write docs/reference/revocation-latency.md

@@ -1,23 +1,35 @@
-//! `make bench-guard`: compares the instructions of the hot paths with `budgets.toml`. The count is
-//! the same on a busy machine, so that a slower path is not mistaken for noise.
+//! `make bench-guard`: compares the instructions of the hot paths with `budgets.toml`, and the work
+//! of whole requests with `request-budgets.toml`. Counts depend little on the machine's load, so a
+//! slower path is not mistaken for noise.
 
 #![allow(clippy::cast_precision_loss)]
 
 use std::{
     collections::BTreeMap,
-    env,
+    env, fs,
     process::{Command, ExitCode},
 };
 
-use chancery_benches::{claims, expected, key, now, revoked::Revoked, view};
+use chancery_benches::{
+    claims,
+    counting::{CRYPTOGRAPHY, Cost, CountedCluster},
+    expected, key,
+    mint_caller::Transport,
+    now,
+    revoked::Revoked,
+    view,
+};
 use chancery_revocation::{Facts, Proof, Verdict, judge, judge_facts};
 use chancery_server_minting::tokens::test_support::MinterFixture;
 
 const BUDGETS: &str = include_str!("../../budgets.toml");
+const REQUEST_BUDGETS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/request-budgets.toml");
+const HEADER: &str =
+    "# The cost of a whole request outside cryptography. Written by `make bench-guard RECORD=1`.";
 /// How often each operation is repeated.
 const TIMES: u64 = 1_000;
 
-/// The factor by which an instruction count may exceed its budget, because hash keys and entropy
+/// The factor by which a count may exceed its budget, because hash keys, entropy and scheduling
 /// vary between runs.
 const TOLERANCE: f64 = 1.05;
 
@@ -25,6 +37,7 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = env::args().skip(1).collect();
     match arguments.as_slice() {
         [] => guard(),
+        [option] if option == "--record" => record(),
         [work] => {
             counted(&mut *prepared(work));
             ExitCode::SUCCESS
@@ -41,18 +54,61 @@ fn guard() -> ExitCode {
     let mut over = false;
     for (work, budget) in budgets {
         let each = instructions(&work) / TIMES as f64;
-        let exceeds = each > budget * TOLERANCE;
-        let verdict = if exceeds { "TOO MANY" } else { "within" };
-        println!("{work:8} {each:9.0} instructions, {verdict} its {budget:.0}");
-        over |= exceeds;
+        over |= exceeds(&work, "instructions", each, budget);
+    }
+    let budgets = fs::read_to_string(REQUEST_BUDGETS).unwrap();
+    let budgets: BTreeMap<String, Cost> = toml::from_str(&budgets).unwrap();
+    for (request, cost) in requests() {
+        // A missing budget allows nothing.
+        let budget = budgets.get(request).copied().unwrap_or_default();
+        for (at, unit) in Cost::UNITS.into_iter().enumerate() {
+            over |= exceeds(request, unit, cost.figures()[at], budget.figures()[at]);
+        }
     }
     if over {
         eprintln!(
-            "find what became slower, or raise its budget in benches/budgets.toml and say why"
+            "find what became slower with `make bench-layers`, or raise its budget and say why: \
+             edit benches/budgets.toml, or run `make bench-guard RECORD=1` for whole requests"
         );
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
+}
+
+/// Prints a count beside its budget, and returns whether it is too high.
+fn exceeds(work: &str, unit: &str, count: f64, budget: f64) -> bool {
+    let exceeds = count > budget * TOLERANCE;
+    let verdict = if exceeds { "OVER" } else { "within" };
+    println!("{work:14} {count:9.0} {unit}, {verdict} its {budget:.0}");
+    exceeds
+}
+
+/// Makes the current counts of whole requests their budgets.
+fn record() -> ExitCode {
+    if !is_comparable() {
+        eprintln!("record the budgets on x86-64 with AVX2");
+        return ExitCode::FAILURE;
+    }
+    let budgets = toml::to_string(&requests()).unwrap();
+    fs::write(REQUEST_BUDGETS, format!("{HEADER}\n\n{budgets}")).unwrap();
+    print!("{budgets}");
+    ExitCode::SUCCESS
+}
+
+/// Counts whole requests, one at a time. Cryptography is left out, because the tolerance on a
+/// signature would hide a regression elsewhere.
+#[tokio::main]
+async fn requests() -> BTreeMap<&'static str, Cost> {
+    let mut cluster = CountedCluster::start(0).await;
+    let profiles = [
+        ("unary_mint", cluster.mint(Transport::Unary, 1).await),
+        ("streamed_mint", cluster.mint(Transport::Stream, 1).await),
+        ("write", cluster.write(1).await),
+    ];
+    BTreeMap::from(profiles.map(|(request, profile)| {
+        let cost = profile.total(|layer| layer != CRYPTOGRAPHY);
+        (request, cost.rounded_up())
+    }))
 }
 
 /// Reports that the instruction count check was skipped. In CI, a skip is a failure.
