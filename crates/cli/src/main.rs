@@ -29,6 +29,7 @@ mod processor;
 mod read;
 #[cfg(test)]
 mod reference;
+mod request_format;
 mod secret_input;
 mod shell;
 mod similar_names;

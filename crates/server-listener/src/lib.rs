@@ -23,6 +23,7 @@ pub mod caller;
 pub mod fuzz_targets;
 pub mod listener;
 pub mod rate_limit;
+pub mod request_log;
 pub mod scheduler;
 pub mod spans;
 pub mod spawn_abort_on_drop;

@@ -7,13 +7,15 @@
 use std::future::Future;
 
 use tokio_util::task::AbortOnDropHandle;
-use tracing::Instrument;
+
+use crate::request_log;
 
 /// Starts the work in a task of its own, which is aborted when the returned future is dropped.
 pub fn spawn_abort_on_drop<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> impl Future<Output = T> + Send + 'static {
-    let working = AbortOnDropHandle::new(tokio::spawn(work.in_current_span()));
+    let work = request_log::CURRENT.scope(request_log::current(), work);
+    let working = AbortOnDropHandle::new(tokio::spawn(work));
     async move {
         match working.await {
             Ok(done) => done,

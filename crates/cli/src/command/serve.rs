@@ -11,7 +11,7 @@ use clap::{Args, ValueEnum};
 use tracing_subscriber::EnvFilter;
 
 use super::{node::request::CONFIG_FILE, signals};
-use crate::plain_log::PlainLog;
+use crate::{plain_log::PlainLog, request_format::WithRequest};
 
 /// Arguments of `serve`.
 #[derive(Debug, Clone, Args)]
@@ -68,11 +68,13 @@ impl LogArgs {
             LogFormat::Text => builder
                 .with_ansi(false)
                 .with_writer(|| PlainLog::text(std::io::stderr()))
+                .map_event_format(WithRequest)
                 .try_init(),
             LogFormat::Json => builder
                 .json()
                 .flatten_event(true)
                 .with_writer(|| PlainLog::json(std::io::stderr()))
+                .map_event_format(WithRequest)
                 .try_init(),
         }
         .map_err(Failure::local)

@@ -10,13 +10,13 @@ use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
-use tracing::Span;
 
 use super::{
     authorization::{Authorization, Revalidator},
     bounds::QuotaSlots,
     refusal::Refusal,
 };
+use crate::request_log::{CURRENT, RequestLog};
 
 type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
 
@@ -98,7 +98,7 @@ pub(super) struct CheckedResponseBody {
     inner: Body,
     revalidator: Option<Revalidator>,
     slots: Option<QuotaSlots>,
-    span: Span,
+    log: Option<Arc<RequestLog>>,
     has_ended: bool,
 }
 
@@ -107,15 +107,35 @@ impl CheckedResponseBody {
         inner: Body,
         revalidator: Option<Revalidator>,
         slots: QuotaSlots,
-        span: Span,
+        log: Option<Arc<RequestLog>>,
     ) -> Body {
         Body::new(Self {
             inner,
             revalidator,
             slots: Some(slots),
-            span,
+            log,
             has_ended: false,
         })
+    }
+
+    fn poll_checked(&mut self, cx: &mut Context<'_>) -> Polled {
+        if self.has_ended {
+            return Poll::Ready(None);
+        }
+        if let Some(revalidator) = &mut self.revalidator
+            && let Poll::Ready(refusal) = revalidator.poll_refusal(cx)
+        {
+            self.end();
+            super::layer::record(&refusal);
+            return Poll::Ready(Some(Ok(Frame::trailers(trailers(refusal)))));
+        }
+        let polled = Pin::new(&mut self.inner).poll_frame(cx);
+        match &polled {
+            Poll::Ready(None | Some(Err(_))) => self.end(),
+            Poll::Ready(Some(Ok(frame))) if frame.is_trailers() => self.end(),
+            _ => {}
+        }
+        polled
     }
 
     fn end(&mut self) {
@@ -131,26 +151,10 @@ impl HttpBody for CheckedResponseBody {
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
-        let this = &mut *self;
-        if this.has_ended {
-            return Poll::Ready(None);
+        match self.log.clone() {
+            None => self.poll_checked(cx),
+            log => CURRENT.sync_scope(log, || self.poll_checked(cx)),
         }
-        let span = this.span.clone();
-        let _entered = span.enter();
-        if let Some(revalidator) = &mut this.revalidator
-            && let Poll::Ready(refusal) = revalidator.poll_refusal(cx)
-        {
-            this.end();
-            super::layer::record(&refusal);
-            return Poll::Ready(Some(Ok(Frame::trailers(trailers(refusal)))));
-        }
-        let polled = Pin::new(&mut this.inner).poll_frame(cx);
-        match &polled {
-            Poll::Ready(None | Some(Err(_))) => this.end(),
-            Poll::Ready(Some(Ok(frame))) if frame.is_trailers() => this.end(),
-            _ => {}
-        }
-        polled
     }
 
     fn is_end_stream(&self) -> bool {

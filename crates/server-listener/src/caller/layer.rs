@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tower::{Layer, Service, ServiceExt};
-use tracing::{Instrument, Span, debug, field, info_span};
+use tracing::debug;
 
 use super::{
     Connection,
@@ -33,6 +33,7 @@ use super::{
     trace::trace_id,
 };
 use super::{oauth_paths, oauth_refusal};
+use crate::request_log::{CURRENT, RequestLog};
 use crate::spans::{RequestSpan, note_caller};
 use chancery_wire::headers::{RUN_PRODUCT, unindexed};
 
@@ -89,22 +90,18 @@ where
         let connection = request.extensions().get::<Connection>();
         let traced =
             known.and_then(|route| RequestSpan::begin(route, request.method(), request.headers()));
-        let trace = trace_id(request.headers());
-        let span = info_span!(
-            "request",
-            id = &*id,
-            trace,
-            method = known.map(|route| route.path),
-            remote = connection.map(|connection| field::display(connection.remote)),
-            caller = field::Empty,
-        );
-        if let (None, Some(traced)) = (trace, &traced) {
-            span.record("trace", field::display(traced.trace_id()));
-        }
-        let began = SystemClock::boot();
-        let (shared, inner, within) = (self.shared.clone(), self.inner.clone(), span.clone());
+        let trace = trace_id(request.headers()).map(str::to_owned);
+        let log = Arc::new(RequestLog {
+            id,
+            trace: trace.or_else(|| Some(traced.as_ref()?.trace_id().to_string())),
+            method: known.map(|route| route.path),
+            remote: connection.map(|connection| connection.remote),
+            caller: OnceLock::new(),
+        });
+        let (shared, inner, current) = (self.shared.clone(), self.inner.clone(), Some(log.clone()));
         let answer = async move {
-            let mut response = serve(shared, inner, route, request, id.clone(), within).await;
+            let began = SystemClock::boot();
+            let mut response = serve(shared, inner, route, request, &log).await;
             // The requests of a stream are timed by its service.
             if let Some(route) = known.filter(|route| !route.shape.is_stream()) {
                 record_duration(
@@ -113,14 +110,14 @@ where
                     1,
                 );
             }
-            if let Ok(id) = HeaderValue::from_str(&id) {
+            if let Ok(id) = HeaderValue::from_str(&log.id) {
                 response.headers_mut().insert(REQUEST_ID, unindexed(id));
             }
             Ok(response)
         };
         match traced {
-            None => Box::pin(answer.instrument(span)),
-            Some(traced) => Box::pin(traced.serve(answer.instrument(span))),
+            None => Box::pin(CURRENT.scope(current, answer)),
+            Some(traced) => Box::pin(traced.serve(CURRENT.scope(current, answer))),
         }
     }
 }
@@ -130,8 +127,7 @@ async fn serve<S>(
     inner: S,
     route: Result<&'static Route, Unroutable>,
     request: Request<Body>,
-    id: Arc<str>,
-    span: Span,
+    log: &Arc<RequestLog>,
 ) -> Response<Body>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Send,
@@ -157,7 +153,7 @@ where
     let request = oauth_paths::rooted(route, request);
     let connection = request.extensions().get::<Connection>().cloned();
     let limit = deadline::time_limit(request.headers());
-    let admitted = match admit(shared.clone(), route, request, id, limit, &span).await {
+    let admitted = match admit(shared.clone(), route, request, limit, log).await {
         Ok(admitted) => admitted,
         Err(mut refusal) => {
             if let Some(quota_key) = connection.map(|connection| shared.quota_key(&connection)) {
@@ -190,12 +186,8 @@ where
                 authorization.count(code_of(&response));
             }
             // Only the body of a stream still does work that could be logged.
-            let span = if route.shape.is_stream() {
-                span
-            } else {
-                Span::none()
-            };
-            response.map(|body| CheckedResponseBody::wrap(body, revalidator, slots, span))
+            let log = route.shape.is_stream().then(|| log.clone());
+            response.map(|body| CheckedResponseBody::wrap(body, revalidator, slots, log))
         }
         Err(refusal) => answer(route.shape, refusal),
     }
@@ -267,9 +259,8 @@ async fn admit(
     shared: Arc<Shared>,
     route: &'static Route,
     mut request: Request<Body>,
-    id: Arc<str>,
     limit: Duration,
-    span: &Span,
+    log: &RequestLog,
 ) -> Result<AdmittedRequest, Refusal> {
     let answer_by = SystemClock::boot().plus(limit);
     let connection = request.extensions().get::<Connection>().cloned();
@@ -283,7 +274,7 @@ async fn admit(
         .await
         .map_err(|refusal| counted(&shared, route, &connection, refusal))?;
     let authorization = Arc::new(authorization);
-    span.record("caller", field::display(authorization.identity()));
+    log.caller.get_or_init(|| authorization.identity().clone());
     note_caller(authorization.identity());
     authorization.check_rejections()?;
     let retried = previous_attempts::any_in(request.headers());
@@ -295,7 +286,7 @@ async fn admit(
         certified: connection.certified_for(route).cloned(),
         address: connection.remote.ip().to_canonical(),
         authorised_at,
-        request_id: id,
+        request_id: log.id.clone(),
         retried,
         answer_by,
         authorization: authorization.clone(),

@@ -46,5 +46,10 @@ async fn a_log_line_in_json_names_its_request_and_trace() {
     })
     .await;
     assert_eq!(refusal["span"]["trace"], TRACE_ID);
+    assert_eq!(
+        refusal["span"]["method"],
+        "/chancery.v1.HistoryService/List"
+    );
+    assert!(refusal["span"]["remote"].is_string());
     assert!(refusal["timestamp"].is_string() && refusal["level"].is_string());
 }
