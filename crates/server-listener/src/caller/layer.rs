@@ -79,7 +79,7 @@ where
     type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
     fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        // `oneshot` waits until the clone that serves a request is ready.
+        // `serve` waits until the clone that serves a request is ready.
         Poll::Ready(Ok(()))
     }
 
@@ -124,9 +124,9 @@ where
 
 async fn serve<S>(
     shared: Arc<Shared>,
-    inner: S,
+    mut inner: S,
     route: Result<&'static Route, Unroutable>,
-    request: Request<Body>,
+    mut request: Request<Body>,
     log: &Arc<RequestLog>,
 ) -> Response<Body>
 where
@@ -150,24 +150,22 @@ where
         record(&overloaded.refusal);
         return overloaded.grpc.clone().map(|()| Body::empty());
     }
-    let request = oauth_paths::rooted(route, request);
-    let connection = request.extensions().get::<Connection>().cloned();
+    request = oauth_paths::rooted(route, request);
+    let Some(connection) = request.extensions().get::<Connection>().cloned() else {
+        return answer(route.shape, not_from_the_listener());
+    };
     let limit = deadline::time_limit(request.headers());
-    let admitted = match admit(shared.clone(), route, request, limit, log).await {
+    let admitted = admit(&shared, route, &connection, &mut request, limit, log).await;
+    let (authorization, slots) = match admitted {
         Ok(admitted) => admitted,
-        Err(mut refusal) => {
-            if let Some(quota_key) = connection.map(|connection| shared.quota_key(&connection)) {
-                let rejections = &shared.rejections;
-                refusal = Box::pin(rejections.delay(&quota_key, limit, refusal)).await;
-            }
+        Err(refusal) => {
+            // A refused request holds no slot, so its body must not be buffered during the delay.
+            drop(request);
+            let quota_key = shared.quota_key(&connection);
+            let refusal = Box::pin(shared.rejections.delay(&quota_key, limit, refusal)).await;
             return answer(route.shape, refusal);
         }
     };
-    let AdmittedRequest {
-        request,
-        authorization,
-        slots,
-    } = admitted;
     let for_body = authorization.clone();
     let outcome = match route.shape {
         Shape::Streaming | Shape::Policy | Shape::Connections | Shape::Batches => {
@@ -178,16 +176,28 @@ where
         | Shape::Pages
         | Shape::Http
         | Shape::HttpPages
-        | Shape::Form => single(inner, request, for_body, limit).await,
+        | Shape::Form => {
+            let body = request.body_mut();
+            *body = CheckedRequestBody::single(std::mem::take(body), for_body);
+            // `oneshot` would keep another copy of the request in this future.
+            let Ok(()) = std::future::poll_fn(|cx| inner.poll_ready(cx)).await;
+            match tokio::time::timeout(limit, inner.call(request)).await {
+                Ok(Ok(response)) => Ok((response, None)),
+                Ok(Err(never)) => match never {},
+                Err(_) => Err(deadline::exceeded(limit)),
+            }
+        }
     };
     match outcome {
-        Ok((response, revalidator)) => {
+        Ok((mut response, revalidator)) => {
             if route.shape != Shape::Form {
                 authorization.count(code_of(&response));
             }
             // Only the body of a stream still does work that could be logged.
             let log = route.shape.is_stream().then(|| log.clone());
-            response.map(|body| CheckedResponseBody::wrap(body, revalidator, slots, log))
+            let body = response.body_mut();
+            *body = CheckedResponseBody::wrap(std::mem::take(body), revalidator, slots, log);
+            response
         }
         Err(refusal) => answer(route.shape, refusal),
     }
@@ -248,37 +258,30 @@ fn depends_on_registry(refusal: &Refusal) -> bool {
     matches!(refusal.code, Code::PermissionDenied | Code::Unauthenticated)
 }
 
-/// A request whose caller was authorized, with its slots.
-struct AdmittedRequest {
-    request: Request<Body>,
-    authorization: Arc<Authorization>,
-    slots: QuotaSlots,
-}
-
+/// Authorizes the caller, takes its slots, and adds a [`Caller`] to `request`.
 async fn admit(
-    shared: Arc<Shared>,
+    shared: &Arc<Shared>,
     route: &'static Route,
-    mut request: Request<Body>,
+    connection: &Connection,
+    request: &mut Request<Body>,
     limit: Duration,
     log: &RequestLog,
-) -> Result<AdmittedRequest, Refusal> {
+) -> Result<(Arc<Authorization>, QuotaSlots), Refusal> {
     let answer_by = SystemClock::boot().plus(limit);
-    let connection = request.extensions().get::<Connection>().cloned();
-    let connection = connection.ok_or_else(not_from_the_listener)?;
     // Read before the look-up: the caller is authorized at this revision or a later one.
     let authorised_at = shared.registry.revision();
-    shared.check_urgent_only(&connection, route)?;
-    let quota_key = shared.quota_key(&connection);
+    shared.check_urgent_only(connection, route)?;
+    let quota_key = shared.quota_key(connection);
     let run = run_of(request.headers());
-    let authorization = authorize(&shared, route, &connection, run, &quota_key)
+    let authorization = authorize(shared, route, connection, run, &quota_key)
         .await
-        .map_err(|refusal| counted(&shared, route, &connection, refusal))?;
+        .map_err(|refusal| counted(shared, route, connection, refusal))?;
     let authorization = Arc::new(authorization);
     log.caller.get_or_init(|| authorization.identity().clone());
     note_caller(authorization.identity());
     authorization.check_rejections()?;
     let retried = previous_attempts::any_in(request.headers());
-    let slots = shared.take_slots(authorization.identity(), &connection, route.shape)?;
+    let slots = shared.take_slots(authorization.identity(), connection, route.shape)?;
     request.extensions_mut().insert(Caller {
         identity: authorization.identity().clone(),
         evidence: connection.evidence(route),
@@ -291,11 +294,7 @@ async fn admit(
         answer_by,
         authorization: authorization.clone(),
     });
-    Ok(AdmittedRequest {
-        request,
-        authorization,
-        slots,
-    })
+    Ok((authorization, slots))
 }
 
 /// Tells the registry if the refusal is for a copied or unregistered key, and returns the refusal
@@ -328,23 +327,6 @@ fn counted(shared: &Shared, route: &Route, connection: &Connection, refusal: Ref
 }
 
 type Outcome = Result<(Response<Body>, Option<Revalidator>), Refusal>;
-
-async fn single<S>(
-    inner: S,
-    request: Request<Body>,
-    authorization: Arc<Authorization>,
-    limit: Duration,
-) -> Outcome
-where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
-{
-    let request = request.map(|body| CheckedRequestBody::single(body, authorization));
-    match tokio::time::timeout(limit, inner.oneshot(request)).await {
-        Ok(Ok(response)) => Ok((response, None)),
-        Ok(Err(never)) => match never {},
-        Err(_) => Err(deadline::exceeded(limit)),
-    }
-}
 
 async fn stream<S>(inner: S, request: Request<Body>, authorization: Arc<Authorization>) -> Outcome
 where
