@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chancery_wire::headers::unindexed;
+use futures::TryFutureExt as _;
 use http::{Request, Response, header::DATE};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
@@ -60,7 +61,7 @@ pub(super) struct Slots {
     pub connection: OwnedSemaphorePermit,
 }
 
-/// Serves one connection to its end.
+/// Serves one connection to its end. `service` must always be ready, as the caller layer is.
 pub(super) async fn serve<S>(
     context: ListenerContext,
     service: S,
@@ -229,24 +230,30 @@ async fn serve_http<S>(
     }
 }
 
-async fn answer<S>(
-    inner: S,
+/// Starts a request. An `async fn` would keep the request in its future, which hyper moves several
+/// times.
+fn answer<S>(
+    mut inner: S,
     activity: Arc<Activity>,
     connection: Connection,
     request: Request<Incoming>,
-) -> Result<Response<Sending>, Infallible>
+) -> impl Future<Output = Result<Response<Sending>, Infallible>>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
 {
     let in_flight = activity.begin();
     let mut request = request.map(Body::new);
     request.extensions_mut().insert(connection);
-    let mut response = inner.oneshot(request).await?;
-    // Set `date` here, because hyper's own would enter the HPACK dynamic table.
-    if let Ok(date) = httpdate::fmt_http_date(SystemTime::now().max(UNIX_EPOCH)).try_into() {
-        response.headers_mut().insert(DATE, unindexed(date));
-    }
-    Ok(response.map(|body| in_flight.until_sent(body)))
+    inner
+        .call(request)
+        .map_ok(move |mut response: Response<Body>| {
+            // Set `date` here, because hyper's own would enter the HPACK dynamic table.
+            if let Ok(date) = httpdate::fmt_http_date(SystemTime::now().max(UNIX_EPOCH)).try_into()
+            {
+                response.headers_mut().insert(DATE, unindexed(date));
+            }
+            response.map(|body| in_flight.until_sent(body))
+        })
 }
 
 /// Drives a connection until it ends, is idle or stalled for too long, its slot is needed for
