@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chancery_wire::headers::unindexed;
-use futures::TryFutureExt as _;
+use futures::{StreamExt as _, TryFutureExt as _, stream::FuturesUnordered};
 use http::{Request, Response, header::DATE};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
@@ -264,12 +264,20 @@ async fn run(
     (idle, given_up): (Duration, impl Future<Output = ()>),
     mut connection: Pin<Box<dyn Closable + Send>>,
 ) -> Result<(), hyper::Error> {
+    // `FuturesUnordered` polls this only when it was woken. Otherwise every request would poll two
+    // timers, and take the lock of the token that all connections share.
+    let mut closing = FuturesUnordered::new();
+    closing.push(async {
+        tokio::select! {
+            () = activity.idle(idle) => {}
+            () = activity.stalled(context.limits.send_time) => {}
+            () = given_up => {}
+            () = context.drain.cancelled() => {}
+        }
+    });
     tokio::select! {
         ended = connection.as_mut() => return ended,
-        () = activity.idle(idle) => {}
-        () = activity.stalled(context.limits.send_time) => {}
-        () = given_up => {}
-        () = context.drain.cancelled() => {}
+        _ = closing.next() => {}
     }
     connection.as_mut().close();
     // During shutdown, the drain timeout applies instead of the linger timeout.
