@@ -1,6 +1,7 @@
 //! Request ids. Each request's id is in its response and in all of its log lines, so an operator
 //! can find the lines for a caller's report.
 
+use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,7 +17,7 @@ const MAX_REQUEST_ID: usize = 64;
 /// nothing and need not be hard to guess.
 #[derive(Debug)]
 pub(super) struct RequestIds {
-    process: u64,
+    prefix: String,
     next: AtomicU64,
 }
 
@@ -24,7 +25,7 @@ impl RequestIds {
     /// `process` is a number that no other process has.
     pub(super) fn new(process: u64) -> Self {
         Self {
-            process,
+            prefix: format!("{process:016x}-"),
             next: AtomicU64::new(0),
         }
     }
@@ -40,7 +41,11 @@ impl RequestIds {
 
     fn make(&self) -> Arc<str> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        Arc::from(format!("{:016x}-{number:x}", self.process))
+        let mut id = String::with_capacity(MAX_REQUEST_ID);
+        id.push_str(&self.prefix);
+        // Writing to a string cannot fail.
+        let _ = write!(id, "{number:x}");
+        Arc::from(id)
     }
 }
 

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use chancery_wire::headers::unindexed;
 use futures::{StreamExt as _, TryFutureExt as _, stream::FuturesUnordered};
@@ -27,6 +27,7 @@ use tracing::debug;
 use super::{
     brief_requests::{BriefRequests, Driven},
     coalesced_writes::CoalescedWrites,
+    date,
     handshakes::Handshake,
     idle::{Activity, Sending},
     limits::Limits,
@@ -248,8 +249,7 @@ where
         .call(request)
         .map_ok(move |mut response: Response<Body>| {
             // Set `date` here, because hyper's own would enter the HPACK dynamic table.
-            if let Ok(date) = httpdate::fmt_http_date(SystemTime::now().max(UNIX_EPOCH)).try_into()
-            {
+            if let Some(date) = date::header_value(SystemTime::now()) {
                 response.headers_mut().insert(DATE, unindexed(date));
             }
             response.map(|body| in_flight.until_sent(body))

@@ -16,6 +16,7 @@ mod accept;
 mod brief_requests;
 mod coalesced_writes;
 mod connection;
+mod date;
 mod handshakes;
 mod idle;
 mod limits;
