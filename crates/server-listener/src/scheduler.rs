@@ -145,8 +145,8 @@ impl FairScheduler {
     ///
     /// Requests that have to wait for long are reported to `shedding`, which then lets fewer in.
     pub async fn take_one(&self, caller: &Identity, shedding: &Shedding) -> Permit {
-        if self.0.lock().take_at_once() {
-            return Permit(Some(self.clone()));
+        if let Some(permit) = self.try_take_one() {
+            return permit;
         }
         let came = SystemClock::boot();
         let permit = match self.take_or_wait(QuotaKey::of(caller), Work::Single) {
@@ -156,6 +156,12 @@ impl FairScheduler {
         let waited = SystemClock::boot().since(came).unwrap_or_default();
         shedding.waited_for_permit(self.0.lock().caused_by_singles(waited));
         permit
+    }
+
+    /// A permit for one request, if [`take_one`](Self::take_one) would give it at once.
+    pub fn try_take_one(&self) -> Option<Permit> {
+        let is_free = self.0.lock().take_at_once();
+        is_free.then(|| Permit(Some(self.clone())))
     }
 
     /// Waits for a permit of `holder`, which must not wait for anything else while it has the

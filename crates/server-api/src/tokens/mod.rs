@@ -23,7 +23,7 @@ use chancery_machine::SystemClock;
 use chancery_revocation::{Possession, SignedToken};
 use chancery_server_listener::{
     caller::{Caller, Identity, QuotaKey, Shedding, reason_of, refuse},
-    scheduler::FairScheduler,
+    scheduler::{FairScheduler, Permit},
     spawn_abort_on_drop::spawn_abort_on_drop,
 };
 use chancery_server_minting::tokens::{Delegator, MintError, Minter, Requester, TokenRequest};
@@ -110,12 +110,7 @@ impl TokenService for Tokens {
                 };
                 stream::iter(request_batches(requests, waits))
             })
-            .map(move |request_batch| {
-                let (service, caller) = (service.clone(), caller.clone());
-                spawn_abort_on_drop(async move {
-                    observed(request_batch, |requests| service.answer(&caller, requests)).await
-                })
-            })
+            .map(move |batch| service.clone().serve_batch(caller.clone(), batch))
             .buffered(READ_AHEAD)
             .flat_map(stream::iter);
         Ok(Response::new(Box::pin(answers)))
@@ -176,6 +171,23 @@ impl TokenService for Tokens {
 }
 
 impl Tokens {
+    /// Answers a batch on a task of its own, so that an unread stream cannot keep a permit. A lone
+    /// request that gets a permit at once needs no task: it releases the permit in the same poll.
+    async fn serve_batch(
+        self,
+        caller: Arc<Caller>,
+        batch: RequestBatch<v1::MintStreamRequest>,
+    ) -> Vec<Result<v1::MintStreamResponse, Status>> {
+        let is_lone = batch.requests.len() == 1 && !batch.waits;
+        if is_lone && let Some(permit) = self.0.scheduler.try_take_one() {
+            return observed(batch, |batch| self.answer(&caller, batch, Some(permit))).await;
+        }
+        spawn_abort_on_drop(async move {
+            observed(batch, |batch| self.answer(&caller, batch, None)).await
+        })
+        .await
+    }
+
     /// Answers requests that arrived together. A refusal answers only its request. The stream, and
     /// with it the responses, ends when the caller is no longer authorized, or when a message
     /// cannot be read.
@@ -183,6 +195,7 @@ impl Tokens {
         &self,
         caller: &Caller,
         request_batch: RequestBatch<v1::MintStreamRequest>,
+        permit: Option<Permit>,
     ) -> Vec<Result<v1::MintStreamResponse, Status>> {
         let RequestBatch { requests, waits } = request_batch;
         // Wait for the requested revisions first, so that no permit is held while waiting.
@@ -193,7 +206,10 @@ impl Tokens {
         }
         .into_iter();
         let holder = QuotaKey::of(&caller.identity);
-        let turn = self.0.scheduler.take_batch(holder, requests.len()).await;
+        let turn = match permit {
+            Some(permit) => permit,
+            None => self.0.scheduler.take_batch(holder, requests.len()).await,
+        };
         let mut answers = Vec::with_capacity(requests.len());
         let mut listed = Vec::new();
         for request in requests {

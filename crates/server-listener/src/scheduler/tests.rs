@@ -205,3 +205,15 @@ fn a_queue_of_stream_requests_does_not_get_single_requests_shed() {
     drop((singles, permit));
     assert_eq!(scheduler.0.lock().waiters, 0);
 }
+
+#[tokio::test]
+async fn immediate_permits_run_out_until_other_tasks_have_had_a_turn() {
+    let scheduler = FairScheduler::new(1);
+    for _ in 0..FairScheduler::BEFORE_YIELD {
+        let _permit = scheduler.try_take_one().unwrap();
+        assert!(scheduler.try_take_one().is_none(), "the only one is in use");
+    }
+    assert!(scheduler.try_take_one().is_none());
+    drop(scheduler.take_batch(agent("steady"), 1).await);
+    assert!(scheduler.try_take_one().is_some());
+}
