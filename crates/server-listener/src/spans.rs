@@ -105,9 +105,15 @@ impl StreamedRequest {
 
     /// Starts the span of one request in a stream, if it is sampled. `traceparent` is the request's
     /// trace context, or empty.
-    pub fn begin(path: &'static str, traceparent: &str, arrived: SystemTime) -> Option<Self> {
+    pub fn begin(
+        path: &'static str,
+        caller: &Identity,
+        traceparent: &str,
+        arrived: SystemTime,
+    ) -> Option<Self> {
         let mut span = begin(path, &Traceparent(traceparent), arrived)?;
         span.set_attributes(called(path));
+        span.set_attribute(KeyValue::new("chancery.caller", caller.to_string()));
         Some(Self(span))
     }
 

@@ -165,6 +165,8 @@ async fn mints_that_share_a_stream_keep_their_own_trace_contexts() {
     for program in programs {
         let spans = program.spans(&collector, 1).await;
         assert_eq!(spans.len(), 1, "{spans:?}");
+        let caller = attribute(&spans[0].span.attributes, "chancery.caller");
+        assert_eq!(caller, Some(format!("agent:{}", agent.id)));
         streamed += u32::from(spans[0].span.name.ends_with("/MintStream"));
     }
     assert!(streamed > 20, "{streamed} came by streams");

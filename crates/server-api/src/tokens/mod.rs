@@ -180,10 +180,16 @@ impl Tokens {
     ) -> Vec<Result<v1::MintStreamResponse, Status>> {
         let is_lone = batch.requests.len() == 1 && !batch.waits;
         if is_lone && let Some(permit) = self.0.scheduler.try_take_one() {
-            return observed(batch, |batch| self.answer(&caller, batch, Some(permit))).await;
+            return observed(&caller.identity, batch, |batch| {
+                self.answer(&caller, batch, Some(permit))
+            })
+            .await;
         }
         spawn_abort_on_drop(async move {
-            observed(batch, |batch| self.answer(&caller, batch, None)).await
+            observed(&caller.identity, batch, |batch| {
+                self.answer(&caller, batch, None)
+            })
+            .await
         })
         .await
     }

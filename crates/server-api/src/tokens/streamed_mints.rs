@@ -1,7 +1,10 @@
 //! Records metrics and traces for each mint of a stream, as if it were a separate request.
 
 use chancery_machine::SystemClock;
-use chancery_server_listener::{caller::record_duration, spans::StreamedRequest};
+use chancery_server_listener::{
+    caller::{Identity, record_duration},
+    spans::StreamedRequest,
+};
 use chancery_wire::v1::{MintStreamRequest, MintStreamResponse, mint_stream_response::Outcome};
 use tonic::{Code, Status};
 
@@ -13,6 +16,7 @@ type Answer = Result<MintStreamResponse, Status>;
 
 /// Runs `answer` on a batch, and records metrics and a span for each request.
 pub(super) async fn observed<F: Future<Output = Vec<Answer>>>(
+    caller: &Identity,
     request_batch: RequestBatch<MintStreamRequest>,
     answer: impl FnOnce(RequestBatch<MintStreamRequest>) -> F,
 ) -> Vec<Answer> {
@@ -21,7 +25,7 @@ pub(super) async fn observed<F: Future<Output = Vec<Answer>>>(
         let requests = request_batch.requests.iter();
         let spans = requests.map(|request| {
             let traceparent = request.as_ref().map_or("", |request| &request.traceparent);
-            StreamedRequest::begin(MINT_STREAM, traceparent, arrived)
+            StreamedRequest::begin(MINT_STREAM, caller, traceparent, arrived)
         });
         spans.collect::<Vec<_>>()
     });
