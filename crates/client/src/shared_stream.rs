@@ -8,6 +8,7 @@ use chancery_wire::v1::{
     MintRequest, MintResponse, MintStreamRequest, MintStreamResponse,
     mint_stream_response::Outcome, token_service_client::TokenServiceClient,
 };
+use futures::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -158,7 +159,10 @@ impl Reader {
     /// Opens the stream and delivers its responses. Returns why the stream ended.
     async fn read(&self, channel: Channel, requests: mpsc::Receiver<MintStreamRequest>) -> Status {
         let mut client = TokenServiceClient::new(channel);
-        let opening = client.mint_stream(ReceiverStream::new(requests));
+        // The requests end when this function returns. Otherwise, the node would keep an idle stream
+        // open until the client's next mint.
+        let (_reading, stopped) = oneshot::channel::<()>();
+        let opening = client.mint_stream(ReceiverStream::new(requests).take_until(stopped));
         let mut answers = match tokio::time::timeout(IDLE, opening).await {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) => return status,

@@ -7,6 +7,7 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use chancery_wire::v1::{
@@ -16,7 +17,7 @@ use chancery_wire::v1::{
     token_service_server::{TokenService, TokenServiceServer},
 };
 use futures::{Stream, StreamExt, future::join_all};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tonic::{Code, Request, Response, Status, Streaming, service::Routes};
 
 use crate::{error::reason_of, fake_node::FakeNode, lane::Lane};
@@ -34,6 +35,16 @@ struct MockTokens {
     /// Permits for responses on streams, with which a test can hold responses back.
     answers: Arc<Semaphore>,
     takes_streams: bool,
+    /// Notified when a stream is gone.
+    closed: Arc<Notify>,
+}
+
+struct NotifyOnDrop(Arc<Notify>);
+
+impl Drop for NotifyOnDrop {
+    fn drop(&mut self) {
+        self.0.notify_one();
+    }
 }
 
 impl MockTokens {
@@ -48,6 +59,7 @@ impl MockTokens {
             streams: Arc::default(),
             answers: Arc::new(Semaphore::new(answers)),
             takes_streams,
+            closed: Arc::default(),
         };
         let routes = Routes::new(TokenServiceServer::new(node.clone()));
         let channel = FakeNode::serve(routes).channel();
@@ -111,7 +123,9 @@ impl TokenService for MockTokens {
             return Err(Status::resource_exhausted("enough streams"));
         }
         let node = self.clone();
+        let open = NotifyOnDrop(self.closed.clone());
         let answers = request.into_inner().then(move |message| {
+            let _open = &open;
             let node = node.clone();
             async move { node.answer(message?).await }
         });
@@ -279,4 +293,12 @@ async fn mints_fall_back_to_unary_calls_when_streams_are_refused() {
         1,
         "and it is not asked for one again and again"
     );
+}
+
+#[tokio::test]
+async fn a_stream_that_the_client_gives_up_is_closed_at_the_node() {
+    let (node, lane) = MockTokens::ready(true);
+    assert!(lane.mint(request_for(SWAP), None, true).await.is_err());
+    let closed = tokio::time::timeout(Duration::from_secs(60), node.closed.notified());
+    closed.await.expect("the stream stayed open");
 }
