@@ -142,9 +142,9 @@ impl Client {
     /// the response is marked [`settling`](Minted::settling), later tokens are minted at another
     /// node if there is one.
     ///
-    /// Concurrent mints share a few streams, which are opened and closed on demand. Each mint still
-    /// succeeds, fails, is retried or is cancelled independently. A response never reflects an
-    /// older state than this client has already seen.
+    /// Concurrent or frequent mints share a few streams, which are opened and closed on demand. Each
+    /// mint still succeeds, fails, is retried or is cancelled independently. A response never
+    /// reflects an older state than this client has already seen.
     ///
     /// While the cluster is overloaded, the client sends fewer mints at a time. The others wait,
     /// and fail with [`Error::Unavailable`] if they cannot be sent before their deadline.

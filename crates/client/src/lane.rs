@@ -1,9 +1,12 @@
-//! Sends a process's mints to one node. A single mint is a unary call; concurrent mints share a few
-//! streams.
+//! Sends a process's mints to one node. An occasional mint is a unary call; concurrent or frequent
+//! mints share a few streams.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
 };
 
 use chancery_revocation::BootTime;
@@ -24,6 +27,10 @@ use crate::{
 /// The maximum number of streams to one node. A node signs the requests of one stream one after the
 /// other.
 pub(crate) const STREAMS: usize = 4;
+/// After this many unary mints in a row, the next one opens a stream.
+const STREAK: u32 = 3;
+/// The longest pause within a streak. It is well below the idle timeout of a stream.
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
 /// Sends mints to one node. Sharing a stream never changes a mint's outcome: if the stream fails
 /// for an unrelated reason, the mint is resent as a unary call.
@@ -38,6 +45,30 @@ struct Streams {
     open: Vec<Arc<SharedStream>>,
     /// The node refused a stream, so none is opened before this time.
     no_stream_before: Option<BootTime>,
+    streak: Streak,
+}
+
+/// The successful unary mints since the last pause, failure or stream.
+#[derive(Default)]
+struct Streak {
+    mints: u32,
+    last: Option<BootTime>,
+}
+
+impl Streak {
+    fn length(&self, now: BootTime) -> u32 {
+        match self.last {
+            Some(last) if now < last.plus(LONGEST_PAUSE) => self.mints,
+            _ => 0,
+        }
+    }
+
+    /// Records a unary mint. A failure ends the streak, because a node that refuses the caller would
+    /// refuse its stream too.
+    fn record(&mut self, has_succeeded: bool, now: BootTime) {
+        self.mints = self.length(now).saturating_add(1);
+        self.last = has_succeeded.then_some(now);
+    }
 }
 
 impl Lane {
@@ -70,7 +101,10 @@ impl Lane {
                 Answer::NotSent => {}
             }
         }
-        self.mint_unary(request, trace).await
+        let answer = self.mint_unary(request, trace).await;
+        let now = SystemClock::boot();
+        self.streams.lock().streak.record(answer.is_ok(), now);
+        answer
     }
 
     /// Mints once without a stream: for a request that may have to wait at the node, and would
@@ -100,13 +134,14 @@ impl Lane {
         if let Some(stream) = streams.open.iter().find(|stream| stream.has_free_slot()) {
             return Some(stream.clone());
         }
-        if streams.open.is_empty() && alone {
+        if streams.open.is_empty() && alone && streams.streak.length(now) < STREAK {
             return None;
         }
         let refused = streams.no_stream_before.is_some_and(|until| now < until);
         if streams.open.len() < STREAMS && !refused {
             let stream = Arc::new(SharedStream::open(self.channel.clone()));
             streams.open.push(stream.clone());
+            streams.streak = Streak::default();
             return Some(stream);
         }
         // All are full: the mint waits for a free slot in the first, behind those that wait

@@ -24,6 +24,7 @@ mod every_mint;
 mod export;
 mod federated_suspensions;
 mod flipped_bits;
+mod frequent_mints;
 mod full_disks;
 mod gateway;
 mod grant_sets;

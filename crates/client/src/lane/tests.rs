@@ -20,7 +20,8 @@ use futures::{Stream, StreamExt, future::join_all};
 use tokio::sync::{Notify, Semaphore};
 use tonic::{Code, Request, Response, Status, Streaming, service::Routes};
 
-use crate::{error::reason_of, fake_node::FakeNode, lane::Lane};
+use super::{LONGEST_PAUSE, Lane, STREAK, Streak};
+use crate::{clock::SystemClock, error::reason_of, fake_node::FakeNode};
 
 /// The audience for which the mock refuses a streamed mint. `END` ends the stream instead, and
 /// `SWAP` gets a wrong sequence number.
@@ -301,4 +302,54 @@ async fn a_stream_that_the_client_gives_up_is_closed_at_the_node() {
     assert!(lane.mint(request_for(SWAP), None, true).await.is_err());
     let closed = tokio::time::timeout(Duration::from_secs(60), node.closed.notified());
     closed.await.expect("the stream stayed open");
+}
+
+/// Mints one token at a time until the lane has asked for `streams` streams in total.
+async fn mint_until_opened(node: &MockTokens, lane: &Lane, streams: usize) {
+    for _ in 0..100 {
+        assert_eq!(mint(lane, "a").await.unwrap(), "a");
+        if node.opened() == streams {
+            return;
+        }
+    }
+    panic!("frequent mints opened no stream");
+}
+
+#[tokio::test]
+async fn frequent_mints_move_to_a_stream_and_return_to_it_after_a_loss() {
+    let (node, lane) = MockTokens::ready(true);
+    mint_until_opened(&node, &lane, 1).await;
+    let unary = node.alone();
+    let refused = mint(&lane, REFUSE).await.unwrap_err();
+    assert_eq!(reason_of(&refused).as_deref(), Some("SCOPE_NOT_GRANTED"));
+    assert_eq!(
+        mint(&lane, END).await.unwrap_err().code(),
+        Code::Unavailable
+    );
+    assert_eq!(mint(&lane, "retry").await.unwrap(), "retry");
+    assert_eq!((node.alone(), node.opened()), (unary + 1, 1));
+    mint_until_opened(&node, &lane, 2).await;
+}
+
+#[tokio::test]
+async fn frequent_mints_stay_unary_at_a_node_that_refuses_streams() {
+    let (node, lane) = MockTokens::ready(false);
+    mint_until_opened(&node, &lane, 1).await;
+    for _ in 0..3 * STREAK {
+        assert_eq!(mint(&lane, "a").await.unwrap(), "a");
+    }
+    assert_eq!(node.opened(), 1);
+}
+
+#[test]
+fn a_pause_or_a_failure_ends_a_streak() {
+    let (mut streak, now) = (Streak::default(), SystemClock::boot());
+    streak.record(true, now);
+    streak.record(true, now);
+    assert_eq!(streak.length(now), 2);
+    let later = now.plus(LONGEST_PAUSE);
+    streak.record(true, later);
+    assert_eq!(streak.length(later), 1);
+    streak.record(false, later);
+    assert_eq!(streak.length(later), 0);
 }
