@@ -1,6 +1,6 @@
 //! Commands that peers forward to the leader, and the checks of their authorization.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use chancery_authority::{Actor, Command, Meta, Who};
 use chancery_credential::NodeNumber;
@@ -43,10 +43,8 @@ impl Proposer {
         self.check_node_command(from, &command, &meta.actor)?;
         meta.via = from;
         let encoded = Encoded::new(command, meta)?;
-        match self
-            .timed(within, self.append(&encoded, flags, within))
-            .await
-        {
+        let appending = pin!(self.append(&encoded, flags, within));
+        match self.timed(within, appending).await {
             Ok(outcome) => Ok(outcome),
             Err(AttemptError::Failed(error)) => Err(error),
             Err(AttemptError::Retry(reason)) => {

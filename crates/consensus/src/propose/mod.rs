@@ -11,7 +11,11 @@ mod request;
 mod times;
 mod version;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    pin::{Pin, pin},
+    sync::Arc,
+    time::Duration,
+};
 
 use chancery_authority::{Meta, Stamped};
 use chancery_credential::NodeNumber;
@@ -154,8 +158,10 @@ impl Proposer {
         within: Duration,
     ) -> Result<Outcome, ProposeError> {
         let began = self.clocks.boot();
-        let attempts = self.attempts(encoded, flags, within);
-        let outcome = self.timed(within, attempts).await?;
+        let outcome = {
+            let attempts = pin!(self.attempts(encoded, flags, within));
+            self.timed(within, attempts).await?
+        };
         let left = self.left(began, within).max(PAUSE);
         let applied = self.published.reach(outcome.revision, left).await;
         if !applied {
@@ -175,7 +181,7 @@ impl Proposer {
     ) -> Result<Outcome, ProposeError> {
         let mut reason = "no leader is known".to_owned();
         let began = self.clocks.boot();
-        let mut waiting = std::pin::pin!(tokio::time::sleep(within));
+        let mut waiting = pin!(tokio::time::sleep(within));
         loop {
             let left = self.left(began, within);
             let attempt = match leader_of(&self.raft) {
@@ -207,11 +213,11 @@ impl Proposer {
     }
 
     /// Limits the time of `work`. When the time is up, the command may have been appended, so its
-    /// outcome is unknown.
+    /// outcome is unknown. `work` is borrowed, because this future would otherwise hold it twice.
     async fn timed<T, E: From<ProposeError>>(
         &self,
         within: Duration,
-        work: impl Future<Output = Result<T, E>>,
+        work: Pin<&mut impl Future<Output = Result<T, E>>>,
     ) -> Result<T, E> {
         // A little longer than the attempts have, so that they can report what they know.
         match tokio::time::timeout(within.saturating_add(PAUSE), work).await {
@@ -271,7 +277,7 @@ impl Proposer {
         let command = EncodedCommand(codec::encode_stamped(&encoded.proposal, &stamped.stamp));
         let awaiting = flags.awaited.then(|| self.awaited.begin());
         let writing = (self.appender).append(command, is_urgent, (in_flight, awaiting, part));
-        let written = spans::within("commit", writing).await;
+        let written = spans::within("commit", pin!(writing)).await;
         if let Some(took) = self.clocks.boot().since(now) {
             metrics::histogram!("chancery_commit_seconds").record(took);
         }
