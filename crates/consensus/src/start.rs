@@ -193,8 +193,8 @@ impl Consensus {
                 greatest_read_index: AtomicU64::new(0),
                 withdrawn: AtomicBool::new(false),
             });
-            let (appender, appending) = Appender::new(raft.clone());
-            let (forwarder, forwarding) = Forwarder::new();
+            let (appender, appending) = Appender::new(raft.clone(), options.clocks.clone());
+            let (forwarder, forwarding) = Forwarder::new(options.clocks.clone());
             let proposer = Arc::new(Proposer {
                 own: node,
                 raft: raft.clone(),

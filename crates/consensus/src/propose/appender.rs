@@ -3,7 +3,7 @@
 //! A round of Raft costs each node a sync, messages and wake-ups, whether it carries one entry or
 //! fifty, and openraft begins a round for whatever it has been given.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::StreamExt as _;
 use openraft::errors::ClientWriteError;
@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{AttemptError, groups::in_groups, unknown};
 use crate::{
+    clock::Clocks,
     command::EncodedCommand,
     outcome::{Outcome, ProposeError},
     raft::Raft,
@@ -37,14 +38,18 @@ struct Waiter {
 
 impl Appender {
     /// An appender, and the task that has to run for it.
-    pub(crate) fn new(raft: Raft) -> (Self, impl Future<Output = ()>) {
+    pub(crate) fn new(raft: Raft, clocks: Arc<dyn Clocks>) -> (Self, impl Future<Output = ()>) {
         let (queue, commands) = mpsc::unbounded_channel();
         let appender = Self {
             raft: raft.clone(),
             queue,
         };
+        let now = move || clocks.boot();
         let work = move |group| write(raft.clone(), group);
-        (appender, in_groups(commands, MAX_BATCH, LONGEST_WAIT, work))
+        (
+            appender,
+            in_groups(commands, MAX_BATCH, LONGEST_WAIT, now, work),
+        )
     }
 
     /// Appends a command, and returns its outcome. `guards` are kept for as long as the command is

@@ -1,7 +1,7 @@
 //! Forwards short, non-urgent commands in batches, because a call between nodes costs more than
 //! such a command. Each is answered separately, as soon as the leader has its outcome.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use chancery_credential::NodeNumber;
 use chancery_wire::peer as pb;
@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{AttemptError, groups::in_groups, hop::lost, unknown};
 use crate::{
+    clock::Clocks,
     outcome::ProposeError,
     peers::{dialer::PeerClient, limits::MAX_GROUP_COMMANDS},
 };
@@ -35,9 +36,10 @@ struct Waiting {
 
 impl Forwarder {
     /// A forwarder, and the task that has to run for it.
-    pub(crate) fn new() -> (Self, impl Future<Output = ()>) {
+    pub(crate) fn new(clocks: Arc<dyn Clocks>) -> (Self, impl Future<Output = ()>) {
         let (queue, commands) = mpsc::unbounded_channel();
-        let task = in_groups(commands, MAX_GROUP_COMMANDS, LONGEST_WAIT, send);
+        let now = move || clocks.boot();
+        let task = in_groups(commands, MAX_GROUP_COMMANDS, LONGEST_WAIT, now, send);
         (Self(queue), task)
     }
 
