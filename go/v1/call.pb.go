@@ -990,6 +990,1687 @@ func (x *CallThrottle) GetUntilMs() uint64 {
 	return 0
 }
 
+// What a gateway knows about a call. It never contains a query, a prompt or a credential.
+type CallDetails struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What the call does, changes first. For an MCP server, the tool. Empty if the request was not
+	// classified.
+	Operations []*CallOperation `protobuf:"bytes,1,rep,name=operations,proto3" json:"operations,omitempty"`
+	// Whether further operations did not fit into the record.
+	HasMoreOperations bool `protobuf:"varint,2,opt,name=has_more_operations,json=hasMoreOperations,proto3" json:"has_more_operations,omitempty"`
+	// Whether the call may change something. This includes every MCP tool call, and every
+	// unclassified request with an unsafe method.
+	IsChange bool `protobuf:"varint,3,opt,name=is_change,json=isChange,proto3" json:"is_change,omitempty"`
+	// The upstream host, with its port unless that is 443.
+	Host string `protobuf:"bytes,4,opt,name=host,proto3" json:"host,omitempty"`
+	// The path without its query, cut at 1,024 bytes. Empty unless the connection records paths.
+	Path string `protobuf:"bytes,5,opt,name=path,proto3" json:"path,omitempty"`
+	// The HTTP status of the upstream server's response, or 0 without one.
+	Status uint32 `protobuf:"varint,6,opt,name=status,proto3" json:"status,omitempty"`
+	// The reason code if the call was sent, and its response did not arrive, could not be relayed, or
+	// reported a failure under status 200.
+	Error string `protobuf:"bytes,7,opt,name=error,proto3" json:"error,omitempty"`
+	// The time until the response's headers or, if its body is read for the record, until its end.
+	DurationMs uint32 `protobuf:"varint,8,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
+	// Set for a model call, unless the provider rejected it.
+	Usage *CallUsage `protobuf:"bytes,9,opt,name=usage,proto3" json:"usage,omitempty"`
+	// The owners of the agents in the token.
+	Owners []string `protobuf:"bytes,10,rep,name=owners,proto3" json:"owners,omitempty"`
+	// Not 0 if the call was recorded in advance. It is then reported twice, with the same `number`
+	// and `time_ms`. The number is unique within the process.
+	Number uint64 `protobuf:"varint,11,opt,name=number,proto3" json:"number,omitempty"`
+	// Whether this is the record that was made in advance. The call is in progress, or its result was
+	// lost.
+	IsPending bool `protobuf:"varint,12,opt,name=is_pending,json=isPending,proto3" json:"is_pending,omitempty"`
+	// Whether the call was sent without the connection's credential.
+	IsAnonymous   bool `protobuf:"varint,13,opt,name=is_anonymous,json=isAnonymous,proto3" json:"is_anonymous,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallDetails) Reset() {
+	*x = CallDetails{}
+	mi := &file_chancery_v1_call_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallDetails) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallDetails) ProtoMessage() {}
+
+func (x *CallDetails) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallDetails.ProtoReflect.Descriptor instead.
+func (*CallDetails) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *CallDetails) GetOperations() []*CallOperation {
+	if x != nil {
+		return x.Operations
+	}
+	return nil
+}
+
+func (x *CallDetails) GetHasMoreOperations() bool {
+	if x != nil {
+		return x.HasMoreOperations
+	}
+	return false
+}
+
+func (x *CallDetails) GetIsChange() bool {
+	if x != nil {
+		return x.IsChange
+	}
+	return false
+}
+
+func (x *CallDetails) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *CallDetails) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *CallDetails) GetStatus() uint32 {
+	if x != nil {
+		return x.Status
+	}
+	return 0
+}
+
+func (x *CallDetails) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *CallDetails) GetDurationMs() uint32 {
+	if x != nil {
+		return x.DurationMs
+	}
+	return 0
+}
+
+func (x *CallDetails) GetUsage() *CallUsage {
+	if x != nil {
+		return x.Usage
+	}
+	return nil
+}
+
+func (x *CallDetails) GetOwners() []string {
+	if x != nil {
+		return x.Owners
+	}
+	return nil
+}
+
+func (x *CallDetails) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *CallDetails) GetIsPending() bool {
+	if x != nil {
+		return x.IsPending
+	}
+	return false
+}
+
+func (x *CallDetails) GetIsAnonymous() bool {
+	if x != nil {
+		return x.IsAnonymous
+	}
+	return false
+}
+
+// One thing that a call does.
+type CallOperation struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The operation, such as `pulls.merge`.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The arguments that are declared as resources, except for those that the request lacks.
+	Resources     []*CallResource `protobuf:"bytes,2,rep,name=resources,proto3" json:"resources,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallOperation) Reset() {
+	*x = CallOperation{}
+	mi := &file_chancery_v1_call_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallOperation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallOperation) ProtoMessage() {}
+
+func (x *CallOperation) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallOperation.ProtoReflect.Descriptor instead.
+func (*CallOperation) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *CallOperation) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CallOperation) GetResources() []*CallResource {
+	if x != nil {
+		return x.Resources
+	}
+	return nil
+}
+
+// An argument that names a resource.
+type CallResource struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The argument, such as `repo`.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Its value, at most 256 bytes.
+	Value string `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	// Whether the value was cut or masked. If the value is also empty, it is unknown, or the
+	// connection does not record resources.
+	IsInexact     bool `protobuf:"varint,3,opt,name=is_inexact,json=isInexact,proto3" json:"is_inexact,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallResource) Reset() {
+	*x = CallResource{}
+	mi := &file_chancery_v1_call_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallResource) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallResource) ProtoMessage() {}
+
+func (x *CallResource) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallResource.ProtoReflect.Descriptor instead.
+func (*CallResource) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *CallResource) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CallResource) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *CallResource) GetIsInexact() bool {
+	if x != nil {
+		return x.IsInexact
+	}
+	return false
+}
+
+// What a model call used. The four token counts do not overlap.
+type CallUsage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The model that the response names, or else the requested one. May be empty.
+	Model string `protobuf:"bytes,1,opt,name=model,proto3" json:"model,omitempty"`
+	// Input tokens that were neither read from the cache nor written to it.
+	InputTokens uint64 `protobuf:"varint,2,opt,name=input_tokens,json=inputTokens,proto3" json:"input_tokens,omitempty"`
+	// Input tokens that were read from the cache.
+	CachedTokens uint64 `protobuf:"varint,3,opt,name=cached_tokens,json=cachedTokens,proto3" json:"cached_tokens,omitempty"`
+	// Input tokens that were written to the cache.
+	CacheWriteTokens uint64 `protobuf:"varint,4,opt,name=cache_write_tokens,json=cacheWriteTokens,proto3" json:"cache_write_tokens,omitempty"`
+	// Output tokens, including reasoning.
+	OutputTokens uint64 `protobuf:"varint,5,opt,name=output_tokens,json=outputTokens,proto3" json:"output_tokens,omitempty"`
+	// The cost. Under a money budget, it is what the budget was charged. Unset if the model has no
+	// price.
+	CostNanodollars *uint64 `protobuf:"varint,6,opt,name=cost_nanodollars,json=costNanodollars,proto3,oneof" json:"cost_nanodollars,omitempty"`
+	// Whether the response ended without its final usage.
+	IsEstimate    bool `protobuf:"varint,7,opt,name=is_estimate,json=isEstimate,proto3" json:"is_estimate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallUsage) Reset() {
+	*x = CallUsage{}
+	mi := &file_chancery_v1_call_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallUsage) ProtoMessage() {}
+
+func (x *CallUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallUsage.ProtoReflect.Descriptor instead.
+func (*CallUsage) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *CallUsage) GetModel() string {
+	if x != nil {
+		return x.Model
+	}
+	return ""
+}
+
+func (x *CallUsage) GetInputTokens() uint64 {
+	if x != nil {
+		return x.InputTokens
+	}
+	return 0
+}
+
+func (x *CallUsage) GetCachedTokens() uint64 {
+	if x != nil {
+		return x.CachedTokens
+	}
+	return 0
+}
+
+func (x *CallUsage) GetCacheWriteTokens() uint64 {
+	if x != nil {
+		return x.CacheWriteTokens
+	}
+	return 0
+}
+
+func (x *CallUsage) GetOutputTokens() uint64 {
+	if x != nil {
+		return x.OutputTokens
+	}
+	return 0
+}
+
+func (x *CallUsage) GetCostNanodollars() uint64 {
+	if x != nil && x.CostNanodollars != nil {
+		return *x.CostNanodollars
+	}
+	return 0
+}
+
+func (x *CallUsage) GetIsEstimate() bool {
+	if x != nil {
+		return x.IsEstimate
+	}
+	return false
+}
+
+// A `CallCount` with details. The two have the same encoding.
+type DetailedCall struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in `CallCount`.
+	TimeMs uint64 `protobuf:"varint,1,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
+	// As in `CallCount`.
+	SpanMs uint32 `protobuf:"varint,2,opt,name=span_ms,json=spanMs,proto3" json:"span_ms,omitempty"`
+	// As in `CallCount`. It is 1 if `details` is set.
+	Count uint32 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	// As in `CallCount`.
+	Method string `protobuf:"bytes,4,opt,name=method,proto3" json:"method,omitempty"`
+	// As in `CallCount`.
+	Tool string `protobuf:"bytes,5,opt,name=tool,proto3" json:"tool,omitempty"`
+	// As in `CallCount`.
+	Outcome CallOutcome `protobuf:"varint,6,opt,name=outcome,proto3,enum=chancery.v1.CallOutcome" json:"outcome,omitempty"`
+	// As in `CallCount`.
+	Reason string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Set only for calls to connections.
+	Details       *CallDetails `protobuf:"bytes,8,opt,name=details,proto3" json:"details,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DetailedCall) Reset() {
+	*x = DetailedCall{}
+	mi := &file_chancery_v1_call_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DetailedCall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DetailedCall) ProtoMessage() {}
+
+func (x *DetailedCall) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DetailedCall.ProtoReflect.Descriptor instead.
+func (*DetailedCall) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *DetailedCall) GetTimeMs() uint64 {
+	if x != nil {
+		return x.TimeMs
+	}
+	return 0
+}
+
+func (x *DetailedCall) GetSpanMs() uint32 {
+	if x != nil {
+		return x.SpanMs
+	}
+	return 0
+}
+
+func (x *DetailedCall) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *DetailedCall) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *DetailedCall) GetTool() string {
+	if x != nil {
+		return x.Tool
+	}
+	return ""
+}
+
+func (x *DetailedCall) GetOutcome() CallOutcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return CallOutcome_CALL_OUTCOME_UNSPECIFIED
+}
+
+func (x *DetailedCall) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *DetailedCall) GetDetails() *CallDetails {
+	if x != nil {
+		return x.Details
+	}
+	return nil
+}
+
+// A `TokenCalls` with details. The two have the same encoding.
+type DetailedCalls struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The token.
+	Token *CallToken `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	// The calls.
+	Calls         []*DetailedCall `protobuf:"bytes,2,rep,name=calls,proto3" json:"calls,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DetailedCalls) Reset() {
+	*x = DetailedCalls{}
+	mi := &file_chancery_v1_call_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DetailedCalls) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DetailedCalls) ProtoMessage() {}
+
+func (x *DetailedCalls) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DetailedCalls.ProtoReflect.Descriptor instead.
+func (*DetailedCalls) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *DetailedCalls) GetToken() *CallToken {
+	if x != nil {
+		return x.Token
+	}
+	return nil
+}
+
+func (x *DetailedCalls) GetCalls() []*DetailedCall {
+	if x != nil {
+		return x.Calls
+	}
+	return nil
+}
+
+// A `CallRecord` with details. The two have the same encoding.
+type DetailedRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Identifies the call. It is the same at every node, and before and after the call has completed.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The token.
+	Token *CallToken `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// The calls.
+	Calls *CallCount `protobuf:"bytes,3,opt,name=calls,proto3" json:"calls,omitempty"`
+	// The principal that reported the calls.
+	Reporter string `protobuf:"bytes,4,opt,name=reporter,proto3" json:"reporter,omitempty"`
+	// Unset for services, for older gateways, and if the token was refused.
+	Details       *CallDetails `protobuf:"bytes,5,opt,name=details,proto3" json:"details,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DetailedRecord) Reset() {
+	*x = DetailedRecord{}
+	mi := &file_chancery_v1_call_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DetailedRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DetailedRecord) ProtoMessage() {}
+
+func (x *DetailedRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DetailedRecord.ProtoReflect.Descriptor instead.
+func (*DetailedRecord) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *DetailedRecord) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *DetailedRecord) GetToken() *CallToken {
+	if x != nil {
+		return x.Token
+	}
+	return nil
+}
+
+func (x *DetailedRecord) GetCalls() *CallCount {
+	if x != nil {
+		return x.Calls
+	}
+	return nil
+}
+
+func (x *DetailedRecord) GetReporter() string {
+	if x != nil {
+		return x.Reporter
+	}
+	return ""
+}
+
+func (x *DetailedRecord) GetDetails() *CallDetails {
+	if x != nil {
+		return x.Details
+	}
+	return nil
+}
+
+// The request of `CallService.RecordCalls`, at most 64 KiB. It extends the encoding of
+// `ReportCallsRequest`.
+type RecordCallsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A random number that identifies the reporting process.
+	Process uint64 `protobuf:"fixed64,1,opt,name=process,proto3" json:"process,omitempty"`
+	// The batch's number within the process, from 1. Repeat a batch unchanged until a node
+	// acknowledges it.
+	Sequence uint64 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// When the batch was created, in milliseconds since the Unix epoch.
+	TimeMs uint64 `protobuf:"varint,3,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
+	// The calls, grouped by token. May be empty.
+	Tokens []*DetailedCalls `protobuf:"bytes,4,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	// The number of calls that the reporter has dropped since its previous batch.
+	Dropped uint64 `protobuf:"varint,5,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	// Promises another batch within five seconds. If none arrives for 15 seconds, searches show a
+	// gap.
+	IsOpen bool `protobuf:"varint,6,opt,name=is_open,json=isOpen,proto3" json:"is_open,omitempty"`
+	// The number of changes that were sent before a majority had stored their records. They are
+	// recorded as a gap.
+	Unconfirmed   uint64 `protobuf:"varint,7,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordCallsRequest) Reset() {
+	*x = RecordCallsRequest{}
+	mi := &file_chancery_v1_call_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordCallsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordCallsRequest) ProtoMessage() {}
+
+func (x *RecordCallsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordCallsRequest.ProtoReflect.Descriptor instead.
+func (*RecordCallsRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *RecordCallsRequest) GetProcess() uint64 {
+	if x != nil {
+		return x.Process
+	}
+	return 0
+}
+
+func (x *RecordCallsRequest) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *RecordCallsRequest) GetTimeMs() uint64 {
+	if x != nil {
+		return x.TimeMs
+	}
+	return 0
+}
+
+func (x *RecordCallsRequest) GetTokens() []*DetailedCalls {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
+func (x *RecordCallsRequest) GetDropped() uint64 {
+	if x != nil {
+		return x.Dropped
+	}
+	return 0
+}
+
+func (x *RecordCallsRequest) GetIsOpen() bool {
+	if x != nil {
+		return x.IsOpen
+	}
+	return false
+}
+
+func (x *RecordCallsRequest) GetUnconfirmed() uint64 {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return 0
+}
+
+// The response of `CallService.RecordCalls`. It extends the encoding of `ReportCallsResponse`.
+type RecordCallsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of nodes that have stored the batch.
+	Copies uint32 `protobuf:"varint,1,opt,name=copies,proto3" json:"copies,omitempty"`
+	// The audiences whose calls were not recorded, because the caller may not report for them.
+	RefusedAudiences []string `protobuf:"bytes,2,rep,name=refused_audiences,json=refusedAudiences,proto3" json:"refused_audiences,omitempty"`
+	// Whether a majority of the voters has stored the batch.
+	IsAtMajority  bool `protobuf:"varint,3,opt,name=is_at_majority,json=isAtMajority,proto3" json:"is_at_majority,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordCallsResponse) Reset() {
+	*x = RecordCallsResponse{}
+	mi := &file_chancery_v1_call_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordCallsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordCallsResponse) ProtoMessage() {}
+
+func (x *RecordCallsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordCallsResponse.ProtoReflect.Descriptor instead.
+func (*RecordCallsResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *RecordCallsResponse) GetCopies() uint32 {
+	if x != nil {
+		return x.Copies
+	}
+	return 0
+}
+
+func (x *RecordCallsResponse) GetRefusedAudiences() []string {
+	if x != nil {
+		return x.RefusedAudiences
+	}
+	return nil
+}
+
+func (x *RecordCallsResponse) GetIsAtMajority() bool {
+	if x != nil {
+		return x.IsAtMajority
+	}
+	return false
+}
+
+// Filters on the details of calls. A record with `has_more_operations` matches any operation and
+// resource.
+type CallFilter struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Lists only calls that may change something.
+	OnlyChanges bool `protobuf:"varint,1,opt,name=only_changes,json=onlyChanges,proto3" json:"only_changes,omitempty"`
+	// An operation's name, or a prefix followed by `*`.
+	Operation string `protobuf:"bytes,2,opt,name=operation,proto3" json:"operation,omitempty"`
+	// Resources that the same operation must have. Values ignore ASCII case, and may end in `*`.
+	Resources     []*CallResource `protobuf:"bytes,3,rep,name=resources,proto3" json:"resources,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallFilter) Reset() {
+	*x = CallFilter{}
+	mi := &file_chancery_v1_call_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallFilter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallFilter) ProtoMessage() {}
+
+func (x *CallFilter) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallFilter.ProtoReflect.Descriptor instead.
+func (*CallFilter) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *CallFilter) GetOnlyChanges() bool {
+	if x != nil {
+		return x.OnlyChanges
+	}
+	return false
+}
+
+func (x *CallFilter) GetOperation() string {
+	if x != nil {
+		return x.Operation
+	}
+	return ""
+}
+
+func (x *CallFilter) GetResources() []*CallResource {
+	if x != nil {
+		return x.Resources
+	}
+	return nil
+}
+
+// The request of `CallService.SearchCalls`.
+type SearchCallsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The period, the page and the basic filters.
+	Query *ListCallsRequest `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
+	// Further filters.
+	Filter        *CallFilter `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SearchCallsRequest) Reset() {
+	*x = SearchCallsRequest{}
+	mi := &file_chancery_v1_call_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchCallsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchCallsRequest) ProtoMessage() {}
+
+func (x *SearchCallsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchCallsRequest.ProtoReflect.Descriptor instead.
+func (*SearchCallsRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *SearchCallsRequest) GetQuery() *ListCallsRequest {
+	if x != nil {
+		return x.Query
+	}
+	return nil
+}
+
+func (x *SearchCallsRequest) GetFilter() *CallFilter {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
+// The response of `CallService.SearchCalls`. It has the same encoding as `ListCallsResponse`.
+type SearchCallsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The matching calls, newest first.
+	Records []*DetailedRecord `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
+	// As in `ListCallsResponse`.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// As in `ListCallsResponse`.
+	Gaps []*CallGap `protobuf:"bytes,3,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	// As in `ListCallsResponse`.
+	UnansweredNodes []string `protobuf:"bytes,4,rep,name=unanswered_nodes,json=unansweredNodes,proto3" json:"unanswered_nodes,omitempty"`
+	// As in `ListCallsResponse`.
+	NowMs         uint64 `protobuf:"varint,5,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SearchCallsResponse) Reset() {
+	*x = SearchCallsResponse{}
+	mi := &file_chancery_v1_call_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchCallsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchCallsResponse) ProtoMessage() {}
+
+func (x *SearchCallsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchCallsResponse.ProtoReflect.Descriptor instead.
+func (*SearchCallsResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *SearchCallsResponse) GetRecords() []*DetailedRecord {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+func (x *SearchCallsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *SearchCallsResponse) GetGaps() []*CallGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+func (x *SearchCallsResponse) GetUnansweredNodes() []string {
+	if x != nil {
+		return x.UnansweredNodes
+	}
+	return nil
+}
+
+func (x *SearchCallsResponse) GetNowMs() uint64 {
+	if x != nil {
+		return x.NowMs
+	}
+	return 0
+}
+
+// How far one node's call log has been read. It stays valid after that node has handed over its
+// log.
+type CallLogPosition struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of the node that wrote the log.
+	Node uint64 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	// The segment.
+	Segment uint64 `protobuf:"varint,2,opt,name=segment,proto3" json:"segment,omitempty"`
+	// The byte offset in the segment.
+	Offset uint64 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
+	// The hash of the chain at that offset.
+	Hash []byte `protobuf:"bytes,4,opt,name=hash,proto3" json:"hash,omitempty"`
+	// When the node received the last batch before the offset.
+	ReceivedMs    uint64 `protobuf:"varint,5,opt,name=received_ms,json=receivedMs,proto3" json:"received_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallLogPosition) Reset() {
+	*x = CallLogPosition{}
+	mi := &file_chancery_v1_call_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallLogPosition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallLogPosition) ProtoMessage() {}
+
+func (x *CallLogPosition) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallLogPosition.ProtoReflect.Descriptor instead.
+func (*CallLogPosition) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *CallLogPosition) GetNode() uint64 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *CallLogPosition) GetSegment() uint64 {
+	if x != nil {
+		return x.Segment
+	}
+	return 0
+}
+
+func (x *CallLogPosition) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *CallLogPosition) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+func (x *CallLogPosition) GetReceivedMs() uint64 {
+	if x != nil {
+		return x.ReceivedMs
+	}
+	return 0
+}
+
+// A batch in a call log. Several logs have a copy, with the same `reporter`, `process` and
+// `sequence`.
+type StoredReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The principal that sent the batch.
+	Reporter string `protobuf:"bytes,1,opt,name=reporter,proto3" json:"reporter,omitempty"`
+	// As in `RecordCallsRequest`.
+	Process uint64 `protobuf:"fixed64,2,opt,name=process,proto3" json:"process,omitempty"`
+	// As in `RecordCallsRequest`.
+	Sequence uint64 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// When the node received the batch, in milliseconds since the Unix epoch.
+	ReceivedMs uint64 `protobuf:"varint,4,opt,name=received_ms,json=receivedMs,proto3" json:"received_ms,omitempty"`
+	// Encoded `DetailedCalls`. An entry that was refused or filtered out is empty.
+	Tokens [][]byte `protobuf:"bytes,5,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	// The calls that the batch reports as lost.
+	Gap *CallGap `protobuf:"bytes,6,opt,name=gap,proto3" json:"gap,omitempty"`
+	// As in `RecordCallsRequest`.
+	IsOpen        bool `protobuf:"varint,7,opt,name=is_open,json=isOpen,proto3" json:"is_open,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoredReport) Reset() {
+	*x = StoredReport{}
+	mi := &file_chancery_v1_call_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoredReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoredReport) ProtoMessage() {}
+
+func (x *StoredReport) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoredReport.ProtoReflect.Descriptor instead.
+func (*StoredReport) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *StoredReport) GetReporter() string {
+	if x != nil {
+		return x.Reporter
+	}
+	return ""
+}
+
+func (x *StoredReport) GetProcess() uint64 {
+	if x != nil {
+		return x.Process
+	}
+	return 0
+}
+
+func (x *StoredReport) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *StoredReport) GetReceivedMs() uint64 {
+	if x != nil {
+		return x.ReceivedMs
+	}
+	return 0
+}
+
+func (x *StoredReport) GetTokens() [][]byte {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
+func (x *StoredReport) GetGap() *CallGap {
+	if x != nil {
+		return x.Gap
+	}
+	return nil
+}
+
+func (x *StoredReport) GetIsOpen() bool {
+	if x != nil {
+		return x.IsOpen
+	}
+	return false
+}
+
+// The request of `CallService.ReadCallLogs`.
+type ReadCallLogsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The latest position that a response has returned for each log.
+	Positions []*CallLogPosition `protobuf:"bytes,1,rep,name=positions,proto3" json:"positions,omitempty"`
+	// Skips the batches that were received before this time, in milliseconds since the Unix epoch.
+	SinceMs uint64 `protobuf:"varint,2,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	// Returns only the entries that contain this text, such as a SPIFFE ID.
+	Containing string `protobuf:"bytes,3,opt,name=containing,proto3" json:"containing,omitempty"`
+	// Returns only the entries that have a model call.
+	OnlyUsage     bool `protobuf:"varint,4,opt,name=only_usage,json=onlyUsage,proto3" json:"only_usage,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadCallLogsRequest) Reset() {
+	*x = ReadCallLogsRequest{}
+	mi := &file_chancery_v1_call_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadCallLogsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadCallLogsRequest) ProtoMessage() {}
+
+func (x *ReadCallLogsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadCallLogsRequest.ProtoReflect.Descriptor instead.
+func (*ReadCallLogsRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *ReadCallLogsRequest) GetPositions() []*CallLogPosition {
+	if x != nil {
+		return x.Positions
+	}
+	return nil
+}
+
+func (x *ReadCallLogsRequest) GetSinceMs() uint64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *ReadCallLogsRequest) GetContaining() string {
+	if x != nil {
+		return x.Containing
+	}
+	return ""
+}
+
+func (x *ReadCallLogsRequest) GetOnlyUsage() bool {
+	if x != nil {
+		return x.OnlyUsage
+	}
+	return false
+}
+
+// The response of `CallService.ReadCallLogs`.
+type ReadCallLogsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The next batches of each log, including duplicates.
+	Reports []*StoredReport `protobuf:"bytes,1,rep,name=reports,proto3" json:"reports,omitempty"`
+	// The new positions. Keep the previous position of a log that is not listed.
+	Positions []*CallLogPosition `protobuf:"bytes,2,rep,name=positions,proto3" json:"positions,omitempty"`
+	// The parts of logs that were deleted, damaged or lost before they were read.
+	Gaps []*CallGap `protobuf:"bytes,3,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	// Whether more can be read at once.
+	HasMore bool `protobuf:"varint,4,opt,name=has_more,json=hasMore,proto3" json:"has_more,omitempty"`
+	// The logs of the nodes that answered have been read up to this time. 0 if a majority of the
+	// voters did not answer.
+	ReadUntilMs uint64 `protobuf:"varint,5,opt,name=read_until_ms,json=readUntilMs,proto3" json:"read_until_ms,omitempty"`
+	// The names of the nodes that did not answer.
+	UnansweredNodes []string `protobuf:"bytes,6,rep,name=unanswered_nodes,json=unansweredNodes,proto3" json:"unanswered_nodes,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *ReadCallLogsResponse) Reset() {
+	*x = ReadCallLogsResponse{}
+	mi := &file_chancery_v1_call_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadCallLogsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadCallLogsResponse) ProtoMessage() {}
+
+func (x *ReadCallLogsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadCallLogsResponse.ProtoReflect.Descriptor instead.
+func (*ReadCallLogsResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *ReadCallLogsResponse) GetReports() []*StoredReport {
+	if x != nil {
+		return x.Reports
+	}
+	return nil
+}
+
+func (x *ReadCallLogsResponse) GetPositions() []*CallLogPosition {
+	if x != nil {
+		return x.Positions
+	}
+	return nil
+}
+
+func (x *ReadCallLogsResponse) GetGaps() []*CallGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+func (x *ReadCallLogsResponse) GetHasMore() bool {
+	if x != nil {
+		return x.HasMore
+	}
+	return false
+}
+
+func (x *ReadCallLogsResponse) GetReadUntilMs() uint64 {
+	if x != nil {
+		return x.ReadUntilMs
+	}
+	return 0
+}
+
+func (x *ReadCallLogsResponse) GetUnansweredNodes() []string {
+	if x != nil {
+		return x.UnansweredNodes
+	}
+	return nil
+}
+
+// The total of some model calls. Of the first five fields, only those in `group_by` are set.
+type Spending struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The start of the day in UTC, in milliseconds since the Unix epoch.
+	DayMs uint64 `protobuf:"varint,1,opt,name=day_ms,json=dayMs,proto3" json:"day_ms,omitempty"`
+	// An owner. A call counts for every owner in its token, as it does in budgets.
+	Owner string `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	// The SPIFFE ID of the calling agent.
+	Agent string `protobuf:"bytes,3,opt,name=agent,proto3" json:"agent,omitempty"`
+	// The connection's name.
+	Connection string `protobuf:"bytes,4,opt,name=connection,proto3" json:"connection,omitempty"`
+	// The model.
+	Model string `protobuf:"bytes,5,opt,name=model,proto3" json:"model,omitempty"`
+	// The number of calls.
+	Calls uint64 `protobuf:"varint,6,opt,name=calls,proto3" json:"calls,omitempty"`
+	// As in `CallUsage`.
+	InputTokens uint64 `protobuf:"varint,7,opt,name=input_tokens,json=inputTokens,proto3" json:"input_tokens,omitempty"`
+	// As in `CallUsage`.
+	CachedTokens uint64 `protobuf:"varint,8,opt,name=cached_tokens,json=cachedTokens,proto3" json:"cached_tokens,omitempty"`
+	// As in `CallUsage`.
+	CacheWriteTokens uint64 `protobuf:"varint,9,opt,name=cache_write_tokens,json=cacheWriteTokens,proto3" json:"cache_write_tokens,omitempty"`
+	// As in `CallUsage`.
+	OutputTokens uint64 `protobuf:"varint,10,opt,name=output_tokens,json=outputTokens,proto3" json:"output_tokens,omitempty"`
+	// The cost of the calls that had a price.
+	CostNanodollars uint64 `protobuf:"varint,11,opt,name=cost_nanodollars,json=costNanodollars,proto3" json:"cost_nanodollars,omitempty"`
+	// The number of calls without a price.
+	UnpricedCalls uint64 `protobuf:"varint,12,opt,name=unpriced_calls,json=unpricedCalls,proto3" json:"unpriced_calls,omitempty"`
+	// The number of calls that ended without their final usage.
+	EstimatedCalls uint64 `protobuf:"varint,13,opt,name=estimated_calls,json=estimatedCalls,proto3" json:"estimated_calls,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Spending) Reset() {
+	*x = Spending{}
+	mi := &file_chancery_v1_call_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Spending) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Spending) ProtoMessage() {}
+
+func (x *Spending) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Spending.ProtoReflect.Descriptor instead.
+func (*Spending) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *Spending) GetDayMs() uint64 {
+	if x != nil {
+		return x.DayMs
+	}
+	return 0
+}
+
+func (x *Spending) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *Spending) GetAgent() string {
+	if x != nil {
+		return x.Agent
+	}
+	return ""
+}
+
+func (x *Spending) GetConnection() string {
+	if x != nil {
+		return x.Connection
+	}
+	return ""
+}
+
+func (x *Spending) GetModel() string {
+	if x != nil {
+		return x.Model
+	}
+	return ""
+}
+
+func (x *Spending) GetCalls() uint64 {
+	if x != nil {
+		return x.Calls
+	}
+	return 0
+}
+
+func (x *Spending) GetInputTokens() uint64 {
+	if x != nil {
+		return x.InputTokens
+	}
+	return 0
+}
+
+func (x *Spending) GetCachedTokens() uint64 {
+	if x != nil {
+		return x.CachedTokens
+	}
+	return 0
+}
+
+func (x *Spending) GetCacheWriteTokens() uint64 {
+	if x != nil {
+		return x.CacheWriteTokens
+	}
+	return 0
+}
+
+func (x *Spending) GetOutputTokens() uint64 {
+	if x != nil {
+		return x.OutputTokens
+	}
+	return 0
+}
+
+func (x *Spending) GetCostNanodollars() uint64 {
+	if x != nil {
+		return x.CostNanodollars
+	}
+	return 0
+}
+
+func (x *Spending) GetUnpricedCalls() uint64 {
+	if x != nil {
+		return x.UnpricedCalls
+	}
+	return 0
+}
+
+func (x *Spending) GetEstimatedCalls() uint64 {
+	if x != nil {
+		return x.EstimatedCalls
+	}
+	return 0
+}
+
+// The request of `CallService.ListSpending`. It covers every day in UTC that overlaps the period.
+type ListSpendingRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The start of the period, in milliseconds since the Unix epoch.
+	SinceMs uint64 `protobuf:"varint,1,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	// The end of the period, which is excluded. 0 means no limit.
+	UntilMs uint64 `protobuf:"varint,2,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
+	// Counts only the calls by the agent with this SPIFFE ID.
+	Agent string `protobuf:"bytes,3,opt,name=agent,proto3" json:"agent,omitempty"`
+	// Counts only the calls with this owner.
+	Owner string `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
+	// Counts only the calls to this connection.
+	Connection string `protobuf:"bytes,5,opt,name=connection,proto3" json:"connection,omitempty"`
+	// Any of `day`, `owner`, `agent`, `connection` and `model`.
+	GroupBy       []string `protobuf:"bytes,6,rep,name=group_by,json=groupBy,proto3" json:"group_by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSpendingRequest) Reset() {
+	*x = ListSpendingRequest{}
+	mi := &file_chancery_v1_call_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSpendingRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSpendingRequest) ProtoMessage() {}
+
+func (x *ListSpendingRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSpendingRequest.ProtoReflect.Descriptor instead.
+func (*ListSpendingRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *ListSpendingRequest) GetSinceMs() uint64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *ListSpendingRequest) GetUntilMs() uint64 {
+	if x != nil {
+		return x.UntilMs
+	}
+	return 0
+}
+
+func (x *ListSpendingRequest) GetAgent() string {
+	if x != nil {
+		return x.Agent
+	}
+	return ""
+}
+
+func (x *ListSpendingRequest) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *ListSpendingRequest) GetConnection() string {
+	if x != nil {
+		return x.Connection
+	}
+	return ""
+}
+
+func (x *ListSpendingRequest) GetGroupBy() []string {
+	if x != nil {
+		return x.GroupBy
+	}
+	return nil
+}
+
+// The response of `CallService.ListSpending`.
+type ListSpendingResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The groups, by day and then by descending cost.
+	Groups []*Spending `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	// The total, in which each call counts once.
+	Total *Spending `protobuf:"bytes,2,opt,name=total,proto3" json:"total,omitempty"`
+	// Whether groups were left out, because the response is limited to 2 MiB. `total` includes them.
+	IsTruncated bool `protobuf:"varint,3,opt,name=is_truncated,json=isTruncated,proto3" json:"is_truncated,omitempty"`
+	// Whether the call log had a gap in the period, so that the totals may be too low.
+	HasGaps bool `protobuf:"varint,4,opt,name=has_gaps,json=hasGaps,proto3" json:"has_gaps,omitempty"`
+	// When the cluster began to keep totals.
+	CountedSinceMs uint64 `protobuf:"varint,5,opt,name=counted_since_ms,json=countedSinceMs,proto3" json:"counted_since_ms,omitempty"`
+	// The totals include the calls that were reported up to this time.
+	CountedUntilMs uint64 `protobuf:"varint,6,opt,name=counted_until_ms,json=countedUntilMs,proto3" json:"counted_until_ms,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ListSpendingResponse) Reset() {
+	*x = ListSpendingResponse{}
+	mi := &file_chancery_v1_call_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSpendingResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSpendingResponse) ProtoMessage() {}
+
+func (x *ListSpendingResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSpendingResponse.ProtoReflect.Descriptor instead.
+func (*ListSpendingResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *ListSpendingResponse) GetGroups() []*Spending {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *ListSpendingResponse) GetTotal() *Spending {
+	if x != nil {
+		return x.Total
+	}
+	return nil
+}
+
+func (x *ListSpendingResponse) GetIsTruncated() bool {
+	if x != nil {
+		return x.IsTruncated
+	}
+	return false
+}
+
+func (x *ListSpendingResponse) GetHasGaps() bool {
+	if x != nil {
+		return x.HasGaps
+	}
+	return false
+}
+
+func (x *ListSpendingResponse) GetCountedSinceMs() uint64 {
+	if x != nil {
+		return x.CountedSinceMs
+	}
+	return 0
+}
+
+func (x *ListSpendingResponse) GetCountedUntilMs() uint64 {
+	if x != nil {
+		return x.CountedUntilMs
+	}
+	return 0
+}
+
 var File_chancery_v1_call_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_call_proto_rawDesc = "" +
@@ -1061,16 +2742,165 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	"\fCallThrottle\x12\x14\n" +
 	"\x05agent\x18\x01 \x01(\tR\x05agent\x12\x14\n" +
 	"\x05calls\x18\x02 \x01(\x04R\x05calls\x12\x19\n" +
-	"\buntil_ms\x18\x03 \x01(\x04R\auntilMs*|\n" +
+	"\buntil_ms\x18\x03 \x01(\x04R\auntilMs\"\xad\x03\n" +
+	"\vCallDetails\x12:\n" +
+	"\n" +
+	"operations\x18\x01 \x03(\v2\x1a.chancery.v1.CallOperationR\n" +
+	"operations\x12.\n" +
+	"\x13has_more_operations\x18\x02 \x01(\bR\x11hasMoreOperations\x12\x1b\n" +
+	"\tis_change\x18\x03 \x01(\bR\bisChange\x12\x12\n" +
+	"\x04host\x18\x04 \x01(\tR\x04host\x12\x12\n" +
+	"\x04path\x18\x05 \x01(\tR\x04path\x12\x16\n" +
+	"\x06status\x18\x06 \x01(\rR\x06status\x12\x14\n" +
+	"\x05error\x18\a \x01(\tR\x05error\x12\x1f\n" +
+	"\vduration_ms\x18\b \x01(\rR\n" +
+	"durationMs\x12,\n" +
+	"\x05usage\x18\t \x01(\v2\x16.chancery.v1.CallUsageR\x05usage\x12\x16\n" +
+	"\x06owners\x18\n" +
+	" \x03(\tR\x06owners\x12\x16\n" +
+	"\x06number\x18\v \x01(\x04R\x06number\x12\x1d\n" +
+	"\n" +
+	"is_pending\x18\f \x01(\bR\tisPending\x12!\n" +
+	"\fis_anonymous\x18\r \x01(\bR\visAnonymous\"\\\n" +
+	"\rCallOperation\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x127\n" +
+	"\tresources\x18\x02 \x03(\v2\x19.chancery.v1.CallResourceR\tresources\"W\n" +
+	"\fCallResource\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1d\n" +
+	"\n" +
+	"is_inexact\x18\x03 \x01(\bR\tisInexact\"\xa2\x02\n" +
+	"\tCallUsage\x12\x14\n" +
+	"\x05model\x18\x01 \x01(\tR\x05model\x12!\n" +
+	"\finput_tokens\x18\x02 \x01(\x04R\vinputTokens\x12#\n" +
+	"\rcached_tokens\x18\x03 \x01(\x04R\fcachedTokens\x12,\n" +
+	"\x12cache_write_tokens\x18\x04 \x01(\x04R\x10cacheWriteTokens\x12#\n" +
+	"\routput_tokens\x18\x05 \x01(\x04R\foutputTokens\x12.\n" +
+	"\x10cost_nanodollars\x18\x06 \x01(\x04H\x00R\x0fcostNanodollars\x88\x01\x01\x12\x1f\n" +
+	"\vis_estimate\x18\a \x01(\bR\n" +
+	"isEstimateB\x13\n" +
+	"\x11_cost_nanodollars\"\x82\x02\n" +
+	"\fDetailedCall\x12\x17\n" +
+	"\atime_ms\x18\x01 \x01(\x04R\x06timeMs\x12\x17\n" +
+	"\aspan_ms\x18\x02 \x01(\rR\x06spanMs\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\rR\x05count\x12\x16\n" +
+	"\x06method\x18\x04 \x01(\tR\x06method\x12\x12\n" +
+	"\x04tool\x18\x05 \x01(\tR\x04tool\x122\n" +
+	"\aoutcome\x18\x06 \x01(\x0e2\x18.chancery.v1.CallOutcomeR\aoutcome\x12\x16\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\x122\n" +
+	"\adetails\x18\b \x01(\v2\x18.chancery.v1.CallDetailsR\adetails\"n\n" +
+	"\rDetailedCalls\x12,\n" +
+	"\x05token\x18\x01 \x01(\v2\x16.chancery.v1.CallTokenR\x05token\x12/\n" +
+	"\x05calls\x18\x02 \x03(\v2\x19.chancery.v1.DetailedCallR\x05calls\"\xcc\x01\n" +
+	"\x0eDetailedRecord\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12,\n" +
+	"\x05token\x18\x02 \x01(\v2\x16.chancery.v1.CallTokenR\x05token\x12,\n" +
+	"\x05calls\x18\x03 \x01(\v2\x16.chancery.v1.CallCountR\x05calls\x12\x1a\n" +
+	"\breporter\x18\x04 \x01(\tR\breporter\x122\n" +
+	"\adetails\x18\x05 \x01(\v2\x18.chancery.v1.CallDetailsR\adetails\"\xec\x01\n" +
+	"\x12RecordCallsRequest\x12\x18\n" +
+	"\aprocess\x18\x01 \x01(\x06R\aprocess\x12\x1a\n" +
+	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x17\n" +
+	"\atime_ms\x18\x03 \x01(\x04R\x06timeMs\x122\n" +
+	"\x06tokens\x18\x04 \x03(\v2\x1a.chancery.v1.DetailedCallsR\x06tokens\x12\x18\n" +
+	"\adropped\x18\x05 \x01(\x04R\adropped\x12\x17\n" +
+	"\ais_open\x18\x06 \x01(\bR\x06isOpen\x12 \n" +
+	"\vunconfirmed\x18\a \x01(\x04R\vunconfirmed\"\x80\x01\n" +
+	"\x13RecordCallsResponse\x12\x16\n" +
+	"\x06copies\x18\x01 \x01(\rR\x06copies\x12+\n" +
+	"\x11refused_audiences\x18\x02 \x03(\tR\x10refusedAudiences\x12$\n" +
+	"\x0eis_at_majority\x18\x03 \x01(\bR\fisAtMajority\"\x86\x01\n" +
+	"\n" +
+	"CallFilter\x12!\n" +
+	"\fonly_changes\x18\x01 \x01(\bR\vonlyChanges\x12\x1c\n" +
+	"\toperation\x18\x02 \x01(\tR\toperation\x127\n" +
+	"\tresources\x18\x03 \x03(\v2\x19.chancery.v1.CallResourceR\tresources\"z\n" +
+	"\x12SearchCallsRequest\x123\n" +
+	"\x05query\x18\x01 \x01(\v2\x1d.chancery.v1.ListCallsRequestR\x05query\x12/\n" +
+	"\x06filter\x18\x02 \x01(\v2\x17.chancery.v1.CallFilterR\x06filter\"\xe0\x01\n" +
+	"\x13SearchCallsResponse\x125\n" +
+	"\arecords\x18\x01 \x03(\v2\x1b.chancery.v1.DetailedRecordR\arecords\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12(\n" +
+	"\x04gaps\x18\x03 \x03(\v2\x14.chancery.v1.CallGapR\x04gaps\x12)\n" +
+	"\x10unanswered_nodes\x18\x04 \x03(\tR\x0funansweredNodes\x12\x15\n" +
+	"\x06now_ms\x18\x05 \x01(\x04R\x05nowMs\"\x8c\x01\n" +
+	"\x0fCallLogPosition\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x18\n" +
+	"\asegment\x18\x02 \x01(\x04R\asegment\x12\x16\n" +
+	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x12\n" +
+	"\x04hash\x18\x04 \x01(\fR\x04hash\x12\x1f\n" +
+	"\vreceived_ms\x18\x05 \x01(\x04R\n" +
+	"receivedMs\"\xda\x01\n" +
+	"\fStoredReport\x12\x1a\n" +
+	"\breporter\x18\x01 \x01(\tR\breporter\x12\x18\n" +
+	"\aprocess\x18\x02 \x01(\x06R\aprocess\x12\x1a\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12\x1f\n" +
+	"\vreceived_ms\x18\x04 \x01(\x04R\n" +
+	"receivedMs\x12\x16\n" +
+	"\x06tokens\x18\x05 \x03(\fR\x06tokens\x12&\n" +
+	"\x03gap\x18\x06 \x01(\v2\x14.chancery.v1.CallGapR\x03gap\x12\x17\n" +
+	"\ais_open\x18\a \x01(\bR\x06isOpen\"\xab\x01\n" +
+	"\x13ReadCallLogsRequest\x12:\n" +
+	"\tpositions\x18\x01 \x03(\v2\x1c.chancery.v1.CallLogPositionR\tpositions\x12\x19\n" +
+	"\bsince_ms\x18\x02 \x01(\x04R\asinceMs\x12\x1e\n" +
+	"\n" +
+	"containing\x18\x03 \x01(\tR\n" +
+	"containing\x12\x1d\n" +
+	"\n" +
+	"only_usage\x18\x04 \x01(\bR\tonlyUsage\"\x9b\x02\n" +
+	"\x14ReadCallLogsResponse\x123\n" +
+	"\areports\x18\x01 \x03(\v2\x19.chancery.v1.StoredReportR\areports\x12:\n" +
+	"\tpositions\x18\x02 \x03(\v2\x1c.chancery.v1.CallLogPositionR\tpositions\x12(\n" +
+	"\x04gaps\x18\x03 \x03(\v2\x14.chancery.v1.CallGapR\x04gaps\x12\x19\n" +
+	"\bhas_more\x18\x04 \x01(\bR\ahasMore\x12\"\n" +
+	"\rread_until_ms\x18\x05 \x01(\x04R\vreadUntilMs\x12)\n" +
+	"\x10unanswered_nodes\x18\x06 \x03(\tR\x0funansweredNodes\"\xaf\x03\n" +
+	"\bSpending\x12\x15\n" +
+	"\x06day_ms\x18\x01 \x01(\x04R\x05dayMs\x12\x14\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x14\n" +
+	"\x05agent\x18\x03 \x01(\tR\x05agent\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x04 \x01(\tR\n" +
+	"connection\x12\x14\n" +
+	"\x05model\x18\x05 \x01(\tR\x05model\x12\x14\n" +
+	"\x05calls\x18\x06 \x01(\x04R\x05calls\x12!\n" +
+	"\finput_tokens\x18\a \x01(\x04R\vinputTokens\x12#\n" +
+	"\rcached_tokens\x18\b \x01(\x04R\fcachedTokens\x12,\n" +
+	"\x12cache_write_tokens\x18\t \x01(\x04R\x10cacheWriteTokens\x12#\n" +
+	"\routput_tokens\x18\n" +
+	" \x01(\x04R\foutputTokens\x12)\n" +
+	"\x10cost_nanodollars\x18\v \x01(\x04R\x0fcostNanodollars\x12%\n" +
+	"\x0eunpriced_calls\x18\f \x01(\x04R\runpricedCalls\x12'\n" +
+	"\x0festimated_calls\x18\r \x01(\x04R\x0eestimatedCalls\"\xb2\x01\n" +
+	"\x13ListSpendingRequest\x12\x19\n" +
+	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x19\n" +
+	"\buntil_ms\x18\x02 \x01(\x04R\auntilMs\x12\x14\n" +
+	"\x05agent\x18\x03 \x01(\tR\x05agent\x12\x14\n" +
+	"\x05owner\x18\x04 \x01(\tR\x05owner\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x05 \x01(\tR\n" +
+	"connection\x12\x19\n" +
+	"\bgroup_by\x18\x06 \x03(\tR\agroupBy\"\x84\x02\n" +
+	"\x14ListSpendingResponse\x12-\n" +
+	"\x06groups\x18\x01 \x03(\v2\x15.chancery.v1.SpendingR\x06groups\x12+\n" +
+	"\x05total\x18\x02 \x01(\v2\x15.chancery.v1.SpendingR\x05total\x12!\n" +
+	"\fis_truncated\x18\x03 \x01(\bR\visTruncated\x12\x19\n" +
+	"\bhas_gaps\x18\x04 \x01(\bR\ahasGaps\x12(\n" +
+	"\x10counted_since_ms\x18\x05 \x01(\x04R\x0ecountedSinceMs\x12(\n" +
+	"\x10counted_until_ms\x18\x06 \x01(\x04R\x0ecountedUntilMs*|\n" +
 	"\vCallOutcome\x12\x1c\n" +
 	"\x18CALL_OUTCOME_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15CALL_OUTCOME_ACCEPTED\x10\x01\x12\x18\n" +
 	"\x14CALL_OUTCOME_REFUSED\x10\x02\x12\x1a\n" +
-	"\x16CALL_OUTCOME_THROTTLED\x10\x032\x8b\x02\n" +
+	"\x16CALL_OUTCOME_THROTTLED\x10\x032\xd9\x04\n" +
 	"\vCallService\x12P\n" +
 	"\vReportCalls\x12\x1f.chancery.v1.ReportCallsRequest\x1a .chancery.v1.ReportCallsResponse\x12J\n" +
 	"\tListCalls\x12\x1d.chancery.v1.ListCallsRequest\x1a\x1e.chancery.v1.ListCallsResponse\x12^\n" +
-	"\x0fWatchCallPolicy\x12#.chancery.v1.WatchCallPolicyRequest\x1a$.chancery.v1.WatchCallPolicyResponse0\x01B+\n" +
+	"\x0fWatchCallPolicy\x12#.chancery.v1.WatchCallPolicyRequest\x1a$.chancery.v1.WatchCallPolicyResponse0\x01\x12P\n" +
+	"\vRecordCalls\x12\x1f.chancery.v1.RecordCallsRequest\x1a .chancery.v1.RecordCallsResponse\x12P\n" +
+	"\vSearchCalls\x12\x1f.chancery.v1.SearchCallsRequest\x1a .chancery.v1.SearchCallsResponse\x12S\n" +
+	"\fReadCallLogs\x12 .chancery.v1.ReadCallLogsRequest\x1a!.chancery.v1.ReadCallLogsResponse\x12S\n" +
+	"\fListSpending\x12 .chancery.v1.ListSpendingRequest\x1a!.chancery.v1.ListSpendingResponseB+\n" +
 	"\vchancery.v1B\x04CallZ\x16chancery/v1;chanceryv1b\x06proto3"
 
 var (
@@ -1086,7 +2916,7 @@ func file_chancery_v1_call_proto_rawDescGZIP() []byte {
 }
 
 var file_chancery_v1_call_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_chancery_v1_call_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_chancery_v1_call_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_chancery_v1_call_proto_goTypes = []any{
 	(CallOutcome)(0),                // 0: chancery.v1.CallOutcome
 	(*CallToken)(nil),               // 1: chancery.v1.CallToken
@@ -1101,6 +2931,25 @@ var file_chancery_v1_call_proto_goTypes = []any{
 	(*WatchCallPolicyRequest)(nil),  // 10: chancery.v1.WatchCallPolicyRequest
 	(*WatchCallPolicyResponse)(nil), // 11: chancery.v1.WatchCallPolicyResponse
 	(*CallThrottle)(nil),            // 12: chancery.v1.CallThrottle
+	(*CallDetails)(nil),             // 13: chancery.v1.CallDetails
+	(*CallOperation)(nil),           // 14: chancery.v1.CallOperation
+	(*CallResource)(nil),            // 15: chancery.v1.CallResource
+	(*CallUsage)(nil),               // 16: chancery.v1.CallUsage
+	(*DetailedCall)(nil),            // 17: chancery.v1.DetailedCall
+	(*DetailedCalls)(nil),           // 18: chancery.v1.DetailedCalls
+	(*DetailedRecord)(nil),          // 19: chancery.v1.DetailedRecord
+	(*RecordCallsRequest)(nil),      // 20: chancery.v1.RecordCallsRequest
+	(*RecordCallsResponse)(nil),     // 21: chancery.v1.RecordCallsResponse
+	(*CallFilter)(nil),              // 22: chancery.v1.CallFilter
+	(*SearchCallsRequest)(nil),      // 23: chancery.v1.SearchCallsRequest
+	(*SearchCallsResponse)(nil),     // 24: chancery.v1.SearchCallsResponse
+	(*CallLogPosition)(nil),         // 25: chancery.v1.CallLogPosition
+	(*StoredReport)(nil),            // 26: chancery.v1.StoredReport
+	(*ReadCallLogsRequest)(nil),     // 27: chancery.v1.ReadCallLogsRequest
+	(*ReadCallLogsResponse)(nil),    // 28: chancery.v1.ReadCallLogsResponse
+	(*Spending)(nil),                // 29: chancery.v1.Spending
+	(*ListSpendingRequest)(nil),     // 30: chancery.v1.ListSpendingRequest
+	(*ListSpendingResponse)(nil),    // 31: chancery.v1.ListSpendingResponse
 }
 var file_chancery_v1_call_proto_depIdxs = []int32{
 	0,  // 0: chancery.v1.CallCount.outcome:type_name -> chancery.v1.CallOutcome
@@ -1113,17 +2962,48 @@ var file_chancery_v1_call_proto_depIdxs = []int32{
 	1,  // 7: chancery.v1.CallRecord.token:type_name -> chancery.v1.CallToken
 	2,  // 8: chancery.v1.CallRecord.calls:type_name -> chancery.v1.CallCount
 	12, // 9: chancery.v1.WatchCallPolicyResponse.throttles:type_name -> chancery.v1.CallThrottle
-	4,  // 10: chancery.v1.CallService.ReportCalls:input_type -> chancery.v1.ReportCallsRequest
-	6,  // 11: chancery.v1.CallService.ListCalls:input_type -> chancery.v1.ListCallsRequest
-	10, // 12: chancery.v1.CallService.WatchCallPolicy:input_type -> chancery.v1.WatchCallPolicyRequest
-	5,  // 13: chancery.v1.CallService.ReportCalls:output_type -> chancery.v1.ReportCallsResponse
-	7,  // 14: chancery.v1.CallService.ListCalls:output_type -> chancery.v1.ListCallsResponse
-	11, // 15: chancery.v1.CallService.WatchCallPolicy:output_type -> chancery.v1.WatchCallPolicyResponse
-	13, // [13:16] is the sub-list for method output_type
-	10, // [10:13] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	14, // 10: chancery.v1.CallDetails.operations:type_name -> chancery.v1.CallOperation
+	16, // 11: chancery.v1.CallDetails.usage:type_name -> chancery.v1.CallUsage
+	15, // 12: chancery.v1.CallOperation.resources:type_name -> chancery.v1.CallResource
+	0,  // 13: chancery.v1.DetailedCall.outcome:type_name -> chancery.v1.CallOutcome
+	13, // 14: chancery.v1.DetailedCall.details:type_name -> chancery.v1.CallDetails
+	1,  // 15: chancery.v1.DetailedCalls.token:type_name -> chancery.v1.CallToken
+	17, // 16: chancery.v1.DetailedCalls.calls:type_name -> chancery.v1.DetailedCall
+	1,  // 17: chancery.v1.DetailedRecord.token:type_name -> chancery.v1.CallToken
+	2,  // 18: chancery.v1.DetailedRecord.calls:type_name -> chancery.v1.CallCount
+	13, // 19: chancery.v1.DetailedRecord.details:type_name -> chancery.v1.CallDetails
+	18, // 20: chancery.v1.RecordCallsRequest.tokens:type_name -> chancery.v1.DetailedCalls
+	15, // 21: chancery.v1.CallFilter.resources:type_name -> chancery.v1.CallResource
+	6,  // 22: chancery.v1.SearchCallsRequest.query:type_name -> chancery.v1.ListCallsRequest
+	22, // 23: chancery.v1.SearchCallsRequest.filter:type_name -> chancery.v1.CallFilter
+	19, // 24: chancery.v1.SearchCallsResponse.records:type_name -> chancery.v1.DetailedRecord
+	9,  // 25: chancery.v1.SearchCallsResponse.gaps:type_name -> chancery.v1.CallGap
+	9,  // 26: chancery.v1.StoredReport.gap:type_name -> chancery.v1.CallGap
+	25, // 27: chancery.v1.ReadCallLogsRequest.positions:type_name -> chancery.v1.CallLogPosition
+	26, // 28: chancery.v1.ReadCallLogsResponse.reports:type_name -> chancery.v1.StoredReport
+	25, // 29: chancery.v1.ReadCallLogsResponse.positions:type_name -> chancery.v1.CallLogPosition
+	9,  // 30: chancery.v1.ReadCallLogsResponse.gaps:type_name -> chancery.v1.CallGap
+	29, // 31: chancery.v1.ListSpendingResponse.groups:type_name -> chancery.v1.Spending
+	29, // 32: chancery.v1.ListSpendingResponse.total:type_name -> chancery.v1.Spending
+	4,  // 33: chancery.v1.CallService.ReportCalls:input_type -> chancery.v1.ReportCallsRequest
+	6,  // 34: chancery.v1.CallService.ListCalls:input_type -> chancery.v1.ListCallsRequest
+	10, // 35: chancery.v1.CallService.WatchCallPolicy:input_type -> chancery.v1.WatchCallPolicyRequest
+	20, // 36: chancery.v1.CallService.RecordCalls:input_type -> chancery.v1.RecordCallsRequest
+	23, // 37: chancery.v1.CallService.SearchCalls:input_type -> chancery.v1.SearchCallsRequest
+	27, // 38: chancery.v1.CallService.ReadCallLogs:input_type -> chancery.v1.ReadCallLogsRequest
+	30, // 39: chancery.v1.CallService.ListSpending:input_type -> chancery.v1.ListSpendingRequest
+	5,  // 40: chancery.v1.CallService.ReportCalls:output_type -> chancery.v1.ReportCallsResponse
+	7,  // 41: chancery.v1.CallService.ListCalls:output_type -> chancery.v1.ListCallsResponse
+	11, // 42: chancery.v1.CallService.WatchCallPolicy:output_type -> chancery.v1.WatchCallPolicyResponse
+	21, // 43: chancery.v1.CallService.RecordCalls:output_type -> chancery.v1.RecordCallsResponse
+	24, // 44: chancery.v1.CallService.SearchCalls:output_type -> chancery.v1.SearchCallsResponse
+	28, // 45: chancery.v1.CallService.ReadCallLogs:output_type -> chancery.v1.ReadCallLogsResponse
+	31, // 46: chancery.v1.CallService.ListSpending:output_type -> chancery.v1.ListSpendingResponse
+	40, // [40:47] is the sub-list for method output_type
+	33, // [33:40] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_call_proto_init() }
@@ -1131,13 +3011,14 @@ func file_chancery_v1_call_proto_init() {
 	if File_chancery_v1_call_proto != nil {
 		return
 	}
+	file_chancery_v1_call_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_call_proto_rawDesc), len(file_chancery_v1_call_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   12,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,6 +22,10 @@ const (
 	CallService_ReportCalls_FullMethodName     = "/chancery.v1.CallService/ReportCalls"
 	CallService_ListCalls_FullMethodName       = "/chancery.v1.CallService/ListCalls"
 	CallService_WatchCallPolicy_FullMethodName = "/chancery.v1.CallService/WatchCallPolicy"
+	CallService_RecordCalls_FullMethodName     = "/chancery.v1.CallService/RecordCalls"
+	CallService_SearchCalls_FullMethodName     = "/chancery.v1.CallService/SearchCalls"
+	CallService_ReadCallLogs_FullMethodName    = "/chancery.v1.CallService/ReadCallLogs"
+	CallService_ListSpending_FullMethodName    = "/chancery.v1.CallService/ListSpending"
 )
 
 // CallServiceClient is the client API for CallService service.
@@ -40,6 +44,17 @@ type CallServiceClient interface {
 	// Streams the call policy: once at the start, and again whenever it changes. Services and
 	// operators may call it.
 	WatchCallPolicy(ctx context.Context, in *WatchCallPolicyRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchCallPolicyResponse], error)
+	// As `ReportCalls`, with details. Needs cluster version 16.
+	RecordCalls(ctx context.Context, in *RecordCallsRequest, opts ...grpc.CallOption) (*RecordCallsResponse, error)
+	// As `ListCalls`, with details and further filters. An instance may list its own calls to
+	// connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+	SearchCalls(ctx context.Context, in *SearchCallsRequest, opts ...grpc.CallOption) (*SearchCallsResponse, error)
+	// Reads all nodes' call logs in the order in which they were written, from saved positions. Any
+	// operator may call it. Needs cluster version 16.
+	ReadCallLogs(ctx context.Context, in *ReadCallLogsRequest, opts ...grpc.CallOption) (*ReadCallLogsResponse, error)
+	// Adds up the usage and cost of model calls, from daily totals that are kept for 400 days. Any
+	// operator may call it. Needs cluster version 16.
+	ListSpending(ctx context.Context, in *ListSpendingRequest, opts ...grpc.CallOption) (*ListSpendingResponse, error)
 }
 
 type callServiceClient struct {
@@ -89,6 +104,46 @@ func (c *callServiceClient) WatchCallPolicy(ctx context.Context, in *WatchCallPo
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type CallService_WatchCallPolicyClient = grpc.ServerStreamingClient[WatchCallPolicyResponse]
 
+func (c *callServiceClient) RecordCalls(ctx context.Context, in *RecordCallsRequest, opts ...grpc.CallOption) (*RecordCallsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RecordCallsResponse)
+	err := c.cc.Invoke(ctx, CallService_RecordCalls_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *callServiceClient) SearchCalls(ctx context.Context, in *SearchCallsRequest, opts ...grpc.CallOption) (*SearchCallsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SearchCallsResponse)
+	err := c.cc.Invoke(ctx, CallService_SearchCalls_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *callServiceClient) ReadCallLogs(ctx context.Context, in *ReadCallLogsRequest, opts ...grpc.CallOption) (*ReadCallLogsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReadCallLogsResponse)
+	err := c.cc.Invoke(ctx, CallService_ReadCallLogs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *callServiceClient) ListSpending(ctx context.Context, in *ListSpendingRequest, opts ...grpc.CallOption) (*ListSpendingResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListSpendingResponse)
+	err := c.cc.Invoke(ctx, CallService_ListSpending_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // CallServiceServer is the server API for CallService service.
 // All implementations must embed UnimplementedCallServiceServer
 // for forward compatibility.
@@ -105,6 +160,17 @@ type CallServiceServer interface {
 	// Streams the call policy: once at the start, and again whenever it changes. Services and
 	// operators may call it.
 	WatchCallPolicy(*WatchCallPolicyRequest, grpc.ServerStreamingServer[WatchCallPolicyResponse]) error
+	// As `ReportCalls`, with details. Needs cluster version 16.
+	RecordCalls(context.Context, *RecordCallsRequest) (*RecordCallsResponse, error)
+	// As `ListCalls`, with details and further filters. An instance may list its own calls to
+	// connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+	SearchCalls(context.Context, *SearchCallsRequest) (*SearchCallsResponse, error)
+	// Reads all nodes' call logs in the order in which they were written, from saved positions. Any
+	// operator may call it. Needs cluster version 16.
+	ReadCallLogs(context.Context, *ReadCallLogsRequest) (*ReadCallLogsResponse, error)
+	// Adds up the usage and cost of model calls, from daily totals that are kept for 400 days. Any
+	// operator may call it. Needs cluster version 16.
+	ListSpending(context.Context, *ListSpendingRequest) (*ListSpendingResponse, error)
 	mustEmbedUnimplementedCallServiceServer()
 }
 
@@ -123,6 +189,18 @@ func (UnimplementedCallServiceServer) ListCalls(context.Context, *ListCallsReque
 }
 func (UnimplementedCallServiceServer) WatchCallPolicy(*WatchCallPolicyRequest, grpc.ServerStreamingServer[WatchCallPolicyResponse]) error {
 	return status.Error(codes.Unimplemented, "method WatchCallPolicy not implemented")
+}
+func (UnimplementedCallServiceServer) RecordCalls(context.Context, *RecordCallsRequest) (*RecordCallsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RecordCalls not implemented")
+}
+func (UnimplementedCallServiceServer) SearchCalls(context.Context, *SearchCallsRequest) (*SearchCallsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SearchCalls not implemented")
+}
+func (UnimplementedCallServiceServer) ReadCallLogs(context.Context, *ReadCallLogsRequest) (*ReadCallLogsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadCallLogs not implemented")
+}
+func (UnimplementedCallServiceServer) ListSpending(context.Context, *ListSpendingRequest) (*ListSpendingResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListSpending not implemented")
 }
 func (UnimplementedCallServiceServer) mustEmbedUnimplementedCallServiceServer() {}
 func (UnimplementedCallServiceServer) testEmbeddedByValue()                     {}
@@ -192,6 +270,78 @@ func _CallService_WatchCallPolicy_Handler(srv interface{}, stream grpc.ServerStr
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type CallService_WatchCallPolicyServer = grpc.ServerStreamingServer[WatchCallPolicyResponse]
 
+func _CallService_RecordCalls_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RecordCallsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CallServiceServer).RecordCalls(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CallService_RecordCalls_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CallServiceServer).RecordCalls(ctx, req.(*RecordCallsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CallService_SearchCalls_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SearchCallsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CallServiceServer).SearchCalls(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CallService_SearchCalls_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CallServiceServer).SearchCalls(ctx, req.(*SearchCallsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CallService_ReadCallLogs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadCallLogsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CallServiceServer).ReadCallLogs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CallService_ReadCallLogs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CallServiceServer).ReadCallLogs(ctx, req.(*ReadCallLogsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CallService_ListSpending_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListSpendingRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CallServiceServer).ListSpending(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CallService_ListSpending_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CallServiceServer).ListSpending(ctx, req.(*ListSpendingRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // CallService_ServiceDesc is the grpc.ServiceDesc for CallService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -206,6 +356,22 @@ var CallService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListCalls",
 			Handler:    _CallService_ListCalls_Handler,
+		},
+		{
+			MethodName: "RecordCalls",
+			Handler:    _CallService_RecordCalls_Handler,
+		},
+		{
+			MethodName: "SearchCalls",
+			Handler:    _CallService_SearchCalls_Handler,
+		},
+		{
+			MethodName: "ReadCallLogs",
+			Handler:    _CallService_ReadCallLogs_Handler,
+		},
+		{
+			MethodName: "ListSpending",
+			Handler:    _CallService_ListSpending_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -1937,7 +1937,9 @@ type ConnectionRequirements struct {
 	// Whether budgets across all connections cover it: it is a known model API, or has prices.
 	IsModelApi bool `protobuf:"varint,3,opt,name=is_model_api,json=isModelApi,proto3" json:"is_model_api,omitempty"`
 	// The route file that gateways apply, or empty.
-	Routes        string `protobuf:"bytes,4,opt,name=routes,proto3" json:"routes,omitempty"`
+	Routes string `protobuf:"bytes,4,opt,name=routes,proto3" json:"routes,omitempty"`
+	// What gateways record. Older nodes leave it unset.
+	Recording     *RecordingSettings `protobuf:"bytes,5,opt,name=recording,proto3" json:"recording,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1998,6 +2000,13 @@ func (x *ConnectionRequirements) GetRoutes() string {
 		return x.Routes
 	}
 	return ""
+}
+
+func (x *ConnectionRequirements) GetRecording() *RecordingSettings {
+	if x != nil {
+		return x.Recording
+	}
+	return nil
 }
 
 // The request of `GatewayService.ListRequirements`.
@@ -2741,6 +2750,181 @@ func (x *UpdateAccountResponse) GetConsistencyToken() string {
 	return ""
 }
 
+// What gateways record about a connection's calls, besides operations, results and usage.
+type RecordingSettings struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Records the arguments that are declared as resources. Set for connections that are created from
+	// cluster version 16 on.
+	Resources bool `protobuf:"varint,1,opt,name=resources,proto3" json:"resources,omitempty"`
+	// Records paths, which can contain secrets.
+	Paths bool `protobuf:"varint,2,opt,name=paths,proto3" json:"paths,omitempty"`
+	// Refuses a change unless a majority of the voters has stored its record.
+	Required      bool `protobuf:"varint,3,opt,name=required,proto3" json:"required,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordingSettings) Reset() {
+	*x = RecordingSettings{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordingSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordingSettings) ProtoMessage() {}
+
+func (x *RecordingSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordingSettings.ProtoReflect.Descriptor instead.
+func (*RecordingSettings) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *RecordingSettings) GetResources() bool {
+	if x != nil {
+		return x.Resources
+	}
+	return false
+}
+
+func (x *RecordingSettings) GetPaths() bool {
+	if x != nil {
+		return x.Paths
+	}
+	return false
+}
+
+func (x *RecordingSettings) GetRequired() bool {
+	if x != nil {
+		return x.Required
+	}
+	return false
+}
+
+// The request of `GatewayService.PutRecording`.
+type PutRecordingRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The request id, the reason and how long to wait.
+	Meta *CommandMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
+	// The connection's name.
+	Connection string `protobuf:"bytes,2,opt,name=connection,proto3" json:"connection,omitempty"`
+	// The settings, which replace the current ones. Required.
+	Recording     *RecordingSettings `protobuf:"bytes,3,opt,name=recording,proto3" json:"recording,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutRecordingRequest) Reset() {
+	*x = PutRecordingRequest{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutRecordingRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutRecordingRequest) ProtoMessage() {}
+
+func (x *PutRecordingRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutRecordingRequest.ProtoReflect.Descriptor instead.
+func (*PutRecordingRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *PutRecordingRequest) GetMeta() *CommandMeta {
+	if x != nil {
+		return x.Meta
+	}
+	return nil
+}
+
+func (x *PutRecordingRequest) GetConnection() string {
+	if x != nil {
+		return x.Connection
+	}
+	return ""
+}
+
+func (x *PutRecordingRequest) GetRecording() *RecordingSettings {
+	if x != nil {
+		return x.Recording
+	}
+	return nil
+}
+
+// The response of `GatewayService.PutRecording`.
+type PutRecordingResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The consistency token of the change, and how far it is enforced.
+	Committed     *Committed `protobuf:"bytes,1,opt,name=committed,proto3" json:"committed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutRecordingResponse) Reset() {
+	*x = PutRecordingResponse{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutRecordingResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutRecordingResponse) ProtoMessage() {}
+
+func (x *PutRecordingResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutRecordingResponse.ProtoReflect.Descriptor instead.
+func (*PutRecordingResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *PutRecordingResponse) GetCommitted() *Committed {
+	if x != nil {
+		return x.Committed
+	}
+	return nil
+}
+
 var File_chancery_v1_gateway_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_gateway_proto_rawDesc = "" +
@@ -2859,7 +3043,7 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\arefusal\x18\x02 \x01(\tR\arefusal\x12\x16\n" +
 	"\x06owners\x18\x03 \x03(\tR\x06owners\x12\x1d\n" +
 	"\n" +
-	"grant_sets\x18\x04 \x03(\tR\tgrantSets\"\x96\x01\n" +
+	"grant_sets\x18\x04 \x03(\tR\tgrantSets\"\xd4\x01\n" +
 	"\x16ConnectionRequirements\x12\x1e\n" +
 	"\n" +
 	"connection\x18\x01 \x01(\tR\n" +
@@ -2867,7 +3051,8 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\fcapabilities\x18\x02 \x03(\tR\fcapabilities\x12 \n" +
 	"\fis_model_api\x18\x03 \x01(\bR\n" +
 	"isModelApi\x12\x16\n" +
-	"\x06routes\x18\x04 \x01(\tR\x06routes\"<\n" +
+	"\x06routes\x18\x04 \x01(\tR\x06routes\x12<\n" +
+	"\trecording\x18\x05 \x01(\v2\x1e.chancery.v1.RecordingSettingsR\trecording\"<\n" +
 	"\x17ListRequirementsRequest\x12!\n" +
 	"\fmin_revision\x18\x01 \x01(\tR\vminRevision\"\x90\x01\n" +
 	"\x18ListRequirementsResponse\x12+\n" +
@@ -2929,7 +3114,19 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\await_ms\x18\b \x01(\rR\x06waitMs\x12\x16\n" +
 	"\x06detail\x18\t \x01(\tR\x06detail\"D\n" +
 	"\x15UpdateAccountResponse\x12+\n" +
-	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken*\xc4\x01\n" +
+	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\"c\n" +
+	"\x11RecordingSettings\x12\x1c\n" +
+	"\tresources\x18\x01 \x01(\bR\tresources\x12\x14\n" +
+	"\x05paths\x18\x02 \x01(\bR\x05paths\x12\x1a\n" +
+	"\brequired\x18\x03 \x01(\bR\brequired\"\xa1\x01\n" +
+	"\x13PutRecordingRequest\x12,\n" +
+	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x02 \x01(\tR\n" +
+	"connection\x12<\n" +
+	"\trecording\x18\x03 \x01(\v2\x1e.chancery.v1.RecordingSettingsR\trecording\"L\n" +
+	"\x14PutRecordingResponse\x124\n" +
+	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted*\xc4\x01\n" +
 	"\fAccountState\x12\x1d\n" +
 	"\x19ACCOUNT_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17ACCOUNT_STATE_SIGNED_IN\x10\x01\x12\x1c\n" +
@@ -2945,7 +3142,7 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\x15ACCOUNT_STEP_SIGN_OUT\x10\x04\x12\x17\n" +
 	"\x13ACCOUNT_STEP_RESEAL\x10\x05\x12\x18\n" +
 	"\x14ACCOUNT_STEP_REVOKED\x10\x06\x12\x1c\n" +
-	"\x18ACCOUNT_STEP_NOT_REVOKED\x10\a2\x85\n" +
+	"\x18ACCOUNT_STEP_NOT_REVOKED\x10\a2\xda\n" +
 	"\n" +
 	"\x0eGatewayService\x12M\n" +
 	"\n" +
@@ -2953,7 +3150,8 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\rRemoveGateway\x12!.chancery.v1.RemoveGatewayRequest\x1a\".chancery.v1.RemoveGatewayResponse\x12V\n" +
 	"\rPutConnection\x12!.chancery.v1.PutConnectionRequest\x1a\".chancery.v1.PutConnectionResponse\x12_\n" +
 	"\x10RemoveConnection\x12$.chancery.v1.RemoveConnectionRequest\x1a%.chancery.v1.RemoveConnectionResponse\x12J\n" +
-	"\tPutRoutes\x12\x1d.chancery.v1.PutRoutesRequest\x1a\x1e.chancery.v1.PutRoutesResponse\x12\\\n" +
+	"\tPutRoutes\x12\x1d.chancery.v1.PutRoutesRequest\x1a\x1e.chancery.v1.PutRoutesResponse\x12S\n" +
+	"\fPutRecording\x12 .chancery.v1.PutRecordingRequest\x1a!.chancery.v1.PutRecordingResponse\x12\\\n" +
 	"\x0fListConnections\x12#.chancery.v1.ListConnectionsRequest\x1a$.chancery.v1.ListConnectionsResponse\x12a\n" +
 	"\x10WatchConnections\x12$.chancery.v1.WatchConnectionsRequest\x1a%.chancery.v1.WatchConnectionsResponse0\x01\x12g\n" +
 	"\x12WatchConfiguration\x12&.chancery.v1.WatchConfigurationRequest\x1a'.chancery.v1.WatchConfigurationResponse0\x01\x12_\n" +
@@ -2978,7 +3176,7 @@ func file_chancery_v1_gateway_proto_rawDescGZIP() []byte {
 }
 
 var file_chancery_v1_gateway_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_chancery_v1_gateway_proto_goTypes = []any{
 	(AccountState)(0),                  // 0: chancery.v1.AccountState
 	(AccountStep)(0),                   // 1: chancery.v1.AccountStep
@@ -3022,11 +3220,14 @@ var file_chancery_v1_gateway_proto_goTypes = []any{
 	(*ListAccountsResponse)(nil),       // 39: chancery.v1.ListAccountsResponse
 	(*UpdateAccountRequest)(nil),       // 40: chancery.v1.UpdateAccountRequest
 	(*UpdateAccountResponse)(nil),      // 41: chancery.v1.UpdateAccountResponse
-	(*CommandMeta)(nil),                // 42: chancery.v1.CommandMeta
-	(*Committed)(nil),                  // 43: chancery.v1.Committed
-	(*Budget)(nil),                     // 44: chancery.v1.Budget
-	(*durationpb.Duration)(nil),        // 45: google.protobuf.Duration
-	(*PriceList)(nil),                  // 46: chancery.v1.PriceList
+	(*RecordingSettings)(nil),          // 42: chancery.v1.RecordingSettings
+	(*PutRecordingRequest)(nil),        // 43: chancery.v1.PutRecordingRequest
+	(*PutRecordingResponse)(nil),       // 44: chancery.v1.PutRecordingResponse
+	(*CommandMeta)(nil),                // 45: chancery.v1.CommandMeta
+	(*Committed)(nil),                  // 46: chancery.v1.Committed
+	(*Budget)(nil),                     // 47: chancery.v1.Budget
+	(*durationpb.Duration)(nil),        // 48: google.protobuf.Duration
+	(*PriceList)(nil),                  // 49: chancery.v1.PriceList
 }
 var file_chancery_v1_gateway_proto_depIdxs = []int32{
 	6,  // 0: chancery.v1.ConnectionSpec.upstreams:type_name -> chancery.v1.Upstream
@@ -3035,70 +3236,76 @@ var file_chancery_v1_gateway_proto_depIdxs = []int32{
 	7,  // 3: chancery.v1.Upstream.header:type_name -> chancery.v1.HeaderCredential
 	3,  // 4: chancery.v1.Connection.spec:type_name -> chancery.v1.ConnectionSpec
 	8,  // 5: chancery.v1.Connection.secret:type_name -> chancery.v1.SealedSecret
-	42, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	43, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
-	42, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	43, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
-	42, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	45, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	46, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
+	45, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	46, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
+	45, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
 	3,  // 11: chancery.v1.PutConnectionRequest.spec:type_name -> chancery.v1.ConnectionSpec
 	8,  // 12: chancery.v1.PutConnectionRequest.secret:type_name -> chancery.v1.SealedSecret
-	43, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
-	42, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
-	43, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
+	46, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
+	45, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	46, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
 	9,  // 16: chancery.v1.ListConnectionsResponse.connections:type_name -> chancery.v1.Connection
 	2,  // 17: chancery.v1.ListConnectionsResponse.gateways:type_name -> chancery.v1.Gateway
 	9,  // 18: chancery.v1.WatchConnectionsResponse.connections:type_name -> chancery.v1.Connection
-	44, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
-	45, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
-	45, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
+	47, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
+	48, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
+	48, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
 	27, // 22: chancery.v1.AuthorizeStreamsRequest.streams:type_name -> chancery.v1.OpenStream
 	29, // 23: chancery.v1.AuthorizeStreamsResponse.authorizations:type_name -> chancery.v1.StreamAuthorization
-	30, // 24: chancery.v1.ListRequirementsResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
-	21, // 25: chancery.v1.WatchConfigurationResponse.registry:type_name -> chancery.v1.WatchConnectionsResponse
-	46, // 26: chancery.v1.WatchConfigurationResponse.prices:type_name -> chancery.v1.PriceList
-	30, // 27: chancery.v1.WatchConfigurationResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
-	37, // 28: chancery.v1.WatchConfigurationResponse.accounts:type_name -> chancery.v1.Account
-	42, // 29: chancery.v1.PutRoutesRequest.meta:type_name -> chancery.v1.CommandMeta
-	43, // 30: chancery.v1.PutRoutesResponse.committed:type_name -> chancery.v1.Committed
-	0,  // 31: chancery.v1.Account.state:type_name -> chancery.v1.AccountState
-	8,  // 32: chancery.v1.Account.tokens:type_name -> chancery.v1.SealedSecret
-	3,  // 33: chancery.v1.Account.removed:type_name -> chancery.v1.ConnectionSpec
-	37, // 34: chancery.v1.ListAccountsResponse.accounts:type_name -> chancery.v1.Account
-	1,  // 35: chancery.v1.UpdateAccountRequest.step:type_name -> chancery.v1.AccountStep
-	8,  // 36: chancery.v1.UpdateAccountRequest.tokens:type_name -> chancery.v1.SealedSecret
-	10, // 37: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
-	12, // 38: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
-	14, // 39: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
-	16, // 40: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
-	35, // 41: chancery.v1.GatewayService.PutRoutes:input_type -> chancery.v1.PutRoutesRequest
-	18, // 42: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
-	20, // 43: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
-	33, // 44: chancery.v1.GatewayService.WatchConfiguration:input_type -> chancery.v1.WatchConfigurationRequest
-	31, // 45: chancery.v1.GatewayService.ListRequirements:input_type -> chancery.v1.ListRequirementsRequest
-	24, // 46: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
-	22, // 47: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
-	26, // 48: chancery.v1.GatewayService.AuthorizeStreams:input_type -> chancery.v1.AuthorizeStreamsRequest
-	38, // 49: chancery.v1.GatewayService.ListAccounts:input_type -> chancery.v1.ListAccountsRequest
-	40, // 50: chancery.v1.GatewayService.UpdateAccount:input_type -> chancery.v1.UpdateAccountRequest
-	11, // 51: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
-	13, // 52: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
-	15, // 53: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
-	17, // 54: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
-	36, // 55: chancery.v1.GatewayService.PutRoutes:output_type -> chancery.v1.PutRoutesResponse
-	19, // 56: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
-	21, // 57: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
-	34, // 58: chancery.v1.GatewayService.WatchConfiguration:output_type -> chancery.v1.WatchConfigurationResponse
-	32, // 59: chancery.v1.GatewayService.ListRequirements:output_type -> chancery.v1.ListRequirementsResponse
-	25, // 60: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
-	23, // 61: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
-	28, // 62: chancery.v1.GatewayService.AuthorizeStreams:output_type -> chancery.v1.AuthorizeStreamsResponse
-	39, // 63: chancery.v1.GatewayService.ListAccounts:output_type -> chancery.v1.ListAccountsResponse
-	41, // 64: chancery.v1.GatewayService.UpdateAccount:output_type -> chancery.v1.UpdateAccountResponse
-	51, // [51:65] is the sub-list for method output_type
-	37, // [37:51] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	42, // 24: chancery.v1.ConnectionRequirements.recording:type_name -> chancery.v1.RecordingSettings
+	30, // 25: chancery.v1.ListRequirementsResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
+	21, // 26: chancery.v1.WatchConfigurationResponse.registry:type_name -> chancery.v1.WatchConnectionsResponse
+	49, // 27: chancery.v1.WatchConfigurationResponse.prices:type_name -> chancery.v1.PriceList
+	30, // 28: chancery.v1.WatchConfigurationResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
+	37, // 29: chancery.v1.WatchConfigurationResponse.accounts:type_name -> chancery.v1.Account
+	45, // 30: chancery.v1.PutRoutesRequest.meta:type_name -> chancery.v1.CommandMeta
+	46, // 31: chancery.v1.PutRoutesResponse.committed:type_name -> chancery.v1.Committed
+	0,  // 32: chancery.v1.Account.state:type_name -> chancery.v1.AccountState
+	8,  // 33: chancery.v1.Account.tokens:type_name -> chancery.v1.SealedSecret
+	3,  // 34: chancery.v1.Account.removed:type_name -> chancery.v1.ConnectionSpec
+	37, // 35: chancery.v1.ListAccountsResponse.accounts:type_name -> chancery.v1.Account
+	1,  // 36: chancery.v1.UpdateAccountRequest.step:type_name -> chancery.v1.AccountStep
+	8,  // 37: chancery.v1.UpdateAccountRequest.tokens:type_name -> chancery.v1.SealedSecret
+	45, // 38: chancery.v1.PutRecordingRequest.meta:type_name -> chancery.v1.CommandMeta
+	42, // 39: chancery.v1.PutRecordingRequest.recording:type_name -> chancery.v1.RecordingSettings
+	46, // 40: chancery.v1.PutRecordingResponse.committed:type_name -> chancery.v1.Committed
+	10, // 41: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
+	12, // 42: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
+	14, // 43: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
+	16, // 44: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
+	35, // 45: chancery.v1.GatewayService.PutRoutes:input_type -> chancery.v1.PutRoutesRequest
+	43, // 46: chancery.v1.GatewayService.PutRecording:input_type -> chancery.v1.PutRecordingRequest
+	18, // 47: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
+	20, // 48: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
+	33, // 49: chancery.v1.GatewayService.WatchConfiguration:input_type -> chancery.v1.WatchConfigurationRequest
+	31, // 50: chancery.v1.GatewayService.ListRequirements:input_type -> chancery.v1.ListRequirementsRequest
+	24, // 51: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
+	22, // 52: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
+	26, // 53: chancery.v1.GatewayService.AuthorizeStreams:input_type -> chancery.v1.AuthorizeStreamsRequest
+	38, // 54: chancery.v1.GatewayService.ListAccounts:input_type -> chancery.v1.ListAccountsRequest
+	40, // 55: chancery.v1.GatewayService.UpdateAccount:input_type -> chancery.v1.UpdateAccountRequest
+	11, // 56: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
+	13, // 57: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
+	15, // 58: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
+	17, // 59: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
+	36, // 60: chancery.v1.GatewayService.PutRoutes:output_type -> chancery.v1.PutRoutesResponse
+	44, // 61: chancery.v1.GatewayService.PutRecording:output_type -> chancery.v1.PutRecordingResponse
+	19, // 62: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
+	21, // 63: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
+	34, // 64: chancery.v1.GatewayService.WatchConfiguration:output_type -> chancery.v1.WatchConfigurationResponse
+	32, // 65: chancery.v1.GatewayService.ListRequirements:output_type -> chancery.v1.ListRequirementsResponse
+	25, // 66: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
+	23, // 67: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
+	28, // 68: chancery.v1.GatewayService.AuthorizeStreams:output_type -> chancery.v1.AuthorizeStreamsResponse
+	39, // 69: chancery.v1.GatewayService.ListAccounts:output_type -> chancery.v1.ListAccountsResponse
+	41, // 70: chancery.v1.GatewayService.UpdateAccount:output_type -> chancery.v1.UpdateAccountResponse
+	56, // [56:71] is the sub-list for method output_type
+	41, // [41:56] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_gateway_proto_init() }
@@ -3120,7 +3327,7 @@ func file_chancery_v1_gateway_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_gateway_proto_rawDesc), len(file_chancery_v1_gateway_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   40,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

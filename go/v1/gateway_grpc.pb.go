@@ -24,6 +24,7 @@ const (
 	GatewayService_PutConnection_FullMethodName      = "/chancery.v1.GatewayService/PutConnection"
 	GatewayService_RemoveConnection_FullMethodName   = "/chancery.v1.GatewayService/RemoveConnection"
 	GatewayService_PutRoutes_FullMethodName          = "/chancery.v1.GatewayService/PutRoutes"
+	GatewayService_PutRecording_FullMethodName       = "/chancery.v1.GatewayService/PutRecording"
 	GatewayService_ListConnections_FullMethodName    = "/chancery.v1.GatewayService/ListConnections"
 	GatewayService_WatchConnections_FullMethodName   = "/chancery.v1.GatewayService/WatchConnections"
 	GatewayService_WatchConfiguration_FullMethodName = "/chancery.v1.GatewayService/WatchConfiguration"
@@ -55,6 +56,8 @@ type GatewayServiceClient interface {
 	// Replaces a connection's route file, and revokes the connection's tokens if the file differs.
 	// Needs the admin role and cluster version 15.
 	PutRoutes(ctx context.Context, in *PutRoutesRequest, opts ...grpc.CallOption) (*PutRoutesResponse, error)
+	// Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16.
+	PutRecording(ctx context.Context, in *PutRecordingRequest, opts ...grpc.CallOption) (*PutRecordingResponse, error)
 	// Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
 	// agent those that its grants name.
 	ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (*ListConnectionsResponse, error)
@@ -132,6 +135,16 @@ func (c *gatewayServiceClient) PutRoutes(ctx context.Context, in *PutRoutesReque
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PutRoutesResponse)
 	err := c.cc.Invoke(ctx, GatewayService_PutRoutes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *gatewayServiceClient) PutRecording(ctx context.Context, in *PutRecordingRequest, opts ...grpc.CallOption) (*PutRecordingResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PutRecordingResponse)
+	err := c.cc.Invoke(ctx, GatewayService_PutRecording_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -266,6 +279,8 @@ type GatewayServiceServer interface {
 	// Replaces a connection's route file, and revokes the connection's tokens if the file differs.
 	// Needs the admin role and cluster version 15.
 	PutRoutes(context.Context, *PutRoutesRequest) (*PutRoutesResponse, error)
+	// Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16.
+	PutRecording(context.Context, *PutRecordingRequest) (*PutRecordingResponse, error)
 	// Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
 	// agent those that its grants name.
 	ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error)
@@ -313,6 +328,9 @@ func (UnimplementedGatewayServiceServer) RemoveConnection(context.Context, *Remo
 }
 func (UnimplementedGatewayServiceServer) PutRoutes(context.Context, *PutRoutesRequest) (*PutRoutesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PutRoutes not implemented")
+}
+func (UnimplementedGatewayServiceServer) PutRecording(context.Context, *PutRecordingRequest) (*PutRecordingResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PutRecording not implemented")
 }
 func (UnimplementedGatewayServiceServer) ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListConnections not implemented")
@@ -448,6 +466,24 @@ func _GatewayService_PutRoutes_Handler(srv interface{}, ctx context.Context, dec
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(GatewayServiceServer).PutRoutes(ctx, req.(*PutRoutesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _GatewayService_PutRecording_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PutRecordingRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GatewayServiceServer).PutRecording(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: GatewayService_PutRecording_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GatewayServiceServer).PutRecording(ctx, req.(*PutRecordingRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -626,6 +662,10 @@ var GatewayService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PutRoutes",
 			Handler:    _GatewayService_PutRoutes_Handler,
+		},
+		{
+			MethodName: "PutRecording",
+			Handler:    _GatewayService_PutRecording_Handler,
 		},
 		{
 			MethodName: "ListConnections",

@@ -242,7 +242,8 @@ type HistoryEntry struct {
 	RejectionMessage string `protobuf:"bytes,13,opt,name=rejection_message,json=rejectionMessage,proto3" json:"rejection_message,omitempty"`
 	// The revision at which the outcome was decided. For a retry, this is earlier than `revision`.
 	DecidedAt uint64 `protobuf:"varint,14,opt,name=decided_at,json=decidedAt,proto3" json:"decided_at,omitempty"`
-	// Set only for the command `NOTE_RECORDS`: the position of the sending node's issuance log.
+	// For the command `NOTE_RECORDS`: the position of the sending node's issuance log.
+	// For `NOTE_CALLS`, it has the node, segment, length and hash of the call log.
 	RecordsHead   *RecordsHead `protobuf:"bytes,15,opt,name=records_head,json=recordsHead,proto3" json:"records_head,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -509,3 +509,861 @@ class CallThrottle(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___CallThrottle: _TypeAlias = CallThrottle  # noqa: Y015
+
+@_typing.final
+class CallDetails(_message.Message):
+    """What a gateway knows about a call. It never contains a query, a prompt or a credential."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OPERATIONS_FIELD_NUMBER: _builtins.int
+    HAS_MORE_OPERATIONS_FIELD_NUMBER: _builtins.int
+    IS_CHANGE_FIELD_NUMBER: _builtins.int
+    HOST_FIELD_NUMBER: _builtins.int
+    PATH_FIELD_NUMBER: _builtins.int
+    STATUS_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    DURATION_MS_FIELD_NUMBER: _builtins.int
+    USAGE_FIELD_NUMBER: _builtins.int
+    OWNERS_FIELD_NUMBER: _builtins.int
+    NUMBER_FIELD_NUMBER: _builtins.int
+    IS_PENDING_FIELD_NUMBER: _builtins.int
+    IS_ANONYMOUS_FIELD_NUMBER: _builtins.int
+    has_more_operations: _builtins.bool
+    """Whether further operations did not fit into the record."""
+    is_change: _builtins.bool
+    """Whether the call may change something. This includes every MCP tool call, and every
+    unclassified request with an unsafe method.
+    """
+    host: _builtins.str
+    """The upstream host, with its port unless that is 443."""
+    path: _builtins.str
+    """The path without its query, cut at 1,024 bytes. Empty unless the connection records paths."""
+    status: _builtins.int
+    """The HTTP status of the upstream server's response, or 0 without one."""
+    error: _builtins.str
+    """The reason code if the call was sent, and its response did not arrive, could not be relayed, or
+    reported a failure under status 200.
+    """
+    duration_ms: _builtins.int
+    """The time until the response's headers or, if its body is read for the record, until its end."""
+    number: _builtins.int
+    """Not 0 if the call was recorded in advance. It is then reported twice, with the same `number`
+    and `time_ms`. The number is unique within the process.
+    """
+    is_pending: _builtins.bool
+    """Whether this is the record that was made in advance. The call is in progress, or its result was
+    lost.
+    """
+    is_anonymous: _builtins.bool
+    """Whether the call was sent without the connection's credential."""
+    @_builtins.property
+    def operations(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallOperation]:
+        """What the call does, changes first. For an MCP server, the tool. Empty if the request was not
+        classified.
+        """
+
+    @_builtins.property
+    def usage(self) -> Global___CallUsage:
+        """Set for a model call, unless the provider rejected it."""
+
+    @_builtins.property
+    def owners(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The owners of the agents in the token."""
+
+    def __init__(
+        self,
+        *,
+        operations: _abc.Iterable[Global___CallOperation] | None = ...,
+        has_more_operations: _builtins.bool = ...,
+        is_change: _builtins.bool = ...,
+        host: _builtins.str = ...,
+        path: _builtins.str = ...,
+        status: _builtins.int = ...,
+        error: _builtins.str = ...,
+        duration_ms: _builtins.int = ...,
+        usage: Global___CallUsage | None = ...,
+        owners: _abc.Iterable[_builtins.str] | None = ...,
+        number: _builtins.int = ...,
+        is_pending: _builtins.bool = ...,
+        is_anonymous: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["usage", b"usage"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["duration_ms", b"duration_ms", "error", b"error", "has_more_operations", b"has_more_operations", "host", b"host", "is_anonymous", b"is_anonymous", "is_change", b"is_change", "is_pending", b"is_pending", "number", b"number", "operations", b"operations", "owners", b"owners", "path", b"path", "status", b"status", "usage", b"usage"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CallDetails: _TypeAlias = CallDetails  # noqa: Y015
+
+@_typing.final
+class CallOperation(_message.Message):
+    """One thing that a call does."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    RESOURCES_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """The operation, such as `pulls.merge`."""
+    @_builtins.property
+    def resources(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallResource]:
+        """The arguments that are declared as resources, except for those that the request lacks."""
+
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        resources: _abc.Iterable[Global___CallResource] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "resources", b"resources"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CallOperation: _TypeAlias = CallOperation  # noqa: Y015
+
+@_typing.final
+class CallResource(_message.Message):
+    """An argument that names a resource."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    VALUE_FIELD_NUMBER: _builtins.int
+    IS_INEXACT_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """The argument, such as `repo`."""
+    value: _builtins.str
+    """Its value, at most 256 bytes."""
+    is_inexact: _builtins.bool
+    """Whether the value was cut or masked. If the value is also empty, it is unknown, or the
+    connection does not record resources.
+    """
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        value: _builtins.str = ...,
+        is_inexact: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_inexact", b"is_inexact", "name", b"name", "value", b"value"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CallResource: _TypeAlias = CallResource  # noqa: Y015
+
+@_typing.final
+class CallUsage(_message.Message):
+    """What a model call used. The four token counts do not overlap."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MODEL_FIELD_NUMBER: _builtins.int
+    INPUT_TOKENS_FIELD_NUMBER: _builtins.int
+    CACHED_TOKENS_FIELD_NUMBER: _builtins.int
+    CACHE_WRITE_TOKENS_FIELD_NUMBER: _builtins.int
+    OUTPUT_TOKENS_FIELD_NUMBER: _builtins.int
+    COST_NANODOLLARS_FIELD_NUMBER: _builtins.int
+    IS_ESTIMATE_FIELD_NUMBER: _builtins.int
+    model: _builtins.str
+    """The model that the response names, or else the requested one. May be empty."""
+    input_tokens: _builtins.int
+    """Input tokens that were neither read from the cache nor written to it."""
+    cached_tokens: _builtins.int
+    """Input tokens that were read from the cache."""
+    cache_write_tokens: _builtins.int
+    """Input tokens that were written to the cache."""
+    output_tokens: _builtins.int
+    """Output tokens, including reasoning."""
+    cost_nanodollars: _builtins.int
+    """The cost. Under a money budget, it is what the budget was charged. Unset if the model has no
+    price.
+    """
+    is_estimate: _builtins.bool
+    """Whether the response ended without its final usage."""
+    def __init__(
+        self,
+        *,
+        model: _builtins.str = ...,
+        input_tokens: _builtins.int = ...,
+        cached_tokens: _builtins.int = ...,
+        cache_write_tokens: _builtins.int = ...,
+        output_tokens: _builtins.int = ...,
+        cost_nanodollars: _builtins.int | None = ...,
+        is_estimate: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_cost_nanodollars", b"_cost_nanodollars", "cost_nanodollars", b"cost_nanodollars"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_cost_nanodollars", b"_cost_nanodollars", "cache_write_tokens", b"cache_write_tokens", "cached_tokens", b"cached_tokens", "cost_nanodollars", b"cost_nanodollars", "input_tokens", b"input_tokens", "is_estimate", b"is_estimate", "model", b"model", "output_tokens", b"output_tokens"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__cost_nanodollars: _TypeAlias = _typing.Literal["cost_nanodollars"]  # noqa: Y015
+    _WhichOneofArgType__cost_nanodollars: _TypeAlias = _typing.Literal["_cost_nanodollars", b"_cost_nanodollars"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__cost_nanodollars) -> _WhichOneofReturnType__cost_nanodollars | None: ...
+
+Global___CallUsage: _TypeAlias = CallUsage  # noqa: Y015
+
+@_typing.final
+class DetailedCall(_message.Message):
+    """A `CallCount` with details. The two have the same encoding."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TIME_MS_FIELD_NUMBER: _builtins.int
+    SPAN_MS_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    METHOD_FIELD_NUMBER: _builtins.int
+    TOOL_FIELD_NUMBER: _builtins.int
+    OUTCOME_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    DETAILS_FIELD_NUMBER: _builtins.int
+    time_ms: _builtins.int
+    """As in `CallCount`."""
+    span_ms: _builtins.int
+    """As in `CallCount`."""
+    count: _builtins.int
+    """As in `CallCount`. It is 1 if `details` is set."""
+    method: _builtins.str
+    """As in `CallCount`."""
+    tool: _builtins.str
+    """As in `CallCount`."""
+    outcome: Global___CallOutcome.ValueType
+    """As in `CallCount`."""
+    reason: _builtins.str
+    """As in `CallCount`."""
+    @_builtins.property
+    def details(self) -> Global___CallDetails:
+        """Set only for calls to connections."""
+
+    def __init__(
+        self,
+        *,
+        time_ms: _builtins.int = ...,
+        span_ms: _builtins.int = ...,
+        count: _builtins.int = ...,
+        method: _builtins.str = ...,
+        tool: _builtins.str = ...,
+        outcome: Global___CallOutcome.ValueType = ...,
+        reason: _builtins.str = ...,
+        details: Global___CallDetails | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["details", b"details"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "details", b"details", "method", b"method", "outcome", b"outcome", "reason", b"reason", "span_ms", b"span_ms", "time_ms", b"time_ms", "tool", b"tool"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DetailedCall: _TypeAlias = DetailedCall  # noqa: Y015
+
+@_typing.final
+class DetailedCalls(_message.Message):
+    """A `TokenCalls` with details. The two have the same encoding."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOKEN_FIELD_NUMBER: _builtins.int
+    CALLS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def token(self) -> Global___CallToken:
+        """The token."""
+
+    @_builtins.property
+    def calls(self) -> _containers.RepeatedCompositeFieldContainer[Global___DetailedCall]:
+        """The calls."""
+
+    def __init__(
+        self,
+        *,
+        token: Global___CallToken | None = ...,
+        calls: _abc.Iterable[Global___DetailedCall] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["token", b"token"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["calls", b"calls", "token", b"token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DetailedCalls: _TypeAlias = DetailedCalls  # noqa: Y015
+
+@_typing.final
+class DetailedRecord(_message.Message):
+    """A `CallRecord` with details. The two have the same encoding."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    TOKEN_FIELD_NUMBER: _builtins.int
+    CALLS_FIELD_NUMBER: _builtins.int
+    REPORTER_FIELD_NUMBER: _builtins.int
+    DETAILS_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    """Identifies the call. It is the same at every node, and before and after the call has completed."""
+    reporter: _builtins.str
+    """The principal that reported the calls."""
+    @_builtins.property
+    def token(self) -> Global___CallToken:
+        """The token."""
+
+    @_builtins.property
+    def calls(self) -> Global___CallCount:
+        """The calls."""
+
+    @_builtins.property
+    def details(self) -> Global___CallDetails:
+        """Unset for services, for older gateways, and if the token was refused."""
+
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        token: Global___CallToken | None = ...,
+        calls: Global___CallCount | None = ...,
+        reporter: _builtins.str = ...,
+        details: Global___CallDetails | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["calls", b"calls", "details", b"details", "token", b"token"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["calls", b"calls", "details", b"details", "id", b"id", "reporter", b"reporter", "token", b"token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DetailedRecord: _TypeAlias = DetailedRecord  # noqa: Y015
+
+@_typing.final
+class RecordCallsRequest(_message.Message):
+    """The request of `CallService.RecordCalls`, at most 64 KiB. It extends the encoding of
+    `ReportCallsRequest`.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROCESS_FIELD_NUMBER: _builtins.int
+    SEQUENCE_FIELD_NUMBER: _builtins.int
+    TIME_MS_FIELD_NUMBER: _builtins.int
+    TOKENS_FIELD_NUMBER: _builtins.int
+    DROPPED_FIELD_NUMBER: _builtins.int
+    IS_OPEN_FIELD_NUMBER: _builtins.int
+    UNCONFIRMED_FIELD_NUMBER: _builtins.int
+    process: _builtins.int
+    """A random number that identifies the reporting process."""
+    sequence: _builtins.int
+    """The batch's number within the process, from 1. Repeat a batch unchanged until a node
+    acknowledges it.
+    """
+    time_ms: _builtins.int
+    """When the batch was created, in milliseconds since the Unix epoch."""
+    dropped: _builtins.int
+    """The number of calls that the reporter has dropped since its previous batch."""
+    is_open: _builtins.bool
+    """Promises another batch within five seconds. If none arrives for 15 seconds, searches show a
+    gap.
+    """
+    unconfirmed: _builtins.int
+    """The number of changes that were sent before a majority had stored their records. They are
+    recorded as a gap.
+    """
+    @_builtins.property
+    def tokens(self) -> _containers.RepeatedCompositeFieldContainer[Global___DetailedCalls]:
+        """The calls, grouped by token. May be empty."""
+
+    def __init__(
+        self,
+        *,
+        process: _builtins.int = ...,
+        sequence: _builtins.int = ...,
+        time_ms: _builtins.int = ...,
+        tokens: _abc.Iterable[Global___DetailedCalls] | None = ...,
+        dropped: _builtins.int = ...,
+        is_open: _builtins.bool = ...,
+        unconfirmed: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dropped", b"dropped", "is_open", b"is_open", "process", b"process", "sequence", b"sequence", "time_ms", b"time_ms", "tokens", b"tokens", "unconfirmed", b"unconfirmed"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RecordCallsRequest: _TypeAlias = RecordCallsRequest  # noqa: Y015
+
+@_typing.final
+class RecordCallsResponse(_message.Message):
+    """The response of `CallService.RecordCalls`. It extends the encoding of `ReportCallsResponse`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    COPIES_FIELD_NUMBER: _builtins.int
+    REFUSED_AUDIENCES_FIELD_NUMBER: _builtins.int
+    IS_AT_MAJORITY_FIELD_NUMBER: _builtins.int
+    copies: _builtins.int
+    """The number of nodes that have stored the batch."""
+    is_at_majority: _builtins.bool
+    """Whether a majority of the voters has stored the batch."""
+    @_builtins.property
+    def refused_audiences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The audiences whose calls were not recorded, because the caller may not report for them."""
+
+    def __init__(
+        self,
+        *,
+        copies: _builtins.int = ...,
+        refused_audiences: _abc.Iterable[_builtins.str] | None = ...,
+        is_at_majority: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copies", b"copies", "is_at_majority", b"is_at_majority", "refused_audiences", b"refused_audiences"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RecordCallsResponse: _TypeAlias = RecordCallsResponse  # noqa: Y015
+
+@_typing.final
+class CallFilter(_message.Message):
+    """Filters on the details of calls. A record with `has_more_operations` matches any operation and
+    resource.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ONLY_CHANGES_FIELD_NUMBER: _builtins.int
+    OPERATION_FIELD_NUMBER: _builtins.int
+    RESOURCES_FIELD_NUMBER: _builtins.int
+    only_changes: _builtins.bool
+    """Lists only calls that may change something."""
+    operation: _builtins.str
+    """An operation's name, or a prefix followed by `*`."""
+    @_builtins.property
+    def resources(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallResource]:
+        """Resources that the same operation must have. Values ignore ASCII case, and may end in `*`."""
+
+    def __init__(
+        self,
+        *,
+        only_changes: _builtins.bool = ...,
+        operation: _builtins.str = ...,
+        resources: _abc.Iterable[Global___CallResource] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["only_changes", b"only_changes", "operation", b"operation", "resources", b"resources"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CallFilter: _TypeAlias = CallFilter  # noqa: Y015
+
+@_typing.final
+class SearchCallsRequest(_message.Message):
+    """The request of `CallService.SearchCalls`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    QUERY_FIELD_NUMBER: _builtins.int
+    FILTER_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def query(self) -> Global___ListCallsRequest:
+        """The period, the page and the basic filters."""
+
+    @_builtins.property
+    def filter(self) -> Global___CallFilter:
+        """Further filters."""
+
+    def __init__(
+        self,
+        *,
+        query: Global___ListCallsRequest | None = ...,
+        filter: Global___CallFilter | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["filter", b"filter", "query", b"query"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["filter", b"filter", "query", b"query"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SearchCallsRequest: _TypeAlias = SearchCallsRequest  # noqa: Y015
+
+@_typing.final
+class SearchCallsResponse(_message.Message):
+    """The response of `CallService.SearchCalls`. It has the same encoding as `ListCallsResponse`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RECORDS_FIELD_NUMBER: _builtins.int
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    GAPS_FIELD_NUMBER: _builtins.int
+    UNANSWERED_NODES_FIELD_NUMBER: _builtins.int
+    NOW_MS_FIELD_NUMBER: _builtins.int
+    next_page_token: _builtins.str
+    """As in `ListCallsResponse`."""
+    now_ms: _builtins.int
+    """As in `ListCallsResponse`."""
+    @_builtins.property
+    def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___DetailedRecord]:
+        """The matching calls, newest first."""
+
+    @_builtins.property
+    def gaps(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallGap]:
+        """As in `ListCallsResponse`."""
+
+    @_builtins.property
+    def unanswered_nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """As in `ListCallsResponse`."""
+
+    def __init__(
+        self,
+        *,
+        records: _abc.Iterable[Global___DetailedRecord] | None = ...,
+        next_page_token: _builtins.str = ...,
+        gaps: _abc.Iterable[Global___CallGap] | None = ...,
+        unanswered_nodes: _abc.Iterable[_builtins.str] | None = ...,
+        now_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["gaps", b"gaps", "next_page_token", b"next_page_token", "now_ms", b"now_ms", "records", b"records", "unanswered_nodes", b"unanswered_nodes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SearchCallsResponse: _TypeAlias = SearchCallsResponse  # noqa: Y015
+
+@_typing.final
+class CallLogPosition(_message.Message):
+    """How far one node's call log has been read. It stays valid after that node has handed over its
+    log.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    SEGMENT_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    HASH_FIELD_NUMBER: _builtins.int
+    RECEIVED_MS_FIELD_NUMBER: _builtins.int
+    node: _builtins.int
+    """The number of the node that wrote the log."""
+    segment: _builtins.int
+    """The segment."""
+    offset: _builtins.int
+    """The byte offset in the segment."""
+    hash: _builtins.bytes
+    """The hash of the chain at that offset."""
+    received_ms: _builtins.int
+    """When the node received the last batch before the offset."""
+    def __init__(
+        self,
+        *,
+        node: _builtins.int = ...,
+        segment: _builtins.int = ...,
+        offset: _builtins.int = ...,
+        hash: _builtins.bytes = ...,
+        received_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hash", b"hash", "node", b"node", "offset", b"offset", "received_ms", b"received_ms", "segment", b"segment"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CallLogPosition: _TypeAlias = CallLogPosition  # noqa: Y015
+
+@_typing.final
+class StoredReport(_message.Message):
+    """A batch in a call log. Several logs have a copy, with the same `reporter`, `process` and
+    `sequence`.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REPORTER_FIELD_NUMBER: _builtins.int
+    PROCESS_FIELD_NUMBER: _builtins.int
+    SEQUENCE_FIELD_NUMBER: _builtins.int
+    RECEIVED_MS_FIELD_NUMBER: _builtins.int
+    TOKENS_FIELD_NUMBER: _builtins.int
+    GAP_FIELD_NUMBER: _builtins.int
+    IS_OPEN_FIELD_NUMBER: _builtins.int
+    reporter: _builtins.str
+    """The principal that sent the batch."""
+    process: _builtins.int
+    """As in `RecordCallsRequest`."""
+    sequence: _builtins.int
+    """As in `RecordCallsRequest`."""
+    received_ms: _builtins.int
+    """When the node received the batch, in milliseconds since the Unix epoch."""
+    is_open: _builtins.bool
+    """As in `RecordCallsRequest`."""
+    @_builtins.property
+    def tokens(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """Encoded `DetailedCalls`. An entry that was refused or filtered out is empty."""
+
+    @_builtins.property
+    def gap(self) -> Global___CallGap:
+        """The calls that the batch reports as lost."""
+
+    def __init__(
+        self,
+        *,
+        reporter: _builtins.str = ...,
+        process: _builtins.int = ...,
+        sequence: _builtins.int = ...,
+        received_ms: _builtins.int = ...,
+        tokens: _abc.Iterable[_builtins.bytes] | None = ...,
+        gap: Global___CallGap | None = ...,
+        is_open: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["gap", b"gap"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["gap", b"gap", "is_open", b"is_open", "process", b"process", "received_ms", b"received_ms", "reporter", b"reporter", "sequence", b"sequence", "tokens", b"tokens"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StoredReport: _TypeAlias = StoredReport  # noqa: Y015
+
+@_typing.final
+class ReadCallLogsRequest(_message.Message):
+    """The request of `CallService.ReadCallLogs`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    POSITIONS_FIELD_NUMBER: _builtins.int
+    SINCE_MS_FIELD_NUMBER: _builtins.int
+    CONTAINING_FIELD_NUMBER: _builtins.int
+    ONLY_USAGE_FIELD_NUMBER: _builtins.int
+    since_ms: _builtins.int
+    """Skips the batches that were received before this time, in milliseconds since the Unix epoch."""
+    containing: _builtins.str
+    """Returns only the entries that contain this text, such as a SPIFFE ID."""
+    only_usage: _builtins.bool
+    """Returns only the entries that have a model call."""
+    @_builtins.property
+    def positions(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallLogPosition]:
+        """The latest position that a response has returned for each log."""
+
+    def __init__(
+        self,
+        *,
+        positions: _abc.Iterable[Global___CallLogPosition] | None = ...,
+        since_ms: _builtins.int = ...,
+        containing: _builtins.str = ...,
+        only_usage: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["containing", b"containing", "only_usage", b"only_usage", "positions", b"positions", "since_ms", b"since_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadCallLogsRequest: _TypeAlias = ReadCallLogsRequest  # noqa: Y015
+
+@_typing.final
+class ReadCallLogsResponse(_message.Message):
+    """The response of `CallService.ReadCallLogs`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REPORTS_FIELD_NUMBER: _builtins.int
+    POSITIONS_FIELD_NUMBER: _builtins.int
+    GAPS_FIELD_NUMBER: _builtins.int
+    HAS_MORE_FIELD_NUMBER: _builtins.int
+    READ_UNTIL_MS_FIELD_NUMBER: _builtins.int
+    UNANSWERED_NODES_FIELD_NUMBER: _builtins.int
+    has_more: _builtins.bool
+    """Whether more can be read at once."""
+    read_until_ms: _builtins.int
+    """The logs of the nodes that answered have been read up to this time. 0 if a majority of the
+    voters did not answer.
+    """
+    @_builtins.property
+    def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___StoredReport]:
+        """The next batches of each log, including duplicates."""
+
+    @_builtins.property
+    def positions(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallLogPosition]:
+        """The new positions. Keep the previous position of a log that is not listed."""
+
+    @_builtins.property
+    def gaps(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallGap]:
+        """The parts of logs that were deleted, damaged or lost before they were read."""
+
+    @_builtins.property
+    def unanswered_nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The names of the nodes that did not answer."""
+
+    def __init__(
+        self,
+        *,
+        reports: _abc.Iterable[Global___StoredReport] | None = ...,
+        positions: _abc.Iterable[Global___CallLogPosition] | None = ...,
+        gaps: _abc.Iterable[Global___CallGap] | None = ...,
+        has_more: _builtins.bool = ...,
+        read_until_ms: _builtins.int = ...,
+        unanswered_nodes: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["gaps", b"gaps", "has_more", b"has_more", "positions", b"positions", "read_until_ms", b"read_until_ms", "reports", b"reports", "unanswered_nodes", b"unanswered_nodes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadCallLogsResponse: _TypeAlias = ReadCallLogsResponse  # noqa: Y015
+
+@_typing.final
+class Spending(_message.Message):
+    """The total of some model calls. Of the first five fields, only those in `group_by` are set."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DAY_MS_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
+    AGENT_FIELD_NUMBER: _builtins.int
+    CONNECTION_FIELD_NUMBER: _builtins.int
+    MODEL_FIELD_NUMBER: _builtins.int
+    CALLS_FIELD_NUMBER: _builtins.int
+    INPUT_TOKENS_FIELD_NUMBER: _builtins.int
+    CACHED_TOKENS_FIELD_NUMBER: _builtins.int
+    CACHE_WRITE_TOKENS_FIELD_NUMBER: _builtins.int
+    OUTPUT_TOKENS_FIELD_NUMBER: _builtins.int
+    COST_NANODOLLARS_FIELD_NUMBER: _builtins.int
+    UNPRICED_CALLS_FIELD_NUMBER: _builtins.int
+    ESTIMATED_CALLS_FIELD_NUMBER: _builtins.int
+    day_ms: _builtins.int
+    """The start of the day in UTC, in milliseconds since the Unix epoch."""
+    owner: _builtins.str
+    """An owner. A call counts for every owner in its token, as it does in budgets."""
+    agent: _builtins.str
+    """The SPIFFE ID of the calling agent."""
+    connection: _builtins.str
+    """The connection's name."""
+    model: _builtins.str
+    """The model."""
+    calls: _builtins.int
+    """The number of calls."""
+    input_tokens: _builtins.int
+    """As in `CallUsage`."""
+    cached_tokens: _builtins.int
+    """As in `CallUsage`."""
+    cache_write_tokens: _builtins.int
+    """As in `CallUsage`."""
+    output_tokens: _builtins.int
+    """As in `CallUsage`."""
+    cost_nanodollars: _builtins.int
+    """The cost of the calls that had a price."""
+    unpriced_calls: _builtins.int
+    """The number of calls without a price."""
+    estimated_calls: _builtins.int
+    """The number of calls that ended without their final usage."""
+    def __init__(
+        self,
+        *,
+        day_ms: _builtins.int = ...,
+        owner: _builtins.str = ...,
+        agent: _builtins.str = ...,
+        connection: _builtins.str = ...,
+        model: _builtins.str = ...,
+        calls: _builtins.int = ...,
+        input_tokens: _builtins.int = ...,
+        cached_tokens: _builtins.int = ...,
+        cache_write_tokens: _builtins.int = ...,
+        output_tokens: _builtins.int = ...,
+        cost_nanodollars: _builtins.int = ...,
+        unpriced_calls: _builtins.int = ...,
+        estimated_calls: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "cache_write_tokens", b"cache_write_tokens", "cached_tokens", b"cached_tokens", "calls", b"calls", "connection", b"connection", "cost_nanodollars", b"cost_nanodollars", "day_ms", b"day_ms", "estimated_calls", b"estimated_calls", "input_tokens", b"input_tokens", "model", b"model", "output_tokens", b"output_tokens", "owner", b"owner", "unpriced_calls", b"unpriced_calls"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Spending: _TypeAlias = Spending  # noqa: Y015
+
+@_typing.final
+class ListSpendingRequest(_message.Message):
+    """The request of `CallService.ListSpending`. It covers every day in UTC that overlaps the period."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SINCE_MS_FIELD_NUMBER: _builtins.int
+    UNTIL_MS_FIELD_NUMBER: _builtins.int
+    AGENT_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
+    CONNECTION_FIELD_NUMBER: _builtins.int
+    GROUP_BY_FIELD_NUMBER: _builtins.int
+    since_ms: _builtins.int
+    """The start of the period, in milliseconds since the Unix epoch."""
+    until_ms: _builtins.int
+    """The end of the period, which is excluded. 0 means no limit."""
+    agent: _builtins.str
+    """Counts only the calls by the agent with this SPIFFE ID."""
+    owner: _builtins.str
+    """Counts only the calls with this owner."""
+    connection: _builtins.str
+    """Counts only the calls to this connection."""
+    @_builtins.property
+    def group_by(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Any of `day`, `owner`, `agent`, `connection` and `model`."""
+
+    def __init__(
+        self,
+        *,
+        since_ms: _builtins.int = ...,
+        until_ms: _builtins.int = ...,
+        agent: _builtins.str = ...,
+        owner: _builtins.str = ...,
+        connection: _builtins.str = ...,
+        group_by: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "connection", b"connection", "group_by", b"group_by", "owner", b"owner", "since_ms", b"since_ms", "until_ms", b"until_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListSpendingRequest: _TypeAlias = ListSpendingRequest  # noqa: Y015
+
+@_typing.final
+class ListSpendingResponse(_message.Message):
+    """The response of `CallService.ListSpending`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUPS_FIELD_NUMBER: _builtins.int
+    TOTAL_FIELD_NUMBER: _builtins.int
+    IS_TRUNCATED_FIELD_NUMBER: _builtins.int
+    HAS_GAPS_FIELD_NUMBER: _builtins.int
+    COUNTED_SINCE_MS_FIELD_NUMBER: _builtins.int
+    COUNTED_UNTIL_MS_FIELD_NUMBER: _builtins.int
+    is_truncated: _builtins.bool
+    """Whether groups were left out, because the response is limited to 2 MiB. `total` includes them."""
+    has_gaps: _builtins.bool
+    """Whether the call log had a gap in the period, so that the totals may be too low."""
+    counted_since_ms: _builtins.int
+    """When the cluster began to keep totals."""
+    counted_until_ms: _builtins.int
+    """The totals include the calls that were reported up to this time."""
+    @_builtins.property
+    def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___Spending]:
+        """The groups, by day and then by descending cost."""
+
+    @_builtins.property
+    def total(self) -> Global___Spending:
+        """The total, in which each call counts once."""
+
+    def __init__(
+        self,
+        *,
+        groups: _abc.Iterable[Global___Spending] | None = ...,
+        total: Global___Spending | None = ...,
+        is_truncated: _builtins.bool = ...,
+        has_gaps: _builtins.bool = ...,
+        counted_since_ms: _builtins.int = ...,
+        counted_until_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["total", b"total"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["counted_since_ms", b"counted_since_ms", "counted_until_ms", b"counted_until_ms", "groups", b"groups", "has_gaps", b"has_gaps", "is_truncated", b"is_truncated", "total", b"total"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListSpendingResponse: _TypeAlias = ListSpendingResponse  # noqa: Y015

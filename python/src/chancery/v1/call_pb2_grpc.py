@@ -51,6 +51,26 @@ class CallServiceStub(object):
                 request_serializer=chancery_dot_v1_dot_call__pb2.WatchCallPolicyRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_call__pb2.WatchCallPolicyResponse.FromString,
                 _registered_method=True)
+        self.RecordCalls = channel.unary_unary(
+                '/chancery.v1.CallService/RecordCalls',
+                request_serializer=chancery_dot_v1_dot_call__pb2.RecordCallsRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_call__pb2.RecordCallsResponse.FromString,
+                _registered_method=True)
+        self.SearchCalls = channel.unary_unary(
+                '/chancery.v1.CallService/SearchCalls',
+                request_serializer=chancery_dot_v1_dot_call__pb2.SearchCallsRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_call__pb2.SearchCallsResponse.FromString,
+                _registered_method=True)
+        self.ReadCallLogs = channel.unary_unary(
+                '/chancery.v1.CallService/ReadCallLogs',
+                request_serializer=chancery_dot_v1_dot_call__pb2.ReadCallLogsRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_call__pb2.ReadCallLogsResponse.FromString,
+                _registered_method=True)
+        self.ListSpending = channel.unary_unary(
+                '/chancery.v1.CallService/ListSpending',
+                request_serializer=chancery_dot_v1_dot_call__pb2.ListSpendingRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_call__pb2.ListSpendingResponse.FromString,
+                _registered_method=True)
 
 
 class CallServiceServicer(object):
@@ -82,6 +102,37 @@ class CallServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RecordCalls(self, request, context):
+        """As `ReportCalls`, with details. Needs cluster version 16.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SearchCalls(self, request, context):
+        """As `ListCalls`, with details and further filters. An instance may list its own calls to
+        connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReadCallLogs(self, request, context):
+        """Reads all nodes' call logs in the order in which they were written, from saved positions. Any
+        operator may call it. Needs cluster version 16.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListSpending(self, request, context):
+        """Adds up the usage and cost of model calls, from daily totals that are kept for 400 days. Any
+        operator may call it. Needs cluster version 16.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_CallServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -99,6 +150,26 @@ def add_CallServiceServicer_to_server(servicer, server):
                     servicer.WatchCallPolicy,
                     request_deserializer=chancery_dot_v1_dot_call__pb2.WatchCallPolicyRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_call__pb2.WatchCallPolicyResponse.SerializeToString,
+            ),
+            'RecordCalls': grpc.unary_unary_rpc_method_handler(
+                    servicer.RecordCalls,
+                    request_deserializer=chancery_dot_v1_dot_call__pb2.RecordCallsRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_call__pb2.RecordCallsResponse.SerializeToString,
+            ),
+            'SearchCalls': grpc.unary_unary_rpc_method_handler(
+                    servicer.SearchCalls,
+                    request_deserializer=chancery_dot_v1_dot_call__pb2.SearchCallsRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_call__pb2.SearchCallsResponse.SerializeToString,
+            ),
+            'ReadCallLogs': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadCallLogs,
+                    request_deserializer=chancery_dot_v1_dot_call__pb2.ReadCallLogsRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_call__pb2.ReadCallLogsResponse.SerializeToString,
+            ),
+            'ListSpending': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListSpending,
+                    request_deserializer=chancery_dot_v1_dot_call__pb2.ListSpendingRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_call__pb2.ListSpendingResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -184,6 +255,114 @@ class CallService(object):
             '/chancery.v1.CallService/WatchCallPolicy',
             chancery_dot_v1_dot_call__pb2.WatchCallPolicyRequest.SerializeToString,
             chancery_dot_v1_dot_call__pb2.WatchCallPolicyResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RecordCalls(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.CallService/RecordCalls',
+            chancery_dot_v1_dot_call__pb2.RecordCallsRequest.SerializeToString,
+            chancery_dot_v1_dot_call__pb2.RecordCallsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SearchCalls(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.CallService/SearchCalls',
+            chancery_dot_v1_dot_call__pb2.SearchCallsRequest.SerializeToString,
+            chancery_dot_v1_dot_call__pb2.SearchCallsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReadCallLogs(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.CallService/ReadCallLogs',
+            chancery_dot_v1_dot_call__pb2.ReadCallLogsRequest.SerializeToString,
+            chancery_dot_v1_dot_call__pb2.ReadCallLogsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListSpending(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.CallService/ListSpending',
+            chancery_dot_v1_dot_call__pb2.ListSpendingRequest.SerializeToString,
+            chancery_dot_v1_dot_call__pb2.ListSpendingResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -46,6 +46,20 @@ class CallServiceStub:
     """Streams the call policy: once at the start, and again whenever it changes. Services and
     operators may call it.
     """
+    RecordCalls: _grpc.UnaryUnaryMultiCallable[_call_pb2.RecordCallsRequest, _call_pb2.RecordCallsResponse]
+    """As `ReportCalls`, with details. Needs cluster version 16."""
+    SearchCalls: _grpc.UnaryUnaryMultiCallable[_call_pb2.SearchCallsRequest, _call_pb2.SearchCallsResponse]
+    """As `ListCalls`, with details and further filters. An instance may list its own calls to
+    connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+    """
+    ReadCallLogs: _grpc.UnaryUnaryMultiCallable[_call_pb2.ReadCallLogsRequest, _call_pb2.ReadCallLogsResponse]
+    """Reads all nodes' call logs in the order in which they were written, from saved positions. Any
+    operator may call it. Needs cluster version 16.
+    """
+    ListSpending: _grpc.UnaryUnaryMultiCallable[_call_pb2.ListSpendingRequest, _call_pb2.ListSpendingResponse]
+    """Adds up the usage and cost of model calls, from daily totals that are kept for 400 days. Any
+    operator may call it. Needs cluster version 16.
+    """
 
 @_typing.type_check_only
 class CallServiceAsyncStub(CallServiceStub):
@@ -64,6 +78,20 @@ class CallServiceAsyncStub(CallServiceStub):
     WatchCallPolicy: _aio.UnaryStreamMultiCallable[_call_pb2.WatchCallPolicyRequest, _call_pb2.WatchCallPolicyResponse]  # type: ignore[assignment]
     """Streams the call policy: once at the start, and again whenever it changes. Services and
     operators may call it.
+    """
+    RecordCalls: _aio.UnaryUnaryMultiCallable[_call_pb2.RecordCallsRequest, _call_pb2.RecordCallsResponse]  # type: ignore[assignment]
+    """As `ReportCalls`, with details. Needs cluster version 16."""
+    SearchCalls: _aio.UnaryUnaryMultiCallable[_call_pb2.SearchCallsRequest, _call_pb2.SearchCallsResponse]  # type: ignore[assignment]
+    """As `ListCalls`, with details and further filters. An instance may list its own calls to
+    connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+    """
+    ReadCallLogs: _aio.UnaryUnaryMultiCallable[_call_pb2.ReadCallLogsRequest, _call_pb2.ReadCallLogsResponse]  # type: ignore[assignment]
+    """Reads all nodes' call logs in the order in which they were written, from saved positions. Any
+    operator may call it. Needs cluster version 16.
+    """
+    ListSpending: _aio.UnaryUnaryMultiCallable[_call_pb2.ListSpendingRequest, _call_pb2.ListSpendingResponse]  # type: ignore[assignment]
+    """Adds up the usage and cost of model calls, from daily totals that are kept for 400 days. Any
+    operator may call it. Needs cluster version 16.
     """
 
 class CallServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -98,6 +126,44 @@ class CallServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_abc.Iterator[_call_pb2.WatchCallPolicyResponse], _abc.AsyncIterator[_call_pb2.WatchCallPolicyResponse]]:
         """Streams the call policy: once at the start, and again whenever it changes. Services and
         operators may call it.
+        """
+
+    @_abc_1.abstractmethod
+    def RecordCalls(
+        self,
+        request: _call_pb2.RecordCallsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_call_pb2.RecordCallsResponse, _abc.Awaitable[_call_pb2.RecordCallsResponse]]:
+        """As `ReportCalls`, with details. Needs cluster version 16."""
+
+    @_abc_1.abstractmethod
+    def SearchCalls(
+        self,
+        request: _call_pb2.SearchCallsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_call_pb2.SearchCallsResponse, _abc.Awaitable[_call_pb2.SearchCallsResponse]]:
+        """As `ListCalls`, with details and further filters. An instance may list its own calls to
+        connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+        """
+
+    @_abc_1.abstractmethod
+    def ReadCallLogs(
+        self,
+        request: _call_pb2.ReadCallLogsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_call_pb2.ReadCallLogsResponse, _abc.Awaitable[_call_pb2.ReadCallLogsResponse]]:
+        """Reads all nodes' call logs in the order in which they were written, from saved positions. Any
+        operator may call it. Needs cluster version 16.
+        """
+
+    @_abc_1.abstractmethod
+    def ListSpending(
+        self,
+        request: _call_pb2.ListSpendingRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_call_pb2.ListSpendingResponse, _abc.Awaitable[_call_pb2.ListSpendingResponse]]:
+        """Adds up the usage and cost of model calls, from daily totals that are kept for 400 days. Any
+        operator may call it. Needs cluster version 16.
         """
 
 def add_CallServiceServicer_to_server(servicer: CallServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -1025,6 +1025,7 @@ class ConnectionRequirements(_message.Message):
     CAPABILITIES_FIELD_NUMBER: _builtins.int
     IS_MODEL_API_FIELD_NUMBER: _builtins.int
     ROUTES_FIELD_NUMBER: _builtins.int
+    RECORDING_FIELD_NUMBER: _builtins.int
     connection: _builtins.str
     """The connection's name."""
     is_model_api: _builtins.bool
@@ -1035,6 +1036,10 @@ class ConnectionRequirements(_message.Message):
     def capabilities(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Nodes withhold the connection from a gateway that lacks one of these, such as `money-budgets`."""
 
+    @_builtins.property
+    def recording(self) -> Global___RecordingSettings:
+        """What gateways record. Older nodes leave it unset."""
+
     def __init__(
         self,
         *,
@@ -1042,10 +1047,11 @@ class ConnectionRequirements(_message.Message):
         capabilities: _abc.Iterable[_builtins.str] | None = ...,
         is_model_api: _builtins.bool = ...,
         routes: _builtins.str = ...,
+        recording: Global___RecordingSettings | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["recording", b"recording"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "connection", b"connection", "is_model_api", b"is_model_api", "routes", b"routes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "connection", b"connection", "is_model_api", b"is_model_api", "recording", b"recording", "routes", b"routes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1422,3 +1428,93 @@ class UpdateAccountResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___UpdateAccountResponse: _TypeAlias = UpdateAccountResponse  # noqa: Y015
+
+@_typing.final
+class RecordingSettings(_message.Message):
+    """What gateways record about a connection's calls, besides operations, results and usage."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESOURCES_FIELD_NUMBER: _builtins.int
+    PATHS_FIELD_NUMBER: _builtins.int
+    REQUIRED_FIELD_NUMBER: _builtins.int
+    resources: _builtins.bool
+    """Records the arguments that are declared as resources. Set for connections that are created from
+    cluster version 16 on.
+    """
+    paths: _builtins.bool
+    """Records paths, which can contain secrets."""
+    required: _builtins.bool
+    """Refuses a change unless a majority of the voters has stored its record."""
+    def __init__(
+        self,
+        *,
+        resources: _builtins.bool = ...,
+        paths: _builtins.bool = ...,
+        required: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["paths", b"paths", "required", b"required", "resources", b"resources"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RecordingSettings: _TypeAlias = RecordingSettings  # noqa: Y015
+
+@_typing.final
+class PutRecordingRequest(_message.Message):
+    """The request of `GatewayService.PutRecording`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    META_FIELD_NUMBER: _builtins.int
+    CONNECTION_FIELD_NUMBER: _builtins.int
+    RECORDING_FIELD_NUMBER: _builtins.int
+    connection: _builtins.str
+    """The connection's name."""
+    @_builtins.property
+    def meta(self) -> _consistency_pb2.CommandMeta:
+        """The request id, the reason and how long to wait."""
+
+    @_builtins.property
+    def recording(self) -> Global___RecordingSettings:
+        """The settings, which replace the current ones. Required."""
+
+    def __init__(
+        self,
+        *,
+        meta: _consistency_pb2.CommandMeta | None = ...,
+        connection: _builtins.str = ...,
+        recording: Global___RecordingSettings | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta", "recording", b"recording"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["connection", b"connection", "meta", b"meta", "recording", b"recording"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PutRecordingRequest: _TypeAlias = PutRecordingRequest  # noqa: Y015
+
+@_typing.final
+class PutRecordingResponse(_message.Message):
+    """The response of `GatewayService.PutRecording`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    COMMITTED_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def committed(self) -> _consistency_pb2.Committed:
+        """The consistency token of the change, and how far it is enforced."""
+
+    def __init__(
+        self,
+        *,
+        committed: _consistency_pb2.Committed | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["committed", b"committed"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["committed", b"committed"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PutRecordingResponse: _TypeAlias = PutRecordingResponse  # noqa: Y015

@@ -62,6 +62,11 @@ class GatewayServiceStub(object):
                 request_serializer=chancery_dot_v1_dot_gateway__pb2.PutRoutesRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_gateway__pb2.PutRoutesResponse.FromString,
                 _registered_method=True)
+        self.PutRecording = channel.unary_unary(
+                '/chancery.v1.GatewayService/PutRecording',
+                request_serializer=chancery_dot_v1_dot_gateway__pb2.PutRecordingRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_gateway__pb2.PutRecordingResponse.FromString,
+                _registered_method=True)
         self.ListConnections = channel.unary_unary(
                 '/chancery.v1.GatewayService/ListConnections',
                 request_serializer=chancery_dot_v1_dot_gateway__pb2.ListConnectionsRequest.SerializeToString,
@@ -147,6 +152,13 @@ class GatewayServiceServicer(object):
     def PutRoutes(self, request, context):
         """Replaces a connection's route file, and revokes the connection's tokens if the file differs.
         Needs the admin role and cluster version 15.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PutRecording(self, request, context):
+        """Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -247,6 +259,11 @@ def add_GatewayServiceServicer_to_server(servicer, server):
                     servicer.PutRoutes,
                     request_deserializer=chancery_dot_v1_dot_gateway__pb2.PutRoutesRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_gateway__pb2.PutRoutesResponse.SerializeToString,
+            ),
+            'PutRecording': grpc.unary_unary_rpc_method_handler(
+                    servicer.PutRecording,
+                    request_deserializer=chancery_dot_v1_dot_gateway__pb2.PutRecordingRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_gateway__pb2.PutRecordingResponse.SerializeToString,
             ),
             'ListConnections': grpc.unary_unary_rpc_method_handler(
                     servicer.ListConnections,
@@ -432,6 +449,33 @@ class GatewayService(object):
             '/chancery.v1.GatewayService/PutRoutes',
             chancery_dot_v1_dot_gateway__pb2.PutRoutesRequest.SerializeToString,
             chancery_dot_v1_dot_gateway__pb2.PutRoutesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PutRecording(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.GatewayService/PutRecording',
+            chancery_dot_v1_dot_gateway__pb2.PutRecordingRequest.SerializeToString,
+            chancery_dot_v1_dot_gateway__pb2.PutRecordingResponse.FromString,
             options,
             channel_credentials,
             insecure,

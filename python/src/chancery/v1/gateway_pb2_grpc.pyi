@@ -50,6 +50,8 @@ class GatewayServiceStub:
     """Replaces a connection's route file, and revokes the connection's tokens if the file differs.
     Needs the admin role and cluster version 15.
     """
+    PutRecording: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.PutRecordingRequest, _gateway_pb2.PutRecordingResponse]
+    """Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16."""
     ListConnections: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.ListConnectionsRequest, _gateway_pb2.ListConnectionsResponse]
     """Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
     agent those that its grants name.
@@ -101,6 +103,8 @@ class GatewayServiceAsyncStub(GatewayServiceStub):
     """Replaces a connection's route file, and revokes the connection's tokens if the file differs.
     Needs the admin role and cluster version 15.
     """
+    PutRecording: _aio.UnaryUnaryMultiCallable[_gateway_pb2.PutRecordingRequest, _gateway_pb2.PutRecordingResponse]  # type: ignore[assignment]
+    """Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16."""
     ListConnections: _aio.UnaryUnaryMultiCallable[_gateway_pb2.ListConnectionsRequest, _gateway_pb2.ListConnectionsResponse]  # type: ignore[assignment]
     """Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
     agent those that its grants name.
@@ -179,6 +183,14 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
         """Replaces a connection's route file, and revokes the connection's tokens if the file differs.
         Needs the admin role and cluster version 15.
         """
+
+    @_abc_1.abstractmethod
+    def PutRecording(
+        self,
+        request: _gateway_pb2.PutRecordingRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_gateway_pb2.PutRecordingResponse, _abc.Awaitable[_gateway_pb2.PutRecordingResponse]]:
+        """Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16."""
 
     @_abc_1.abstractmethod
     def ListConnections(

@@ -175,7 +175,9 @@ class HistoryEntry(_message.Message):
 
     @_builtins.property
     def records_head(self) -> Global___RecordsHead:
-        """Set only for the command `NOTE_RECORDS`: the position of the sending node's issuance log."""
+        """For the command `NOTE_RECORDS`: the position of the sending node's issuance log.
+        For `NOTE_CALLS`, it has the node, segment, length and hash of the call log.
+        """
 
     def __init__(
         self,
