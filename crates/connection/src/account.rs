@@ -5,7 +5,7 @@ use std::{fmt, time::SystemTime};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use chancery_client::v1;
-use http::{Request, header};
+use http::{Request, Uri, header};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -35,6 +35,16 @@ pub fn key_change(key: &PublicSealingKey) -> v1::SealedSecret {
 #[must_use]
 pub fn has_account(spec: &v1::ConnectionSpec) -> bool {
     Kind::of(spec) == Some(Kind::Account)
+}
+
+/// The port of a redirect URI at which the CLI can listen.
+#[must_use]
+pub fn loopback_port(redirect_uri: &str) -> Option<u16> {
+    let uri: Uri = redirect_uri.parse().ok()?;
+    let is_loopback = uri.scheme_str() == Some("http")
+        && matches!(uri.host(), Some("localhost" | "127.0.0.1"))
+        && !redirect_uri.contains('#');
+    uri.port_u16().filter(|port| is_loopback && *port != 0)
 }
 
 /// The wall clock, in milliseconds since the Unix epoch.
@@ -292,6 +302,20 @@ impl<'a> Binding<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_plain_http_redirect_to_this_machine_has_a_loopback_port() {
+        for (uri, expected) in [
+            ("http://localhost:8400/callback", Some(8400)),
+            ("http://127.0.0.1:8400", Some(8400)),
+            ("https://localhost:8400/", None),
+            ("http://localhost:8400@example.com:8400/", None),
+            ("http://localhost:0/", None),
+            ("http://localhost:8400/#a", None),
+        ] {
+            assert_eq!(loopback_port(uri), expected, "{uri}");
+        }
+    }
 
     #[test]
     fn tokens_open_only_as_their_own_sign_in_and_generation() {

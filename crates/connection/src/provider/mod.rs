@@ -124,8 +124,8 @@ const ACCOUNT: &[Setting] = &[
         "never, if the provider's refresh tokens may be sent twice",
     ),
     optional(
-        "redirect-port",
-        "the port in your client's redirect URI, http://127.0.0.1:PORT/",
+        "redirect-uri",
+        "your client's redirect URI, such as http://localhost:8400/callback",
     ),
     optional("scope", "the scopes to request, separated by spaces"),
     optional("resource", "the `resource` parameter of RFC 8707"),
@@ -403,7 +403,10 @@ fn check(name: &str, value: &str) -> Result<(), &'static str> {
             (false, "must have 1 to 1,024 printable ASCII characters")
         }
         "rotation" => (value == "never", "must be never, or be left out"),
-        "redirect-port" => (value.parse::<u16>().is_ok(), "must be a port number"),
+        "redirect-uri" => (
+            crate::account::loopback_port(value).is_some() || split_url(value).is_some(),
+            "must begin with http://localhost:PORT, http://127.0.0.1:PORT or https://, and have no fragment",
+        ),
         _ if name.ends_with("-url") => (
             split_url(value).is_some(),
             "must be an https:// URL without a user name or a fragment",

@@ -147,6 +147,7 @@ async fn received_answer(listener: TcpListener, expected: Expected) -> Result<An
     let (answers, mut answered) = mpsc::channel(1);
     let pages = Router::new()
         .route("/", get(come_back))
+        .route("/{*path}", get(come_back))
         .with_state((Arc::new(expected), answers));
     let (stop, stopped) = oneshot::channel::<()>();
     let serving = axum::serve(listener, pages).with_graceful_shutdown(async {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use chancery_admin::{Failure, connection::definition::hosts_of};
 use chancery_client::v1;
 use chancery_connection::{
-    account::{OAuthClient, Tokens, error_code, now_ms},
+    account::{OAuthClient, Tokens, error_code, loopback_port, now_ms},
     provider::Settings,
 };
 use chancery_server::Fetcher;
@@ -77,16 +77,18 @@ impl BrowserArgs {
         let settings = Settings::parse(provider).map_err(Failure::usage)?;
         let fetcher = self.trust.fetcher()?;
         tell(output, &summary(spec, provider));
-        let port = settings
-            .get("redirect-port")
-            .and_then(|it| it.parse().ok())
-            .unwrap_or(0);
-        let redirect = match self.paste {
-            true => Redirect::pasted(port),
-            false => Redirect::listen(port)
+        let given = settings.get("redirect-uri");
+        // Nothing here can receive an https:// redirect, so the user pastes that too.
+        let port = given.map_or(Some(0), loopback_port).filter(|_| !self.paste);
+        let mut redirect = match port {
+            None => Redirect::pasted(0),
+            Some(port) => Redirect::listen(port)
                 .await
                 .map_err(|it| it.next("free the port, or add --paste"))?,
         };
+        if let Some(given) = given {
+            given.clone_into(&mut redirect.url);
+        }
         let redirect_uri = redirect.url.clone();
         let client = match (settings.get("client-id"), settings.get("client-auth")) {
             (Some(id), Some(method)) => OAuthClient {
@@ -118,7 +120,7 @@ impl BrowserArgs {
                 ("code_challenge_method", "S256"),
             ],
         )?;
-        if !self.paste {
+        if port.is_some() {
             tell(
                 output,
                 "if your browser is on another machine, run the command again with --paste",

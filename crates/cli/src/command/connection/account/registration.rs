@@ -11,9 +11,9 @@ use super::no_response;
 
 pub(super) fn needs_client(why: &str) -> Failure {
     Failure::refused(why).next(
-        "create an OAuth client at the provider with the redirect URI http://127.0.0.1:PORT/, and \
-         give `connection add` --set client-id=ID --set redirect-port=PORT. If the client has a \
-         secret, add --secret-file FILE",
+        "create an OAuth client at the provider with a redirect URI such as \
+         http://localhost:8400/callback, and give `connection add` --set client-id=ID --set \
+         redirect-uri=URI. If the client has a secret, add --secret-file FILE",
     )
 }
 
