@@ -13,7 +13,7 @@ use chancery_connection::{
     account::{OAuthClient, error_code},
     provider::split_url,
 };
-use http::{HeaderValue, Request, Response, header};
+use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -80,8 +80,14 @@ impl Endpoint {
     }
 
     /// Sends a request without a token, whose failure costs nothing.
-    pub(super) async fn probe(self) -> Result<Response<Bytes>, Failure> {
-        let request = Request::get(self.target.as_str()).body(Vec::new());
+    pub(super) async fn probe(self, method: Method) -> Result<Response<Bytes>, Failure> {
+        let request = if method == Method::GET {
+            Request::get(self.target.as_str()).body(Vec::new())
+        } else {
+            Request::post(self.target.as_str())
+                .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
+                .body(b"grant_type=refresh_token".to_vec())
+        };
         let request = request.map_err(|_| Failure::NotSent)?;
         self.send(request, CONNECT_TIMEOUT).await
     }

@@ -8,7 +8,7 @@ use chancery_client::v1::{self, AccountState, AccountStep};
 use chancery_connection::account::{
     ACCOUNT_CHANGED, Binding, Tokens, error_code, now_ms, update_request,
 };
-use http::Response;
+use http::{Method, Response};
 use tokio::time::Instant;
 
 use super::{
@@ -34,9 +34,16 @@ pub(super) async fn run(shared: &Shared, view: &View, meters: &Meters) -> Result
     let mut request = update_request(&view.record, AccountStep::Claim);
     request.holder = getrandom::u64().map_err(|it| it.to_string())?;
     let outcome = if !current.tokens.refresh.is_empty() {
-        match exchange(shared, view, &current.tokens, &request).await? {
-            Some(outcome) => outcome,
-            None => return Ok(()),
+        match exchange(shared, view, &current.tokens, &request).await {
+            Ok(Some(outcome)) => outcome,
+            Ok(None) => return Ok(()),
+            Err(problem) => {
+                // The other gateways get the time of one pause to succeed.
+                if view.failure.is_some() {
+                    report_unreachable(shared, view, &problem).await;
+                }
+                return Err(problem);
+            }
         }
     } else if view.record.state() == AccountState::SignedIn {
         let cause = "its access token has expired or was rejected, and it has no refresh token";
@@ -100,20 +107,8 @@ async fn exchange(
     let is_reusable = view.setting("rotation") == Some("never");
     let prepare = async {
         // Sending a rotating token into an outage would cost a sign-in.
-        if !is_reusable {
-            let response = connect(shared, view).await?.probe().await;
-            let response = response.map_err(|_| "the provider did not answer".to_owned())?;
-            // Some healthy servers answer a GET with 500 or 501.
-            if response.status().as_u16() >= 502 {
-                let cause = format!(
-                    "the token endpoint answered a GET with {}",
-                    summary(&response)
-                );
-                return Ok(Err(Outcome::Unspent(
-                    cause,
-                    retry_after(response.headers()),
-                )));
-            }
+        if !is_reusable && let Some(outage) = find_outage(shared, view).await? {
+            return Ok(Err(outage));
         }
         Ok::<_, String>(Ok(connect(shared, view).await?))
     };
@@ -141,6 +136,35 @@ async fn exchange(
     let issued_ms = now_ms();
     let result = send(shared, view, endpoint, tokens).await;
     Ok(Some(classify(result, tokens, issued_ms, is_reusable)))
+}
+
+/// A GET comes first, because providers log a POST without a token as a failed refresh. Some healthy
+/// endpoints cannot handle a GET, so only the POST can show an outage.
+async fn find_outage(shared: &Shared, view: &View) -> Result<Option<Outcome>, String> {
+    // Some healthy servers answer an invalid request with 500 or 501.
+    let is_up = |response: &Response<Bytes>| response.status().as_u16() < 502;
+    let response = connect(shared, view).await?.probe(Method::GET).await;
+    if response.as_ref().is_ok_and(is_up) {
+        return Ok(None);
+    }
+    let response = connect(shared, view).await?.probe(Method::POST).await;
+    let response = response.map_err(|_| "the provider did not answer".to_owned())?;
+    Ok((!is_up(&response)).then(|| {
+        let cause = format!("the token endpoint answered {}", summary(&response));
+        Outcome::Unspent(cause, retry_after(response.headers()))
+    }))
+}
+
+/// Records for `doctor` and the console that this gateway cannot reach the provider. That can outdate
+/// another gateway's claim, so it happens at most once in a generation, and sets no wait.
+async fn report_unreachable(shared: &Shared, view: &View, problem: &str) {
+    if view.record.detail.is_empty() {
+        let mut request = update_request(&view.record, AccountStep::Release);
+        let problem = problem.replace(|it: char| !it.is_ascii_graphic(), " ");
+        request.detail = format!("a gateway cannot reach the token endpoint: {problem:.400}");
+        // If this fails, the next attempt reports again.
+        let _ = shared.client.update_account(request).await;
+    }
 }
 
 async fn connect(shared: &Shared, view: &View) -> Result<Endpoint, String> {

@@ -60,6 +60,7 @@ struct Grant {
     is_expired: bool,
     is_revoked: bool,
     is_down: bool,
+    fails_gets: bool,
     /// A proxy answers 503 after the provider has spent the token.
     loses_responses: bool,
 }
@@ -72,7 +73,11 @@ fn token_response(generation: u32) -> Value {
 async fn refresh(State(provider): State<Arc<Provider>>, form: String) -> Response {
     let generation = {
         let mut grant = provider.grant.lock();
-        grant.requests += 1;
+        match (form.contains("refresh_token="), grant.is_down) {
+            (true, _) => grant.requests += 1,
+            (false, true) => return StatusCode::BAD_GATEWAY.into_response(),
+            (false, false) => return StatusCode::BAD_REQUEST.into_response(),
+        }
         if grant.is_revoked || !form.contains(&format!("=refresh-{}-", grant.generation)) {
             grant.is_revoked = true;
             return (StatusCode::BAD_REQUEST, r#"{"error":"invalid_grant"}"#).into_response();
@@ -89,7 +94,7 @@ async fn refresh(State(provider): State<Arc<Provider>>, form: String) -> Respons
 }
 
 async fn probe(State(provider): State<Arc<Provider>>) -> StatusCode {
-    match provider.grant.lock().is_down {
+    match provider.grant.lock().fails_gets {
         true => StatusCode::BAD_GATEWAY,
         false => StatusCode::METHOD_NOT_ALLOWED,
     }
@@ -288,6 +293,8 @@ async fn a_token_that_was_spent_behind_a_503_is_not_sent_again() {
 async fn no_token_is_sent_into_an_outage() {
     let (deployment, provider, agent) = start(1).await;
     let caller = deployment.caller(0, &agent, "notes").await;
+    // GET requests keep failing after the outage.
+    provider.grant.lock().fails_gets = true;
     provider.grant.lock().is_down = true;
     provider.grant.lock().is_expired = true;
     let call = tokio::spawn(async move { caller.get("/pages").await });
