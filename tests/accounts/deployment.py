@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
-from urllib.request import urlopen
+from urllib.request import HTTPCookieProcessor, build_opener, urlopen
 
 CHANCERY = os.environ["CHANCERY_BIN"]
 TOOLS = Path(os.environ["TOOLS"])
@@ -118,14 +118,14 @@ def browse(page: str) -> str:
         target = run(
             f"curl -sS --cacert ca.pem -b cookies -c cookies -o page -w %{{redirect_url}} {form} '{page}'"
         )
-        if target.startswith("http://127.0.0.1:"):
+        if re.match(r"https?://(127\.0\.0\.1|localhost):", target):
             return target
         form = "" if target else "-d username=sean -d password=x"
         page = target or html.unescape(re.findall(r'action="([^"]+)"', Path("page").read_text())[0])
     raise AssertionError(Path("page").read_text())
 
 
-def sign_in(arguments: str) -> str:
+def sign_in(arguments: str, check: bool = True) -> str:
     """Runs a `connection` command that signs in, and returns its output."""
     command, said = spawn(f"connection {arguments} --roots ca.pem", subprocess.STDOUT), ""
     assert command.stdin is not None
@@ -133,11 +133,11 @@ def sign_in(arguments: str) -> str:
         said += line
         if "code_challenge=" in line:
             address = browse(line.strip())
-            if "--paste" in arguments:
+            if "on any machine" in said:
                 print(address, file=command.stdin, flush=True)
             else:
                 urlopen(address).close()
-    assert command.wait() == 0, said
+    assert command.wait() == 0 or not check, said
     return said
 
 
@@ -150,6 +150,19 @@ def add(name: str, options: str = API, rule: str = "GET /api/") -> str:
 
 def account(name: str) -> dict[str, Any]:
     return dict(json.loads(chancery(f"connection show {name} --output json"))["account"])
+
+
+def console(path: str) -> str:
+    server = spawn("console", subprocess.STDOUT)
+    try:
+        line = next(line for line in server.stdout or [] if "key=" in line)
+        link, origin = re.findall(r"((http://[^/]+)\S*)", line)[0]
+        browser = build_opener(HTTPCookieProcessor())
+        browser.open(link).close()
+        return str(browser.open(origin + path).read().decode())
+    finally:
+        server.terminate()
+        server.communicate()
 
 
 def await_generation(name: str, generation: int) -> None:

@@ -19,6 +19,7 @@ from deployment import (
     call,
     callers,
     chancery,
+    console,
     control,
     outcomes,
     processes,
@@ -112,10 +113,52 @@ class Accounts(unittest.TestCase):
         for _ in range(2):
             assert "connection login files" in call("files")
             assert "connection login files" in chancery("doctor --output json", check=False)
+            assert "connection login files" in console("/connections")
             sign_in("login files")
             chancery("apply -f files.toml")
             assert call("files") == "ok"
             control(forget=["access", "refresh"])
+
+    def test_a_given_client_with_its_own_redirect_uri(self) -> None:
+        for scheme in "http", "https":
+            uri = f"{scheme}://localhost:8400/oauth/callback"
+            metadata = {"redirect_uris": [uri], "scope": "notes", "token_endpoint_auth_method": "none"}
+            client = json.loads(run(f"curl -s --json '{json.dumps(metadata)}' https://mcp.test/register"))
+            add(scheme, f"{API} --set client-id={client['client_id']} --set redirect-uri={uri}")
+            assert call(scheme) == "ok"
+
+    def test_doctor_reports_an_unreachable_provider(self) -> None:
+        add("outage", API.replace("mcp.test/token", "sso.test/token"))
+        hosts = Path("hosts").read_text()
+        self.addCleanup(Path("hosts").write_text, hosts)
+        Path("hosts").write_text(hosts.replace("sso.test", "") + "127.0.0.2 sso.test\n")
+        control(forget=["access"])
+        assert "PROVIDER_UNAVAILABLE" in call("outage")
+        until("the failure was recorded", lambda: account("outage")["detail"])
+        assert "cannot reach the token endpoint" in chancery("doctor --output json", check=False)
+        Path("hosts").write_text(hosts)
+        await_generation("outage", 1)
+        assert (call("outage"), account("outage")["detail"]) == ("ok", None)
+
+    def test_a_sign_in_awaits_approval_while_the_previous_one_is_refreshed(self) -> None:
+        def approve() -> None:
+            [pending] = json.loads(chancery("approve --profile carol --output json"))
+            chancery(f"approve {pending['number']} --profile carol")
+
+        add("approved")
+        for admin in "carol", "dave":
+            chancery(f"operator key {admin}")
+            chancery(f"operator add {admin} --role admin --public-key {admin}/identity.pub")
+        chancery("settings set --second-person true")
+        assert "chancery approve" in sign_in("login approved", check=False)
+        _, previous, _, waiting = control(forget=["access"])["issued"]
+        assert call("approved") == "ok"
+        approve()
+        control(forget=["access"])
+        assert call("approved") == "ok"
+        assert control()["presented"] == [previous, waiting]
+        chancery("settings set --second-person false", check=False)
+        approve()
 
     def test_removal_revokes(self) -> None:
         add("removed", f"{MCP} --set client-auth=basic", "tool=search")
