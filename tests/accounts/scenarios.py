@@ -114,6 +114,7 @@ class Accounts(unittest.TestCase):
             assert "connection login files" in call("files")
             assert "connection login files" in chancery("doctor --output json", check=False)
             assert "connection login files" in console("/connections")
+            assert "connection needs a new sign-in" in console("/")
             sign_in("login files")
             chancery("apply -f files.toml")
             assert call("files") == "ok"

@@ -35,6 +35,8 @@ struct OnCall {
     more: usize,
     /// The number of changes that wait for approval.
     pending: usize,
+    /// The number of OAuth accounts that need a sign-in.
+    signed_out: usize,
     calls: RecentCalls,
     chart: Option<Chart>,
     changes: Table,
@@ -86,10 +88,11 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
             false => None,
         }
     };
-    let (findings, history, pending, calls, samples) = tokio::join!(
+    let (findings, history, pending, accounts, calls, samples) = tokio::join!(
         context.cluster.findings(false),
         history,
         context.cluster.pending(),
+        context.cluster.accounts(),
         context.calls(v1::ListCallsRequest::default()),
         samples(&context, &frame),
     );
@@ -126,6 +129,11 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         findings,
         more: count.unwrap_or(0).saturating_sub(shown),
         pending: pending.map_or(0, |pending| pending.len()),
+        signed_out: accounts
+            .iter()
+            .flatten()
+            .filter(|it| it.state() == v1::AccountState::SignInNeeded)
+            .count(),
         calls: RecentCalls::of(&calls, Table::default(), now),
         chart,
         changes: match changes {
