@@ -17,7 +17,7 @@ mod throttles;
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering},
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use arc_swap::ArcSwap;
@@ -28,6 +28,9 @@ use tokio::sync::{Notify, watch};
 
 pub use self::gate::PolicyGate;
 use self::{advance::Advance, buffer::Buffer, throttles::Throttles};
+
+/// How long a flush waits for a node to learn that reporting has closed.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How a [`Verifier`](crate::Verifier) reports calls to the cluster's call log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -106,6 +109,8 @@ pub(crate) struct Calls {
     send_now: Notify,
     /// The number of times that the buffer has been taken and sent.
     rounds_sent: watch::Sender<u64>,
+    /// As `rounds_sent`, but a round counts only after the heartbeat that may follow it.
+    rounds_finished: watch::Sender<u64>,
     phase: watch::Sender<Phase>,
 }
 
@@ -182,17 +187,20 @@ impl Calls {
             .saturating_add(self.lost.load(Ordering::Relaxed))
     }
 
-    /// Waits until the calls recorded so far have been sent.
+    /// Waits until the calls recorded so far have been sent, and briefly until reporting has closed.
     pub(crate) async fn flush(&self) {
-        let round = {
+        let (round, closing_round) = {
             let buffer = self.buffer.lock();
             let is_open = self.is_open.load(Ordering::SeqCst);
             self.is_flushing.fetch_or(is_open, Ordering::SeqCst);
-            buffer.last_round(is_open)
+            (buffer.last_round(false), buffer.last_round(is_open))
         };
         let mut sent = self.rounds_sent.subscribe();
         self.send_now.notify_one();
         let _ = sent.wait_for(|sent| *sent >= round).await;
+        let mut finished = self.rounds_finished.subscribe();
+        let _ =
+            tokio::time::timeout(CLOSE_TIMEOUT, finished.wait_for(|it| *it >= closing_round)).await;
     }
 
     /// Drains the buffer, and returns its calls decoded.
@@ -206,4 +214,19 @@ impl Calls {
 pub(crate) fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_flush_waits_out_an_outage_only_if_calls_are_unsent() {
+        let calls = Calls::default();
+        let flush = |limit| tokio::time::timeout(limit, calls.flush());
+        calls.stay_open();
+        assert!(flush(60 * CLOSE_TIMEOUT).await.is_ok());
+        calls.record_dropped(1);
+        assert!(flush(2 * CLOSE_TIMEOUT).await.is_err());
+    }
 }

@@ -5,20 +5,22 @@
 //! process vanishes. Reporting opens with a call, and closes at a flush or after a minute without calls.
 
 use std::{
+    pin::pin,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
+use chancery_revocation::BootTime;
 use chancery_wire::v1;
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::time::{Instant, sleep_until};
 use tonic::Code;
 
 use super::{Calls, Phase, batch::Batch, buffer::BufferedCalls, now_ms};
 use crate::{
     admin::Call,
     client::Client,
+    clock::SystemClock,
     error::{Error, Refusal},
 };
 
@@ -45,7 +47,7 @@ impl Calls {
             client,
             process,
             sequence: Mutex::new(0),
-            probe_at: Mutex::new(Instant::now()),
+            probe_at: Mutex::new(SystemClock::boot()),
             last_warning: Mutex::default(),
         };
         let giving_up = async {
@@ -65,7 +67,7 @@ pub(super) struct Reporter<'a> {
     client: Client,
     process: u64,
     sequence: Mutex<u64>,
-    probe_at: Mutex<Instant>,
+    probe_at: Mutex<BootTime>,
     last_warning: Mutex<String>,
 }
 
@@ -74,13 +76,13 @@ impl Reporter<'_> {
         let calls = self.calls;
         // The calls that were lost, and that no node has been told about.
         let mut dropped = 0_u64;
-        let (mut active_at, mut heartbeat_at) = (Instant::now(), Instant::now());
-        let mut next_round = Instant::now() + INTERVAL;
+        let (mut active_at, mut heartbeat_at) = (SystemClock::boot(), SystemClock::boot());
+        let mut next_round = pin!(tokio::time::sleep(INTERVAL));
         loop {
             let is_last = tokio::select! {
                 () = calls.reached(Phase::Closed) => true,
                 () = calls.send_now.notified() => false,
-                () = sleep_until(next_round) => false,
+                () = &mut next_round => false,
                 () = calls.opened.notified() => {
                     self.heartbeat().await;
                     continue;
@@ -90,7 +92,7 @@ impl Reporter<'_> {
                 let mut buffer = calls.buffer.lock();
                 calls.lost.fetch_add(buffer.dropped(), Ordering::Relaxed);
                 if !buffer.is_empty() || calls.stays_open.load(Ordering::Relaxed) {
-                    active_at = Instant::now();
+                    active_at = SystemClock::boot();
                 }
                 (
                     buffer.take(),
@@ -98,21 +100,23 @@ impl Reporter<'_> {
                 )
             };
             let pause = self.send_round(&taken, &mut dropped).await;
-            let is_ending = is_last || is_flushing || active_at.elapsed() >= CLOSE_AFTER;
-            let is_due =
-                heartbeat_at.elapsed() >= HEARTBEAT && calls.is_open.load(Ordering::SeqCst);
+            calls.rounds_sent.send_replace(taken.round);
+            let is_ending =
+                is_last || is_flushing || SystemClock::elapsed(active_at) >= CLOSE_AFTER;
+            let is_due = SystemClock::elapsed(heartbeat_at) >= HEARTBEAT
+                && calls.is_open.load(Ordering::SeqCst);
             if is_ending && self.close()
                 || is_due
                 || calls.advance.unconfirmed.load(Ordering::Relaxed) > 0
             {
                 self.heartbeat().await;
-                heartbeat_at = Instant::now();
+                heartbeat_at = SystemClock::boot();
             }
-            calls.rounds_sent.send_replace(taken.round);
+            calls.rounds_finished.send_replace(taken.round);
             if is_last {
                 return;
             }
-            next_round = Instant::now() + pause;
+            next_round.set(tokio::time::sleep(pause));
         }
     }
 
@@ -168,7 +172,7 @@ impl Reporter<'_> {
 
     fn may_have_details(&self) -> bool {
         !self.calls.advance.is_unsupported.load(Ordering::Relaxed)
-            || *self.probe_at.lock() <= Instant::now()
+            || *self.probe_at.lock() <= SystemClock::boot()
     }
 
     /// Completes the encoded `tokens` of a request, and gives it the next number.
@@ -217,7 +221,7 @@ impl Reporter<'_> {
             answer.as_ref().is_err_and(is_unsupported),
             Ordering::Relaxed,
         );
-        *self.probe_at.lock() = Instant::now() + PROBE_EVERY;
+        *self.probe_at.lock() = SystemClock::boot().plus(PROBE_EVERY);
         answer
     }
 
