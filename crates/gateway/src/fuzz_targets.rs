@@ -14,6 +14,7 @@ use crate::{
         stream_usage::Filter,
     },
     providers::{self, aws},
+    recording::OutcomeFormat,
     response::{Decoder, RangeRequest},
     scrub::Scrubber,
     websocket::{
@@ -233,7 +234,23 @@ pub fn grpc_messages(input: &[u8]) -> bool {
     true
 }
 
+/// Accepted if a response reports a failure under status 200. Cutting a push's report short never
+/// turns it into a failure.
+pub fn response_outcome(input: &[u8]) -> bool {
+    let formats = [
+        OutcomeFormat::GitPush,
+        OutcomeFormat::Graphql,
+        OutcomeFormat::Mcp,
+    ];
+    let [push, graphql, mcp] = formats.map(|it| it.is_failure(input));
+    for cut in [1, 4, input.len() / 2] {
+        let (start, _) = input.split_at(input.len().saturating_sub(cut));
+        assert!(push || !OutcomeFormat::GitPush.is_failure(start));
+    }
+    push || graphql || mcp
+}
+
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { aws_call, byte_range, gateway_headers, grpc_messages, model_request, model_usage, provider_answer, websocket_frames, websocket_messages }
+    chancery_fuzzing::exercise! { aws_call, byte_range, gateway_headers, grpc_messages, model_request, model_usage, provider_answer, response_outcome, websocket_frames, websocket_messages }
 }

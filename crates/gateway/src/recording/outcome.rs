@@ -25,7 +25,7 @@ impl OutcomeFormat {
         }
     }
 
-    fn is_failure(self, body: &[u8]) -> bool {
+    pub(crate) fn is_failure(self, body: &[u8]) -> bool {
         let json = |text: &[u8]| serde_json::from_slice::<Value>(text).ok();
         match self {
             Self::GitPush => rejects_every_ref(body) == Some(true),
