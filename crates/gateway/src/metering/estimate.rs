@@ -70,7 +70,7 @@ impl Estimate {
         if let Some(tier) = requested_tier(operation.api, headers) {
             estimate.usage.service_tier = tier;
         }
-        if operation.kind == Kind::Completion && !openai::always_streams_usage(host) {
+        if stream_usage::is_opt_in(operation, host) {
             estimate.replacement = stream_usage::request(&body)?;
         }
         Ok(estimate)

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! `apis` has one module for each provider's endpoints and formats. Without a token or money
-//! budget, requests are not examined, and usage goes only to the metrics.
+//! budget, no request is refused, and usage goes only to the call log and the metrics.
 
 mod apis;
 mod estimate;

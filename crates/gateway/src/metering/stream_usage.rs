@@ -7,11 +7,21 @@ use bytes::Bytes;
 use chancery_connection::Refusal;
 use memchr::memmem::Finder;
 
-use super::{object::Object, uncountable};
+use super::{
+    Operation,
+    apis::{Kind, openai},
+    object::Object,
+    uncountable,
+};
 
 /// A longer line passes unchanged.
 const MAX_LINE_BYTES: usize = 64 << 10;
 static USAGE_KEY: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("\"usage\":"));
+
+/// Whether a stream of this operation has usage only on request.
+pub(crate) fn is_opt_in(operation: Operation<'_>, host: &str) -> bool {
+    operation.kind == Kind::Completion && !openai::always_streams_usage(host)
+}
 
 /// The body with `stream_options.include_usage`, if it asks for a stream without that.
 pub(super) fn request(body: &Object<'_>) -> Result<Option<Vec<u8>>, Refusal> {

@@ -12,7 +12,10 @@ use super::{
     classify::{ResolveIds, request},
     state::State,
 };
-use crate::body::{RequestBody, read_at_least};
+use crate::{
+    body::{RequestBody, read_at_least},
+    metering::{Endpoint, Estimate, stream_usage},
+};
 
 /// How much of a body is read only for the record.
 const MAX_BYTES: usize = 1 << 20;
@@ -45,6 +48,51 @@ pub(super) async fn complete(
     Ok(())
 }
 
+/// Makes a stream of completions that no budget covers report its usage. Some compatible servers
+/// refuse the option, so it is added only for OpenAI and for a model that an operator has priced.
+pub(super) async fn request_usage(state: &mut State<'_>) -> Result<(), Refusal> {
+    let Endpoint::Countable(operation) = state.endpoint else {
+        return Ok(());
+    };
+    let host = state.route.upstream.host();
+    if state.budgets.counts_tokens() || !stream_usage::is_opt_in(operation, host) {
+        return Ok(());
+    }
+    let is_openai = host == "api.openai.com" || host.ends_with(".api.openai.com");
+    let prices = state
+        .context
+        .connections
+        .budgets
+        .prices(state.route.connection);
+    if !is_openai && prices.is_none() {
+        return Ok(());
+    }
+    let limit = state.context.limits.buffered_body_bytes;
+    let wanted = match &state.body {
+        RequestBody::Streamed(body, _) => body
+            .size_hint()
+            .exact()
+            .map_or(MAX_BYTES, |it| usize::try_from(it).unwrap_or(usize::MAX)),
+        _ => 0,
+    };
+    read_within(state, wanted, limit).await?;
+    if let RequestBody::Buffered(body) = &state.body
+        && memchr::memmem::find(body, b"\"stream\"").is_some()
+        && let Ok(estimate) = Estimate::of_request(
+            operation,
+            state.route.upstream.host(),
+            state.route.target,
+            &state.head.headers,
+            body,
+        )
+        && (is_openai || prices.is_some_and(|it| it.find(&estimate.usage.model).is_some()))
+        && let Some(replacement) = estimate.replacement
+    {
+        state.ask_for_usage(replacement);
+    }
+    Ok(())
+}
+
 fn inspect(state: &mut State<'_>) -> Inspection {
     // The classifier needs the signing scope, which must not be sent.
     let scope = state.aws.as_ref().and_then(|it| it.scope.clone());
@@ -71,8 +119,17 @@ async fn read_more(state: &mut State<'_>, inspection: &Inspection) -> Result<boo
         (Some(wanted), _) if inspection.operations.is_err() => wanted.min(MAX_BYTES),
         _ => return Ok(false),
     };
+    read_within(state, wanted, MAX_BYTES).await
+}
+
+/// Reads `wanted` bytes of the body, if they are within `limit` and the agent has the memory.
+async fn read_within(state: &mut State<'_>, wanted: usize, limit: usize) -> Result<bool, Refusal> {
+    let RequestBody::Streamed(body, _) = &mut state.body else {
+        return Ok(false);
+    };
+    let (read, length) = (body.unread().len(), body.size_hint().exact());
     if wanted <= read
-        || wanted > MAX_BYTES
+        || wanted > limit
         || state
             .agent
             .reserve(&mut state.memory, wanted - read)

@@ -57,7 +57,8 @@ impl<'a> Permitted<'a> {
         ids: &dyn ResolveIds,
         summary: &mut Summary,
     ) -> Result<(), Refusal> {
-        observe::complete(&mut self.0, ids, &mut summary.operations).await
+        observe::complete(&mut self.0, ids, &mut summary.operations).await?;
+        observe::request_usage(&mut self.0).await
     }
 
     pub(super) fn into_state(self) -> Box<State<'a>> {

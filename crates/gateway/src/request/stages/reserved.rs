@@ -5,7 +5,6 @@ use chancery_connection::Refusal;
 
 use super::{permitted::Permitted, state::State};
 use crate::{
-    body::RequestBody,
     budgets::Charge,
     metering::{Endpoint, Estimate, uncountable},
 };
@@ -42,7 +41,7 @@ fn prepare(state: &mut State<'_>) -> Result<Option<Usage>, Refusal> {
     let Some(operation) = state.budgeted_operation() else {
         return Ok(None);
     };
-    let (route, headers) = (&state.route, &mut state.head.headers);
+    let (route, headers) = (&state.route, &state.head.headers);
     let estimate = Estimate::of_request(
         operation,
         route.upstream.host(),
@@ -52,11 +51,7 @@ fn prepare(state: &mut State<'_>) -> Result<Option<Usage>, Refusal> {
     )?;
     state.is_unbounded = !estimate.is_bounded;
     if let Some(body) = estimate.replacement {
-        for checksum in ["content-digest", "content-md5", "x-amz-content-sha256"] {
-            headers.remove(checksum);
-        }
-        state.body = RequestBody::Buffered(body.into());
-        state.hides_usage = true;
+        state.ask_for_usage(body);
     }
     Ok(Some(estimate.usage))
 }

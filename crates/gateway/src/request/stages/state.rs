@@ -176,6 +176,15 @@ impl<'a> State<'a> {
         Ok(())
     }
 
+    /// Replaces the body with one that asks for usage, which the agent will not see.
+    pub(super) fn ask_for_usage(&mut self, body: Vec<u8>) {
+        for checksum in ["content-digest", "content-md5", "x-amz-content-sha256"] {
+            self.head.headers.remove(checksum);
+        }
+        self.body = RequestBody::Buffered(body.into());
+        self.hides_usage = true;
+    }
+
     /// The model call that the request makes, if a token or money budget covers it.
     pub(super) fn budgeted_operation(&self) -> Option<Operation<'a>> {
         match self.endpoint {

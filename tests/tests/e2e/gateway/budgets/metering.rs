@@ -180,6 +180,30 @@ async fn usage_is_requested_and_hidden_under_a_budget_and_only_observed_without_
 }
 
 #[tokio::test]
+async fn without_a_budget_usage_is_requested_for_a_model_with_a_price() {
+    let mut fixture = Fixture::start().await;
+    fixture
+        .deployment
+        .succeed(&["price", "set", CONNECTION, "small", "1", "10"]);
+    let text = "data: {\"choices\":[{}]}\n\n";
+    let whole = format!("{text}data: {{\"choices\":[],\"usage\":{{\"total_tokens\":30}}}}\n\n");
+    for (model, bytes, is_requested) in [
+        ("small", 1, true),
+        ("small", 2 << 20, true),
+        ("small", 5 << 20, false),
+        ("other", 1, false),
+    ] {
+        let body = json!({ "model": model, "stream": true, "user": "a ".repeat(bytes / 2) });
+        let call = fixture.call(CHAT, body).await;
+        assert_eq!(call.body["stream_options"].is_object(), is_requested);
+        let answer = call
+            .answer(([("content-type", "text/event-stream")], whole.clone()))
+            .await;
+        assert_eq!(answer.body == text, is_requested);
+    }
+}
+
+#[tokio::test]
 async fn a_large_request_is_checked_like_a_small_one_and_costs_nothing_if_it_is_rejected() {
     let mut fixture = Fixture::start().await;
     fixture.set_budget(100_000_000).await;
