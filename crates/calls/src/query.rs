@@ -97,14 +97,14 @@ impl Query {
     /// Whether a record is in the period, and passes every filter.
     #[must_use]
     pub fn matches(&self, record: &v1::DetailedRecord) -> bool {
-        record
-            .token
-            .as_ref()
-            .is_some_and(|it| self.matches_token(it))
+        let Some(token) = &record.token else {
+            return false;
+        };
+        self.matches_token(token)
             && record.calls.as_ref().is_some_and(|call| {
                 call.time_ms <= self.last_ms()
                     && self.has_outcome(call.outcome)
-                    && self.is_candidate(call, record.details.as_ref())
+                    && self.is_candidate(token, call, record.details.as_ref())
             })
     }
 
@@ -160,6 +160,7 @@ impl Query {
     /// can still be refused.
     pub(crate) fn is_candidate(
         &self,
+        token: &v1::CallToken,
         call: &v1::CallCount,
         details: Option<&v1::CallDetails>,
     ) -> bool {
@@ -168,6 +169,8 @@ impl Query {
             && is_unset_or(&self.request.tool, &call.tool)
             && (self.has_outcome(call.outcome)
                 || was_pending && self.has_outcome(CallOutcome::Accepted as i32))
+            && (!self.filter.only_changes
+                || details.map_or_else(|| may_be_change(token, call), |it| it.is_change))
             && self.matches_details(details)
     }
 
@@ -185,11 +188,19 @@ impl Query {
                     })
                 })
         };
-        (!filter.only_changes || details.is_some_and(|it| it.is_change))
-            && (filter.operation.is_empty() && filter.resources.is_empty()
-                || details
-                    .is_some_and(|it| it.has_more_operations || it.operations.iter().any(is_match)))
+        filter.operation.is_empty() && filter.resources.is_empty()
+            || details
+                .is_some_and(|it| it.has_more_operations || it.operations.iter().any(is_match))
     }
+}
+
+/// Judges a call without details, such as an older gateway's, by its method.
+fn may_be_change(token: &v1::CallToken, call: &v1::CallCount) -> bool {
+    let is_read = match call.method.as_str() {
+        "GET" | "HEAD" | "OPTIONS" | "initialize" | "ping" => true,
+        method => method.contains('/') && method != "tools/call",
+    };
+    !is_read && call.outcome() == CallOutcome::Accepted && token.audience.starts_with("connection:")
 }
 
 fn matches_pattern(pattern: &str, value: &str) -> bool {

@@ -269,7 +269,9 @@ impl Matches<'_> {
                 let key = origin.key(number, position, &call);
                 let (call, details) = record::split(call);
                 if key < self.query.before
-                    && self.query.is_candidate(&call, details.as_ref())
+                    && self
+                        .query
+                        .is_candidate(&source.token, &call, details.as_ref())
                     && self.lowest().is_none_or(|lowest| key >= lowest)
                     && !(record::is_pending(details.as_ref()) && self.newest.contains_key(&key))
                 {

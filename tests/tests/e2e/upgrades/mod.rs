@@ -5,6 +5,7 @@ mod files;
 mod gateways;
 mod handover;
 mod money;
+mod records;
 mod rollback;
 mod rules;
 

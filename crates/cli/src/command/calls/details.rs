@@ -51,7 +51,12 @@ impl DetailsView {
     pub fn of(details: v1::CallDetails, call: &v1::CallCount) -> Self {
         let mut action = Vec::from_iter(details.operations.iter().map(describe));
         if action.is_empty() || !details.path.is_empty() {
-            action.push(format!("{} {}{}", call.method, details.host, details.path));
+            let target = if details.host.is_empty() {
+                &call.tool
+            } else {
+                &details.host
+            };
+            action.push(format!("{} {target}{}", call.method, details.path));
         }
         action.extend(details.has_more_operations.then(|| "and more".to_owned()));
         let status = (details.status != 0).then_some(details.status);

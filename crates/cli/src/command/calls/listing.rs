@@ -31,7 +31,7 @@ impl Listing {
         if self.waiting.len() == PAGE {
             self.flush()?;
         }
-        self.waiting.push(RecordView::of(record));
+        self.waiting.push(self.view(record));
         Ok(())
     }
 
@@ -48,8 +48,15 @@ impl Listing {
 
     /// Prints a record at once, on a line of its own.
     pub fn event(&self, record: v1::DetailedRecord) -> Result<(), Failure> {
-        self.output
-            .event(&RecordView::of(record), &self.columns(true))
+        self.output.event(&self.view(record), &self.columns(true))
+    }
+
+    fn view(&self, mut record: v1::DetailedRecord) -> RecordView {
+        // A search for changes also finds those of older gateways, which have no details.
+        if self.is_by_details && record.details.is_none() {
+            record.details.get_or_insert_default().is_change = true;
+        }
+        RecordView::of(record)
     }
 
     fn flush(&mut self) -> Result<(), Failure> {
