@@ -5,7 +5,8 @@ use std::{future::Future, sync::Arc, time::Duration};
 use chancery_wire::{
     headers,
     v1::{
-        self, revocation_service_client::RevocationServiceClient,
+        self, principal_service_client::PrincipalServiceClient,
+        revocation_service_client::RevocationServiceClient,
         token_service_client::TokenServiceClient,
     },
 };
@@ -188,6 +189,27 @@ impl Client {
         let (node, response) = self.call_any(Idempotence::Repeatable, mint).await?;
         self.endpoints.minted(&node, &response);
         Ok(Minted::from(response))
+    }
+
+    /// For the proxy: tells a node of a call that this stopped agent got no token for. The node
+    /// records it as it refuses this request.
+    #[doc(hidden)]
+    pub async fn report_attempt(&self, audience: &str, method: &str, tool: &str) {
+        let tool = String::from_iter(tool.chars().filter(char::is_ascii_graphic).take(128));
+        let Ok(value) = format!("{audience} {method} {tool}")
+            .trim_end()
+            .parse::<tonic::metadata::AsciiMetadataValue>()
+        else {
+            return;
+        };
+        let report = |attempt: Attempt| {
+            let mut request = tonic::Request::new(v1::WhoAmIRequest::default());
+            request
+                .metadata_mut()
+                .insert(headers::ATTEMPTED_CALL, value.clone());
+            async move { PrincipalServiceClient::new(attempt).who_am_i(request).await }
+        };
+        let _ = self.call(Idempotence::Repeatable, report).await;
     }
 
     /// Shorthand for [`Self::mint`] with only an audience and scopes. All other options have their

@@ -33,7 +33,7 @@ pub(crate) struct Table {
     /// its calls are refused and do not go to the host directly.
     pub(crate) connections: Vec<Connection>,
     pub(crate) gateways: Arc<Gateways>,
-    caller: Arc<Client>,
+    pub(crate) caller: Arc<Client>,
     who: v1::WhoAmIResponse,
     listed: v1::ListConnectionsResponse,
 }
@@ -62,7 +62,7 @@ pub(crate) struct Grant {
     pub(crate) grant: v1::Grant,
     pub(crate) rules: Vec<ToolCalls>,
     pub(crate) tokens: TokenSource,
-    /// The last token that was used. It identifies the agent to a gateway once no new one is minted.
+    /// The last token that was used. It identifies the agent to a gateway once the agent is removed.
     pub(crate) last_token: Mutex<String>,
 }
 

@@ -46,7 +46,7 @@ impl ToolRequest {
     }
 
     /// The tool's name, or the JSON-RPC method if that is not `tools/call`.
-    fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         match self {
             Self::Parsed(message) => message.tool().or(message.method()).unwrap_or_default(),
             Self::Named(name) => name,

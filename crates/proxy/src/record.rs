@@ -1,14 +1,18 @@
-//! Gets the proxy's own refusals into the call log, which only gateways can write.
+//! Gets the proxy's own refusals into the call log.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_connection::{Authority, Refusal, Replay, Target};
+use chancery_connection::{
+    Authority, Refusal, Replay, Target,
+    operations::{Inspection, Request},
+};
 use http::{HeaderMap, HeaderValue, Method, header};
 use http_body_util::Empty;
 
 use crate::{
-    catalog::{Grant, Table},
+    catalog::{Connection, Grant, Table},
+    choice::ProgramCall,
     forward::{Destination, now},
     gateways::Outgoing,
 };
@@ -42,22 +46,59 @@ pub(crate) async fn record(
     let _ = tokio::time::timeout(TIMEOUT, send).await;
 }
 
-/// Sends a stand-in for the request of an agent that gets no more tokens. The gateway refuses the
-/// agent's last token, and records whose it was.
+/// Reports the request of an agent that gets no more tokens to a node. Nodes do not know a removed
+/// agent, so for that one a gateway gets a stand-in with its last token.
 pub(crate) async fn record_stopped(
     table: &Table,
     method: &Method,
-    upstream: &Authority,
-    connection: &str,
+    headers: &HeaderMap,
+    call: &ProgramCall<'_>,
+    connection: &Connection,
     grant: &Grant,
+    refusal: &Refusal,
 ) {
     let token = grant.last_token.lock().clone();
-    if !token.is_empty() {
-        let _ = tokio::time::timeout(
-            TIMEOUT,
-            send_stand_in(table, method, upstream, connection, "", &token),
-        )
-        .await;
+    if refusal.reason != "UNKNOWN_KEY" {
+        let tool = operation(headers, call, connection).unwrap_or_default();
+        let report = table
+            .caller
+            .report_attempt(&grant.grant.audience, call.http.method, &tool);
+        let _ = tokio::time::timeout(TIMEOUT, report).await;
+    } else if !token.is_empty() {
+        let send = send_stand_in(
+            table,
+            method,
+            call.http.upstream,
+            &connection.spec.name,
+            "",
+            &token,
+        );
+        let _ = tokio::time::timeout(TIMEOUT, send).await;
+    }
+}
+
+/// The MCP tool or the first operation, if it is known without reading more of the body.
+fn operation(
+    headers: &HeaderMap,
+    call: &ProgramCall<'_>,
+    connection: &Connection,
+) -> Option<String> {
+    let first = |it: &Inspection| {
+        it.operations
+            .iter()
+            .flatten()
+            .next()
+            .map(|it| it.name.clone())
+    };
+    match (call.tool, call.inspections.at(connection)) {
+        (Some(tool), _) => Some(tool.name().to_owned()),
+        (None, Some(inspection)) => first(inspection),
+        (None, None) => first(&connection.api.inspect(&Request::new(
+            call.http,
+            headers,
+            &[],
+            false,
+        ))),
     }
 }
 

@@ -9,6 +9,7 @@ use chancery_credential::{CertificateStatement, KeyThumbprint, Revision};
 use chancery_machine::SystemClock;
 use chancery_revocation::{Limits, Verdict, judge_certificate};
 use chancery_server_activity::AgentsActivity;
+use chancery_server_api::LocalCalls;
 use chancery_server_listener::caller::{
     Callers, Identity, Registration, Registry, copied_key_reason,
 };
@@ -22,7 +23,11 @@ const PROOF_WAIT: Duration = Duration::from_millis(1500);
 const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
 
 /// Looks callers up in the published directory.
-pub(crate) struct Principals(pub(crate) Consensus, pub(crate) Arc<AgentsActivity>);
+pub(crate) struct Principals(
+    pub(crate) Consensus,
+    pub(crate) Arc<AgentsActivity>,
+    pub(crate) Arc<LocalCalls>,
+);
 
 impl Registry for Principals {
     fn look_up(&self, evidence: &Evidence) -> Option<Registration> {
@@ -75,6 +80,21 @@ impl Registry for Principals {
 
     fn report_unknown(&self, key: KeyThumbprint, address: IpAddr) {
         self.1.note_unknown(key, address);
+    }
+
+    fn report_attempt(&self, evidence: &Evidence, call: &str) {
+        let (directory, audience) = (
+            self.0.directory(),
+            call.split(' ').next().unwrap_or_default(),
+        );
+        let connections = directory.connections();
+        if let Some(principal) = evidence.key().and_then(|key| directory.principal(key))
+            && let Err(why) = directory.check_authorized(&principal, SystemClock::wall_ms() / 1_000)
+            && connections.keys().any(|name| name.audience() == audience)
+            && let Some(caller) = self.look_up(evidence)
+        {
+            self.2.add_attempt(&caller.identity, call, why.code());
+        }
     }
 
     fn judge_certificate(

@@ -8,6 +8,9 @@ pub const CONSISTENCY_TOKEN: &str = "chancery-consistency-token";
 pub const MIN_REVISION: &str = "chancery-min-revision";
 /// Request header of `Mint`: nobody needs the token yet, so it does not count as use of its grant.
 pub const PREFETCH: &str = "chancery-prefetch";
+/// Request header of a stopped agent, for the call log: the audience, method and tool of a call to a
+/// connection that it got no token for, separated by spaces.
+pub const ATTEMPTED_CALL: &str = "chancery-attempted-call";
 /// Standard gRPC request header: the number of previous attempts.
 pub const PREVIOUS_ATTEMPTS: &str = "grpc-previous-rpc-attempts";
 /// Standard gRPC request header: the client's timeout.

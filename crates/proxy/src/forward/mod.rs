@@ -364,9 +364,11 @@ impl Prepared {
                     Box::pin(record_stopped(
                         table,
                         &self.method,
-                        call.http.upstream,
-                        &choice.connection.spec.name,
+                        &self.headers,
+                        call,
+                        choice.connection,
                         grant,
+                        &refusal,
                     ))
                     .await;
                 }

@@ -22,6 +22,7 @@ use tokio::{runtime::Handle, sync::Semaphore};
 use tonic::Status;
 
 use super::{
+    attempts::Attempts,
     gaps::{Cause, PendingGaps},
     intake::{Admission, Intake},
 };
@@ -41,6 +42,7 @@ pub struct LocalCalls {
     pub(crate) is_leaving: AtomicBool,
     pub(super) activity: Arc<AgentsActivity>,
     pub(super) intake: Mutex<Intake>,
+    pub(super) attempts: Mutex<Attempts>,
     pub(super) gaps: Mutex<PendingGaps>,
 }
 
@@ -65,6 +67,7 @@ impl LocalCalls {
             is_leaving: AtomicBool::new(false),
             activity,
             intake: Mutex::default(),
+            attempts: Mutex::new(Attempts::new(process)),
             gaps: Mutex::new(PendingGaps::new(process)),
         }
     }

@@ -1,5 +1,6 @@
 //! `CallService`: reports of calls, searches of all nodes' call logs, and the call policy.
 
+mod attempts;
 mod gaps;
 mod heads;
 mod intake;
@@ -80,6 +81,7 @@ impl Calls {
         tokio::join!(
             self.policy.follow(),
             repeat(maintain_log),
+            repeat(|| self.store_attempts()),
             repeat(|| self.store_gaps()),
             repeat(|| self.peers.probe()),
             self.commit_heads(),
@@ -89,8 +91,9 @@ impl Calls {
 
     /// Stores the remaining gaps and closes the log, after the last report.
     pub async fn close(&self) {
-        // Run twice, because the first round may only retry gaps from an earlier attempt.
         let storing = async {
+            self.store_attempts().await;
+            // Run twice, because the first round may only retry gaps from an earlier attempt.
             for _ in 0..2 {
                 self.store_gaps().await;
             }

@@ -166,7 +166,7 @@ impl Calls {
 
     /// Adds a new report's calls to the activity counts and metrics. Do not call it for a peer's
     /// copy or a known retry.
-    fn count_first_acceptance(&self, report: v1::RecordCallsRequest) {
+    pub(super) fn count_first_acceptance(&self, report: v1::RecordCallsRequest) {
         let counted = v1::ReportCallsRequest {
             tokens: report
                 .tokens
@@ -188,7 +188,7 @@ impl Calls {
 
     /// Stores a batch on this node and replicates it to voters. Returns the number of copies: 0 if
     /// no node stored it and a retry is unlikely to help.
-    async fn store(&self, batch: Bytes) -> Result<u32, Status> {
+    pub(super) async fn store(&self, batch: Bytes) -> Result<u32, Status> {
         let mut here = Err(AppendError::Busy);
         let store_here = async {
             let appending = tokio::time::timeout(STORE_TIMEOUT, self.local.append(batch.clone()));

@@ -35,7 +35,7 @@ use super::{
 use super::{oauth_paths, oauth_refusal};
 use crate::request_log::{CURRENT, RequestLog};
 use crate::spans::{RequestSpan, note_caller};
-use chancery_wire::headers::{RUN_PRODUCT, unindexed};
+use chancery_wire::headers::{ATTEMPTED_CALL, RUN_PRODUCT, unindexed};
 
 /// Puts [`CallerService`] around a service.
 #[derive(Clone)]
@@ -159,6 +159,16 @@ where
     let (authorization, slots) = match admitted {
         Ok(admitted) => admitted,
         Err(refusal) => {
+            if refusal.code == Code::PermissionDenied
+                && let Some(Ok(call)) = request
+                    .headers()
+                    .get(ATTEMPTED_CALL)
+                    .map(HeaderValue::to_str)
+            {
+                shared
+                    .registry
+                    .report_attempt(&connection.evidence(route), call);
+            }
             // A refused request holds no slot, so its body must not be buffered during the delay.
             drop(request);
             let quota_key = shared.quota_key(&connection);

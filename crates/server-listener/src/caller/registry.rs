@@ -45,6 +45,9 @@ pub trait Registry: Send + Sync + 'static {
     /// Notes that a key was used from `address` that nobody has registered at present.
     fn report_unknown(&self, key: KeyThumbprint, address: IpAddr);
 
+    /// Records the call that a refused caller says it attempted, if the caller is a stopped agent.
+    fn report_attempt(&self, evidence: &Evidence, call: &str);
+
     /// A number that changes each time that a principal loses its authorization.
     fn authorization_generation(&self) -> u64;
 

@@ -166,7 +166,11 @@ impl Running {
         let (limits, bounds) = open_files::bounds();
         let public = bind_public(config, &identity, limits).await?;
         let callers = Callers::new(
-            Arc::new(Principals(consensus.clone(), activity.clone())),
+            Arc::new(Principals(
+                consensus.clone(),
+                activity.clone(),
+                local_calls.clone(),
+            )),
             Arc::new(SystemClock),
             bounds,
             process,

@@ -7,8 +7,10 @@ use std::{
 };
 
 use axum::{Json, Router};
+use chancery_client::v1;
 use chancery_tests::{
     agent::OWNER,
+    calls::{batch, entry, report},
     cluster::Cluster,
     gateway::{Deployment, Process, Program, SECRET, Upstream, text_body},
     until::until,
@@ -124,6 +126,18 @@ async fn spending_without_a_budget_outlives_the_records() {
     assert_eq!(run(&deployment, "calls")["total"], 0);
     assert_eq!(run(&deployment, spending)["groups"], sums["groups"]);
 
+    let joined = deployment.cluster.join().await;
+    let newcomer = deployment.cluster.operator_at(joined);
+    until("a new node had copied the totals", async || {
+        let sums = newcomer
+            .list_spending(v1::ListSpendingRequest::default())
+            .await
+            .ok()?;
+        sums.total.filter(|it| it.cost_nanodollars == 2_000_000)
+    })
+    .await;
+    deployment.cluster.nodes[joined].kill();
+
     super::commands::restore(&mut deployment).await;
     assert_eq!(run(&deployment, spending)["groups"], sums["groups"]);
 }
@@ -146,7 +160,7 @@ async fn a_killed_gateway_leaves_its_changes_and_a_gap_and_a_stopped_one_no_gap(
 }
 
 #[tokio::test]
-async fn a_change_that_cannot_be_recorded_is_refused_where_recording_is_required() {
+async fn a_change_that_cannot_be_recorded_is_refused_or_leaves_a_gap() {
     let mut cluster = Cluster::of(1).await;
     cluster.nodes[0].stop();
     let configuration = File::options()
@@ -171,6 +185,15 @@ async fn a_change_that_cannot_be_recorded_is_refused_where_recording_is_required
             answer.assert_refused(503, "RECORDING_UNAVAILABLE");
             assert_eq!(deployment.upstream.requests().len(), sent);
             caller.get("/orders").await.assert_ok();
+
+            run(&deployment, "connection recording api --required false");
+            for _ in 0..300 {
+                caller.post(&path, "{}").await.assert_ok();
+            }
+            eventually(&deployment, "calls", |it| {
+                it["gaps"].to_string().contains("forwarded before")
+            })
+            .await;
             return;
         }
     }
@@ -235,4 +258,81 @@ async fn a_change_that_fails_under_status_200_is_recorded_as_failed() {
     caller.post("/graphql", "{}").await.assert_ok();
     let found = eventually(&deployment, "calls --changes", |it| it[0]["status"] == 200).await;
     assert_eq!(found[0]["result"], "UPSTREAM_REPORTED_ERROR");
+}
+
+#[tokio::test]
+async fn a_stopped_agents_attempt_needs_no_earlier_token() {
+    let deployment = Deployment::start(&[]).await;
+    deployment
+        .add_connection("github", SECRET, &["--preset=github"])
+        .await;
+    deployment.agent("a", &["connection:github ANY /"]).await;
+    let program = Program::of_agent(&deployment, "a");
+    let caller = program.connect("api.github.com").await;
+    deployment.succeed(&["stop", "a", "--reason=test"]);
+    let merge = caller.request("PUT", "/repos/acme/app/pulls/1/merge");
+    assert_eq!(
+        caller
+            .fetch(merge.body(text_body("")).unwrap())
+            .await
+            .status,
+        403
+    );
+    let found = eventually(&deployment, "calls a --each", |it| it[0].is_object()).await;
+    assert_eq!(
+        ["audience", "tool", "reason"].map(|it| &found[0][it]),
+        ["connection:github", "pulls.merge", "AGENT_SUSPENDED"]
+    );
+}
+
+#[tokio::test]
+async fn apply_sets_what_is_recorded() {
+    let deployment = Deployment::start(&[]).await;
+    let apply = |word: &str| {
+        let text = format!("[recording]\napi = [\"{word}\"]\n");
+        fs::write(deployment.cluster.path().join("recording.toml"), text).unwrap();
+        deployment
+            .run(&["apply", "--file=recording.toml"])
+            .status
+            .success()
+    };
+    assert!(apply("required") && !apply("bodies"));
+    let settings = run(&deployment, "connection recording api");
+    assert!(
+        settings["required"] == true && settings["resources"] == false,
+        "{settings}"
+    );
+}
+
+#[tokio::test]
+async fn a_long_listing_has_the_same_records_from_the_cluster_and_from_archives() {
+    let deployment = Deployment::start(&[]).await;
+    let agent = deployment.agent("a", &[]).await;
+    for sequence in 1..=41 {
+        let entries = (0..100).map(|_| entry(&agent.id, "", "pay")).collect();
+        report(&deployment.cluster.operator(), &batch(sequence, entries))
+            .await
+            .unwrap();
+    }
+    let ids = |line: &str| {
+        let listed = run(&deployment, line);
+        let mut ids = Vec::from_iter(
+            listed
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|it| it["id"].to_string()),
+        );
+        ids.sort();
+        ids
+    };
+    let listed = ids("calls a --each --limit 0");
+    assert_eq!(listed.len(), 4_100);
+    for to in ["one", "two"] {
+        run(
+            &deployment,
+            &format!("records archive --calls --data-dir n1 --to {to}"),
+        );
+    }
+    assert_eq!(ids("calls a --each --archive one --archive two"), listed);
 }

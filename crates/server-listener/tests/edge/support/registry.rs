@@ -31,6 +31,8 @@ impl Registry for FakeRegistry {
         Verdict::Stale
     }
 
+    fn report_attempt(&self, _: &Evidence, _: &str) {}
+
     fn report_copy(&self, _: &Evidence, _: IpAddr) {}
 
     fn report_unknown(&self, _: KeyThumbprint, _: IpAddr) {}
