@@ -33,6 +33,7 @@ history --limit 0
 operator list
 owner list
 platform list
+price list
 review research --unused 1s
 service list
 settings show
@@ -221,7 +222,7 @@ epoch rotate --reason 'kept for later releases'
 
 
 def gateways(cluster: Cluster, port: int) -> None:
-    """Registers a gateway that never runs, a connection with a sealed secret, and budgets."""
+    """Registers a gateway that never runs, a connection with a sealed secret, prices and budgets."""
     secret = cluster.home / "api.secret"
     secret.touch(0o600)
     secret.write_text("for-tests-only-4f9c2e71b8d05a36")
@@ -232,6 +233,8 @@ connection add api --host api.example --header 'X-Api-Key: {{}}' --secret-file a
 grant-set put callers --grant 'connection:api GET /v1'
 budget set billing api 100 calls/day
 budget set --owner research api 5M tokens/month
+price set api small-model 0.15 0.60 --cached 0.075
+budget set billing 20 usd/day
 gateway add east --public-key east/identity.pub --address 127.0.0.1:{port}
 """)
     secret.unlink()

@@ -74,6 +74,7 @@ fn released_types_keep_their_fields_and_variants() {
     let v1::BeginRunResponse { exclusive: _ } = any();
     let v1::Budget { key: _, limit: _, id: _, usage: _ } = any();
     let v1::BudgetKey { connection: _, unit: _, period: _, subject: _ } = any();
+    let v1::BudgetStatus { budget: _, refused: _, .. } = any();
     let v1::BudgetUsage { spent: _, leased: _, left: _, resets_ms: _ } = any();
     let v1::BundlesRequest { version: _ } = any();
     let v1::BundlesResponse { version: _, bundles: _ } = any();
@@ -99,6 +100,7 @@ fn released_types_keep_their_fields_and_variants() {
     let v1::CommandMeta { request_id: _, reason: _, wait: _, wait_at_most: _ } = any();
     let v1::Committed { consistency_token: _, enforcement: _, reason_cut: _ } = any();
     let v1::Connection { spec: _, secret: _, ciphertext_sha256: _, created_revision: _, changed_revision: _ } = any();
+    let v1::ConnectionRequirements { connection: _, capabilities: _, is_model_api: _, routes: _, .. } = any();
     let v1::ConnectionSpec { name: _, upstreams: _, mcp_path: _, error_format: _, key_variables: _, placeholder_prefix: _, base_url_variable: _, base_url_path: _, provider: _ } = any();
     let v1::CreateBackupRequest {  } = any();
     let v1::Credential { credential: _ } = any();
@@ -127,6 +129,8 @@ fn released_types_keep_their_fields_and_variants() {
     let v1::GetCheckpointResponse { consistency_token: _, checkpoint: _, key: _, consistency: _, inclusion: _ } = any();
     let v1::GetGrantSetRequest { name: _, min_revision: _ } = any();
     let v1::GetGrantSetResponse { consistency_token: _, grant_set: _ } = any();
+    let v1::GetPricesRequest { connection: _, min_revision: _, .. } = any();
+    let v1::GetPricesResponse { consistency_token: _, prices: _, .. } = any();
     let v1::GetRequest { id: _, min_revision: _ } = any();
     let v1::GetResponse { consistency_token: _, agent: _ } = any();
     let v1::GetSettingsRequest { min_revision: _ } = any();
@@ -154,6 +158,8 @@ fn released_types_keep_their_fields_and_variants() {
     let v1::ListActivityResponse { consistency_token: _, agents: _, next_page_token: _, nodes: _, known_since: _ } = any();
     let v1::ListAudiencesRequest { min_revision: _ } = any();
     let v1::ListAudiencesResponse { consistency_token: _, audiences: _ } = any();
+    let v1::ListBudgetStatusesRequest { query: _, .. } = any();
+    let v1::ListBudgetStatusesResponse { consistency_token: _, statuses: _, next_page_token: _, .. } = any();
     let v1::ListBudgetsRequest { page_size: _, page_token: _, min_revision: _, connection: _, agent: _, owner: _ } = any();
     let v1::ListBudgetsResponse { consistency_token: _, budgets: _, next_page_token: _ } = any();
     let v1::ListCallsRequest { principal: _, token_id: _, audience: _, tool: _, outcomes: _, since_ms: _, until_ms: _, received_since_ms: _, page_size: _, page_token: _ } = any();
@@ -185,6 +191,8 @@ fn released_types_keep_their_fields_and_variants() {
     let v1::ListPrincipalsRequest { page_size: _, page_token: _, min_revision: _ } = any();
     let v1::ListPrincipalsResponse { consistency_token: _, principals: _, next_page_token: _ } = any();
     let v1::ListRequest { page_size: _, page_token: _, owner: _, min_revision: _, grant_set: _ } = any();
+    let v1::ListRequirementsRequest { min_revision: _, .. } = any();
+    let v1::ListRequirementsResponse { consistency_token: _, requirements: _, .. } = any();
     let v1::ListResponse { consistency_token: _, agents: _, next_page_token: _ } = any();
     let v1::ListSignInsRequest {  } = any();
     let v1::ListSignInsResponse { places: _ } = any();
@@ -197,6 +205,7 @@ fn released_types_keep_their_fields_and_variants() {
     let v1::MintResponse { token: _, expires_at: _, token_id: _, consistency_token: _, settling: _, expires_in: _ } = any();
     let v1::MintStreamRequest { sequence: _, request: _, traceparent: _ } = any();
     let v1::MintStreamResponse { sequence: _, outcome: _ } = any();
+    let v1::ModelPrice { name: _, patterns: _, rates: _, is_manual: _, .. } = any();
     let v1::Node { number: _, name: _, api_address: _, peer_address: _, standing: _, peer_key_thumbprint: _, barred: _, peer_public_key: _, retiring: _, check_only: _, lag: _, heard_ms: _, sending: _, knows_version: _, clock_ahead_ms: _ } = any();
     let v1::NonceRequest {  } = any();
     let v1::NonceResponse { nonce: _, url: _, expires_in: _ } = any();
@@ -214,6 +223,8 @@ fn released_types_keep_their_fields_and_variants() {
     let v1::PlatformStatus { platform: _, keys: _, problem: _ } = any();
     let v1::PolicyRevisions { throttles: _, connections: _ } = any();
     let v1::Pong { sent: _, revision: _, age_us: _, max_age_ms: _ } = any();
+    let v1::PriceList { connection: _, models: _, revision: _, .. } = any();
+    let v1::PriceRate { service_tier: _, starts_at: _, from_second_of_day: _, min_context: _, input: _, cached: _, cache_write: _, cache_write_hour: _, input_audio: _, output: _, output_audio: _, output_image: _, web_search: _, request: _, .. } = any();
     let v1::Principal { key_thumbprints: _, kind: _ } = any();
     let v1::PromoteRequest { meta: _, number: _ } = any();
     let v1::PromoteResponse { committed: _ } = any();
@@ -233,6 +244,10 @@ fn released_types_keep_their_fields_and_variants() {
     let v1::PutGrantSetResponse { committed: _, grant_set: _, held_killed: _ } = any();
     let v1::PutPlatformRequest { meta: _, platform: _ } = any();
     let v1::PutPlatformResponse { committed: _ } = any();
+    let v1::PutPricesRequest { meta: _, prices: _, .. } = any();
+    let v1::PutPricesResponse { committed: _, .. } = any();
+    let v1::PutRoutesRequest { meta: _, connection: _, routes: _, .. } = any();
+    let v1::PutRoutesResponse { committed: _, .. } = any();
     let v1::PutTrustDomainRequest { meta: _, trust_domain: _, bundle: _ } = any();
     let v1::PutTrustDomainResponse { committed: _ } = any();
     let v1::ReadmitNodeRequest { meta: _, number: _, peer_public_key: _ } = any();
@@ -341,6 +356,8 @@ fn released_types_keep_their_fields_and_variants() {
     let v1::ViewSnapshot { changes: _, last: _, revision: _, consistency_token: _ } = any();
     let v1::WatchCallPolicyRequest {  } = any();
     let v1::WatchCallPolicyResponse { throttles: _, sensitive_audiences: _, consistency_token: _ } = any();
+    let v1::WatchConfigurationRequest { capabilities: _, .. } = any();
+    let v1::WatchConfigurationResponse { registry: _, prices: _, requirements: _, .. } = any();
     let v1::WatchConnectionsRequest {  } = any();
     let v1::WatchConnectionsResponse { consistency_token: _, connections: _, trust_domain: _, budgets: _ } = any();
     let v1::WatchRequest { max_age_ms: _, since: _, ping: _ } = any();
@@ -359,6 +376,7 @@ fn released_types_keep_their_fields_and_variants() {
     { use chancery_client::Rejected as T; let (T::Refused(_) | T::Untrusted(_) | T::InvalidProof(_) | T::InsufficientScope(_) | T::Stale | T::Unsure | T::Throttled { retry_after: _ } | T::ToolCall(_) | T::NotSingleUse | T::NotRedeemed(_) | _) = any(); }
     { use chancery_client::RequiredToken as T; let (T::Any | T::RequestBound | T::SingleUse | _) = any(); }
     { use chancery_client::WhenStale as T; let (T::Refuse | T::AcceptOutsideThePromise { at_most: _ }) = any(); }
+    { use chancery_credential::Alternative as T; let (T::Literal(_) | T::Pattern(_) | T::Absent) = any(); }
     { use chancery_credential::ArgumentValues as T; let (T::OneOf(_) | T::Between(_, _)) = any(); }
     { use chancery_credential::AudienceError as T; let (T::Empty | T::TooLong | T::Character | T::Star) = any(); }
     { use chancery_credential::Defect as T; let (T::Missing | T::Expected(_) | T::TooMany(_)) = any(); }
@@ -376,6 +394,7 @@ fn released_types_keep_their_fields_and_variants() {
     { use v1::BudgetUnit as T; let (T::Unspecified | T::Calls | T::Tokens) = any(); }
     { use v1::CallOutcome as T; let (T::Unspecified | T::Accepted | T::Refused | T::Throttled) = any(); }
     { use v1::EnforcementState as T; let (T::Unknown | T::Committed | T::Enforced) = any(); }
+    { use v1::ExtendedBudgetUnit as T; let (T::Unspecified | T::Nanodollars | _) = any(); }
     { use v1::RecordsWhenBehind as T; let (T::Unspecified | T::Refuse | T::Drop) = any(); }
     { use v1::Role as T; let (T::Unspecified | T::Registrar | T::Responder | T::Keeper | T::Auditor) = any(); }
     { use v1::Wait as T; let (T::Unspecified | T::Committed | T::Nodes | T::Verifiers) = any(); }
