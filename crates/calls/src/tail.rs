@@ -6,12 +6,15 @@ use chancery_wire::v1;
 use prost::Message;
 
 use crate::{
-    cursor::{Cursor, REMEMBER_MS},
+    cursor::{Cursor, REMEMBER_MS, SILENCE_MS},
     record::{self, Origin},
 };
 
 /// Beyond this many calls in progress, further ones are yielded without waiting for their results.
 const MAX_PENDING: usize = 50_000;
+/// The longest wait for a silent reporter. After an outage, all are silent until they reconnect, and
+/// a gap that was yielded cannot be withdrawn.
+const RECONNECT_MS: u64 = 120_000;
 
 /// The state of a reader of `ReadCallLogs` or [`read_log`](crate::read_log). It does no I/O. To resume
 /// later, save its protobuf encoding together with the output.
@@ -25,6 +28,9 @@ pub struct Tail {
     /// The ids of the gaps and calls that were yielded and may come again, with a time for expiry.
     #[prost(btree_map = "string, uint64", tag = "3")]
     yielded: BTreeMap<String, u64>,
+    /// How long the gap of each silent reporter has been held back, by its id.
+    #[prost(btree_map = "string, uint64", tag = "4")]
+    held_ms: BTreeMap<String, u64>,
 }
 
 /// What is new in a response.
@@ -54,12 +60,13 @@ impl Tail {
 
     /// Moves past the response to [`request`](Self::request). A call that was recorded in advance is
     /// held back until its result arrives. After `max_wait` it is yielded as pending, and a later result
-    /// becomes a gap.
+    /// becomes a gap. A silent reporter's gap is held back too, for at most two minutes.
     pub fn advance(
         &mut self,
         mut response: v1::ReadCallLogsResponse,
         max_wait: Duration,
     ) -> TailPage {
+        let before_ms = self.cursor.read_until_ms;
         self.cursor.advance(&mut response);
         let now_ms = self.cursor.read_until_ms;
         let mut page = TailPage::default();
@@ -70,18 +77,35 @@ impl Tail {
         let max_wait_ms = u64::try_from(max_wait.as_millis()).unwrap_or(u64::MAX);
         page.records
             .extend(self.take_pending(now_ms.saturating_sub(max_wait_ms)));
-        for gap in response
-            .gaps
-            .into_iter()
-            .chain(self.cursor.silent_reporters())
-        {
-            if self.yielded.insert(gap.id.clone(), now_ms).is_none() {
-                page.gaps.push(gap);
+        // In a longer pause between two reads, the cluster may have been down.
+        let elapsed_ms = now_ms.saturating_sub(before_ms).min(SILENCE_MS);
+        let earlier = std::mem::take(&mut self.held_ms);
+        for gap in self.cursor.silent_reporters() {
+            let held_ms = earlier
+                .get(&gap.id)
+                .map_or(0, |it| it.saturating_add(elapsed_ms));
+            if held_ms >= max_wait_ms.min(RECONNECT_MS) || self.yielded.contains_key(&gap.id) {
+                response.gaps.push(gap);
+            } else {
+                self.held_ms.insert(gap.id, held_ms);
             }
         }
+        page.gaps.extend(self.only_new(response.gaps));
         self.yielded
             .retain(|_, at_ms| now_ms.saturating_sub(*at_ms) < REMEMBER_MS);
         page
+    }
+
+    /// Yields the gaps that are held back, for a reader that stops at the end of the logs.
+    pub fn take_gaps(&mut self) -> Vec<v1::CallGap> {
+        let gaps = self.cursor.silent_reporters().collect();
+        self.only_new(gaps)
+    }
+
+    fn only_new(&mut self, mut gaps: Vec<v1::CallGap>) -> Vec<v1::CallGap> {
+        let now_ms = self.cursor.read_until_ms;
+        gaps.retain(|gap| self.yielded.insert(gap.id.clone(), now_ms).is_none());
+        gaps
     }
 
     /// Yields the calls that began before `before_ms`, and still wait for their results.

@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use crate::{
     Destination, Log, Options, Source, Status, now_ms,
     output::Output,
-    readers::{LogId, MintReader, Page, pending_calls, read_audit, read_calls},
+    readers::{LogId, MintReader, Page, pending_calls, read_audit, read_calls, silent_reporters},
     state::{Checkpoint, StateDirectory, spooled_name},
     tables::{Call, Gap, Row},
 };
@@ -152,6 +152,10 @@ impl<'a> Exporter<'a> {
         let is_complete = self.due.is_empty();
         if self.state.is_none() || (is_complete && matches!(self.source, Source::Archives(_))) {
             let page = pending_calls(&mut self.checkpoint);
+            self.write(page)?;
+        }
+        if is_complete || self.state.is_none() {
+            let page = silent_reporters(&mut self.checkpoint);
             self.write(page)?;
         }
         self.commit(false)?;

@@ -183,8 +183,34 @@ async fn a_reporter_that_vanishes_leaves_its_pending_calls_and_one_gap() {
             let page = drain(&mut tail, &[directory.path()], NOW_MS + later);
             (page.records.len(), page.gaps.len())
         });
-        assert_eq!(counts, [(0, 0), (1, usize::from(is_open)), (0, 0)]);
+        assert_eq!(counts, [(0, 0), (1, 0), (0, 0)]);
+        assert_eq!(tail.clone().take_gaps().len(), usize::from(is_open));
+        let gaps = (0..200).flat_map(|second| {
+            drain(
+                &mut tail,
+                &[directory.path()],
+                NOW_MS + 2 * DAY_MS + second * 1_000,
+            )
+            .gaps
+        });
+        assert_eq!(gaps.count(), usize::from(is_open));
+        assert!(tail.take_gaps().is_empty());
     }
+}
+
+#[tokio::test]
+async fn a_reporter_that_returns_after_an_outage_leaves_no_gap() {
+    let directory = tempdir().unwrap();
+    let (log, mut tail) = (open(directory.path()).await, Tail::new(0));
+    let mut gaps_at = |later_ms| {
+        drain(&mut tail, &[directory.path()], NOW_MS + later_ms)
+            .gaps
+            .len()
+    };
+    store(&log, 1, true, Vec::new()).await;
+    assert_eq!([0, DAY_MS, DAY_MS + 5_000].map(&mut gaps_at), [0; 3]);
+    store(&log, 2, false, Vec::new()).await;
+    assert!((2..20).all(|day| gaps_at(day * DAY_MS) == 0));
 }
 
 #[tokio::test]

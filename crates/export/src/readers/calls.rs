@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use chancery_admin::Failure;
+use chancery_client::v1;
 
 use super::Page;
 use crate::{
@@ -41,12 +42,29 @@ pub(crate) fn read_calls(
             .into_iter()
             .map(|record| Call::new(record, earliest_ms)),
     );
-    page.gaps.extend(new.gaps.into_iter().map(|gap| Gap {
+    page.gaps.extend(new.gaps.into_iter().map(gap_row));
+    Ok(page)
+}
+
+fn gap_row(gap: v1::CallGap) -> Gap {
+    Gap {
         count: gap.count,
         origin: gap.reporter,
         ..Gap::new(Log::Calls, 0, gap.time_ms, &gap.cause)
-    }));
-    Ok(page)
+    }
+}
+
+/// The gaps of the reporters that are still silent at the end of a single pass.
+pub(crate) fn silent_reporters(checkpoint: &mut Checkpoint) -> Page {
+    Page {
+        gaps: checkpoint
+            .calls
+            .take_gaps()
+            .into_iter()
+            .map(gap_row)
+            .collect(),
+        ..Page::default()
+    }
 }
 
 /// The calls that still wait for their results, at the end of an export that will not resume.

@@ -9,7 +9,7 @@ use chancery_records::Found;
 
 pub(crate) use self::{
     audit::{AuditPosition, read_audit},
-    calls::{pending_calls, read_calls},
+    calls::{pending_calls, read_calls, silent_reporters},
     mints::{MintPosition, MintReader},
 };
 use crate::{

@@ -144,6 +144,7 @@ pub fn archives(
         let mut page = tail.advance(response, Duration::MAX);
         if !has_more {
             page.records.extend(tail.take_pending(u64::MAX));
+            page.gaps.extend(tail.take_gaps());
         }
         page.records.retain(is_wanted);
         page.gaps

@@ -191,17 +191,19 @@ fn entry(view: &ProposalView) -> String {
     }
     lines.push("grants = [".to_owned());
     // A backslash continues a string, so that each rule has a line.
-    lines.extend(view.proposed.iter().map(|it| {
-        match it.matches(" tool=").count() {
-            0 | 1 => format!("  {},", text(json!(it))),
-            _ => format!(
-                "  \"\"{}\"\",",
-                text(json!(format!("{it} ")))
-                    .replace(" tool=", " \\\n    tool=")
-                    .replace(" \"", " \\\n  \"")
-            ),
-        }
-    }));
+    lines.extend(
+        view.proposed
+            .iter()
+            .map(|it| match it.matches(" tool=").count() {
+                0 | 1 => format!("  {},", text(json!(it))),
+                _ => format!(
+                    "  \"\"{}\"\",",
+                    text(json!(format!("{it} ")))
+                        .replace(" tool=", " \\\n    tool=")
+                        .replace(" \"", " \\\n  \"")
+                ),
+            }),
+    );
     lines.push("]".to_owned());
     lines.join("\n")
 }
