@@ -67,6 +67,12 @@ impl Exporter {
         self.metric("rows_total{table=\"calls\"}").unwrap_or(0.0) as u64
     }
 
+    /// The process ID.
+    #[must_use]
+    pub fn pid(&self) -> u32 {
+        self.process.id()
+    }
+
     /// The peak resident memory; `None` once the process has exited.
     #[must_use]
     pub fn peak_kib(&self) -> Option<u64> {

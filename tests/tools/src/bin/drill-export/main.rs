@@ -128,10 +128,27 @@ async fn send(client: Client, batch: v1::RecordCallsRequest) {
     );
 }
 
+/// The user and system time of a process. proc(5) counts them in hundredths of a second.
+fn cpu_seconds(pid: u32) -> f64 {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+    let fields = stat.rsplit_once(") ").unwrap().1.split(' ');
+    let ticks = fields.skip(11).take(2).map(|it| it.parse::<f64>().unwrap());
+    ticks.sum::<f64>() / 100.0
+}
+
 /// The time includes the wait for the last commit, so the rate is a lower bound.
 async fn measure(cluster: &Cluster, records: u64) {
     let began = Instant::now();
-    let seconds = (records / 500_000).clamp(1, 20);
+    let nodes_cpu = || -> f64 {
+        cluster
+            .nodes
+            .iter()
+            .filter_map(Node::pid)
+            .map(cpu_seconds)
+            .sum()
+    };
+    let nodes_before = nodes_cpu();
+    let seconds = (records / 2_000_000).clamp(1, 5);
     let exporter = Exporter::start(cluster, &format!("measured --interval {seconds}s")).await;
     let mut exported = 0;
     while exported < records {
@@ -142,6 +159,8 @@ async fn measure(cluster: &Cluster, records: u64) {
     assert_eq!(exported, records);
     let rate = records as f64 / began.elapsed().as_secs_f64();
     let memory_mb = exporter.peak_kib().unwrap() * 1_024 / 1_000_000;
+    let [own_us, nodes_us] = [cpu_seconds(exporter.pid()), nodes_cpu() - nodes_before]
+        .map(|seconds| seconds * 1e6 / records as f64);
     exporter.stop();
     let per_record = |directory: &Path| {
         let sizes = files(directory)
@@ -156,6 +175,7 @@ async fn measure(cluster: &Cluster, records: u64) {
     let on_nodes: f64 = logs.map(|log| per_record(&log)).sum();
     let in_parquet = per_record(&cluster.path().join("measured/calls"));
     println!("records per second: {rate:.0} (twice the design load is 56000)");
+    println!("CPU per record: {own_us:.1} µs in the exporter, {nodes_us:.1} µs on all nodes");
     println!("peak memory: {memory_mb} MB");
     println!("bytes per record: {in_parquet:.1} in Parquet, {on_nodes:.1} on all nodes together");
     assert!(memory_mb < MAX_MEMORY_MB);
