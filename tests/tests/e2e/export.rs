@@ -168,6 +168,47 @@ async fn records_are_exported_once_across_crashes_retries_and_a_removal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_export_continues_with_gaps_after_a_lost_node_and_a_recovery() {
+    let mut cluster = Cluster::of(3).await;
+    let out = cluster.path().join("out");
+    let agent = Agent::register(&cluster, "billing").await;
+    for position in 0..3 {
+        let client = agent.at(&cluster, &[position]);
+        until("the node mints", || async { mint(&client).await.ok() }).await;
+    }
+    let gaps_with = |name: &str, value: &str| {
+        let values = column(&out.join("gaps"), name);
+        values.iter().filter(|it| *it == value).count()
+    };
+    report_at(&cluster, 1, &[2, 0]).await;
+    cluster.nodes[2].kill();
+    until("the leader takes node 3 for lost", || async {
+        let removal = run(&cluster, "node remove 3 --lost --profile profile");
+        removal.status.success().then_some(())
+    })
+    .await;
+    export_mints(&cluster, &[]).await;
+    assert_eq!(gaps_with("origin", "node:3"), 1);
+
+    cluster.nodes[1].kill();
+    cluster.nodes[0].kill();
+    succeed(&cluster, "recover --dir n1 --yes --profile profile");
+    cluster.start(0);
+    cluster.serving(0).await;
+    report_at(&cluster, 2, &[0]).await;
+    for _ in 0..2 {
+        export_mints(&cluster, &[]).await;
+        assert_eq!(count_once(&out.join("calls"), "id"), 200);
+        assert!(count_once(&out.join("audit"), "revision") > 0);
+        assert_eq!(gaps_with("cause", "the cluster was restored"), 3);
+        assert_eq!(
+            ["node:2", "node:3"].map(|it| gaps_with("origin", it)),
+            [1, 1]
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn archives_have_the_same_records_and_show_missing_segments_as_gaps() {
     let mut cluster = Cluster::create_on(Network::loopback(), &["--jwks-max-age", "1s"], |node| {
         let mut file = File::options()
