@@ -34,8 +34,13 @@ quietly on operator owner add payments
 quietly on operator agent key rogue
 quietly on operator agent register rogue --owner payments --public-key rogue/identity.pub
 
-load 128 before.json
-load 1280 during.json &
+# A machine's speed drifts, so the loads alternate, and the median ratio of three pairs counts.
+for pair in 1 2; do
+    load 128 before-$pair.json
+    load 1280 during-$pair.json
+done
+load 128 before-3.json
+load 1280 during-3.json &
 sleep 8
 began=$(date +%s%3N)
 quietly on operator suspend agent rogue --reason 'a test'
@@ -48,8 +53,10 @@ python3 - "$stopped" <<'END'
 import json
 import sys
 
-before, during, after = (json.load(open(f"{name}.json")) for name in ("before", "during", "after"))
-memory = [max(node["resident_bytes"] for node in load["nodes"]) >> 20 for load in (before, during)]
+pairs = [[json.load(open(f"{name}-{pair}.json")) for name in ("before", "during")] for pair in (1, 2, 3)]
+after = json.load(open("after.json"))
+memory = [max(node["resident_bytes"] for node in load["nodes"]) >> 20 for load in pairs[0]]
+before, during = sorted(pairs, key=lambda pair: pair[1]["per_second"] / pair[0]["per_second"])[1]
 share = during["per_second"] / before["per_second"]
 print(f"  {before['per_second']:.0f} tokens a second for 128 callers, p99 {before['delay_us']['p99'] / 1000:.0f} ms")
 print(f"  {during['per_second']:.0f} for 1280 ({share:.0%}), p99 {during['delay_us']['p99'] / 1000:.0f} ms, "
