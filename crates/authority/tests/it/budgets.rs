@@ -3,7 +3,7 @@
 use chancery_authority::{
     Answer, BudgetKey, BudgetUnit, BudgetUsage, Command, Event, GATEWAYS_SINCE,
     MAX_BUDGET_FINDINGS, MAX_BUDGET_LIMIT, MAX_SLICE_REPORTS, OperatorSpec, Reason, Role, RowKey,
-    SettingsChange, SliceReport,
+    SliceReport,
 };
 use chancery_credential::Lineage;
 
@@ -174,18 +174,7 @@ fn relaxing_a_budget_at_a_sensitive_connection_needs_approval() {
         spec
     };
     world.must("rita", Command::RegisterAgent(owned_by(&["alice", "bob"])));
-    for name in ["anna", "ben"] {
-        world.must(
-            "root",
-            Command::AddOperator(operator_spec(name, &Role::ALL)),
-        );
-    }
-    let settings = SettingsChange {
-        second_person: Some(true),
-        sensitive: Some(vec!["connection:pay".parse().unwrap()]),
-        ..SettingsChange::default()
-    };
-    world.must("root", Command::SetSettings(settings));
+    world.require_approval("connection:pay");
     for command in [
         put("a", "chat", 1),
         put("a", "chat", 2),

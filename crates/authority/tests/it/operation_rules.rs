@@ -2,7 +2,6 @@
 
 use chancery_authority::{
     Answer, CAPABILITIES_SINCE, Command, OperatorSpec, RECORDING_SINCE, Reason, Role,
-    SettingsChange,
 };
 use chancery_credential::{Alternative, ArgumentLimit, ArgumentValues, Grant};
 
@@ -42,21 +41,6 @@ fn put_set(grant: Grant) -> Command {
     }
 }
 
-fn require_approval(world: &mut World) {
-    for name in ["anna", "ben"] {
-        world.must(
-            "root",
-            Command::AddOperator(operator_spec(name, &Role::ALL)),
-        );
-    }
-    let settings = SettingsChange {
-        second_person: Some(true),
-        sensitive: Some(vec!["connection:*".parse().unwrap()]),
-        ..SettingsChange::default()
-    };
-    world.must("root", Command::SetSettings(settings));
-}
-
 /// A connection, a rule, its replacement, and whether that is a gain.
 const CHANGES: [(&str, &str, &str, bool); 10] = [
     ("pay", "push agent/*", "push agent/a/*", false),
@@ -76,7 +60,7 @@ fn only_a_wider_rule_needs_approval() {
     for (connection, before, after, is_gain) in CHANGES {
         let mut world = world(CAPABILITIES_SINCE);
         world.must("rita", put_set(grant(connection, before)));
-        require_approval(&mut world);
+        world.require_approval("connection:*");
         let answer = world.must("rita", put_set(grant(connection, after)));
         assert_eq!(
             answer.pending().is_some(),
@@ -129,7 +113,7 @@ fn version_14_keeps_the_outcomes_of_its_release() {
         Reason::VersionTooLow
     );
     world.must("rita", put_set(grant("pay", "/*")));
-    require_approval(&mut world);
+    world.require_approval("connection:*");
     assert!(
         world
             .must("rita", put_set(grant("pay", "push")))
@@ -160,7 +144,7 @@ fn routes_outlive_a_rotation_and_every_edit_needs_approval() {
         "root",
         gateway::put(gateway::connection("pay"), Some(revision)),
     );
-    require_approval(&mut world);
+    world.require_approval("connection:*");
     for text in ["b", ""] {
         assert!(
             world
@@ -198,7 +182,7 @@ fn only_new_connections_record_resources_and_a_change_needs_approval() {
     world.must("root", gateway::recording("pay", true));
     rotate(&mut world);
     assert!(recording(&world).required);
-    require_approval(&mut world);
+    world.require_approval("connection:*");
     assert!(
         world
             .must("root", gateway::recording("pay", false))

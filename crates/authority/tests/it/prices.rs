@@ -2,7 +2,7 @@
 
 use chancery_authority::{
     Answer, BudgetKey, BudgetUnit, CAPABILITIES_SINCE, Command, OperatorSpec, Reason, Role,
-    SettingsChange, SliceReport,
+    SliceReport,
 };
 
 use crate::support::{
@@ -116,18 +116,7 @@ fn a_team_cannot_change_prices_or_leave_a_budget_across_connections() {
 fn whatever_buys_more_at_a_sensitive_connection_needs_approval() {
     let mut world = world(CAPABILITIES_SINCE);
     set_prices(&mut world, "pay", &[("m", 5), ("*", 1)]);
-    for name in ["anna", "ben"] {
-        world.must(
-            "root",
-            Command::AddOperator(operator_spec(name, &Role::ALL)),
-        );
-    }
-    let settings = SettingsChange {
-        second_person: Some(true),
-        sensitive: Some(vec!["connection:pay".parse().unwrap()]),
-        ..SettingsChange::default()
-    };
-    world.must("root", Command::SetSettings(settings));
+    world.require_approval("connection:pay");
     assert_eq!(set_prices(&mut world, "chat", &[("m", 0)]), Answer::Nothing);
     for models in [
         &[("m", 4), ("*", 1)][..],

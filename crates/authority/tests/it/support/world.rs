@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use chancery_authority::{
     Actor, Answer, Command, EnrolmentSpec, Event, Evidence, Meta, OpenIssuer, Prechecked, Reason,
-    Rejection, RequestId, Row, Stamp, Stamped, State, Table, open_issuer_message,
+    Rejection, RequestId, Role, Row, SettingsChange, Stamp, Stamped, State, Table,
+    open_issuer_message,
 };
 use chancery_credential::{
     EpochNumber, InstanceNumber, IssuerNumber, KeyThumbprint, NodeNumber, PeerSigningKey, Revision,
@@ -12,8 +13,8 @@ use chancery_credential::{
 };
 
 use super::{
-    Consumers, LINEAGE, START_MS, agent_id, answer, bootstrap, key, later_peer_key, peer_key,
-    principal, signing_key,
+    Consumers, LINEAGE, START_MS, agent_id, answer, bootstrap, key, later_peer_key, operator_spec,
+    peer_key, principal, signing_key,
 };
 
 /// How long an enrolment secret of the tests can be used.
@@ -102,6 +103,22 @@ impl World {
             Ok(events) => answer(&events),
             Err(rejection) => panic!("{shown}: {rejection}"),
         }
+    }
+
+    /// Adds the operators anna and ben, and turns on two-person approval for `audience`.
+    pub fn require_approval(&mut self, audience: &str) {
+        for name in ["anna", "ben"] {
+            self.must(
+                "root",
+                Command::AddOperator(operator_spec(name, &Role::ALL)),
+            );
+        }
+        let settings = SettingsChange {
+            second_person: Some(true),
+            sensitive: Some(vec![audience.parse().unwrap()]),
+            ..SettingsChange::default()
+        };
+        self.must("root", Command::SetSettings(settings));
     }
 
     pub fn refused(&mut self, name: &str, command: Command) -> Reason {
