@@ -84,6 +84,10 @@ impl Authorization {
         &self.shared
     }
 
+    pub(super) const fn route(&self) -> &'static Route {
+        self.route
+    }
+
     pub(super) fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -115,6 +119,22 @@ impl Authorization {
         if unchanged && (expires_at == NEVER || self.shared.now() < expires_at) {
             return Ok(());
         }
+        self.authorize_again()
+    }
+
+    /// Checks that no other run has reserved an instance's key since the stream was opened. A new
+    /// run does not change the registry's generation.
+    pub(super) fn check_run(&self) -> Result<(), Refusal> {
+        match self.identity {
+            Identity::Agent {
+                instance: Some(_), ..
+            } => self.authorize_again(),
+            _ => Ok(()),
+        }
+    }
+
+    fn authorize_again(&self) -> Result<(), Refusal> {
+        let generation = self.shared.registry.authorization_generation();
         let authorized = authorize(
             self.route,
             &self.evidence,

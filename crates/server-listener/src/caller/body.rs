@@ -24,7 +24,10 @@ type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
 enum Guard {
     /// For a unary request: at each frame.
     Frames(Arc<Authorization>),
-    /// For a stream: at each frame, and also while no frame comes.
+    /// For a stream of mints: at each frame, as fully as for a new call. The response body ends an
+    /// idle stream.
+    Mints(Arc<Authorization>),
+    /// For another stream: at each frame, and also while no frame comes.
     Always(Revalidator),
 }
 
@@ -32,7 +35,8 @@ impl Guard {
     fn poll_refusal(&mut self, cx: &mut Context<'_>) -> Poll<Refusal> {
         match self {
             Self::Always(revalidator) => revalidator.poll_refusal(cx),
-            Self::Frames(authorization) => match authorization.check() {
+            Self::Frames(authorization) | Self::Mints(authorization) => match authorization.check()
+            {
                 Ok(()) => Poll::Pending,
                 Err(refusal) => Poll::Ready(refusal),
             },
@@ -58,11 +62,22 @@ impl CheckedRequestBody {
     }
 
     pub(super) fn stream(inner: Body, authorization: Arc<Authorization>) -> Body {
+        let guard = if authorization.route().is_mint_stream() {
+            Guard::Mints(authorization)
+        } else {
+            Guard::Always(Revalidator::new(authorization))
+        };
         Body::new(Self {
             inner,
-            guard: Guard::Always(Revalidator::new(authorization)),
+            guard,
             has_ended: false,
         })
+    }
+
+    fn refuse(&mut self, refusal: Refusal) -> Polled {
+        self.has_ended = true;
+        self.inner = Body::empty();
+        Poll::Ready(Some(Err(refusal.into())))
     }
 }
 
@@ -75,11 +90,15 @@ impl HttpBody for CheckedRequestBody {
             return Poll::Ready(None);
         }
         if let Poll::Ready(refusal) = self.guard.poll_refusal(cx) {
-            self.has_ended = true;
-            self.inner = Body::empty();
-            return Poll::Ready(Some(Err(refusal.into())));
+            return self.refuse(refusal);
         }
-        Pin::new(&mut self.inner).poll_frame(cx)
+        let polled = Pin::new(&mut self.inner).poll_frame(cx);
+        if let (Guard::Mints(authorization), Poll::Ready(Some(Ok(_)))) = (&self.guard, &polled)
+            && let Err(refusal) = authorization.check_run()
+        {
+            return self.refuse(refusal);
+        }
+        polled
     }
 
     fn is_end_stream(&self) -> bool {

@@ -85,6 +85,11 @@ impl Route {
         self.operations == [Operation::BeginRun]
     }
 
+    /// Whether this is the stream of mints, on which each message stands for a unary call.
+    pub(super) fn is_mint_stream(&self) -> bool {
+        self.shape == Shape::Streaming && self.operations == [Operation::Mint]
+    }
+
     /// Whether an overloaded node may shed this request. Suspensions, revocations, the lookups that
     /// precede them, and health checks are never shed.
     pub(super) fn can_be_shed(&self) -> bool {

@@ -2,6 +2,7 @@
 //! caller loses it.
 
 use chancery_authority::{AccessDenial, Role, Roles};
+use chancery_credential::{InstanceNumber, SecretHash};
 use chancery_server_listener::caller::{Identity, Registration};
 use tonic::Code;
 
@@ -59,6 +60,30 @@ async fn a_suspended_agent_is_cut_off_in_the_middle_of_its_stream() {
     );
     node.registry.register(&agent, registry::agent("one"));
     assert_eq!(client.call(MINT).await.status().await.code(), Code::Ok);
+}
+
+#[tokio::test]
+async fn a_mint_stream_ends_when_another_run_reserves_its_key() {
+    let mut node = Node::start().await;
+    let key = Credentials::new();
+    let identity = Identity::Agent {
+        id: "spiffe://example.org/one".parse().unwrap(),
+        instance: Some(InstanceNumber(1)),
+    };
+    node.registry.register(&key, identity.clone());
+    let mut stream = node.connect(&key).await.begin(MINT_STREAM);
+    node.reached(&identity.to_string(), MINT_STREAM).await;
+
+    let reserved = Registration {
+        identity,
+        barred: None,
+        expires_at: None,
+        exclusive: Some(SecretHash::of_secret("another run")),
+    };
+    node.registry.put(&key, reserved);
+    stream.send_message(b"mint");
+    let status = stream.answer().await.status().await;
+    assert_eq!(call::reason(&status), "KEY_COPIED");
 }
 
 #[tokio::test]

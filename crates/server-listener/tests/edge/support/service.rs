@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use chancery_server_listener::caller::Caller;
+use chancery_server_listener::caller::{Caller, Identity};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body::{Body as HttpBody, Frame};
 use tokio::sync::{Notify, mpsc};
@@ -25,8 +25,8 @@ pub enum ServiceEvent {
 }
 
 /// The service. Streams send one message and then nothing; `MintStream` echoes what it is sent;
-/// unary requests are read to their end and answered; `AgentService/List` waits until the test lets
-/// it answer.
+/// unary requests and an instance's `MintStream` are read to their end and answered;
+/// `AgentService/List` waits until the test lets it answer.
 #[derive(Clone)]
 pub struct Probe {
     pub events: mpsc::UnboundedSender<ServiceEvent>,
@@ -48,6 +48,17 @@ impl Probe {
         let mut response = match path.rsplit('/').next().unwrap() {
             "Watch" | "ServerReflectionInfo" => {
                 Response::new(Body::new(Idle::new(self.events.clone())))
+            }
+            "MintStream"
+                if matches!(
+                    caller.identity,
+                    Identity::Agent {
+                        instance: Some(_),
+                        ..
+                    }
+                ) =>
+            {
+                self.read(request.into_body()).await
             }
             "MintStream" => Response::new(request.into_body()),
             "List" => {
