@@ -4,7 +4,7 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use chancery_authority::{Actor, Command, Evidence, InstanceRecord, Principal};
-use chancery_consensus::{Consensus, Missed, Proposal, Step};
+use chancery_consensus::{Consensus, Missed, Proposal};
 use chancery_credential::{CertificateStatement, KeyThumbprint, Revision};
 use chancery_machine::SystemClock;
 use chancery_revocation::{Limits, Verdict, judge_certificate};
@@ -185,16 +185,12 @@ async fn suspend_copied(
 /// Makes open streams check their authorization again whenever a principal has lost its own,
 /// until the node stops.
 pub(crate) async fn revalidate_streams(consensus: Consensus, callers: Callers) {
-    let mut events = consensus.events();
-    loop {
-        match events.next().await {
-            Err(Missed::Closed) => return,
-            Ok(Step::Applied { events, .. }) => {
-                if events.contains(&chancery_authority::Event::AuthorizationLost) {
-                    callers.authorization_changed();
-                }
-            }
-            Ok(Step::Replaced { .. }) | Err(Missed::Lagged(_)) => callers.authorization_changed(),
+    let (mut events, mut announced) = (consensus.events(), None);
+    while !matches!(events.next().await, Err(Missed::Closed)) {
+        let generation = consensus.directory().authorization_generation();
+        if announced.replace(generation) != Some(generation) {
+            callers.authorization_changed();
+            tokio::time::sleep(callers.revalidation_pause()).await;
         }
     }
 }

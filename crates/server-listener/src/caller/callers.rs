@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use chancery_authority::Evidence;
 use chancery_consensus::{PoolSlot as EvictingSlot, SlotPool as EvictingSlots};
@@ -31,6 +32,9 @@ use super::{
 /// quota. At the limit the oldest is closed, so that the operator can always connect.
 const URGENT_ONLY_OF_ONE: usize = 8;
 const URGENT_ONLY: usize = 256;
+/// See [`Callers::revalidation_pause`].
+const PAUSE_PER_STREAM: Duration = Duration::from_micros(200);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
 /// The registry, the quotas, and the signal for open streams to check their authorization
 /// again. Cheap to clone; all clones share one state.
@@ -135,6 +139,15 @@ impl Callers {
     /// does no harm.
     pub fn authorization_changed(&self) {
         self.0.revalidate.send_replace(());
+    }
+
+    /// How long to wait between calls of [`Self::authorization_changed`], so that waking a fleet's
+    /// streams takes little CPU time. That delays only the end of idle streams: every frame is
+    /// checked anyway.
+    #[must_use]
+    pub fn revalidation_pause(&self) -> Duration {
+        let streams = u32::try_from(self.0.revalidate.receiver_count()).unwrap_or(u32::MAX);
+        PAUSE_PER_STREAM.saturating_mul(streams).min(LONGEST_PAUSE)
     }
 
     /// Ends every stream, and lets none begin: the node is stopping.
