@@ -15,6 +15,7 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::Code;
 
 use super::{
+    Connection,
     bounds::QuotaKey,
     callers::Shared,
     certified::CertifiedCaller,
@@ -53,11 +54,11 @@ impl Authorization {
     pub(super) fn begin(
         shared: Arc<Shared>,
         route: &'static Route,
-        evidence: Evidence,
-        certified: Option<Arc<CertifiedCaller>>,
+        connection: &Connection,
         run: Option<SecretHash>,
-        quota_key: QuotaKey,
     ) -> Result<Self, Refusal> {
+        let evidence = connection.evidence(route);
+        let certified = connection.certified_for(route).cloned();
         // Read before the look-up, so that a change between the two is noticed.
         let generation = shared.registry.authorization_generation();
         let by = certified.as_deref();
@@ -65,6 +66,12 @@ impl Authorization {
         if !route.begins_run() {
             authorized.check_run(run)?;
         }
+        let is_account = !route.who.is_anyone() && evidence.key() == connection.account().as_ref();
+        let quota_key = if is_account {
+            QuotaKey::of_process(&authorized.identity)
+        } else {
+            shared.quota_key(connection)
+        };
         let authorization = Self {
             shared,
             route,

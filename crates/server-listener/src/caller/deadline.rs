@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use chancery_wire::headers;
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use tonic::Code;
 
 use super::refusal::Refusal;
+
+const TIMEOUT: HeaderName = HeaderName::from_static(headers::TIMEOUT);
 
 /// The longest that a unary request is served, whatever the client allows.
 pub(super) const LONGEST_UNARY: Duration = Duration::from_secs(60);
@@ -14,7 +16,7 @@ pub(super) const LONGEST_UNARY: Duration = Duration::from_secs(60);
 /// The time limit of a unary request: what `grpc-timeout` says, at most [`LONGEST_UNARY`].
 pub(super) fn time_limit(headers: &HeaderMap) -> Duration {
     headers
-        .get(headers::TIMEOUT)
+        .get(TIMEOUT)
         .and_then(|value| value.to_str().ok())
         .and_then(parse)
         .map_or(LONGEST_UNARY, |requested| requested.min(LONGEST_UNARY))

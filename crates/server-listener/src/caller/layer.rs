@@ -19,7 +19,7 @@ use super::{
     Connection,
     authorization::{Authorization, Revalidator},
     body::{CheckedRequestBody, CheckedResponseBody},
-    bounds::{QuotaKey, QuotaSlots},
+    bounds::QuotaSlots,
     callers::Shared,
     deadline,
     durations::record_duration,
@@ -222,33 +222,24 @@ pub(super) async fn authorize(
     route: &'static Route,
     connection: &Connection,
     run: Option<SecretHash>,
-    quota_key: &QuotaKey,
 ) -> Result<Authorization, Refusal> {
     let evidence = connection.evidence(route);
-    let certified = connection.certified_for(route);
-    let begin = |quota_key| {
-        Authorization::begin(
-            shared.clone(),
-            route,
-            evidence,
-            certified.cloned(),
-            run,
-            quota_key,
-        )
-    };
-    let begin = |quota_key| {
-        begin(quota_key).map_err(|refusal| match &connection.certified {
+    let begin = || {
+        let begun = Authorization::begin(shared.clone(), route, connection, run);
+        begun.map_err(|refusal| match &connection.certified {
             Some(certified) if refusal.reason == AccessDenial::Unknown.code() => {
                 certificate_proves_nothing(route, certified)
             }
             _ => refusal,
         })
     };
-    let refusal = match begin(quota_key.clone()) {
-        Err(refusal) if evidence != Evidence::Nothing && depends_on_registry(&refusal) => refusal,
+    let reason = match begin() {
+        Err(refusal) if evidence != Evidence::Nothing && depends_on_registry(&refusal) => {
+            refusal.reason
+        }
         outcome => return outcome,
     };
-    shared.rejections.check(quota_key)?;
+    shared.rejections.check(&shared.quota_key(connection))?;
     let known = shared.registry.look_up(&evidence);
     let identity = known.map_or(Identity::Anyone, |known| known.identity);
     let _slots = shared.take_slots(&identity, connection, Shape::Unary)?;
@@ -256,11 +247,10 @@ pub(super) async fn authorize(
         return Err(registry_is_stale(&evidence));
     }
     debug!(
-        reason = refusal.reason,
+        reason,
         "authorizing the request again after the registry caught up"
     );
-    // The key may be registered by now; the rejections then count for its owner.
-    begin(shared.quota_key(connection))
+    begin()
 }
 
 /// Whether a newer registry state could change this refusal.
@@ -281,9 +271,8 @@ async fn admit(
     // Read before the look-up: the caller is authorized at this revision or a later one.
     let authorised_at = shared.registry.revision();
     shared.check_urgent_only(connection, route)?;
-    let quota_key = shared.quota_key(connection);
     let run = run_of(request.headers());
-    let authorization = authorize(shared, route, connection, run, &quota_key)
+    let authorization = authorize(shared, route, connection, run)
         .await
         .map_err(|refusal| counted(shared, route, connection, refusal))?;
     let authorization = Arc::new(authorization);

@@ -30,8 +30,7 @@ impl Caller {
         self.check_rejections_of(connection)?;
         let shared = self.authorization.shared();
         let authorised_at = shared.registry.revision();
-        let quota_key = shared.quota_key(connection);
-        let authorization = authorize(shared, route, connection, run_of(headers), &quota_key)
+        let authorization = authorize(shared, route, connection, run_of(headers))
             .await
             .map_err(|refusal| reported(shared, route, connection, refusal))?;
         Ok(Self {

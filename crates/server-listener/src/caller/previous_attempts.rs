@@ -1,7 +1,9 @@
 //! Whether a request is a retry.
 
-use chancery_wire::headers::PREVIOUS_ATTEMPTS;
-use http::HeaderMap;
+use chancery_wire::headers;
+use http::{HeaderMap, HeaderName};
+
+const PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static(headers::PREVIOUS_ATTEMPTS);
 
 /// Whether there were earlier attempts. A value that cannot be read counts as a retry: that
 /// costs an entry of the log, while a retry that is not noticed can cost more.
