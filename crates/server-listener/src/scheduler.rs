@@ -33,6 +33,8 @@ struct Queues {
     free: usize,
     /// Free permits given since we last yielded to other tasks.
     at_once: u32,
+    /// How many free permits are given before the next yield. It grows while few requests wait.
+    before_yield: u32,
     /// The principals with waiting requests, in the round-robin order in which they are served.
     rotation: VecDeque<QuotaKey>,
     /// The queues, none of which is empty.
@@ -111,6 +113,11 @@ impl FairScheduler {
     /// The number of free permits that unary requests get before we yield to other tasks: less than
     /// half a millisecond of work.
     const BEFORE_YIELD: u32 = 16;
+    /// That number doubles with each yield that finds a short queue, up to this limit. A yield
+    /// makes the requests behind it queue, and splits the batch of their responses.
+    const MAX_BEFORE_YIELD: u32 = 256;
+    /// A queue that is served in about a millisecond, so that its order hardly matters.
+    const SHORT_QUEUE: u32 = 32;
     /// The estimated CPU time of one unary request.
     const ONE: Duration = Duration::from_micros(32);
     /// The maximum number of requests in a [`Work::SmallBatch`].
@@ -127,6 +134,7 @@ impl FairScheduler {
         Self(Arc::new(Mutex::new(Queues {
             free: permits.max(1),
             at_once: 0,
+            before_yield: Self::BEFORE_YIELD,
             rotation: VecDeque::new(),
             waiting: HashMap::new(),
             together: 1,
@@ -141,7 +149,7 @@ impl FairScheduler {
     /// at once, and the task need not be scheduled a second time. Whether others are about to ask
     /// is known only once they have run, so after `BEFORE_YIELD` such permits the next is taken as
     /// [`take`](Self::take) does. A flood of unary requests is that many signatures ahead of the
-    /// others, and no more.
+    /// others, or `MAX_BEFORE_YIELD` when it begins.
     ///
     /// Requests that have to wait for long are reported to `shedding`, which then lets fewer in.
     pub async fn take_one(&self, caller: &Identity, shedding: &Shedding) -> Permit {
@@ -192,7 +200,7 @@ impl FairScheduler {
         // one round of them, the tasks behind this one join their queues first, and the queues
         // decide which request is next.
         yield_to_others().await;
-        self.0.lock().at_once = 0;
+        self.0.lock().note_yield();
         permit
     }
 
@@ -272,8 +280,15 @@ impl FairScheduler {
 }
 
 impl Queues {
+    fn note_yield(&mut self) {
+        if self.at_once >= self.before_yield && self.waiters <= FairScheduler::SHORT_QUEUE {
+            self.before_yield = (self.before_yield * 2).min(FairScheduler::MAX_BEFORE_YIELD);
+        }
+        self.at_once = 0;
+    }
+
     const fn take_at_once(&mut self) -> bool {
-        let is_given = self.at_once < FairScheduler::BEFORE_YIELD && self.take_free();
+        let is_given = self.at_once < self.before_yield && self.take_free();
         if is_given {
             self.at_once += 1;
         }
@@ -296,6 +311,9 @@ impl Queues {
 
     fn push(&mut self, holder: QuotaKey, waiter: Waiter) {
         self.waiters += 1;
+        if self.waiters > FairScheduler::SHORT_QUEUE {
+            self.before_yield = FairScheduler::BEFORE_YIELD;
+        }
         self.singles += u32::from(waiter.work == Work::Single);
         let queue = self.waiting.entry(holder.clone()).or_default();
         if queue.is_empty() {

@@ -217,3 +217,16 @@ async fn immediate_permits_run_out_until_other_tasks_have_had_a_turn() {
     drop(scheduler.take_batch(agent("steady"), 1).await);
     assert!(scheduler.try_take_one().is_some());
 }
+
+#[tokio::test]
+async fn yields_become_rare_until_a_long_queue_forms() {
+    let scheduler = FairScheduler::new(1);
+    let immediate = || std::iter::from_fn(|| scheduler.try_take_one()).count();
+    for expected in [16, 32, 64, 128, 256, 256] {
+        assert_eq!(immediate(), expected);
+        drop(scheduler.take(agent("steady")).await);
+    }
+    let join = |_| scheduler.take_or_wait(agent("flood"), Work::Single);
+    drop((0..100).map(join).collect::<Vec<_>>());
+    assert_eq!(immediate(), 16);
+}
