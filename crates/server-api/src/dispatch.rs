@@ -19,6 +19,7 @@ use tonic::{body::Body, server::NamedService, service::Routes};
 use tower::{Service, ServiceExt as _};
 
 type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+/// Does nothing until its future is polled.
 type Handler = Box<dyn Fn(Request<Body>) -> Answer + Send + Sync>;
 
 /// A server that tonic has generated. Those are always ready.
@@ -51,8 +52,14 @@ impl GrpcServices {
     /// Like [`add_at`](Self::add_at), for a method that is decoded and handled on another runtime.
     pub(crate) fn add_on(&mut self, runtime: Handle, path: &str, server: impl GrpcServer) {
         let handler = move |request| -> Answer {
-            let _entered = runtime.enter();
-            Box::pin(spawn_abort_on_drop(server.clone().call(request)))
+            let (runtime, answer) = (runtime.clone(), server.clone().call(request));
+            Box::pin(async move {
+                let spawned = {
+                    let _entered = runtime.enter();
+                    spawn_abort_on_drop(answer)
+                };
+                spawned.await
+            })
         };
         self.0.insert(path.to_owned(), Box::new(handler));
     }
@@ -93,12 +100,9 @@ impl Service<Request<Body>> for Dispatcher {
     }
 
     fn call(&mut self, request: Request<Body>) -> Answer {
-        let targets = self.0.clone();
-        Box::pin(async move {
-            match targets.grpc.find(request.uri().path()) {
-                Some(handler) => targets.replica.enforce_consistency(request, handler).await,
-                None => targets.http.clone().oneshot(request).await,
-            }
-        })
+        match self.0.grpc.find(request.uri().path()) {
+            Some(handler) => self.0.replica.enforce_consistency(request, handler),
+            None => Box::pin(self.0.http.clone().oneshot(request)),
+        }
     }
 }

@@ -4,7 +4,8 @@
 use std::convert::Infallible;
 
 use chancery_wire::headers::{self, MIN_REVISION};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use futures::future::BoxFuture;
+use http::{HeaderName, HeaderValue, Request, Response};
 use tonic::{Status, body::Body};
 
 use crate::{Replica, parse};
@@ -19,45 +20,45 @@ const STATUS: &str = "/chancery.v1.ClusterService/Status";
 const ANSWERED_FROM: HeaderName = HeaderName::from_static(headers::CONSISTENCY_TOKEN);
 const SEEN: HeaderName = HeaderName::from_static(MIN_REVISION);
 
+type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
 impl Replica {
-    /// Waits for the revision in the request's header, calls `service`, and adds a consistency
+    /// Waits for the revision in the request's header, runs `service`, and adds a consistency
     /// token to the response. Calls outside `chancery.v1` pass through unchanged. The request must
-    /// already be authorized.
-    pub async fn enforce_consistency<F>(
+    /// already be authorized, and `service` must do nothing until its future is polled.
+    pub fn enforce_consistency(
         &self,
         request: Request<Body>,
-        service: impl FnOnce(Request<Body>) -> F,
-    ) -> F::Output
-    where
-        F: Future<Output = Result<Response<Body>, Infallible>>,
-    {
+        service: impl FnOnce(Request<Body>) -> Answer,
+    ) -> Answer {
         let path = request.uri().path();
         if !path.starts_with(CALLS) {
-            return service(request).await;
+            return service(request);
         }
-        if path != STATUS
-            && let Err(status) = self.wait_for_seen_state(request.headers()).await
-        {
-            return Ok(status.into_http());
-        }
-        let mut response = service(request).await?;
-        // Read after the answer was made, so that it covers the answer. For a stream it covers the
-        // beginning.
-        let token = self.consensus.view().consistency_token().to_string();
-        if let Ok(token) = HeaderValue::try_from(token) {
-            response
-                .headers_mut()
-                .insert(ANSWERED_FROM, headers::unindexed(token));
-        }
-        Ok(response)
+        let seen = request.headers().get(SEEN).filter(|_| path != STATUS);
+        let (replica, seen) = (self.clone(), seen.cloned());
+        let answer = service(request);
+        Box::pin(async move {
+            if let Some(seen) = seen
+                && let Err(status) = replica.wait_for_seen_state(&seen).await
+            {
+                return Ok(status.into_http());
+            }
+            let mut answer = answer.await;
+            // Read after the answer was made, so that it covers the answer. For a stream it covers
+            // the beginning.
+            let token = replica.consensus.view().consistency_token().to_string();
+            if let (Ok(response), Ok(token)) = (&mut answer, HeaderValue::try_from(token)) {
+                let token = headers::unindexed(token);
+                response.headers_mut().insert(ANSWERED_FROM, token);
+            }
+            answer
+        })
     }
 
     /// Waits for the state that the caller has seen, as for a `min_revision` of the message. When
     /// both are given, both apply.
-    async fn wait_for_seen_state(&self, headers: &HeaderMap) -> Result<(), Status> {
-        let Some(seen) = headers.get(SEEN) else {
-            return Ok(());
-        };
+    async fn wait_for_seen_state(&self, seen: &HeaderValue) -> Result<(), Status> {
         let seen = seen.to_str();
         let seen = seen.map_err(|error| parse::invalid(MIN_REVISION, error))?;
         self.wait_for_token(MIN_REVISION, seen).await

@@ -341,7 +341,8 @@ impl Tokens {
         let minted = self.sign(requester, wanted, delegator)?;
         drop(turn);
         if minted.is_listed {
-            let synced = self.0.minter.synced().await;
+            // Boxed, because few tokens are listed and the timer would enlarge every future.
+            let synced = Box::pin(self.0.minter.synced()).await;
             synced.map_err(|error| self.mint_refusal(&error))?;
         }
         Ok(minted.response)
