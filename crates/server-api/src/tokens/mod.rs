@@ -7,6 +7,7 @@ pub(crate) mod dpop;
 pub(crate) mod exchange;
 mod id_jag;
 pub(crate) mod mint_refusal;
+mod mint_stream;
 mod redeem;
 mod request;
 mod request_batch;
@@ -22,39 +23,27 @@ use chancery_credential::{Audience, CertificateThumbprint};
 use chancery_machine::SystemClock;
 use chancery_revocation::{Possession, SignedToken};
 use chancery_server_listener::{
-    caller::{Caller, Identity, QuotaKey, Shedding, reason_of, refuse},
-    scheduler::{FairScheduler, Permit},
-    spawn_abort_on_drop::spawn_abort_on_drop,
+    caller::{Caller, Identity, Shedding, reason_of, refuse},
+    scheduler::FairScheduler,
 };
 use chancery_server_minting::tokens::{Delegator, MintError, Minter, Requester, TokenRequest};
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::{
     headers, reasons,
-    v1::{self, mint_stream_response::Outcome, token_service_server::TokenService},
+    v1::{self, token_service_server::TokenService},
 };
-use futures::{Stream, StreamExt, future::join_all, stream};
+use futures::Stream;
 use metrics::{Counter, counter};
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use self::mint_refusal::mint_refusal;
 pub(crate) use self::request::parse_request;
-use self::{
-    mint_refusal::mint_refusal,
-    request_batch::{RequestBatch, request_batches},
-    streamed_mints::observed,
-};
 use crate::{
     federation::provider_tokens::ProviderTokens,
     health::NodeStatus,
     revocation::{checker, checker::Checker},
     split,
-    stream_refusal::refusal,
 };
-
-/// The maximum number of a stream's requests that share one scheduler permit: under half a
-/// millisecond of work. Their responses are sent together.
-const REQUESTS_PER_PERMIT: usize = 16;
-/// Request batches of one stream that are read ahead of their responses.
-const READ_AHEAD: usize = 2;
 
 /// The `chancery_mints_total` counter, cached because each lookup takes a global lock.
 static MINTS: LazyLock<Counter> = LazyLock::new(|| counter!("chancery_mints_total"));
@@ -99,20 +88,7 @@ impl TokenService for Tokens {
         request: Request<Streaming<v1::MintStreamRequest>>,
     ) -> Result<Response<Self::MintStreamStream>, Status> {
         let (caller, requests) = split(request)?;
-        let caller = Arc::new(caller);
-        let (service, context) = (self.clone(), self.0.clone());
-        let answers = requests
-            .ready_chunks(REQUESTS_PER_PERMIT)
-            .flat_map(move |requests| {
-                let waits = |message: &v1::MintStreamRequest| {
-                    (message.request.as_ref())
-                        .is_some_and(|request| !context.replica.has_applied(&request.min_revision))
-                };
-                stream::iter(request_batches(requests, waits))
-            })
-            .map(move |batch| service.clone().serve_batch(caller.clone(), batch))
-            .buffered(READ_AHEAD)
-            .flat_map(stream::iter);
+        let answers = self.clone().serve_stream(caller, requests);
         Ok(Response::new(Box::pin(answers)))
     }
 
@@ -171,130 +147,6 @@ impl TokenService for Tokens {
 }
 
 impl Tokens {
-    /// Answers a batch on a task of its own, so that an unread stream cannot keep a permit. A lone
-    /// request that gets a permit at once needs no task: it releases the permit in the same poll.
-    async fn serve_batch(
-        self,
-        caller: Arc<Caller>,
-        batch: RequestBatch<v1::MintStreamRequest>,
-    ) -> Vec<Result<v1::MintStreamResponse, Status>> {
-        let is_lone = batch.requests.len() == 1 && !batch.waits;
-        if is_lone && let Some(permit) = self.0.scheduler.try_take_one() {
-            return observed(&caller.identity, batch, |batch| {
-                self.answer(&caller, batch, Some(permit))
-            })
-            .await;
-        }
-        spawn_abort_on_drop(async move {
-            observed(&caller.identity, batch, |batch| {
-                self.answer(&caller, batch, None)
-            })
-            .await
-        })
-        .await
-    }
-
-    /// Answers requests that arrived together. A refusal answers only its request. The stream, and
-    /// with it the responses, ends when the caller is no longer authorized, or when a message
-    /// cannot be read.
-    async fn answer(
-        &self,
-        caller: &Caller,
-        request_batch: RequestBatch<v1::MintStreamRequest>,
-        permit: Option<Permit>,
-    ) -> Vec<Result<v1::MintStreamResponse, Status>> {
-        let RequestBatch { requests, waits } = request_batch;
-        // Wait for the requested revisions first, so that no permit is held while waiting.
-        let mut states = if waits {
-            join_all(requests.iter().map(|request| self.state_for(request))).await
-        } else {
-            Vec::new()
-        }
-        .into_iter();
-        let holder = QuotaKey::of(&caller.identity);
-        let turn = match permit {
-            Some(permit) => permit,
-            None => self.0.scheduler.take_batch(holder, requests.len()).await,
-        };
-        let mut answers = Vec::with_capacity(requests.len());
-        let mut listed = Vec::new();
-        for request in requests {
-            let state = states.next().unwrap_or(Ok(()));
-            let mut is_listed = false;
-            let answer =
-                request.and_then(|request| self.answer_one(caller, request, state, &mut is_listed));
-            let ends_stream = answer.is_err();
-            if is_listed {
-                listed.push(answers.len());
-            }
-            answers.push(answer);
-            if ends_stream {
-                break;
-            }
-        }
-        drop(turn);
-        if !listed.is_empty()
-            && let Err(error) = self.0.minter.synced().await
-        {
-            let refused = refusal(&self.mint_refusal(&error));
-            for at in listed {
-                if let Some(Ok(answer)) = answers.get_mut(at) {
-                    answer.outcome = Some(Outcome::Refusal(refused.clone()));
-                }
-            }
-        }
-        answers
-    }
-
-    async fn state_for(
-        &self,
-        request: &Result<v1::MintStreamRequest, Status>,
-    ) -> Result<(), Status> {
-        match request.as_ref().ok().and_then(|it| it.request.as_ref()) {
-            Some(request) => {
-                self.0
-                    .replica
-                    .wait_for_min_revision(&request.min_revision)
-                    .await
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// Mints for one request of a stream. `state` is the result of waiting for its `min_revision`.
-    /// Sets `is_listed` if the token is in a status list, so that its record must be synced first.
-    fn answer_one(
-        &self,
-        caller: &Caller,
-        message: v1::MintStreamRequest,
-        state: Result<(), Status>,
-        is_listed: &mut bool,
-    ) -> Result<v1::MintStreamResponse, Status> {
-        // Several messages can arrive in one frame, and the caller layer authorizes frames.
-        caller.check_still_authorized()?;
-        let mint = |request: v1::MintRequest| {
-            let requester = requester(caller, &request.agent)?;
-            let wanted = parse_request(&self.0.replica, &request)?;
-            state?;
-            let minted = self.sign(requester, &wanted, None)?;
-            *is_listed = minted.is_listed;
-            Ok(minted.response)
-        };
-        let admitted = caller.hear();
-        let request = admitted.and_then(|()| parse::required("request", message.request));
-        let outcome = match request.and_then(|request| counted(mint(request))) {
-            Ok(response) => Outcome::Response(response),
-            Err(status) => {
-                caller.count_refusal(&status);
-                Outcome::Refusal(refusal(&status))
-            }
-        };
-        Ok(v1::MintStreamResponse {
-            sequence: message.sequence,
-            outcome: Some(outcome),
-        })
-    }
-
     async fn mint_one(
         &self,
         caller: &Caller,
@@ -486,6 +338,7 @@ pub(crate) fn certificate(bytes: &[u8]) -> Result<Option<CertificateThumbprint>,
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::stream_refusal::refusal;
     use chancery_records::RecordError;
     use tonic_types::StatusExt;
 

@@ -18,6 +18,10 @@ pub(super) fn request_batches<T>(
     requests: Vec<Result<T, Status>>,
     waits: impl Fn(&T) -> bool,
 ) -> Vec<RequestBatch<T>> {
+    if !requests.iter().flatten().any(&waits) {
+        let waits = false;
+        return vec![RequestBatch { requests, waits }];
+    }
     let mut request_batches: Vec<RequestBatch<T>> = Vec::new();
     for request in requests {
         let waits = request.as_ref().is_ok_and(&waits);

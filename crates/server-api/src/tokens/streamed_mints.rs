@@ -1,6 +1,7 @@
 //! Records metrics and traces for each mint of a stream, as if it were a separate request.
 
 use chancery_machine::SystemClock;
+use chancery_revocation::BootTime;
 use chancery_server_listener::{
     caller::{Identity, record_duration},
     spans::StreamedRequest,
@@ -8,39 +9,40 @@ use chancery_server_listener::{
 use chancery_wire::v1::{MintStreamRequest, MintStreamResponse, mint_stream_response::Outcome};
 use tonic::{Code, Status};
 
-use super::request_batch::RequestBatch;
-
 const MINT_STREAM: &str = "/chancery.v1.TokenService/MintStream";
 
-type Answer = Result<MintStreamResponse, Status>;
+pub(super) type Answer = Result<MintStreamResponse, Status>;
 
-/// Runs `answer` on a batch, and records metrics and a span for each request.
-pub(super) async fn observed<F: Future<Output = Vec<Answer>>>(
-    caller: &Identity,
-    request_batch: RequestBatch<MintStreamRequest>,
-    answer: impl FnOnce(RequestBatch<MintStreamRequest>) -> F,
-) -> Vec<Answer> {
-    let began = SystemClock::boot();
-    let spans = StreamedRequest::now().map(|arrived| {
-        let requests = request_batch.requests.iter();
-        let spans = requests.map(|request| {
-            let traceparent = request.as_ref().map_or("", |request| &request.traceparent);
-            StreamedRequest::begin(MINT_STREAM, caller, traceparent, arrived)
+/// The timer of a batch, and the spans of its requests.
+pub(super) struct Observation {
+    began: BootTime,
+    spans: Vec<Option<StreamedRequest>>,
+}
+
+impl Observation {
+    pub(super) fn begin(caller: &Identity, requests: &[Result<MintStreamRequest, Status>]) -> Self {
+        let spans = StreamedRequest::now().map_or_else(Vec::new, |arrived| {
+            let spans = requests.iter().map(|request| {
+                let traceparent = request.as_ref().map_or("", |request| &request.traceparent);
+                StreamedRequest::begin(MINT_STREAM, caller, traceparent, arrived)
+            });
+            spans.collect()
         });
-        spans.collect::<Vec<_>>()
-    });
-    let answers = answer(request_batch).await;
-    record_duration(
-        MINT_STREAM,
-        SystemClock::boot().since(began).unwrap_or_default(),
-        answers.len(),
-    );
-    for (span, answer) in spans.into_iter().flatten().zip(&answers) {
-        if let Some(span) = span {
-            span.end(code_of(answer));
-        }
+        let began = SystemClock::boot();
+        Self { began, spans }
     }
-    answers
+
+    /// Records the outcomes, and returns `answers` unchanged.
+    pub(super) fn end(self, answers: Vec<Answer>) -> Vec<Answer> {
+        let took = SystemClock::boot().since(self.began).unwrap_or_default();
+        record_duration(MINT_STREAM, took, answers.len());
+        for (span, answer) in self.spans.into_iter().zip(&answers) {
+            if let Some(span) = span {
+                span.end(code_of(answer));
+            }
+        }
+        answers
+    }
 }
 
 fn code_of(answer: &Answer) -> Code {

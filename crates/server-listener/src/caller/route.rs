@@ -669,7 +669,7 @@ impl Route {
     /// connection. A certificate may be signed by a PKCS #11 token, which can be slow or hang.
     #[must_use]
     pub fn is_brief(&self) -> bool {
-        self.shape == Shape::Unary && !self.operations.contains(&Certify)
+        (self.shape == Shape::Unary && !self.operations.contains(&Certify)) || self.is_mint_stream()
     }
 
     /// Whether a request may have this HTTP method.
@@ -700,6 +700,7 @@ mod tests {
             route.unwrap().is_brief()
         };
         assert!(is_brief("TokenService/Mint"));
+        assert!(is_brief("TokenService/MintStream"));
         assert!(!is_brief("CertificateService/Issue"));
         assert!(!is_brief("RevocationService/Revoke"), "a stop");
     }

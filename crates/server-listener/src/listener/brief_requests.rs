@@ -7,7 +7,7 @@
 //!
 //! Streams, pages of lists, certificates and urgent requests get a task of their own, and so does
 //! every request beyond [`MAX_SLOTS`]: a busy connection still uses all cores, and leaves its
-//! thread to others soon.
+//! thread to others soon. A stream of mints counts as brief, because it spawns its larger batches.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
