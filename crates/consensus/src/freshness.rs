@@ -427,7 +427,8 @@ impl ReadLeases {
     ) -> impl Future<Output = Result<(), Unproved>> + Send + use<> {
         let lease = self.lease_from_now_on(within);
         self.awaited.notify_one();
-        lease
+        // Boxed, because its timers would enlarge the future of every command, and few wait here.
+        Box::pin(lease)
     }
 
     /// Waits for a read lease that begins after this call. Requests one only if none has arrived

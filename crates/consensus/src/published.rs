@@ -172,6 +172,9 @@ impl Published {
 
     /// Resolves when readers see `revision`; `false` when `within` passed first.
     pub(crate) async fn reach(&self, revision: Revision, within: Duration) -> bool {
+        if self.revision() >= revision {
+            return true;
+        }
         let mut applied = self.applied.subscribe();
         let reached = applied.wait_for(|applied| *applied >= revision);
         matches!(tokio::time::timeout(within, reached).await, Ok(Ok(_)))

@@ -93,7 +93,13 @@ pub(crate) fn leader_of(raft: &Raft) -> Option<NodeNumber> {
 }
 
 pub(crate) fn voters_of(raft: &Raft) -> impl Iterator<Item = NodeNumber> {
-    raft.voter_ids().map(NodeNumber)
+    // Every command asks twice, and openraft's `voter_ids` builds a tree each time.
+    let membership = raft.metrics().borrow_watched().membership_config.clone();
+    let configs = membership.get_joint_config().iter();
+    let mut voters: Vec<u64> = configs.flatten().copied().collect();
+    voters.sort_unstable();
+    voters.dedup();
+    voters.into_iter().map(NodeNumber)
 }
 
 /// How many entries the leader has that `number` does not hold yet.

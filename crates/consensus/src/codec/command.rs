@@ -58,8 +58,13 @@ pub(crate) fn decode_stamped(bytes: Bytes) -> Result<Stamped, Undecodable> {
 
 /// The SHA-256 digest of the encoded command alone. It distinguishes a retry of a request from
 /// another command with the same request id.
+pub(super) fn digest_of(command: &pb::Command) -> [u8; 32] {
+    Sha256::digest(command.encode_to_vec()).into()
+}
+
+#[cfg(test)]
 pub(crate) fn command_digest(what: &Command) -> [u8; 32] {
-    Sha256::digest(command(what).encode_to_vec()).into()
+    digest_of(&command(what))
 }
 
 pub(super) fn command(command: &Command) -> pb::Command {

@@ -40,7 +40,9 @@ mod trust_domain;
 mod workload_ca;
 
 use chancery_authority::CLUSTER_VERSION;
-pub(crate) use command::{command_digest, decode_stamped, encode_stamped};
+#[cfg(test)]
+pub(crate) use command::command_digest;
+pub(crate) use command::{decode_stamped, encode_stamped};
 pub(crate) use disk::{
     AppliedRecord, decode_applied, decode_entry, decode_log_id, decode_vote, encode_applied,
     encode_entry, encode_log_id, encode_vote,
@@ -48,7 +50,9 @@ pub(crate) use disk::{
 pub(crate) use history::{
     decode_amount, decode_history_entry, encode_amount, encode_history_entry,
 };
-pub(crate) use outcome::{decode_outcome, decode_proposal, encode_outcome, encode_proposal};
+pub(crate) use outcome::{
+    decode_outcome, decode_proposal, encode_outcome, encode_proposal, encode_with_digest,
+};
 pub(crate) use row::{decode_row, encode_key, encode_row};
 
 /// The version of every stored message that this build writes, and the only one

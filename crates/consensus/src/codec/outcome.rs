@@ -10,7 +10,7 @@ use super::{
     Undecodable, VERSION,
     answer::{read_verdict, verdict},
     check_version,
-    command::{command, read_command},
+    command::{command, digest_of, read_command},
     meta::{meta, read_meta},
 };
 use crate::outcome::Outcome;
@@ -34,9 +34,20 @@ pub(crate) fn decode_outcome(bytes: Bytes) -> Result<Outcome, Undecodable> {
 }
 
 pub(crate) fn encode_proposal(what: &Command, who: &Meta) -> Bytes {
+    proposal(command(what), who)
+}
+
+/// Sets the command's digest in `who`, and encodes the proposal. The command is converted once.
+pub(crate) fn encode_with_digest(what: &Command, who: &mut Meta) -> Bytes {
+    let what = command(what);
+    who.digest = digest_of(&what);
+    proposal(what, who)
+}
+
+fn proposal(what: pb::Command, who: &Meta) -> Bytes {
     let message = pb::Proposal {
         version: VERSION,
-        command: Some(command(what)),
+        command: Some(what),
         meta: Some(meta(who)),
     };
     message.encode_to_vec().into()

@@ -116,7 +116,6 @@ impl Proposer {
             return Ok(outcome);
         }
         let flags = RequestFlags { retried, awaited };
-        let digest = codec::command_digest(&command);
         let meta = Meta {
             actor,
             evidence,
@@ -124,9 +123,9 @@ impl Proposer {
             authorised_at,
             reason,
             request,
-            digest,
+            digest: [0; 32],
         };
-        let mut encoded = Encoded::new(command, meta)?;
+        let mut encoded = Encoded::with_digest(command, meta)?;
         let began = self.clocks.boot();
         let left = || self.left(began, within);
         loop {
@@ -179,7 +178,7 @@ impl Proposer {
         flags: RequestFlags,
         within: Duration,
     ) -> Result<Outcome, ProposeError> {
-        let mut reason = "no leader is known".to_owned();
+        let mut reason = None;
         let began = self.clocks.boot();
         let mut waiting = pin!(tokio::time::sleep(within));
         loop {
@@ -192,7 +191,7 @@ impl Proposer {
             match attempt {
                 Some(Ok(outcome)) => return Ok(outcome),
                 Some(Err(AttemptError::Failed(error))) => return Err(error),
-                Some(Err(AttemptError::Retry(why))) => reason = why,
+                Some(Err(AttemptError::Retry(why))) => reason = Some(why),
                 None => {}
             }
             // Between attempts no copy of this command is in flight.
@@ -200,6 +199,7 @@ impl Proposer {
                 () = tokio::time::sleep(PAUSE) => {}
                 () = &mut waiting => {
                     let leader = leader_of(&self.raft).filter(|leader| *leader != self.own);
+                    let reason = reason.unwrap_or_else(|| "no leader is known".to_owned());
                     return Err(ProposeError::Unavailable { reason, leader });
                 }
             }

@@ -19,6 +19,16 @@ pub(super) struct Encoded {
 impl Encoded {
     pub(super) fn new(command: Command, meta: Meta) -> Result<Self, ProposeError> {
         let proposal = codec::encode_proposal(&command, &meta);
+        Self::checked(command, meta, proposal)
+    }
+
+    /// As [`Self::new`], and sets the digest in `meta`.
+    pub(super) fn with_digest(command: Command, mut meta: Meta) -> Result<Self, ProposeError> {
+        let proposal = codec::encode_with_digest(&command, &mut meta);
+        Self::checked(command, meta, proposal)
+    }
+
+    fn checked(command: Command, meta: Meta, proposal: Bytes) -> Result<Self, ProposeError> {
         let bytes = proposal.len();
         if bytes > MAX_COMMAND_BYTES {
             return Err(ProposeError::TooLarge {
