@@ -215,7 +215,7 @@ impl OperatorAction {
                 let request = v1::ResumeRequest {
                     meta,
                     subject: subject(agent),
-                    guarded: false,
+                    guarded: true,
                 };
                 let resumed = client.resume(request).until_answered(waits);
                 Ok(match resumed.await?.may_mint_anew {

@@ -136,3 +136,34 @@ async fn the_console_explains_the_role_and_team_limits_of_a_responder() {
     }
     follow_every_link(&browser, &console);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium: make test-extended"]
+async fn resume_refuses_to_lift_a_colleagues_suspension_along_with_your_own() {
+    if !Browser::is_installed() {
+        return;
+    }
+    let cluster = Cluster::of(1).await;
+    add_operator(&cluster, "ann", &["--role", "responder"]);
+    let console = Console::start(&cluster.path(), "profile");
+    let browser = Browser::start();
+    browser.open(&console.link);
+    sees(&browser, "You are root").await;
+    for (agent, operators, outcome) in [
+        ("own", &["profile"][..], "own can get tokens again"),
+        ("shared", &["profile", "ann"], "suspension by operator:ann"),
+    ] {
+        let id = Agent::register(&cluster, agent).await.id;
+        for operator in operators {
+            cli(
+                &cluster,
+                operator,
+                &["suspend", "agent", agent, "--reason", "a test"],
+            );
+        }
+        browser.open(&console.page(&format!("/order?action=resume&agent={id}")));
+        let _ = browser.value("document.getElementById('reason').focus()");
+        browser.types(&format!("done{ENTER}"));
+        sees(&browser, outcome).await;
+    }
+}
