@@ -6,6 +6,7 @@ pub(crate) mod story;
 use std::collections::BTreeMap;
 
 use chancery_client::v1;
+use chancery_connection::digest::Digest;
 
 pub(crate) use self::chart::CallChart;
 use crate::{
@@ -37,6 +38,8 @@ pub(crate) struct Calls {
     gaps: Vec<v1::CallGap>,
     unanswered: Vec<String>,
     pub(crate) newest: Vec<v1::DetailedRecord>,
+    /// The calls of each agent.
+    pub(crate) callers: BTreeMap<String, Digest>,
     /// Call totals for delegated tokens, by the subject on whose behalf the calls were made.
     pub(crate) delegators: BTreeMap<String, Total>,
     pub(crate) reporters: BTreeMap<String, Total>,
@@ -109,6 +112,10 @@ impl Calls {
             add(&mut self.audiences, &token.audience);
             if !token.actors.is_empty() {
                 add(&mut self.delegators, &token.subject);
+            }
+            let caller = token.actors.first().unwrap_or(&token.subject);
+            if !caller.is_empty() {
+                self.callers.entry(caller.clone()).or_default().add(&record);
             }
             if self.newest.len() < NEWEST {
                 self.newest.push(record);

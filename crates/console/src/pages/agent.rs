@@ -134,12 +134,7 @@ async fn read(
     let slowed_until = agent_state::throttled_until(id, all_findings, now);
     let findings = findings.map(|findings| {
         let findings = findings.into_iter().filter(|finding| finding.agent == id);
-        let findings = findings.map(|mut finding| {
-            if finding.signal != "budget" {
-                finding.what = finding.what.replace(" token", " credential");
-            }
-            Finding::of(finding, now)
-        });
+        let findings = findings.map(|finding| Finding::of(finding, now));
         findings.take(LISTED).collect::<Vec<_>>()
     });
     let errors = [

@@ -8,7 +8,7 @@ use chancery_client::v1;
 use futures::future::join_all;
 use http::StatusCode;
 
-use super::{Context, calls::RecentCalls, changes, frame::Frame, page};
+use super::{Context, calls::RecentCalls, changes, frame::Frame, page, story};
 use crate::{
     chart::{Chart, whole},
     fields::Fields,
@@ -37,6 +37,7 @@ struct OnCall {
     pending: usize,
     /// The number of OAuth accounts that need a sign-in.
     signed_out: usize,
+    latest: Table,
     calls: RecentCalls,
     chart: Option<Chart>,
     changes: Table,
@@ -63,7 +64,11 @@ impl Finding {
             number: finding.number,
             agent: (!finding.agent.is_empty()).then_some(AgentLink(finding.agent)),
             is_alert: finding.alert,
-            what: finding.what,
+            // On pages with findings, tokens are model tokens.
+            what: match finding.signal.as_str() {
+                "budget" => finding.what,
+                _ => finding.what.replace(" token", " credential"),
+            },
             raised: When::at(finding.raised_ms / 1_000, now),
             slowed_until: slowed
                 .filter(|until| *until > now)
@@ -134,6 +139,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
             .flatten()
             .filter(|it| it.state() == v1::AccountState::SignInNeeded)
             .count(),
+        latest: story::latest(&calls.value, now),
         calls: RecentCalls::of(&calls, Table::default(), now),
         chart,
         changes: match changes {

@@ -9,7 +9,10 @@ use chancery_connection::{
 
 use super::{Context, changes::spoken};
 use crate::{
-    calls::story::{self, Story},
+    calls::{
+        Calls,
+        story::{self, Story},
+    },
     fields::Fields,
     problem::Problem,
     pulse::Level,
@@ -62,7 +65,7 @@ impl Context {
             let rows = page
                 .into_iter()
                 .map(|(group, totals)| row(group, totals, now));
-            Table::new(label, &["Last", "Where", "What", "Calls", "Result"], rows)
+            Table::new(label, &["When", "Where", "What", "Calls", "Result"], rows)
                 .next(next, "Earlier calls")
         };
         StoryView {
@@ -82,6 +85,28 @@ impl Context {
     }
 }
 
+/// The latest changes and refusals of all agents.
+pub(super) fn latest(calls: &Calls, now: u64) -> Table {
+    let mut groups = Vec::new();
+    for (agent, digest) in &calls.callers {
+        for effect in [Effect::Change, Effect::Refusal] {
+            groups.extend(digest.groups(effect).into_iter().map(|it| (agent, it)));
+        }
+    }
+    groups.sort_by_key(|(_, (_, totals))| Reverse(totals.last_ms));
+    let more = (groups.len() > ROWS).then(|| "/calls".to_owned());
+    let rows = groups
+        .into_iter()
+        .take(ROWS)
+        .map(|(agent, (group, totals))| {
+            let mut cells = row(group, totals, now);
+            cells.insert(1, Cell::principal(agent));
+            cells
+        });
+    let headings = ["When", "Agent", "Where", "What", "Calls", "Result"];
+    Table::new("Changes and refusals", &headings, rows).next(more, "All calls")
+}
+
 /// A reporter's clock may be ahead.
 fn seconds(time_ms: u64, now: u64) -> u64 {
     (time_ms / 1_000).min(now)
@@ -99,7 +124,7 @@ fn row(group: &Group, totals: &Totals, now: u64) -> Vec<Cell> {
             href("/calls", "audience", &group.audience),
             group.audience.trim_start_matches(AUDIENCE_PREFIX),
         ),
-        Cell::text(&group.action),
+        Cell::code(&group.action),
         Cell::number(totals.calls),
         match group.effect {
             Effect::Refusal => Cell::badge(Level::Fault, &result.replace("token", "credential")),

@@ -77,8 +77,9 @@ async fn an_agents_page_leads_with_changes_and_cost_and_folds_reads_away() {
     let console = Console::start(&cluster.path(), "profile");
     let browser = Browser::start();
     browser.open(&console.link);
-    sees(&browser, "No findings").await;
-    browser.open(&console.page(&format!("/agent?id={}", id("coder"))));
+    let page = sees(&browser, "pulls.merge(repo=acme/other)").await;
+    assert!(!page.contains("issues.read"), "{page}");
+    press(&browser, "coder");
     sees(&browser, "Spent in 30 days\n$1.25").await;
     let page = sees(&browser, "pulls.merge(repo=acme/other)").await;
     for hidden in ["issues.read", "Refusals", "Findings", "None.", "Tokens"] {
