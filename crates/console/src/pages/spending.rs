@@ -1,7 +1,5 @@
 //! An agent's spending by day and by model, from the totals that outlive the call log.
 
-use std::fmt::Write as _;
-
 use chancery_client::v1;
 use chancery_connection::digest::{cost, dollars};
 
@@ -9,7 +7,7 @@ use super::Context;
 use crate::{
     problem::Problem,
     table::{Cell, Table},
-    text::grouped,
+    text::{When, grouped},
 };
 
 const DAYS: u64 = 30;
@@ -24,8 +22,8 @@ pub(super) struct Spending {
     pub(super) total: String,
     /// The cost of the most expensive day.
     pub(super) peak: String,
-    /// The SVG path of a bar for each day. Empty if no call had a price.
-    pub(super) bars: String,
+    /// The SVG path and the tooltip of a bar for each day. Empty if no call had a price.
+    pub(super) bars: Vec<(String, String)>,
     pub(super) models: Table,
 }
 
@@ -54,14 +52,14 @@ impl Context {
             .map(|it| it.cost_nanodollars)
             .max()
             .unwrap_or(0);
-        let mut bars = String::new();
+        let mut bars = Vec::new();
         for day in days.groups.iter().filter(|it| it.cost_nanodollars > 0) {
             let height = (day.cost_nanodollars.saturating_mul(HEIGHT) / peak).max(2);
-            let _ = write!(
-                bars,
-                "M{} {HEIGHT}h20v-{height}h-20z",
-                position(day) * STEP + 2
-            );
+            let date = When::at(day.day_ms / 1_000, now).exact;
+            bars.push((
+                format!("M{} {HEIGHT}h20v-{height}h-20z", position(day) * STEP + 2),
+                format!("{date:.10}: {}", amount(day)),
+            ));
         }
         let headings = [
             "Model",

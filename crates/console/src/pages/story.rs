@@ -31,6 +31,7 @@ pub(super) struct StoryView {
     /// The oldest call that was read.
     pub(super) since: Option<When>,
     pub(super) totals: Totals,
+    pub(super) cost: String,
     /// Whether some calls have no details, so that they are not known to be reads.
     pub(super) has_unknown: bool,
     /// Whether the operator is paging through the reads.
@@ -75,6 +76,7 @@ impl Context {
             since: (shown.totals.calls > 0)
                 .then(|| When::at(seconds(shown.totals.first_ms, now), now)),
             totals: shown.totals,
+            cost: cost(shown.totals.nanodollars, shown.totals.unpriced),
             has_unknown: !shown.groups(Effect::Unknown).is_empty(),
             shows_reads: !fields.get("reads-from").is_empty(),
             changes: table("Changes", &[Effect::Change]),
