@@ -56,7 +56,7 @@ class Story(unittest.TestCase):
             terminal = self.open(f"chancery agent run {self.agent} -- {CODEX}")
             wait_until(terminal.has_exited)
         self.assertEqual(done.exists(), succeeds, terminal.text())
-        summary = "".join(terminal.text().partition("(Run ")[1:])
+        summary: str = re.findall(r"(?s)Run \d+ of .*", terminal.text())[-1]
         print(summary)
         return summary
 

@@ -105,10 +105,13 @@ impl Output {
         print(&cells.join("  "))
     }
 
-    /// Writes a warning to standard error in either format: as a line of text, or as a JSON object.
+    /// Writes a warning to standard error in either format: as text, or as a JSON object. One line
+    /// is set off by parentheses, and several lines by a blank one.
     pub fn note_always(self, text: &str) {
         let line = if self.is_json() {
             plain_json(&serde_json::json!({ "note": text }).to_string())
+        } else if text.contains('\n') {
+            format!("\n{}", plain_lines(text))
         } else {
             format!("({})", plain_lines(text))
         };
