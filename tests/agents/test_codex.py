@@ -30,7 +30,7 @@ class Codex(unittest.TestCase):
         self.environment = os.environ | QUIET_ENVIRONMENT | {"HOME": str(self.project.parent)}
         self.environment |= {"OPENAI_API_KEY": SECRET, "GITHUB_TOKEN": SECRET}
         block = r"test_codex.py -->\n```sh\n(.*?)```"
-        story, self.stop_command = re.findall(block, README.read_text(), re.DOTALL)
+        story, self.stop_command, self.review_commands = re.findall(block, README.read_text(), re.DOTALL)
         setup, self.run_command = re.split("(?=chancery agent run)", story)
         routes = " ".join(f"--connect-to {host}:443=127.0.0.1:{self.apis.server_port}" for host in HOSTS)
         self.addCleanup(self.type, "chancery dev --stop ~/cluster")
@@ -67,6 +67,10 @@ class Codex(unittest.TestCase):
         if picture := os.environ.get("PICTURE"):
             self.take_picture(picture)
         self.assertIn("enforced", self.type(self.stop_command))
+        review = self.type(self.review_commands)
+        for expected in "issues.comment(repo=acme/app)", " 0 would have been refused":
+            self.assertIn(expected, review)
+        self.assertTrue(list(self.project.parent.glob("history/calls/*/*.parquet")))
 
     def take_picture(self, path: str) -> None:
         """Saves the top of the console's page for the agent, as Chromium shows it."""
