@@ -1,7 +1,7 @@
 // Lets a benchmark count a running server's work under Callgrind (benches/src/counting).
 //
 // A thread connects to the Unix socket CHANCERY_TEST_COUNTERS. For each byte that it reads, it turns
-// instrumentation on, dumps and resets the counts, and echoes the byte.
+// instrumentation on, dumps the counts if the byte is 0, resets them, and echoes the byte.
 //
 // Callgrind counts calls but not their arguments. A copy therefore calls copied_bit_N for each bit N
 // that is set in its length, and the benchmark adds up those calls.
@@ -48,7 +48,8 @@ static void *serve(void *unused) {
     char byte;
     while (TEMP_FAILURE_RETRY(read(control, &byte, 1)) == 1) {
         CALLGRIND_START_INSTRUMENTATION;
-        CALLGRIND_DUMP_STATS;
+        if (byte == 0) CALLGRIND_DUMP_STATS;
+        else CALLGRIND_ZERO_STATS;
         if (write(control, &byte, 1) != 1) break;
     }
     return unused;

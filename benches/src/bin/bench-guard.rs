@@ -12,7 +12,7 @@ use std::{
 
 use chancery_benches::{
     claims,
-    counting::{CRYPTOGRAPHY, Cost, CountedCluster},
+    counting::{Cost, CountedCluster, handles_commands, is_repeatable},
     expected, key,
     mint_caller::Transport,
     now,
@@ -24,8 +24,14 @@ use chancery_server_minting::tokens::test_support::MinterFixture;
 
 const BUDGETS: &str = include_str!("../../budgets.toml");
 const REQUEST_BUDGETS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/request-budgets.toml");
-const HEADER: &str =
-    "# The cost of a whole request outside cryptography. Written by `make bench-guard RECORD=1`.";
+const HEADER: &str = "# The cost of a whole request in the repeatable layers. Written by `make bench-guard RECORD=1`.";
+/// The whole requests that have budgets, with the transport of those that are mints.
+const REQUESTS: [(&str, Option<Transport>); 3] = [
+    ("unary_mint", Some(Transport::Unary)),
+    ("streamed_mint", Some(Transport::Stream)),
+    ("write", None),
+];
+const ATTEMPTS: usize = 3;
 /// How often each operation is repeated.
 const TIMES: u64 = 1_000;
 
@@ -58,13 +64,7 @@ fn guard() -> ExitCode {
     }
     let budgets = fs::read_to_string(REQUEST_BUDGETS).unwrap();
     let budgets: BTreeMap<String, Cost> = toml::from_str(&budgets).unwrap();
-    for (request, cost) in requests() {
-        // A missing budget allows nothing.
-        let budget = budgets.get(request).copied().unwrap_or_default();
-        for (at, unit) in Cost::UNITS.into_iter().enumerate() {
-            over |= exceeds(request, unit, cost.figures()[at], budget.figures()[at]);
-        }
-    }
+    over |= requests_exceed(&budgets);
     if over {
         eprintln!(
             "find what became slower with `make bench-layers`, or raise its budget and say why: \
@@ -95,20 +95,44 @@ fn record() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Counts whole requests, one at a time. Cryptography is left out, because the tolerance on a
-/// signature would hide a regression elsewhere.
-#[tokio::main]
+/// Whether a request exceeds its budget in every attempt. A stalled machine can add retries to one
+/// attempt, but a regression shows in all.
+#[tokio::main(flavor = "current_thread")]
+async fn requests_exceed(budgets: &BTreeMap<String, Cost>) -> bool {
+    let (mut cluster, mut any) = (CountedCluster::start(0).await, false);
+    'requests: for (request, transport) in REQUESTS {
+        // A missing budget allows nothing.
+        let budget = budgets.get(request).copied().unwrap_or_default();
+        for _ in 0..ATTEMPTS {
+            let (cost, mut over) = (count(&mut cluster, transport).await, false);
+            for (at, unit) in Cost::UNITS.into_iter().enumerate() {
+                over |= exceeds(request, unit, cost.figures()[at], budget.figures()[at]);
+            }
+            if !over {
+                continue 'requests;
+            }
+        }
+        any = true;
+    }
+    any
+}
+
+#[tokio::main(flavor = "current_thread")]
 async fn requests() -> BTreeMap<&'static str, Cost> {
-    let mut cluster = CountedCluster::start(0).await;
-    let profiles = [
-        ("unary_mint", cluster.mint(Transport::Unary, 1).await),
-        ("streamed_mint", cluster.mint(Transport::Stream, 1).await),
-        ("write", cluster.write(1).await),
-    ];
-    BTreeMap::from(profiles.map(|(request, profile)| {
-        let cost = profile.total(|layer| layer != CRYPTOGRAPHY);
-        (request, cost.rounded_up())
-    }))
+    let (mut cluster, mut costs) = (CountedCluster::start(0).await, BTreeMap::new());
+    for (request, transport) in REQUESTS {
+        costs.insert(request, count(&mut cluster, transport).await.rounded_up());
+    }
+    costs
+}
+
+/// Counts mints over `transport`, or else writes, one at a time.
+async fn count(cluster: &mut CountedCluster, transport: Option<Transport>) -> Cost {
+    let profile = match transport {
+        Some(transport) => cluster.mint(transport, 1).await,
+        None => cluster.write(1).await,
+    };
+    profile.total(|layer| is_repeatable(layer) && (transport.is_none() || !handles_commands(layer)))
 }
 
 /// Reports that the instruction count check was skipped. In CI, a skip is a failure.

@@ -14,9 +14,9 @@ const MINTS: [(&str, Transport, usize); 3] = [
     ("A streamed mint", Transport::Stream, 1),
 ];
 /// How many of the most expensive functions are listed for each count.
-const FUNCTIONS: usize = 15;
+const FUNCTIONS: usize = 40;
 
-#[tokio::main]
+#[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let chosen: Vec<String> = env::args().skip(1).collect();
     if let Some(unknown) = chosen.iter().find(|it| !PARTS.contains(&it.as_str())) {

@@ -17,6 +17,9 @@ const COMMAND: &str = "valgrind --tool=callgrind --quiet --vgdb=no --fair-sched=
 const TUNABLES: &str =
     "glibc.cpu.x86_rep_movsb_threshold=0x10000000:glibc.cpu.x86_rep_stosb_threshold=0x10000000";
 const DUMP_TIMEOUT: Duration = Duration::from_secs(120);
+/// The commands of `counters.c`.
+const DUMP: u8 = 0;
+const RESET: u8 = 1;
 
 /// The counters of one process.
 pub(super) struct Callgrind {
@@ -24,7 +27,7 @@ pub(super) struct Callgrind {
     listener: UnixListener,
     control: Option<UnixStream>,
     dumps: u32,
-    last_dump: Instant,
+    began: Instant,
 }
 
 impl Callgrind {
@@ -51,24 +54,33 @@ impl Callgrind {
             listener,
             control: None,
             dumps: 0,
-            last_dump: Instant::now(),
+            began: Instant::now(),
         }
     }
 
-    /// Returns the work since the previous call, and the seconds that it took. The first call starts
-    /// the counting; the process must be running by then.
-    pub(super) fn take(&mut self) -> (Profile, f64) {
+    /// Starts to count from zero. The process must be running.
+    pub(super) fn reset(&mut self) {
+        self.send(RESET);
+        self.began = Instant::now();
+    }
+
+    fn send(&mut self, command: u8) {
         let control = self.control.get_or_insert_with(|| {
             let accepted = self.listener.accept();
             accepted.expect("the server has not loaded counters.so").0
         });
         control.set_read_timeout(Some(DUMP_TIMEOUT)).unwrap();
-        let seconds = self.last_dump.elapsed().as_secs_f64();
-        control.write_all(&[0]).unwrap();
+        control.write_all(&[command]).unwrap();
         control
             .read_exact(&mut [0])
-            .expect("Callgrind wrote no dump");
-        self.last_dump = Instant::now();
+            .expect("Callgrind did not respond");
+    }
+
+    /// Returns the work since the reset, and the seconds that it took. This pauses the process,
+    /// possibly for long enough that a node loses its read lease.
+    pub(super) fn take(&mut self) -> (Profile, f64) {
+        let seconds = self.began.elapsed().as_secs_f64();
+        self.send(DUMP);
         self.dumps += 1;
         let path = self.directory.path().join(format!("out.{}", self.dumps));
         let dump = fs::read(&path).unwrap();

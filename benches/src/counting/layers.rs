@@ -1,14 +1,12 @@
 //! Assigns functions to the layers of a server.
 
-/// The layer of signatures, hashes and ciphers.
-pub const CRYPTOGRAPHY: &str = "Cryptography";
 /// The layer of functions that neither belong to a layer nor have a recorded caller that does.
 pub(super) const OTHER: &str = "Other";
 
 /// Each layer with the prefixes of its functions. The first match counts.
-const LAYERS: [(&str, &[&str]); 15] = [
+const LAYERS: [(&str, &[&str]); 17] = [
     (
-        CRYPTOGRAPHY,
+        "Cryptography",
         &[
             "aws_lc_",
             "sha2::",
@@ -20,25 +18,44 @@ const LAYERS: [(&str, &[&str]); 15] = [
     ("Runtime", &["tokio::runtime::", "tokio::net::", "mio::"]),
     ("TLS", &["rustls::", "tokio_rustls::"]),
     ("HTTP/2", &["h2::", "hyper::", "hyper_util::"]),
-    ("gRPC and protobuf", &["tonic", "prost", "chancery_wire::"]),
     (
-        "Logs, metrics and traces",
-        &["tracing::span::", "tracing_", "metrics", "opentelemetry"],
+        "gRPC and protobuf",
+        &["tonic", "chancery_wire::chancery::v1::"],
+    ),
+    (
+        "Logs and traces",
+        &["tracing::span::", "tracing_", "opentelemetry"],
     ),
     ("Connection", &["chancery_server_listener::listener::"]),
     (
         "Callers and fairness",
-        &["chancery_server_listener::", "chancery_server::registry::"],
+        &[
+            "chancery_server_listener::",
+            "chancery_server::registry::",
+            // The caller layer's future is inlined into this.
+            "tokio::task::task_local::TaskLocalFuture",
+        ],
     ),
     (
         "Service",
         &[
-            "chancery_server_api::",
-            "chancery_server_replica::",
+            "chancery_server_api::dispatch::",
+            "chancery_server_api::split",
+            "chancery_server_api::tokens::",
+            "chancery_server_api::registry::",
+            "chancery_server_replica::command::",
+            "chancery_server_replica::consistency",
+            "chancery_server_replica::parse::",
             "bench_minimal::",
         ],
     ),
-    ("Minting", &["chancery_server_minting::"]),
+    (
+        "Minting",
+        &[
+            "chancery_server_minting::tokens::",
+            "chancery_server_minting::signing_keys::signer::",
+        ],
+    ),
     (
         "Issuance log and activity",
         &[
@@ -53,11 +70,44 @@ const LAYERS: [(&str, &[&str]); 15] = [
         &[
             "chancery_authority::",
             "chancery_consensus::state_machine::",
+            "chancery_consensus::published::",
+        ],
+    ),
+    (
+        "Commands",
+        &[
+            "chancery_consensus::propose::",
+            "chancery_consensus::precheck::",
+            "chancery_consensus::codec::",
+            "chancery_consensus::consensus::Consensus::propose",
         ],
     ),
     ("Raft", &["openraft", "chancery_consensus::"]),
     ("Storage", &["rocksdb", "chancery_storage::"]),
+    ("Background tasks", &["chancery_server"]),
 ];
+
+/// Whether a layer does the same work for a request on every machine and under any load. The others
+/// depend on the CPU, the C++ compiler, or how threads and timers interleave.
+#[must_use]
+pub fn is_repeatable(layer: &str) -> bool {
+    let varying = [
+        "Cryptography",
+        "Storage",
+        "Runtime",
+        "Raft",
+        "Issuance log and activity",
+        "Background tasks",
+        OTHER,
+    ];
+    !varying.contains(&layer)
+}
+
+/// Whether a layer handles commands. While a node only mints, these are its periodic ones.
+#[must_use]
+pub fn handles_commands(layer: &str) -> bool {
+    ["Commands", "State", "Audit log"].contains(&layer)
+}
 
 /// All layers, in the order of reports.
 pub fn layer_names() -> impl Iterator<Item = &'static str> {

@@ -8,6 +8,6 @@ mod layers;
 mod profile;
 mod servers;
 
-pub use layers::{CRYPTOGRAPHY, layer_names};
+pub use layers::{handles_commands, is_repeatable, layer_names};
 pub use profile::{Cost, Profile};
 pub use servers::{CountedCluster, CountedServers};

@@ -18,12 +18,13 @@ use crate::{
     mint_caller::{MintCaller, Transport},
 };
 
-const WARM_UP: u32 = 32;
-const REQUESTS: u32 = 320;
+/// How many requests are counted. Half as many warm the server up.
+const MINTS: u32 = 256;
+const WRITES: u32 = 64;
 /// The time for work that follows a response, such as writing the issuance log.
 const DEFERRED: Duration = Duration::from_millis(200);
 /// How long the background work of idle servers is counted.
-const IDLE: Duration = Duration::from_secs(1);
+const IDLE: Duration = Duration::from_secs(2);
 /// The number of threads that serve clients. It is fixed, because idle threads look for work.
 const THREADS: &str = "2";
 
@@ -51,7 +52,7 @@ impl CountedServers {
         in_flight: usize,
     ) -> Profile {
         let caller = MintCaller::connect(with_long_timeouts(&client), transport).await;
-        self.count(in_flight, || caller.mint()).await
+        self.count(MINTS, in_flight, || caller.mint()).await
     }
 
     fn prepare_node(&mut self, node: &mut Node) {
@@ -65,6 +66,7 @@ impl CountedServers {
     /// that depends on the machine's speed.
     async fn count<F: Future<Output = ()>>(
         &mut self,
+        requests: u32,
         in_flight: usize,
         request: impl Fn() -> F,
     ) -> Profile {
@@ -72,24 +74,32 @@ impl CountedServers {
         let repeat =
             |times: u32| stream::iter(0..times).for_each_concurrent(in_flight, move |_| request());
         // Counting starts before the warm-up, during which Valgrind translates the code.
-        self.take();
-        repeat(WARM_UP).await;
-        self.take();
-        repeat(REQUESTS).await;
+        self.reset().await;
+        repeat(requests / 2).await;
+        self.reset().await;
+        repeat(requests).await;
         tokio::time::sleep(DEFERRED).await;
         let busy = self.take();
+        // This waits until the servers have recovered from the pause.
+        request().await;
+        self.reset().await;
         tokio::time::sleep(IDLE).await;
-        let (mut profile, share) = (Profile::default(), 1.0 / f64::from(REQUESTS));
+        let (mut profile, share) = (Profile::default(), 1.0 / f64::from(requests));
         for ((busy, busy_seconds), (idle, idle_seconds)) in busy.into_iter().zip(self.take()) {
+            let total = busy.total(|_| true);
+            assert!(
+                total.figures().iter().all(|it| *it >= 1.0),
+                "a counter saw nothing, as with a stripped or static binary: {total:?}"
+            );
             profile.add_scaled(&busy, share);
             profile.add_scaled(&idle, -share * busy_seconds / idle_seconds);
         }
-        let total = profile.total(|_| true);
-        assert!(
-            total.figures().iter().all(|it| *it >= 1.0),
-            "a counter saw nothing, as with a stripped or static binary: {total:?}"
-        );
         profile
+    }
+
+    async fn reset(&mut self) {
+        tokio::time::sleep(DEFERRED).await;
+        self.0.iter_mut().for_each(Callgrind::reset);
     }
 
     fn take(&mut self) -> Vec<(Profile, f64)> {
@@ -116,7 +126,8 @@ impl CountedCluster {
             cluster.join_as(|it| servers.prepare_node(it)).await;
         }
         let agent = Agent::register(&cluster, "billing").await;
-        let put = format!("audience put {AUDIENCE} --algorithm ES256 --profile profile");
+        let put =
+            format!("audience put {AUDIENCE} --algorithm ES256 --profile profile --timeout 60s");
         succeed(&cluster.path(), &Vec::from_iter(put.split(' ')));
         Self {
             cluster,
@@ -142,7 +153,7 @@ impl CountedCluster {
             let agent = Agent::unregistered(&format!("worker-{number}"), OWNER);
             register(&operator, agent.spec()).await.unwrap();
         };
-        self.servers.count(in_flight, write).await
+        self.servers.count(WRITES, in_flight, write).await
     }
 }
 
