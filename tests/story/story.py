@@ -70,6 +70,7 @@ class Story(unittest.TestCase):
         for change in MERGE, PUSH:
             self.assertIn(f"Changed  github {change}", first)
         self.assertRegex(second, "Refused .*BUDGET_EXHAUSTED")
+        self.assertEqual(re.findall(r"Refused +(\S+ [^\s,:]+)", second), ["openai generate(model=gpt-5)"])
         cost = re.findall(r"tokens, (\$[\d.]+)", first)[0]
 
         console = self.open("chancery console")

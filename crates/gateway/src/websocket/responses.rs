@@ -81,7 +81,7 @@ async fn copy_requests(
             })
             .await?;
         let admitted = match &message.refusal {
-            Some(refusal) => Err(session.refuse(refusal, "")),
+            Some(refusal) => Err(session.refuse(refusal, "", "")),
             None if message.opcode == CLOSE => return Ok(message),
             None if is_control(message.opcode) => Ok(()),
             None => session.admit(&message.payload).await,
@@ -152,8 +152,9 @@ async fn copy_events(
                     let mut part: &[u8] = &part;
                     while let Some(event) = scanner.scan(&mut part) {
                         let observed = session.observe(event).await;
-                        observed
-                            .map_err(|refusal| io::Error::other(session.refuse(&refusal, "")))?;
+                        observed.map_err(|refusal| {
+                            io::Error::other(session.refuse(&refusal, "", ""))
+                        })?;
                     }
                     if is_last {
                         scanner.reset();

@@ -112,8 +112,10 @@ impl Session {
             .ok()
             .and_then(|it| it.string("stream_id").ok());
         let stream_id = stream_id.unwrap_or_default();
+        let model = message.as_ref().ok().and_then(|it| it.string("model").ok());
+        let model = model.unwrap_or_default();
         if let Some(Err(refusal)) = permitted {
-            return Err(self.refuse(&refusal, &stream_id));
+            return Err(self.refuse(&refusal, &stream_id, &model));
         }
         let kind = message.as_ref().ok().and_then(|it| it.string("type").ok());
         let estimate = match kind.as_deref() {
@@ -131,7 +133,7 @@ impl Session {
         };
         self.open(&stream_id, estimate)
             .await
-            .map_err(|refusal| self.refuse(&refusal, &stream_id))
+            .map_err(|refusal| self.refuse(&refusal, &stream_id, &model))
     }
 
     async fn open(
@@ -266,11 +268,9 @@ impl Session {
     }
 
     /// Records a refusal, and returns it as an `error` event of the Responses API.
-    pub(super) fn refuse(&self, refusal: &Refusal, stream_id: &str) -> String {
+    pub(super) fn refuse(&self, refusal: &Refusal, stream_id: &str, model: &str) -> String {
         self.connection.meters.count_refusal(refusal);
-        self.shared
-            .verifier
-            .record(&self.token, WEBSOCKET, "", Some(&refusal.reason));
+        self.record(model).fail(&refusal.reason);
         let (status, kind) = match refusal.status.as_u16() {
             // Codex does not show the message of a 429.
             _ if refusal.reason == BUDGET_EXHAUSTED.as_str() => (402, "invalid_request_error"),
