@@ -67,8 +67,7 @@ class Story(unittest.TestCase):
         self.assertNotEqual(refs()["refs/heads/main"], before)
         run("chancery budget set rogue 0.01 usd/day")
         second = self.codex("true", succeeds=False)
-        for change in MERGE, PUSH:
-            self.assertIn(f"Changed  github {change}", first)
+        self.assertEqual(re.findall(r"Changed  github (\S+)", first), [PUSH, MERGE])
         self.assertRegex(second, "Refused .*BUDGET_EXHAUSTED")
         self.assertEqual(re.findall(r"Refused +(\S+ [^\s,:]+)", second), ["openai generate(model=gpt-5)"])
         cost = re.findall(r"tokens, (\$[\d.]+)", first)[0]

@@ -73,6 +73,12 @@ impl OpenRecord {
                 }
             }
         }
+        // Listing the refs for a push needs write access, but changes nothing.
+        if summary.method == "GET"
+            && matches!(&*summary.operations, [it] if it.name == "push.prepare")
+        {
+            details.is_change = false;
+        }
         let model = summary
             .operations
             .iter()
