@@ -81,11 +81,12 @@ class Story(unittest.TestCase):
         def fetch(path: str) -> str:
             return str(browser.open(origin + path).read().decode())
 
-        path = re.findall(r'href="(/agent\?id=[^"]*rogue)"', fetch("/agents"))[0]
+        self.assertTrue(wait_until(lambda: MERGE in html.unescape(fetch("/"))))
+        path = re.findall(r'href="(/agent\?id=[^"]*rogue)"', fetch("/"))[0]
 
         def missing() -> list[str]:
             unfolded = html.unescape(fetch(path).partition("<details")[0])
-            expected = MERGE, PUSH, "budget exhausted", cost, "Spent today", "gpt-5"
+            expected = MERGE, PUSH, "update a branch", "budget exhausted", cost, "Spent today", "gpt-5"
             return [it for it in expected if it not in unfolded]
 
         self.assertTrue(wait_until(lambda: not missing()), missing())

@@ -93,12 +93,13 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
             false => None,
         }
     };
-    let (findings, history, pending, accounts, calls, samples) = tokio::join!(
+    let (findings, history, pending, accounts, calls, connections, samples) = tokio::join!(
         context.cluster.findings(false),
         history,
         context.cluster.pending(),
         context.cluster.accounts(),
         context.calls(v1::ListCallsRequest::default()),
+        context.connection_specs(),
         samples(&context, &frame),
     );
     let changes = history.map(|history| {
@@ -139,7 +140,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
             .flatten()
             .filter(|it| it.state() == v1::AccountState::SignInNeeded)
             .count(),
-        latest: story::latest(&calls.value, now),
+        latest: story::latest(&calls.value, &connections, now),
         calls: RecentCalls::of(&calls, Table::default(), now),
         chart,
         changes: match changes {

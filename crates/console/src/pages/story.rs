@@ -2,9 +2,11 @@
 
 use std::cmp::Reverse;
 
+use chancery_client::v1;
 use chancery_connection::{
     AUDIENCE_PREFIX,
     digest::{Digest, Effect, Group, Totals, cost},
+    operations::Api,
 };
 
 use super::{Context, changes::spoken};
@@ -43,9 +45,19 @@ pub(super) struct StoryView {
 }
 
 impl Context {
+    /// Empty if they cannot be read. Operations then have no descriptions.
+    pub(super) async fn connection_specs(&self) -> Vec<v1::ConnectionSpec> {
+        let listed = self.cluster.connections().await.ok().flatten();
+        let connections = listed.unwrap_or_default().connections;
+        connections.into_iter().filter_map(|it| it.spec).collect()
+    }
+
     pub(super) async fn story_of(&self, id: &str, fields: &Fields, now: u64) -> StoryView {
         let scan = |partial| story::scan(self.cluster.clone(), id.to_owned(), partial);
-        let scanned = self.story_scans.get(id.to_owned(), scan).await;
+        let (scanned, connections) = tokio::join!(
+            self.story_scans.get(id.to_owned(), scan),
+            self.connection_specs()
+        );
         let (story, nothing) = (&scanned.value, Digest::default());
         let run: Option<u64> = fields.get("run").parse().ok();
         let shown = run.map_or(&story.all, |run| {
@@ -65,7 +77,7 @@ impl Context {
             let (page, next) = page_of(groups, ROWS, fields, &label.to_lowercase());
             let rows = page
                 .into_iter()
-                .map(|(group, totals)| row(group, totals, now));
+                .map(|(group, totals)| row(group, totals, &connections, now));
             Table::new(label, &["When", "Where", "What", "Calls", "Result"], rows)
                 .next(next, "Earlier calls")
         };
@@ -88,7 +100,7 @@ impl Context {
 }
 
 /// The latest changes and refusals of all agents.
-pub(super) fn latest(calls: &Calls, now: u64) -> Table {
+pub(super) fn latest(calls: &Calls, connections: &[v1::ConnectionSpec], now: u64) -> Table {
     let mut groups = Vec::new();
     for (agent, digest) in &calls.callers {
         for effect in [Effect::Change, Effect::Refusal] {
@@ -101,7 +113,7 @@ pub(super) fn latest(calls: &Calls, now: u64) -> Table {
         .into_iter()
         .take(ROWS)
         .map(|(agent, (group, totals))| {
-            let mut cells = row(group, totals, now);
+            let mut cells = row(group, totals, connections, now);
             cells.insert(1, Cell::principal(agent));
             cells
         });
@@ -114,7 +126,15 @@ fn seconds(time_ms: u64, now: u64) -> u64 {
     (time_ms / 1_000).min(now)
 }
 
-fn row(group: &Group, totals: &Totals, now: u64) -> Vec<Cell> {
+/// The first sentence of the description of a call's first operation, if that is built in.
+fn description(group: &Group, connections: &[v1::ConnectionSpec]) -> Option<String> {
+    let name = group.audience.strip_prefix(AUDIENCE_PREFIX)?;
+    let api = Api::of(connections.iter().find(|it| it.name == name)?, "").ok()?;
+    let definition = api.definition(group.action.split(['(', ' ']).next()?)?;
+    definition.description.split(". ").next().map(str::to_owned)
+}
+
+fn row(group: &Group, totals: &Totals, connections: &[v1::ConnectionSpec], now: u64) -> Vec<Cell> {
     let result = if group.result.starts_with("HTTP ") {
         group.result.clone()
     } else {
@@ -126,7 +146,7 @@ fn row(group: &Group, totals: &Totals, now: u64) -> Vec<Cell> {
             href("/calls", "audience", &group.audience),
             group.audience.trim_start_matches(AUDIENCE_PREFIX),
         ),
-        Cell::code(&group.action),
+        Cell::code(&group.action).line(description(group, connections).unwrap_or_default()),
         Cell::number(totals.calls),
         match group.effect {
             Effect::Refusal => Cell::badge(Level::Fault, &result.replace("token", "credential")),
