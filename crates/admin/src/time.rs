@@ -187,6 +187,12 @@ impl FromStr for Moment {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        if text == "today" {
+            let start = jiff::Zoned::now()
+                .start_of_day()
+                .map_err(|it| it.to_string())?;
+            return Ok(Self::At(start.timestamp().into()));
+        }
         timestamp_or_duration(
             text,
             Self::At,
@@ -269,6 +275,7 @@ mod tests {
         assert_eq!("1h".parse::<Moment>().unwrap().milliseconds(now), 0);
         let at = "1970-01-01T00:01:00Z".parse::<Moment>().unwrap();
         assert_eq!(at.milliseconds(now), 60_000);
+        assert!(matches!("today".parse::<Moment>(), Ok(Moment::At(at)) if at <= SystemTime::now()));
         assert!("yesterday".parse::<Moment>().is_err());
         assert_eq!(Moment::format(60_001), "1970-01-01T00:01:00.001Z");
     }

@@ -78,7 +78,12 @@ pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
     let mut request = v1::ListSpendingRequest::default();
     (request.since_ms, request.until_ms) = (since_ms, until_ms.unwrap_or(0));
     request.owner = args.owner.clone().unwrap_or_default();
-    request.connection = args.connection.clone().unwrap_or_default();
+    request.connection = args
+        .connection
+        .as_deref()
+        .unwrap_or_default()
+        .trim_start_matches("connection:")
+        .to_owned();
     request.group_by = columns.iter().map(|it| it.0.to_owned()).collect();
     if let Some(agent) = &args.agent {
         request.agent = agent_id(&client, agent).await?;
@@ -115,7 +120,9 @@ pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
         Unit::Nanodollars.amount(total.cost_nanodollars)
     ))?;
     let (unpriced, estimated) = (total.unpriced_calls, total.estimated_calls);
+    let is_filtered = args.agent.is_some() || args.owner.is_some() || args.connection.is_some();
     for (applies, note) in [
+        (is_filtered && total.calls == 0, "no model calls match: names match exactly, and an owner needs --owner; `chancery spending --by owner,agent,connection` lists them".to_owned()),
         (
             unpriced > 0,
             format!("calls without a price: {unpriced}; see `chancery price import`"),

@@ -63,10 +63,16 @@ async fn a_change_under_a_path_rule_has_its_operation_and_only_the_chosen_detail
     assert_eq!(found.as_array().unwrap().len(), 1);
     assert_eq!(found[0]["operations"][0]["name"], "pulls.merge");
     assert_eq!(found[0]["path"], "");
+    let summary = deployment.succeed(&["calls", "--connection=github"]);
+    assert!(summary.contains("pulls.merge"), "{summary}");
 
     run(&deployment, "connection recording github --resources false");
     merge("private").await;
-    run(&deployment, "connection recording github --paths true");
+    run(&deployment, "connection recording github --paths");
+    assert_eq!(
+        run(&deployment, "connection show github")["recording"]["paths"],
+        true
+    );
     merge(SECRET).await;
     let found = eventually(&deployment, "calls --operation pulls.*", |it| {
         it[2].is_object()

@@ -15,6 +15,8 @@ pub struct Listing {
     is_by_details: bool,
     waiting: Vec<RecordView>,
     has_printed: bool,
+    /// Whether a call was known only by its method and host.
+    has_unclassified: bool,
 }
 
 impl Listing {
@@ -24,6 +26,7 @@ impl Listing {
             is_by_details,
             waiting: Vec::new(),
             has_printed: false,
+            has_unclassified: false,
         }
     }
 
@@ -31,6 +34,10 @@ impl Listing {
         if self.waiting.len() == PAGE {
             self.flush()?;
         }
+        self.has_unclassified |= record
+            .details
+            .as_ref()
+            .is_some_and(|it| it.operations.is_empty() && it.path.is_empty());
         self.waiting.push(self.view(record));
         Ok(())
     }
@@ -42,6 +49,8 @@ impl Listing {
         self.flush()?;
         if self.output.is_json() {
             print("]")?;
+        } else if self.is_by_details && self.has_unclassified {
+            self.output.note("to record more than a method and a host, run `chancery connection recording NAME --paths true`");
         }
         Ok(())
     }

@@ -54,6 +54,9 @@ pub struct CallsArgs {
     /// Show only calls to this audience
     #[arg(long)]
     audience: Option<String>,
+    /// Show only calls to this connection, whose audience is `connection:NAME`
+    #[arg(long, value_name = "NAME", conflicts_with = "audience")]
+    connection: Option<String>,
     /// Show only calls of this tool or gRPC method
     #[arg(long, value_name = "NAME")]
     tool: Option<String>,
@@ -72,7 +75,7 @@ pub struct CallsArgs {
     /// Show only calls with these outcomes, separated by commas
     #[arg(long, value_delimiter = ',')]
     outcome: Vec<Outcome>,
-    /// Show calls since this time: a timestamp (2027-01-31T00:00:00Z) or an age (1h) [default: 1h;
+    /// Show calls since this time: a date, a timestamp (2027-01-31T00:00:00Z), `today` or an age (1h) [default: 1h;
     /// with --follow, only new calls]
     #[arg(long, value_name = "TIME")]
     since: Option<Moment>,
@@ -142,16 +145,16 @@ pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
         output.record(&summary.view(&notes), &[])?;
     } else {
         let view = summary.view(&notes);
-        output.list(&view.groups, &SUMMARY_COLUMNS)?;
+        let mut columns = SUMMARY_COLUMNS.to_vec();
+        if view.groups.iter().any(|it| !it.operations.is_empty()) {
+            columns.push(("operations", "/operations"));
+        }
+        output.list(&view.groups, &columns)?;
         print(&format!("total calls: {}", view.total))?;
     }
     if notes.records == 0 {
         output.note("no calls match; filters match exactly, and only services that report their calls appear here");
-    }
-    if !filter.resources.is_empty() && notes.records == 0 {
-        output.note(
-            "`chancery connection recording NAME` shows whether a connection records resources",
-        );
+        args.hints().for_each(|hint| output.note(hint));
     }
     for note in notes.sentences() {
         output.note_always(&note);
@@ -247,6 +250,29 @@ fn failure(error: Error) -> Failure {
 }
 
 impl CallsArgs {
+    /// The likely reasons why a search found nothing.
+    fn hints(&self) -> impl Iterator<Item = &'static str> {
+        let hints = [
+            (
+                self.since.is_none() && self.archive.is_empty(),
+                "only the last hour was searched: use --since for more",
+            ),
+            (
+                self.audience.as_ref().is_some_and(|it| !it.contains(':')),
+                "for a connection, use --connection NAME",
+            ),
+            (
+                self.operation.is_some(),
+                "`chancery connection operations NAME` lists the operations",
+            ),
+            (
+                !self.resource.is_empty(),
+                "`chancery connection recording NAME` shows whether a connection records resources",
+            ),
+        ];
+        hints.into_iter().filter(|it| it.0).map(|it| it.1)
+    }
+
     fn filter(&self) -> Result<v1::CallFilter, Failure> {
         let mut filter = v1::CallFilter::default();
         filter.only_changes = self.changes;
@@ -283,7 +309,10 @@ impl CallsArgs {
         });
         Ok(v1::ListCallsRequest {
             token_id: self.token.clone().unwrap_or_default(),
-            audience: self.audience.clone().unwrap_or_default(),
+            audience: match &self.connection {
+                Some(name) => chancery_connection::audience(name.trim_start_matches("connection:")),
+                None => self.audience.clone().unwrap_or_default(),
+            },
             tool: self.tool.clone().unwrap_or_default(),
             outcomes: outcomes.map(i32::from).collect(),
             since_ms,

@@ -1,6 +1,9 @@
 //! Call records and their summary, as they are printed.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use chancery_admin::time::Moment;
 use chancery_client::v1;
@@ -117,9 +120,10 @@ struct Group {
     reason: String,
 }
 
-/// For each group of calls: the count, and the first and last call times in Unix milliseconds.
+/// For each group of calls: the count, the first and last call times in Unix milliseconds, and the
+/// operations that its tool does not name.
 #[derive(Default)]
-pub struct Summary(BTreeMap<Group, (u64, u64, u64)>);
+pub struct Summary(BTreeMap<Group, (u64, u64, u64, BTreeSet<String>)>);
 
 #[derive(Serialize)]
 pub struct GroupView {
@@ -128,6 +132,8 @@ pub struct GroupView {
     count: u64,
     first: String,
     last: String,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub operations: BTreeSet<String>,
 }
 
 #[derive(Serialize)]
@@ -141,7 +147,10 @@ pub struct SummaryView<'a> {
 
 impl Summary {
     pub fn add(&mut self, record: v1::DetailedRecord) {
+        let operations = record.details.iter().flat_map(|it| &it.operations);
+        let mut names = BTreeSet::from_iter(operations.map(|it| it.name.clone()));
         let record = RecordView::of(record);
+        names.remove(&record.tool);
         let group = Group {
             agent: record.agent,
             audience: record.audience,
@@ -149,18 +158,23 @@ impl Summary {
             outcome: record.outcome,
             reason: record.reason,
         };
-        let (count, first_ms, last_ms) = self.0.entry(group).or_insert((0, u64::MAX, 0));
+        let (count, first_ms, last_ms, operations) =
+            self.0
+                .entry(group)
+                .or_insert((0, u64::MAX, 0, BTreeSet::new()));
+        operations.extend(names);
         *count += u64::from(record.count);
         *first_ms = record.time_ms.min(*first_ms);
         *last_ms = (record.time_ms.saturating_add(record.span_ms.into())).max(*last_ms);
     }
 
     pub fn view(self, notes: &Notes) -> SummaryView<'_> {
-        let view = |(group, (count, first_ms, last_ms))| GroupView {
+        let view = |(group, (count, first_ms, last_ms, operations))| GroupView {
             group,
             count,
             first: Moment::format(first_ms),
             last: Moment::format(last_ms),
+            operations,
         };
         let mut groups: Vec<_> = self.0.into_iter().map(view).collect();
         groups.sort_by_key(|group| Reverse(group.count));

@@ -64,6 +64,8 @@ struct ConnectionView {
     setup: Option<Setup>,
     #[serde(skip_serializing_if = "Option::is_none")]
     account: Option<AccountView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    recording: Option<serde_json::Value>,
 }
 
 #[derive(Serialize)]
@@ -88,7 +90,7 @@ const LIST_COLUMNS: [Column; 5] = [
     ("sealing key", "/sealing_key_id"),
 ];
 
-const COLUMNS: [Column; 17] = [
+const COLUMNS: [Column; 18] = [
     ("audience", "/audience"),
     ("kind", "/kind"),
     ("provider", "/provider"),
@@ -97,6 +99,7 @@ const COLUMNS: [Column; 17] = [
     ("account updated", "/account/changed_at"),
     ("settings", "/settings"),
     ("upstreams", "/upstreams"),
+    ("recording", "/recording"),
     ("MCP path", "/mcp_path"),
     ("error format", "/error_format"),
     ("key variables", "/key_variables"),
@@ -158,6 +161,7 @@ impl From<&v1::Connection> for ConnectionView {
             ciphertext_sha256: secret.map(|_| hex::encode(&connection.ciphertext_sha256)),
             setup: None,
             account: None,
+            recording: None,
             created_revision: connection.created_revision,
             changed_revision: connection.changed_revision,
         }
@@ -200,6 +204,9 @@ pub async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
     let registry = args.list.registry().await?;
     let connection = registry.get(&args.name)?;
     let mut view = ConnectionView::from(connection).with_account(&registry);
+    view.recording = registry
+        .recording(&args.name)
+        .map(|it| json!({ "resources": it.resources, "paths": it.paths, "required": it.required }));
     if let Some(spec) = &connection.spec {
         view.setup = Setup::read(&args.list.cluster.client()?, spec).await?;
     }

@@ -20,13 +20,13 @@ pub struct RecordingArgs {
     /// Name of the connection
     name: String,
     /// Record the arguments that name resources, such as a repository and a branch
-    #[arg(long, value_name = "BOOL")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     resources: Option<bool>,
     /// Record each request's path. Paths can contain secrets, and every operator can read them
-    #[arg(long, value_name = "BOOL")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     paths: Option<bool>,
     /// Refuse a change unless a majority of the voters has stored its record
-    #[arg(long, value_name = "BOOL")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     required: Option<bool>,
     #[command(flatten)]
     write: WriteArgs,
