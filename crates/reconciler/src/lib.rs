@@ -17,6 +17,7 @@ mod plan;
 mod recording;
 mod registered;
 mod removed_keys;
+mod rule_diff;
 mod siblings;
 #[cfg(test)]
 mod tests;
@@ -38,7 +39,9 @@ use crate::{
     siblings::Siblings,
 };
 
-pub use self::{confirmation::Unconfirmed, impact::AffectedCalls, plan::ChangeView};
+pub use self::{
+    confirmation::Unconfirmed, impact::AffectedCalls, plan::ChangeView, rule_diff::RuleDiff,
+};
 
 /// The changes that make a registry match the files, in the order in which they are applied.
 pub struct Plan {

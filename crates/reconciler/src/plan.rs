@@ -11,6 +11,7 @@ use crate::{
     files::{Complete, DesiredService, DesiredState},
     impact::AffectedCalls,
     registered::Registered,
+    rule_diff::RuleDiff,
 };
 
 /// One write to the registry.
@@ -59,6 +60,9 @@ pub struct ChangeView {
     pub name: String,
     /// A human-readable description of how the files differ from the cluster for this object.
     pub difference: String,
+    /// Set if the grants in `difference` are too long to compare by eye.
+    #[serde(skip)]
+    pub rule_diff: Option<RuleDiff>,
     /// The thumbprints of the keys that the change adds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub added_keys: Vec<String>,
@@ -97,6 +101,7 @@ impl Planned {
             kind,
             name: name.to_owned(),
             difference,
+            rule_diff: None,
             added_keys: Vec::new(),
             removed_keys: Vec::new(),
             keys_to_confirm: Vec::new(),
@@ -144,6 +149,7 @@ pub fn plan(desired: &DesiredState, found: &Registered) -> Vec<Planned> {
         let difference = parts.collect::<Vec<_>>().join("; ");
         let mut step = Planned::new(action, kind, name, difference, change);
         (step.view.added_keys, step.view.removed_keys) = (added_keys, removed_keys);
+        step.view.rule_diff = RuleDiff::of(&step, found);
         plan.push(step);
     };
     for (name, description) in &desired.owners {
@@ -380,7 +386,7 @@ fn sorted(grants: &[v1::Grant]) -> Vec<v1::Grant> {
     normalized(spec).grants
 }
 
-fn lines(grants: &[v1::Grant]) -> String {
+pub fn lines(grants: &[v1::Grant]) -> String {
     let shown = grants.iter().cloned().map(GrantView::from);
     let shown: Vec<String> = shown.map(|grant| grant.to_string()).collect();
     format!("[{}]", shown.join("; "))

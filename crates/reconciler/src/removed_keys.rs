@@ -34,6 +34,9 @@ pub async fn mark(client: &Client, planned: &mut [Planned]) -> Result<(), Failur
             if let Some(agent) = removed.get(key) {
                 let why = format!("; key {key} was removed from {agent} during a suspension");
                 view.difference.push_str(&why);
+                if let Some(diff) = &mut view.rule_diff {
+                    diff.summary.push_str(&why);
+                }
                 view.keys_to_confirm.push(key.clone());
             }
         }

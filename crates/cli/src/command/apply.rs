@@ -9,7 +9,7 @@ use clap::Args;
 use super::connection::confirmed;
 use crate::{
     cluster_args::ClusterArgs,
-    output::{Column, Output},
+    output::{Column, Output, print},
     write_args::ReasonArgs,
 };
 
@@ -173,15 +173,24 @@ fn needs_confirmation(change: Unconfirmed) -> Failure {
 }
 
 fn show(plan: &Plan, output: Output) -> Result<(), Failure> {
-    let views: Vec<_> = plan.changes().collect();
+    let mut views: Vec<_> = plan.changes().cloned().collect();
     if views.is_empty() && !output.is_json() {
         output.note("no changes: the cluster matches the files");
         return Ok(());
     }
-    output.list(&views, &COLUMNS)
+    let mut details = Vec::new();
+    for view in views.iter_mut().filter(|_| !output.is_json()) {
+        if let Some(diff) = view.rule_diff.take() {
+            view.difference = diff.summary;
+            details.push(format!("\n{} {}", view.kind, plain(&view.name)));
+            details.extend(diff.lines.iter().map(|it| format!("  {}", plain(it))));
+        }
+    }
+    output.list(&views, &COLUMNS)?;
+    details.iter().try_for_each(|it| print(it))
 }
 
-/// Writes notes, so that standard output stays one table.
+/// Writes notes, so that standard output has only the changes.
 fn show_affected(plan: &Plan, evidence: &Evidence, output: Output) {
     if evidence.calls.is_empty() {
         output.note("\nno recorded call concerns these changes");
