@@ -30,6 +30,8 @@ pub struct Evidence {
     pub calls: BTreeMap<RecordedCall, u64>,
     /// Why calls may be missing.
     pub warnings: BTreeSet<String>,
+    /// The audience and action of each call that is not known to have failed.
+    succeeded: BTreeSet<(String, String)>,
     oldest_ms: Option<u64>,
     /// Searches can overlap.
     seen: HashSet<String>,
@@ -62,10 +64,15 @@ impl Evidence {
                     && self.seen.insert(record.id)
                 {
                     self.oldest_ms = Some(self.oldest_ms.unwrap_or(u64::MAX).min(calls.time_ms));
-                    *self
-                        .calls
-                        .entry(RecordedCall::of(token, &calls, record.details))
-                        .or_default() += u64::from(calls.count);
+                    let has_failed = record.details.as_ref().is_some_and(|it| {
+                        it.status >= 400 || it.error == "UPSTREAM_REPORTED_ERROR"
+                    });
+                    let call = RecordedCall::of(token, &calls, record.details);
+                    if !has_failed {
+                        self.succeeded
+                            .insert((call.audience.clone(), call.action.clone()));
+                    }
+                    *self.calls.entry(call).or_default() += u64::from(calls.count);
                 }
             }
             if page.next_page_token.is_empty() {
@@ -79,6 +86,13 @@ impl Evidence {
         self.warnings
             .insert("the period has too many calls, so only the newest were read".to_owned());
         Ok(())
+    }
+
+    /// Whether the API answered every such call with an error.
+    pub fn always_failed(&self, call: &RecordedCall) -> bool {
+        !self
+            .succeeded
+            .contains(&(call.audience.clone(), call.action.clone()))
     }
 
     /// How many calls were read, and how far back they go. Nodes may keep less than was asked for.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use chancery_client::{rule_message, v1};
-use chancery_connection::operations::Api;
+use chancery_connection::{AUDIENCE_PREFIX, operations::Api};
 use chancery_credential::{Alternative, ArgumentLimit, ArgumentValues, ToolCalls};
 
 use super::{
@@ -336,10 +336,22 @@ impl<'a> Narrowing<'a> {
                 .push(format!("https://{}", call.host).parse().ok()?);
         }
         let rules = self.within_grant(&wanted)?;
-        self.warnings.insert(format!(
-            "`{} {}{}` stays a path rule, which allows every operation at that path",
-            call.method, call.host, wanted.tool
-        ));
+        let has_operations =
+            !call.operations.is_empty() || call.path_pattern().ends_with("/graphql");
+        if has_operations || call.path.is_some() && wanted.tool.to_string().ends_with('*') {
+            self.warnings.insert(format!(
+                "`{} {}{}` stays a path rule, which allows every operation at that path",
+                call.method, call.host, wanted.tool
+            ));
+        }
+        if call.path_pattern().ends_with('*') {
+            let name = call.audience.trim_start_matches(AUDIENCE_PREFIX);
+            self.warnings.insert(format!(
+                "some calls have no recorded path, so their path rules stay wide and allow every \
+                 operation there. For exact paths, run `chancery connection recording {name} --paths \
+                 true`, repeat the task, and leave out the earlier calls with --since"
+            ));
+        }
         Some(rules)
     }
 

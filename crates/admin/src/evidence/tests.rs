@@ -186,3 +186,19 @@ fn calling_a_tool_that_is_named_like_a_wildcard_does_not_keep_the_wildcard() {
         "tool=pay.list"
     );
 }
+
+#[test]
+fn calls_without_paths_get_one_warning_that_says_how_to_record_them() {
+    let calls = ["GET", "POST"].map(|it| RecordedCall {
+        method: it.to_owned(),
+        ..call("")
+    });
+    let warnings = propose(&api(""), &[grant("ANY /")], &Vec::from_iter(&calls)).warnings;
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert!(
+        warnings
+            .first()
+            .unwrap()
+            .contains("recording a --paths true")
+    );
+}

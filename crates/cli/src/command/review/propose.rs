@@ -1,6 +1,9 @@
 //! `review --propose`: prints the grants that agents need, as input for `apply`.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    io::{self, IsTerminal},
+};
 
 use chancery_admin::{
     Failure,
@@ -16,6 +19,9 @@ use serde_json::{Value, json};
 
 use super::{as_typed, now, verdict::Verdict};
 use crate::output::{Output, print};
+
+/// The most warnings about failed calls for one connection.
+const MAX_FAILED: usize = 10;
 
 #[derive(Serialize)]
 struct ProposalView {
@@ -45,7 +51,8 @@ pub async fn run(
         return output.list(&views, &[]);
     }
     print(&Vec::from_iter(views.iter().map(entry)).join("\n\n"))?;
-    for view in &views {
+    // A terminal already shows the warnings, as comments.
+    for view in views.iter().filter(|_| !io::stdout().is_terminal()) {
         for warning in &view.warnings {
             output.note_always(&format!("{}: {}", view.agent, plain(warning)));
         }
@@ -139,7 +146,14 @@ fn narrow(
             all.grants.extend(held);
             "unchanged, because services do not record which scopes a call needs"
         } else {
-            let proposal = propose(&enforcer, &held, &calls);
+            let mut proposal = propose(&enforcer, &held, &calls);
+            let failed = calls.iter().filter(|it| evidence.always_failed(it));
+            for call in failed.take(MAX_FAILED) {
+                let action = &call.action;
+                proposal.warnings.insert(format!(
+                    "`{action}` always failed, so it may not need a rule"
+                ));
+            }
             all.grants.extend(proposal.grants);
             all.warnings
                 .extend(proposal.warnings.iter().map(|it| format!("{name}: {it}")));
