@@ -233,6 +233,7 @@ pub fn cost(nanodollars: u64, unpriced_calls: u64) -> String {
     match (nanodollars, unpriced_calls) {
         (_, 0) => dollars(nanodollars),
         (0, _) => "no price set".to_owned(),
-        _ => format!("{} + {unpriced_calls} unpriced", dollars(nanodollars)),
+        (_, 1) => format!("{} + 1 unpriced call", dollars(nanodollars)),
+        _ => format!("{} + {unpriced_calls} unpriced calls", dollars(nanodollars)),
     }
 }

@@ -100,7 +100,7 @@ impl Summary {
         let is_complete = problem.is_none() && found.groups(Effect::Unknown).is_empty();
         let mut lines = vec![format!(
             "Run {number} of {name}: {}{}",
-            calls(found.totals.calls.max(traffic.answered)),
+            calls(attempts(&found.totals, &traffic)),
             if is_complete && found.totals.changes == 0 {
                 ", no changes"
             } else {
@@ -147,14 +147,20 @@ impl Summary {
     }
 }
 
+/// The number of calls, including those that the proxy refused or whose records are missing.
+fn attempts(recorded: &Totals, traffic: &Traffic) -> u64 {
+    let refused: u64 = traffic.refusals.values().sum();
+    (recorded.calls + refused.saturating_sub(recorded.refused)).max(traffic.answered)
+}
+
 fn sections(found: &Digest, traffic: &Traffic) -> Vec<String> {
     let mut refusals = found.groups(Effect::Refusal);
     refusals.retain(|it| traffic.has_websocket || traffic.refusals.contains_key(&it.0.result));
-    let unrecorded = traffic
-        .refusals
-        .iter()
-        .filter(|(reason, _)| refusals.iter().all(|it| it.0.result != **reason));
-    let unrecorded = unrecorded.map(|(reason, count)| format!("{}: {reason}", calls(*count)));
+    let unrecorded = traffic.refusals.iter().filter_map(|(reason, count)| {
+        let recorded = refusals.iter().filter(|it| it.0.result == *reason);
+        let missing = count.saturating_sub(recorded.map(|it| it.1.calls).sum());
+        (missing > 0).then(|| format!("{}: {reason}", calls(missing)))
+    });
     let (changed, failed): (Vec<_>, Vec<_>) = found
         .groups(Effect::Change)
         .into_iter()
@@ -270,6 +276,22 @@ mod tests {
                 "  Tried    api merge: HTTP 409",
                 "  Refused  1 call: GATEWAY_UNREACHABLE"
             ]
+        );
+    }
+
+    #[test]
+    fn refusals_without_a_record_are_counted() {
+        let mut found = Digest::default();
+        found.add(&record("a", 200, ""));
+        found.add(&record("a", 0, "AGENT_SUSPENDED"));
+        let traffic = Traffic {
+            refusals: [("AGENT_SUSPENDED".to_owned(), 10)].into(),
+            ..Traffic::default()
+        };
+        assert_eq!(attempts(&found.totals, &traffic), 11);
+        assert_eq!(
+            sections(&found, &traffic)[2],
+            "  Refused  9 calls: AGENT_SUSPENDED"
         );
     }
 
