@@ -19,7 +19,7 @@ use crate::{
     problem::Problem,
     pulse::Level,
     table::{Cell, Table, page_of},
-    text::{When, href},
+    text::{When, grouped, href},
 };
 
 /// The number of rows on one page of each table.
@@ -34,6 +34,8 @@ pub(super) struct StoryView {
     pub(super) since: Option<When>,
     pub(super) totals: Totals,
     pub(super) cost: String,
+    pub(super) changed: u64,
+    pub(super) tried: String,
     /// Whether some calls have no details, so that they are not known to be reads.
     pub(super) has_unknown: bool,
     /// Whether the operator is paging through the reads.
@@ -81,7 +83,10 @@ impl Context {
             Table::new(label, &["When", "Where", "What", "Calls", "Result"], rows)
                 .next(next, "Earlier calls")
         };
+        let (changed, tried) = changes(shown);
         StoryView {
+            changed,
+            tried,
             problem: scanned.problem.clone(),
             warnings,
             run,
@@ -119,6 +124,19 @@ pub(super) fn latest(calls: &Calls, connections: &[v1::ConnectionSpec], now: u64
         });
     let headings = ["When", "Agent", "Where", "What", "Calls", "Result"];
     Table::new("Changes and refusals", &headings, rows).next(more, "All calls")
+}
+
+/// The number of changes that succeeded, and a note about any others.
+fn changes(digest: &Digest) -> (u64, String) {
+    let groups = digest.groups(Effect::Change).into_iter();
+    let changed: u64 = groups
+        .filter(|it| it.0.is_success)
+        .map(|it| it.1.calls)
+        .sum();
+    match digest.totals.changes - changed {
+        0 => (changed, String::new()),
+        tried => (changed, format!("and {} tried", grouped(tried))),
+    }
 }
 
 /// A reporter's clock may be ahead.
@@ -163,6 +181,7 @@ fn runs(story: &Story, id: &str, fields: &Fields, now: u64) -> Table {
     let (page, next) = page_of(runs, ROWS, fields, "runs");
     let rows = page.into_iter().map(|((number, agent), digest)| {
         let totals = &digest.totals;
+        let (changed, tried) = changes(digest);
         let link = Cell::link(
             format!("{}&run={number}", href("/agent", "id", id)),
             &format!("Run {number}"),
@@ -176,7 +195,7 @@ fn runs(story: &Story, id: &str, fields: &Fields, now: u64) -> Table {
             Cell::time(seconds(totals.first_ms, now), now),
             Cell::time(seconds(totals.last_ms, now), now),
             Cell::number(totals.calls),
-            Cell::number(totals.changes),
+            Cell::number(changed).line(tried),
             Cell::number(totals.refused),
             Cell::quantity(
                 totals.nanodollars,

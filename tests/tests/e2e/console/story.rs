@@ -93,7 +93,10 @@ async fn an_agents_page_leads_with_changes_and_cost_and_folds_reads_away() {
         reason: "BUDGET_EXHAUSTED".to_owned(),
         ..call("generate", "none", false)
     };
-    record(&cluster, 2, vec![refused]).await;
+    let mut failed = call("issues.create", "acme/app", true);
+    failed.details.as_mut().unwrap().status = 422;
+    record(&cluster, 2, vec![refused, failed]).await;
+    sees(&browser, "Changes\n1 and 1 tried").await;
     let page = sees(&browser, "budget exhausted").await;
     assert!(page.contains("issues.read(repo=<img/src=x>)"), "{page}");
 
