@@ -1,6 +1,7 @@
 //! Where exported records go.
 
 use std::{
+    fmt,
     fs::{self, File},
     io,
     path::{Path, PathBuf},
@@ -35,8 +36,23 @@ impl FromStr for Destination {
             text.parse().map(Self::Bucket)
         } else if text.is_empty() || text.contains("://") || text.starts_with("s3:") {
             Err("expected a directory, s3://BUCKET/PREFIX, or - for standard output".to_owned())
+        } else if [".json", ".jsonl", ".parquet"]
+            .iter()
+            .any(|it| text.ends_with(it))
+        {
+            Err("expected a directory; for a single file of JSON lines, use - and redirect standard output".to_owned())
         } else {
             Ok(Self::Directory(text.into()))
+        }
+    }
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Standard => formatter.write_str("standard output"),
+            Self::Directory(directory) => write!(formatter, "{}", directory.display()),
+            Self::Bucket(bucket) => formatter.write_str(&bucket.place()),
         }
     }
 }

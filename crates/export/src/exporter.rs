@@ -80,6 +80,7 @@ struct Exporter<'a> {
     stop: &'a Receiver<()>,
     state: Option<StateDirectory>,
     checkpoint: Checkpoint,
+    /// Whether nothing had been published to this destination at startup.
     is_new: bool,
     output: Output,
     /// The rows of each table since the last commit.
@@ -101,6 +102,22 @@ impl<'a> Exporter<'a> {
         let opened = options.state.as_deref().map(StateDirectory::open);
         let (state, saved) = opened.transpose()?.unzip();
         let saved = saved.flatten();
+        let target = saved.as_ref().map_or("", |it| it.target.as_str());
+        let is_new = target != options.target();
+        if is_new && !target.is_empty() && !options.migrate {
+            let why = format!("the saved position belongs to an export of {target}");
+            return Err(Failure::usage(why).next(
+                "use that --format and destination, or a new --state to export everything again; \
+                 --migrate continues here with only the new records",
+            ).into());
+        }
+        info!(
+            destination = %options.destination,
+            format = options.format.name(),
+            interval_seconds = (!options.once).then_some(options.interval.as_secs()),
+            resuming = saved.is_some(),
+            "exporting"
+        );
         let output = match (&options.destination, &state) {
             (Destination::Standard, _) => Output::Standard,
             (_, Some(state)) => Output::files(state.spool(), options.format),
@@ -115,7 +132,7 @@ impl<'a> Exporter<'a> {
             status,
             stop,
             state,
-            is_new: saved.is_none(),
+            is_new,
             checkpoint: saved.unwrap_or_else(|| Checkpoint {
                 since_ms: options.since_ms,
                 calls: Tail::new(options.since_ms),
@@ -258,7 +275,8 @@ impl<'a> Exporter<'a> {
             self.due.insert(id, Instant::now() + pause);
         }
         if let Some(failure) = failure {
-            if count % 60 == ATTEMPTS {
+            // The client has already retried a read that took long.
+            if count % 60 == ATTEMPTS || (count == 1 && pause == REFRESH) {
                 warn!(log = id.log.name(), node = id.node, next = %failure.next, "{failure}");
             }
             self.status.0.lock().failures += 1;
@@ -314,13 +332,19 @@ impl<'a> Exporter<'a> {
         Ok(())
     }
 
-    fn publish(&self) -> Result<(), Failure> {
+    fn publish(&mut self) -> Result<(), Failure> {
         let Some(state) = &self.state else {
             return Ok(());
         };
         for path in &self.checkpoint.files {
             let spooled = state.spool().join(spooled_name(path));
             self.options.destination.publish(&spooled, path)?;
+        }
+        let has_output =
+            !self.checkpoint.files.is_empty() || self.options.destination == Destination::Standard;
+        if has_output && self.checkpoint.target != self.options.target() {
+            self.checkpoint.target = self.options.target();
+            state.save(&self.checkpoint).map_err(Failure::local)?;
         }
         Ok(())
     }

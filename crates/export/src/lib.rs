@@ -20,7 +20,7 @@ mod status;
 mod tables;
 
 use std::{
-    path::PathBuf,
+    path::{self, Path, PathBuf},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -61,6 +61,15 @@ pub enum Format {
     Parquet,
 }
 
+impl Format {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::JsonLines => "jsonl",
+            Self::Parquet => "parquet",
+        }
+    }
+}
+
 /// What to export, and where to.
 #[derive(Debug, Clone)]
 pub struct Options {
@@ -81,6 +90,25 @@ pub struct Options {
     pub result_timeout: Duration,
     /// Whether to return at the end of the logs.
     pub once: bool,
+    /// Whether to continue from a position that was saved for another destination or format.
+    pub migrate: bool,
+}
+
+impl Options {
+    /// Identifies the format and the destination. A directory that contains its state can be moved.
+    fn target(&self) -> String {
+        let absolute =
+            |it: &Path| PathBuf::from_iter(path::absolute(it).unwrap_or_default().components());
+        let state = self.state.as_deref().map(absolute).unwrap_or_default();
+        let place = match &self.destination {
+            Destination::Directory(it) if state.parent() == Some(absolute(it).as_path()) => {
+                "the directory that contains the state".to_owned()
+            }
+            Destination::Directory(it) => absolute(it).display().to_string(),
+            other => other.to_string().trim_end_matches('/').to_owned(),
+        };
+        format!("{} to {place}", self.format.name())
+    }
 }
 
 fn now_ms() -> u64 {

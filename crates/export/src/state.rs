@@ -42,6 +42,10 @@ pub(crate) struct Checkpoint {
     /// published.
     #[prost(string, repeated, tag = "8")]
     pub files: Vec<String>,
+    /// The format and destination of the records so far. It is empty until something has been
+    /// published, so that a mistyped destination can be corrected.
+    #[prost(string, tag = "9")]
+    pub target: String,
 }
 
 /// A state directory, locked for this process.

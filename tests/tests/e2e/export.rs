@@ -300,9 +300,21 @@ async fn files_that_a_bucket_refused_are_published_by_the_next_run() {
     }
     assert!(files(&cluster.path().join("state/export.spool")).is_empty());
 
+    let saved = "an export of jsonl to s3://audit/history";
+    assert_fails(&cluster, &line.replace("jsonl", "parquet"), saved);
+    assert_fails(&cluster, &format!("{ONCE} --state state"), saved);
+    report_at(&cluster, 2, &[0]).await;
+    succeed(&cluster, &format!("{ONCE} --state state --migrate"));
+    assert_eq!(count_once(&cluster.path().join("out/calls"), "id"), 100);
+
     let other = Cluster::of(1).await;
     fs::rename(cluster.path().join("state"), other.path().join("state")).unwrap();
-    assert_fails(&other, &format!("{ONCE} --state state"), "another cluster");
+    assert_fails(
+        &other,
+        &format!("{ONCE} --state state --migrate"),
+        "another cluster",
+    );
+    assert_fails(&other, "export calls.jsonl", "expected a directory");
     assert_fails(&other, "export - --format parquet", "standard output");
     assert_fails(&other, "export - --archive profile", "has no call log");
     assert_fails(&other, "export - --archive n1 --only audit", "audit log");

@@ -81,7 +81,9 @@ impl Object {
         named
     }
 
-    fn place(&self) -> String {
+    /// The location as an `s3://` URL.
+    #[must_use]
+    pub fn place(&self) -> String {
         format!("s3://{}/{}", self.bucket, self.key)
     }
 

@@ -39,6 +39,9 @@ pub struct ExportArgs {
     /// destination directory]
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
+    /// Continue from the saved position although the destination or the format has changed
+    #[arg(long)]
+    migrate: bool,
     /// Export only these logs and their gaps, separated by commas [default: all]
     #[arg(long, value_name = "LOGS", value_delimiter = ',')]
     only: Vec<LogArg>,
@@ -131,6 +134,7 @@ impl ExportArgs {
             interval,
             result_timeout: self.result_timeout.0,
             once: self.once || is_offline,
+            migrate: self.migrate,
         })
     }
 }

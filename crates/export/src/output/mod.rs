@@ -132,10 +132,7 @@ fn new_path(table: &str, day: u64, format: Format) -> io::Result<String> {
     let date = timestamp(day * DAY_MS).to_string();
     let now = timestamp(now_ms()).to_string().replace(['-', ':', '.'], "");
     let random = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
-    let extension = match format {
-        Format::JsonLines => "jsonl",
-        Format::Parquet => "parquet",
-    };
+    let extension = format.name();
     Ok(format!(
         "{table}/date={date:.10}/{now}-{random:016x}.{extension}"
     ))
