@@ -8,6 +8,7 @@ import signal
 import time
 import unittest
 from collections import Counter
+from datetime import datetime
 from pathlib import Path
 
 from deployment import (
@@ -54,6 +55,12 @@ def kill_leader() -> None:
     await_ready(port + 2)
 
 
+def pause(seconds: float) -> None:
+    """Ends early when a refresh is due, so that the next fault coincides with it."""
+    left = datetime.fromisoformat(account("sso")["changed_at"]).timestamp() + 40.3 - time.time()
+    time.sleep(left if 0 < left < seconds else seconds)
+
+
 class Keycloak(unittest.TestCase):
     def test_no_call_fails_and_no_refresh_token_is_used_twice(self) -> None:
         start(nodes=3, gateways=3)
@@ -63,10 +70,9 @@ class Keycloak(unittest.TestCase):
         running = [callers("sso", 10, 1, "keycloak") for _ in range(10)]
         seconds, began, rounds = int(os.environ["DRILL_SECONDS"]), time.monotonic(), 0
         while time.monotonic() - began < seconds:
-            # The faults drift through the 40 seconds between refreshes.
-            time.sleep(11)
+            pause(11)
             kill_leader()
-            time.sleep(6)
+            pause(6)
             gateway = processes[f"g{rounds % 3}"]
             gateway.terminate()
             assert gateway.wait() == 0

@@ -106,6 +106,7 @@ class Provider(OAuthAuthorizationServerProvider[AuthorizationCode, RefreshToken,
 settings = {
     "issuer_url": URL,
     "resource_server_url": f"{URL}/mcp",
+    "validate_token_resource": True,
     "required_scopes": ["notes"],
     "client_registration_options": {"enabled": True, "valid_scopes": ["notes"]},
     "revocation_options": {"enabled": True},
