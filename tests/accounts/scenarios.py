@@ -115,7 +115,9 @@ class Accounts(unittest.TestCase):
             assert "connection login files" in chancery("doctor --output json", check=False)
             assert "connection login files" in console("/connections")
             assert "connection needs a new sign-in" in console("/")
-            sign_in("login files")
+            assert "connection login files" in chancery("connection test files --agent files", check=False)
+            assert "sign-in needed" in chancery("connection list")
+            assert "does not revoke" not in sign_in("login files")
             chancery("apply -f files.toml")
             assert call("files") == "ok"
             control(forget=["access", "refresh"])
@@ -160,6 +162,14 @@ class Accounts(unittest.TestCase):
         assert control()["presented"] == [previous, waiting]
         chancery("settings set --second-person false", check=False)
         approve()
+
+    def test_mistakes_name_their_remedy(self) -> None:
+        for options, remedy in [
+            ("--url https://mcp.test/ --login --paste", "check the path"),
+            ("--url https://mcp.test/mcp --login --paste --set scope=other", "other scopes"),
+            ("--url https://mcp.test/mcp", "--login"),
+        ]:
+            assert remedy in chancery(f"connection add wrong --preset mcp {options}", check=False)
 
     def test_removal_revokes(self) -> None:
         add("removed", f"{MCP} --set client-auth=basic", "tool=search")

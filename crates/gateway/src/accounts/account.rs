@@ -140,6 +140,13 @@ impl Account {
         answer(&self.view()).unwrap_or_else(|| Err(unavailable("the refresh has not finished")))
     }
 
+    /// Fails if a new sign-in is needed, even while the last access token has not expired.
+    pub(crate) fn require_signed_in(&self) -> Result<(), Refusal> {
+        let view = self.view();
+        view.sign_in_cause(now_ms())
+            .map_or(Ok(()), |cause| Err(sign_in_needed(&view.spec.name, cause)))
+    }
+
     /// Handles a 401. Returns whether the token is to blame, or might be, so that the request should
     /// ask for another.
     pub(crate) async fn reject(&self, used: &Arc<Issued>) -> bool {

@@ -26,6 +26,9 @@ pub(super) async fn run(
     };
     provider.discard(token)?;
     let issued = provider.credential(caller).await?;
+    if let Some(account) = provider.account.get() {
+        account.require_signed_in()?;
+    }
     let left = issued
         .answer
         .lifetime

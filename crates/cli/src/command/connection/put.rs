@@ -387,7 +387,7 @@ impl<'a> Change<'a> {
         }
         if registry
             .account(&spec.name)
-            .is_some_and(|it| it.tokens.is_some())
+            .is_some_and(|it| it.tokens.is_some() && !it.detail.ends_with("invalid_grant"))
         {
             output.note_always(
                 "this sign-in does not revoke the previous one. To end that, revoke the access in \

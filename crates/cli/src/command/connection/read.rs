@@ -197,7 +197,11 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let registry = args.registry().await?;
     let views = registry.connections.iter().map(ConnectionView::from);
     let views: Vec<_> = views.map(|it| it.with_account(&registry)).collect();
-    output.list(&views, &LIST_COLUMNS)
+    let mut columns = LIST_COLUMNS.to_vec();
+    if views.iter().any(|it| it.account.is_some()) {
+        columns.push(("account", "/account/state"));
+    }
+    output.list(&views, &columns)
 }
 
 pub async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {

@@ -78,8 +78,12 @@ impl SecretArgs {
                     1 => "the secret".to_owned(),
                     _ => format!("secret {}", index + 1),
                 };
-                Failure::usage(format_args!("{which} {why}"))
-                    .next("give only the secret, as its provider shows it; nothing was changed")
+                let is_mcp = !spec.mcp_path.is_empty() && spec.provider.is_none();
+                let next = match is_mcp && part.is_empty() {
+                    true => "give the server's key or, if it uses OAuth, run `chancery connection add` with --login",
+                    false => "give only the secret, as its provider shows it; nothing was changed",
+                };
+                Failure::usage(format_args!("{which} {why}")).next(next)
             })?;
         }
         Ok(Zeroizing::new(parts.join("\n")))

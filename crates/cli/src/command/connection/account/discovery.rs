@@ -165,6 +165,13 @@ async fn discover_resource(
         .exchange(request.map_err(Failure::usage)?)
         .await
         .map_err(no_response)?;
+    // Otherwise the host's metadata would let a sign-in for a mistyped path succeed.
+    if response.status() == StatusCode::NOT_FOUND && !is_json_rpc(response.body()) {
+        return Err(Failure::refused(format_args!(
+            "`{server}` answers 404, so it is not an MCP endpoint"
+        ))
+        .next("check the path in --url, which is often /mcp. To skip discovery, give --set authorization-url=URL --set token-url=URL"));
+    }
     let challenge = |name: &str| {
         let mut challenges = response.headers().get_all(header::WWW_AUTHENTICATE).iter();
         challenges.find_map(|it| challenge_parameter(it.to_str().ok()?, name))
@@ -207,6 +214,11 @@ async fn discover_resource(
         .into_iter()
         .next()
         .unwrap_or(origin))
+}
+
+/// A server may answer 404 to a request without a session.
+fn is_json_rpc(body: &[u8]) -> bool {
+    serde_json::from_slice::<serde_json::Value>(body).is_ok_and(|it| it.get("jsonrpc").is_some())
 }
 
 /// The first of these URLs that has such a document. An outage is an error, so that it cannot

@@ -53,10 +53,15 @@ pub(super) async fn register(
         let why = text("error_description")
             .or_else(|| text("error"))
             .unwrap_or("no client ID");
-        return Err(needs_client(&format!(
+        let failure = needs_client(&format!(
             "`{url}` did not register a client ({}): {why:.200}",
             response.status()
-        )));
+        ));
+        // RFC 7591 has no error code for a scope.
+        return Err(match why.to_ascii_lowercase().contains("scope") {
+            true => failure.next("give `connection add` other scopes with --set 'scope=A B'"),
+            false => failure,
+        });
     };
     // The server may choose another method, or issue a secret that it does not want back.
     let chosen = text("token_endpoint_auth_method");
