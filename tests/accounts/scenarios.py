@@ -136,7 +136,7 @@ class Accounts(unittest.TestCase):
         self.addCleanup(Path("hosts").write_text, hosts)
         Path("hosts").write_text(hosts.replace("sso.test", "") + "127.0.0.2 sso.test\n")
         control(forget=["access"])
-        assert "PROVIDER_UNAVAILABLE" in call("outage")
+        assert "provider_unavailable" in call("outage")
         until("the failure was recorded", lambda: account("outage")["detail"])
         assert "cannot reach the token endpoint" in chancery("doctor --output json", check=False)
         Path("hosts").write_text(hosts)
@@ -170,6 +170,12 @@ class Accounts(unittest.TestCase):
             ("--url https://mcp.test/mcp", "--login"),
         ]:
             assert remedy in chancery(f"connection add wrong --preset mcp {options}", check=False)
+
+    def test_a_token_that_never_rotates_is_sent_again_after_a_500(self) -> None:
+        add("retried", f"{API} --set rotation=never")
+        control(rotates=False, fails_once=True, forget=["access"])
+        assert call("retried") == "ok"
+        assert len(control()["presented"]) == 2
 
     def test_removal_revokes(self) -> None:
         add("removed", f"{MCP} --set client-auth=basic", "tool=search")

@@ -92,6 +92,8 @@ class Provider(OAuthAuthorizationServerProvider[AuthorizationCode, RefreshToken,
             access.clear()
         tokens = issue(client, state["rotates"])
         await reach("spent")
+        if state.pop("fails_once", False):
+            raise RuntimeError("the test asked for a 500")
         return tokens
 
     async def load_access_token(self, token: str) -> AccessToken | None:
