@@ -25,9 +25,11 @@ use chancery_tests::{
     until::until,
 };
 use serde_json::json;
+use tokio::task::JoinSet;
 
 use crate::load::{BATCH, Load};
 
+const BATCHES_IN_FLIGHT: usize = 9;
 const MINTS: u64 = 100;
 const MAX_MEMORY_MB: u64 = 256;
 
@@ -87,18 +89,22 @@ async fn export_under_faults(cluster: &mut Cluster, records: u64) -> Load {
         let (first, end) = (load.calls, records * round / rounds);
         let victim = round.is_multiple_of(2).then_some((round / 2 % 3) as usize);
         let mut fault_at = Some(fastrand::u64(first..end));
+        let mut sending = JoinSet::new();
         while load.calls < end {
             let batch = load.batch(BATCH.min(end - load.calls));
-            let sending = tokio::spawn(send(any_client().clone(), batch.clone()));
+            if batch.sequence.is_multiple_of(50) {
+                sending.spawn(send(any_client().clone(), batch.clone()));
+            }
+            sending.spawn(send(any_client().clone(), batch));
             let is_fault = fault_at.take_if(|at| *at < load.calls).is_some();
             if let Some(victim) = victim.filter(|_| is_fault) {
                 cluster.nodes[victim].kill();
             }
-            sending.await.unwrap();
-            if batch.sequence.is_multiple_of(50) {
-                send(any_client().clone(), batch).await;
+            while sending.len() >= BATCHES_IN_FLIGHT {
+                sending.join_next().await.unwrap().unwrap();
             }
         }
+        sending.join_all().await;
         until("calls are exported", || async {
             (exporter.calls() > 0).then_some(())
         })
@@ -111,7 +117,13 @@ async fn export_under_faults(cluster: &mut Cluster, records: u64) -> Load {
         println!("round {round} of {rounds}: {end} calls");
     }
     send(any_client().clone(), load.batch(0)).await;
-    let finish = ["export", "history", "--once", "--profile=profile"];
+    let finish = [
+        "export",
+        "history",
+        "--once",
+        "--timeout=1m",
+        "--profile=profile",
+    ];
     cluster.build.succeed(&cluster.path(), &finish);
     load
 }
