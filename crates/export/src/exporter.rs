@@ -234,8 +234,18 @@ impl<'a> Exporter<'a> {
             }
             let mut page = Page::default();
             for &log in &self.options.logs {
-                page.gaps
-                    .push(Gap::new(log, 0, now_ms(), "the cluster was restored"));
+                let since_ms = match log {
+                    Log::Calls => self.checkpoint.calls_read_ms,
+                    Log::Audit => self.checkpoint.audit.read_ms,
+                    // Each lost node gets a gap with its own period.
+                    Log::Mints => 0,
+                };
+                page.gaps.push(Gap::new(
+                    log,
+                    since_ms,
+                    now_ms(),
+                    "the cluster was restored",
+                ));
             }
             self.write(page)?;
         }
