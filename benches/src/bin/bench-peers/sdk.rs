@@ -8,15 +8,23 @@ use chancery_benches::{
     resident::raise_file_limit,
     sample::{Comparison, Meter, Sample},
 };
+use chancery_client::{Client, Config};
 use chancery_load::{Turn, offer};
 use chancery_tests::{
     agent::{Agent, OWNER, add_owner, register_fleet},
     chancery::Build,
-    cluster::Cluster,
+    cluster::{Cluster, long_retries},
 };
 use futures::{StreamExt as _, stream};
 
 use crate::{OURS, compared, turns};
+
+/// Each fleet's ratio, its clients, their mints in a round, and the bound. In the smaller fleet,
+/// each client mints 10,000 times an hour.
+const FLEETS: [(&str, usize, usize, f64); 2] = [
+    ("sdk_fleet_cpu_per_released", 10_000, 1, 0.65),
+    ("sdk_busy_cpu_per_released", 1_250, 5, 0.65),
+];
 
 /// Compares streamed with unary mints, for agents that each mint three times a second.
 #[tokio::main(flavor = "current_thread")]
@@ -50,25 +58,44 @@ pub async fn fleet(results: &mut Comparison) -> Vec<Ratio> {
         println!("  skipped: set CHANCERY_COMPARED to a release build of b7da7d17");
         return Vec::new();
     };
-    let released = Build::at(std::path::absolute(&path).unwrap());
-    let agents = agents(10_000);
-    let fleets = [
-        (
-            OURS,
-            Fleet::start(Build::this(), &agents, Transport::Automatic).await,
-        ),
-        (
-            path.as_str(),
-            Fleet::start(released, &agents, Transport::Unary).await,
-        ),
-    ];
-    let load = format!("{} SDK clients, 3500 a second", agents.len());
-    vec![Ratio::of(
-        "sdk_fleet_cpu_per_released",
-        "CPU time for a mint by a fleet of SDK clients / that of the compared release",
-        AtMost(0.65),
-        compare(results, &load, &fleets, 3_500, 1).await,
-    )]
+    let mut ratios = Vec::new();
+    for (name, count, mints_each, bound) in FLEETS {
+        let released = Build::at(std::path::absolute(&path).unwrap());
+        let agents = agents(count);
+        let fleets = [
+            (
+                OURS,
+                Fleet::start(Build::this(), &agents, Transport::Automatic).await,
+            ),
+            (
+                path.as_str(),
+                Fleet::start(released, &agents, Transport::Unary).await,
+            ),
+        ];
+        let load = format!("{} SDK clients, 3500 a second", agents.len());
+        ratios.push(Ratio::of(
+            name,
+            "CPU time for a mint by a fleet of SDK clients / that of the compared release",
+            AtMost(bound),
+            compare(results, &load, &fleets, 3_500, mints_each).await,
+        ));
+    }
+    ratios
+}
+
+/// A client of `agent`. Like a user's, an automatic one also polls the cluster's membership, which
+/// the SDK of `b7da7d17` did not.
+fn client(agent: &Agent, cluster: &Cluster, transport: Transport) -> Client {
+    if transport != Transport::Automatic {
+        return agent.at(cluster, &[0]);
+    }
+    let config = Config {
+        endpoints: vec![cluster.nodes[0].api()],
+        root: cluster.root(),
+        identity: Some(agent.identity()),
+        retry: long_retries(),
+    };
+    Client::new(config).unwrap()
 }
 
 /// Up to `most` agents: as many as two fleets have open files for.
@@ -115,7 +142,7 @@ impl Fleet {
             register_fleet(&operator, specs).await.unwrap();
         }
         let connecting = stream::iter(agents)
-            .map(|agent| MintCaller::connect(agent.at(&cluster, &[0]), transport));
+            .map(|agent| MintCaller::connect(client(agent, &cluster, transport), transport));
         let callers = connecting.buffered(8).map(Arc::new).collect().await;
         let warm_up = if transport == Transport::Automatic {
             4
