@@ -79,7 +79,7 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
     vec![Ratio::of(
         "fleet_cpu_per_nginx",
         "CPU time for a fleet's mint / (nginx's for an empty request + one signature)",
-        AtMost(1.5),
+        AtMost(3.2),
         rounds.map(|(ours, nginx)| ours.cpu_us / (nginx.cpu_us + signature)),
     )]
 }

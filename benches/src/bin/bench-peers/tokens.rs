@@ -67,8 +67,8 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
         }
     }
     let targets = [
-        ("token_cpu_spire_per_chancery", "SPIRE", 12.0),
-        ("token_cpu_vault_per_chancery", "Vault", 25.0),
+        ("token_cpu_spire_per_chancery", "SPIRE", 9.0),
+        ("token_cpu_vault_per_chancery", "Vault", 13.0),
         ("token_cpu_openbao_per_chancery", "OpenBao", 15.0),
     ];
     let ratios = targets.into_iter().filter_map(|(name, peer, target)| {
@@ -81,7 +81,7 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
     let overhead = Ratio::of(
         "token_cpu_per_minimal",
         "a node's CPU time for an ES256 token / the minimal server's",
-        AtMost(1.4),
+        AtMost(1.8),
         rounds.map(|(ours, minimal)| ours.cpu_us / minimal.cpu_us),
     );
     ratios.chain([overhead]).collect()

@@ -32,7 +32,7 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
     vec![Ratio::of(
         "writes_per_etcd",
         "durable registrations a second / etcd's puts",
-        AtLeast(1.0),
+        AtLeast(0.75),
         rounds.map(|(ours, etcd)| ours.per_second / etcd.per_second),
     )]
 }

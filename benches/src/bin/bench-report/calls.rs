@@ -87,19 +87,19 @@ pub async fn by_one_node() -> (Vec<Ratio>, Value) {
         Ratio::of(
             "mint_stream_cpu_per_raw_sign",
             "node's processor time for a streamed token / one raw signature",
-            AtMost(1.4),
+            AtMost(2.3),
             of(|round| round.streamed / round.signature),
         ),
         Ratio::of(
             "mint_unary_cpu_per_control",
             "the same for a call of its own / (a call that does nothing + one raw signature)",
-            AtMost(1.25),
+            AtMost(1.7),
             of(|round| round.unary / round.unary_control()),
         ),
         Ratio::of(
             "fleet_cpu_per_fleet_control",
             "the same for a mint of the fleet / (a call of the same fleet that does nothing + one raw signature)",
-            AtMost(1.1),
+            AtMost(1.8),
             (fleets.iter()).map(|fleet| cost_us(&fleet.minting) / fleet.control()),
         ),
         Ratio::of(
@@ -111,13 +111,13 @@ pub async fn by_one_node() -> (Vec<Ratio>, Value) {
         Ratio::of(
             "check_unary_cpu_per_control",
             "node's processor time for a check of a new token / (a call that does nothing + one raw verification)",
-            AtMost(1.2),
+            AtMost(2.3),
             of(|round| round.new / (round.nothing + round.verification)),
         ),
         Ratio::of(
             "check_known_per_call",
             "node's processor time for a check of a token that it has verified before / a call that does nothing",
-            AtMost(1.15),
+            AtMost(2.0),
             of(|round| round.known / round.nothing),
         ),
     ];

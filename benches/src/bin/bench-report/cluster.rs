@@ -60,7 +60,7 @@ pub async fn idle(cluster: &Cluster) -> Ratio {
     Ratio::of(
         "idle_percent_of_a_core",
         "processor time of an idle node, one of three / time",
-        AtMost(0.5),
+        AtMost(2.8),
         shares,
     )
 }

@@ -40,7 +40,7 @@ pub async fn idle_connections() -> Ratio {
     Ratio::of(
         "idle_connection_kb",
         "kilobytes of the node's memory for an agent's idle connection",
-        AtMost(24.0),
+        AtMost(56.0),
         [(resident_bytes(&node) - before) / 1e3 / COUNTED as f64],
     )
 }

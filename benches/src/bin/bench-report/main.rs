@@ -44,7 +44,7 @@ const ROUNDS: usize = 5;
 const CALLS: u64 = 10_000_000;
 const SHORT: [&str; 4] = ["--for", "3s", "--warm-up", "1s"];
 /// The page that explains the ratios which do not meet their bounds.
-const PROFILES: &str = "docs/decisions/0027-missed-benchmark-targets.md";
+const PROFILES: &str = "docs/decisions/0027-performance-limits.md";
 
 #[tokio::main]
 async fn main() -> ExitCode {

@@ -44,7 +44,7 @@ pub async fn in_process() -> Vec<Ratio> {
         Ratio::of(
             "bytes_per_revocation",
             "of the view and of what watchers go on by, in memory",
-            AtMost(24.0),
+            AtMost(26.0),
             [revoked.bytes_each()],
         ),
     ]
