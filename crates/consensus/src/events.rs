@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use chancery_authority::Event;
 use chancery_credential::Revision;
-use tokio::sync::broadcast;
+use tokio::sync::{
+    broadcast::{self, error::TryRecvError},
+    watch,
+};
 
 /// One change of the state, sent to subscribers after it was published.
 #[derive(Clone, Debug)]
@@ -44,7 +47,11 @@ pub enum Missed {
 
 /// A subscription to state changes. Drop it to unsubscribe.
 #[derive(Debug)]
-pub struct Events(pub(crate) broadcast::Receiver<Step>);
+pub struct Events {
+    pub(crate) steps: broadcast::Receiver<Step>,
+    /// Changes after each batch of steps. Waiting on `steps` could wake a thread for every command.
+    pub(crate) sent: watch::Receiver<()>,
+}
 
 impl Events {
     /// The next step.
@@ -52,9 +59,16 @@ impl Events {
     /// # Errors
     /// [`Missed`]. After [`Missed::Lagged`] the next call returns a step again.
     pub async fn next(&mut self) -> Result<Step, Missed> {
-        self.0.recv().await.map_err(|error| match error {
-            broadcast::error::RecvError::Lagged(steps) => Missed::Lagged(steps),
-            broadcast::error::RecvError::Closed => Missed::Closed,
-        })
+        tokio::task::coop::consume_budget().await;
+        loop {
+            match self.steps.try_recv() {
+                Ok(step) => return Ok(step),
+                Err(TryRecvError::Lagged(steps)) => return Err(Missed::Lagged(steps)),
+                Err(TryRecvError::Closed) => return Err(Missed::Closed),
+                Err(TryRecvError::Empty) => {
+                    self.sent.changed().await.map_err(|_| Missed::Closed)?
+                }
+            }
+        }
     }
 }

@@ -57,6 +57,8 @@ pub(crate) struct Published {
     consumers: Vec<Arc<dyn Consumer>>,
     applied: watch::Sender<Revision>,
     steps: broadcast::Sender<Step>,
+    /// Notified after each batch of `steps`.
+    steps_sent: watch::Sender<()>,
     /// Notified when the settings have changed.
     settings: watch::Sender<()>,
 }
@@ -72,12 +74,16 @@ impl Published {
             consumers,
             applied: watch::Sender::new(Revision(0)),
             steps: broadcast::Sender::new(steps),
+            steps_sent: watch::Sender::new(()),
             settings: watch::Sender::new(()),
         }
     }
 
     pub(crate) fn events(&self) -> Events {
-        Events(self.steps.subscribe())
+        Events {
+            steps: self.steps.subscribe(),
+            sent: self.steps_sent.subscribe(),
+        }
     }
 
     /// Notifies each time that the settings have changed.
@@ -122,6 +128,7 @@ impl Published {
                 events: entry.events.into(),
             });
         }
+        self.steps_sent.send_replace(());
     }
 
     fn publish_consumers(&self, entries: &[EntryEvents]) {
@@ -167,6 +174,7 @@ impl Published {
         self.applied.send_replace(revision);
         self.settings.send_replace(());
         let _ = self.steps.send(Step::Replaced { revision });
+        self.steps_sent.send_replace(());
         Ok(())
     }
 
