@@ -41,8 +41,26 @@ func TestAlertsAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 	}
 }
 
+// Adds an OAuth account that nobody has signed in to.
+func (c *cluster) addAccount() {
+	file := filepath.Join(c.t.TempDir(), "notes.toml")
+	write(c.t, file, []byte(`[connection.notes]
+provider = "oauth-account"
+settings = { authorization-url = "https://notes.test/authorize", token-url = "https://notes.test/token", client-id = "test" }
+upstreams = [{ host = "notes.test", header = "Authorization: Bearer {}" }]
+`))
+	c.run("apply", "--file", file)
+}
+
+// Starts an exporter with the chart's arguments.
 func (c *cluster) startExporter() {
-	exporter := exec.Command(c.chancery, "export", "-", "--profile", c.profile, "--health-listen=127.0.0.1:7445")
+	pod := podOf(c.t, chartWithGateways(c.t, "export.stdout=true"), "StatefulSet chancery-export")
+	here := strings.NewReplacer("/etc/chancery/profile", c.profile, "/var/lib", c.t.TempDir(),
+		"chancery.chancery.svc", "127.0.0.1", "0.0.0.0", "127.0.0.1")
+	exporter := exec.Command(c.chancery)
+	for _, argument := range pod.Spec.Containers[0].Args {
+		exporter.Args = append(exporter.Args, here.Replace(argument))
+	}
 	exporter.Stderr = os.Stderr
 	if err := exporter.Start(); err != nil {
 		c.t.Fatal(err)
@@ -182,6 +200,8 @@ func startPrometheus(t *testing.T, cluster *cluster) *prometheus {
 	p.waitFor(t, `chancery_gateway_ready == 1`)
 	p.waitFor(t, `chancery_export_lag_seconds`)
 	cluster.callsOfEveryKind()
+	cluster.addAccount()
+	p.waitFor(t, `chancery_gateway_account_sign_in_needed == 1`)
 	p.waitFor(t, `chancery_budget_limit`)
 	// `rate` has a result only after two scrapes with mints between them.
 	p.waitFor(t, `sum(rate(chancery_mints_total[2m])) and sum(rate(chancery_mint_refusals_total[2m]))`)
