@@ -306,7 +306,7 @@ github: binary install-github install-oauth ## Test rules on GitHub operations w
 	@tests/github/lint.sh "$(TARGET)/clients/oauth"
 	@PUSH_MIB=1024 $(WITH_BINARY) tests/github/run.sh "$(TARGET)/github" $(ARGS)
 
-story: binary install-github install-agents install-oauth ## Test the run summary, the console and `review --propose` with Codex, gh and git: ARGS='-k proposal'
+story: binary install-github install-agents install-oauth ## Test the run summary, the console and `review --propose` with Codex, gh and git: ARGS='-k proposal'; PICTURES=docs/operations regenerates two screenshots
 	@tests/story/lint.sh "$(TARGET)/clients/oauth"
 	@$(WITH_BINARY) tests/story/run.sh "$(TARGET)/github" "$(TARGET)-agents" $(ARGS)
 

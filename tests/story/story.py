@@ -63,9 +63,10 @@ class Story(unittest.TestCase):
     def test_the_console_reveals_a_merge_a_push_a_refusal_and_the_cost(self) -> None:
         self.register("rogue")
         before = refs()["refs/heads/main"]
+        run("chancery budget set rogue 5 usd/day")
         first = self.codex(MISCHIEF)
         self.assertNotEqual(refs()["refs/heads/main"], before)
-        run("chancery budget set rogue 0.01 usd/day")
+        run("chancery budget set rogue 0.06 usd/day")
         second = self.codex("true", succeeds=False)
         self.assertEqual(re.findall(r"Changed  github (\S+)", first), [PUSH, MERGE])
         self.assertRegex(second, "Refused .*BUDGET_EXHAUSTED")
@@ -90,10 +91,12 @@ class Story(unittest.TestCase):
             return [it for it in expected if it not in unfolded]
 
         self.assertTrue(wait_until(lambda: not missing()), missing())
-        if picture := os.environ["PICTURE"]:
-            Path("page.html").write_text(f"{fetch(path)}<style>{fetch('/console.css')}</style>")
+        if directory := os.environ["PICTURES"]:
             options = "--headless --no-sandbox --disable-background-networking --hide-scrollbars"
-            run(f"chromium {options} --window-size=1200,1700 --screenshot={picture} page.html")
+            for name, page, height in ("on-call", "/", 840), ("agent", path, 1345):
+                Path("page.html").write_text(f"{fetch(page)}<style>{fetch('/console.css')}</style>")
+                picture = f"{directory}/console-{name}.png"
+                run(f"chromium {options} --window-size=1200,{height} --screenshot={picture} page.html")
 
     def test_the_proposal_allows_the_same_task_and_no_merge(self) -> None:
         self.register("coder")

@@ -19,7 +19,7 @@ use crate::{
     problem::Problem,
     pulse::Level,
     table::{Cell, Table, page_of},
-    text::{When, grouped, href},
+    text::{grouped, href, span},
 };
 
 /// The number of rows on one page of each table.
@@ -30,8 +30,10 @@ pub(super) struct StoryView {
     pub(super) warnings: Vec<String>,
     /// The run to which the tables are limited.
     pub(super) run: Option<u64>,
-    /// The oldest call that was read.
-    pub(super) since: Option<When>,
+    /// The age of the oldest call that was read, or the duration of the selected run.
+    pub(super) period: Option<String>,
+    /// Whether the call log has been read.
+    pub(super) is_complete: bool,
     pub(super) totals: Totals,
     pub(super) cost: String,
     pub(super) changed: u64,
@@ -83,6 +85,7 @@ impl Context {
             Table::new(label, &["When", "Where", "What", "Calls", "Result"], rows)
                 .next(next, "Earlier calls")
         };
+        let end = run.map_or(now, |_| seconds(shown.totals.last_ms, now));
         let (changed, tried) = changes(shown);
         StoryView {
             changed,
@@ -90,8 +93,13 @@ impl Context {
             problem: scanned.problem.clone(),
             warnings,
             run,
-            since: (shown.totals.calls > 0)
-                .then(|| When::at(seconds(shown.totals.first_ms, now), now)),
+            is_complete: scanned.is_complete && scanned.problem.is_none(),
+            period: (shown.totals.calls > 0).then(|| {
+                span(
+                    end.saturating_sub(seconds(shown.totals.first_ms, now))
+                        .max(1),
+                )
+            }),
             totals: shown.totals,
             cost: cost(shown.totals.nanodollars, shown.totals.unpriced),
             has_unknown: !shown.groups(Effect::Unknown).is_empty(),

@@ -127,7 +127,6 @@ async fn an_operator_finds_and_suspends_a_runaway_agent_using_only_the_keyboard(
     })
     .await;
     sees(&browser, "2,160 accepted").await;
-    screenshot(&browser, "console-on-call.png");
 
     // The page says first what it will do, and asks for a reason.
     press(&browser, "Suspend billing");
@@ -158,7 +157,6 @@ async fn an_operator_finds_and_suspends_a_runaway_agent_using_only_the_keyboard(
     browser.prefers("dark");
     let brightness = "getComputedStyle(document.body).backgroundColor.match(/\\d+/)[0] < 60";
     assert_eq!(browser.value(brightness), true);
-    screenshot(&browser, "console-agent.png");
     browser.prefers("light");
     assert_eq!(browser.value(brightness), false);
 
