@@ -177,6 +177,30 @@ class Accounts(unittest.TestCase):
         assert call("retried") == "ok"
         assert len(control()["presented"]) == 2
 
+    def test_the_commands_of_the_guide(self) -> None:
+        metadata = {
+            "redirect_uris": ["http://localhost:8400/callback"],
+            "scope": "notes",
+            "token_endpoint_auth_method": "client_secret_basic",
+        }
+        client = json.loads(run(f"curl -s --json '{json.dumps(metadata)}' https://mcp.test/register"))
+        Path("client-secret.txt").write_text(client["client_secret"])
+        guide = (HERE.parents[1] / "docs/guides/oauth-accounts.md").read_text().replace("\\\n", "")
+        for example, actual in {
+            r"\w+\.example\.com": "mcp.test",
+            "notes": "guide",
+            "calendar.read": "notes",
+            "=ID": f"={client['client_id']}",
+            "python agent.py": "true",
+        }.items():
+            guide = re.sub(example, actual, guide)
+        for command in re.findall(r"^chancery (.*)", guide, re.MULTILINE):
+            if "login" in command:
+                sign_in(command.removeprefix("connection "))
+            else:
+                chancery(command)
+        assert account("calendar")["state"] == "signed in"
+
     def test_removal_revokes(self) -> None:
         add("removed", f"{MCP} --set client-auth=basic", "tool=search")
         removed = json.loads(chancery("connection remove removed --reason done --output json"))
