@@ -346,8 +346,10 @@ async fn resealing_waits_for_approval_and_keeps_the_newest_tokens() {
     caller.get("/pages").await.assert_ok();
     assert_ne!(run(&d, "connection show notes")["sealing_key_id"], key);
 
-    let number = run(&d, "approve --profile carol")[0]["number"].clone();
-    run(&d, &format!("approve {number} --profile carol"));
+    for pending in run(&d, "approve --profile carol").as_array().unwrap() {
+        let number = &pending["number"];
+        run(&d, &format!("approve {number} --profile carol"));
+    }
     d.succeed(&reseal);
     assert_eq!(run(&d, "connection show notes")["sealing_key_id"], key);
     caller.get("/pages").await.assert_ok();
