@@ -206,6 +206,7 @@ async fn dev_creates_the_same_files_and_permissions_as_a_manual_setup() {
 /// The permissions of each file in `directory`, except files that the cluster creates at run time.
 fn modes(directory: &Path) -> BTreeMap<PathBuf, u32> {
     let written = [
+        "node/calls",
         "node/data",
         "node/data.reached",
         "node/records",

@@ -42,10 +42,14 @@ const READERS: [&str; 33] = [
     "whoami --root --identity",
 ];
 /// Options that share their file-reading code with an entry of [`READERS`].
-const ALIKE: [&str; 32] = [
+const ALIKE: [&str; 36] = [
     "agent public-key FILE",
+    "connection add --roots",
+    "connection login --roots",
+    "connection login --secret-file",
     "connection rotate --secret-file",
     "connection routes --file",
+    "connection seal --roots",
     "connection seal --secret-file",
     "connection test --secret",
     "dev --upstream-ca",
