@@ -68,6 +68,7 @@ async fn every_protected_grpc_method_refuses_unauthorized_callers() {
         "CertificateService/Authorities",
         "CertificateService/Issue",
         "GatewayService/AwaitGateways",
+        "GatewayService/ListAccounts",
         "GatewayService/ListConnections",
         "GatewayService/ListRequirements",
         "TokenService/Exchange",
