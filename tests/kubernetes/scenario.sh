@@ -172,10 +172,27 @@ END
     uninstall
 }
 
+export_logs() {
+    within create --filename - <<END
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: history}
+spec: {accessModes: [ReadWriteOncePod], resources: {requests: {storage: 1Gi}}}
+END
+    docs $page 'Export the logs'
+    has_files() { find "$(volume_of history)/audit" -name '*.parquet' | grep -q .; }
+    eventually has_files
+    within delete pod chancery-export-0
+    has_resumed() { within logs chancery-export-0 | grep '"resuming":true'; }
+    eventually has_resumed
+    ok 'the exporter wrote to a volume, and resumed in a new pod'
+}
+
 chart() {
     install_and_stop_an_agent
     gateways
     change_under_load
+    export_logs
     back_up_and_move_the_root_key
 }
 

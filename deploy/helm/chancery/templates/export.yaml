@@ -83,7 +83,7 @@ spec:
     - metadata:
         name: state
       spec:
-        accessModes: [ReadWriteOnce]
+        accessModes: [ReadWriteOncePod]
         {{- with .Values.storage.className }}
         storageClassName: {{ quote . }}
         {{- end }}
