@@ -38,6 +38,8 @@ const TIMES: u64 = 1_000;
 /// The factor by which a count may exceed its budget, because hash keys, entropy and scheduling
 /// vary between runs.
 const TOLERANCE: f64 = 1.05;
+/// On a loaded machine, a node's periodic commands add noise to the count of a write.
+const WRITE_TOLERANCE: f64 = 1.15;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = env::args().skip(1).collect();
@@ -77,7 +79,12 @@ fn guard() -> ExitCode {
 
 /// Prints a count beside its budget, and returns whether it is too high.
 fn exceeds(work: &str, unit: &str, count: f64, budget: f64) -> bool {
-    let exceeds = count > budget * TOLERANCE;
+    let tolerance = if work == "write" {
+        WRITE_TOLERANCE
+    } else {
+        TOLERANCE
+    };
+    let exceeds = count > budget * tolerance;
     let verdict = if exceeds { "OVER" } else { "within" };
     println!("{work:14} {count:9.0} {unit}, {verdict} its {budget:.0}");
     exceeds
