@@ -87,7 +87,7 @@ class Codex(unittest.TestCase):
             page += f"<style>{browser.open(origin + sheet).read().decode()}</style>"
         Path("page.html").write_text(page)
         options = "--headless --no-sandbox --disable-background-networking --hide-scrollbars"
-        shell(f"chromium {options} --window-size=1250,830 --screenshot={path} page.html")
+        shell(f"chromium {options} --window-size=1200,722 --screenshot={path} page.html")
 
     def test_its_own_sandbox(self) -> None:
         self.start(Recipe("codex", "openai", {}, "", ""))
