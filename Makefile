@@ -407,8 +407,9 @@ check-packages:
 	@python/check.sh "$(TARGET)/clients/python" --lint
 	@typescript/check.sh "$(TARGET)/clients/typescript" --lint
 
+# Clippy 1.95 can crash on the incremental cache of an earlier commit.
 check-clippy: rocksdb
-	@cargo clippy --workspace --all-targets -- -D warnings
+	@$(if $(CI),CARGO_INCREMENTAL=0) cargo clippy --workspace --all-targets -- -D warnings
 
 check-docs: rocksdb
 	@RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
