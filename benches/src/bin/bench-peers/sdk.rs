@@ -95,7 +95,7 @@ fn client(agent: &Agent, cluster: &Cluster, transport: Transport) -> Client {
         identity: Some(agent.identity()),
         retry: long_retries(),
     };
-    Client::new(config).unwrap()
+    Client::new(config).unwrap().following_membership(None)
 }
 
 /// Up to `most` agents: as many as two fleets have open files for.
