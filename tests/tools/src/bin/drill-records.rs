@@ -38,7 +38,7 @@ async fn main() {
     deployment.succeed(&["connection", "recording", "api", "--required=true"]);
     let agent = deployment.agent("a", &["connection:api ANY /"]).await;
     match std::env::args().nth(1).as_deref() {
-        Some("benchmark") => benchmark(&deployment, &agent).await,
+        Some("benchmark") => benchmark(&mut deployment, &agent).await,
         None => drill(&mut deployment, &agent).await,
         Some(_) => panic!("usage: drill-records [benchmark]"),
     }
@@ -124,7 +124,18 @@ async fn drill(deployment: &mut Deployment, agent: &Agent) {
 }
 
 /// The two operations differ only in whether they are recorded in advance.
-async fn benchmark(deployment: &Deployment, agent: &Agent) {
+/// Connects the first gateway directly to the nodes, because a relay adds a millisecond each way.
+async fn bypass_relays(deployment: &mut Deployment) {
+    let (flags, nodes) = (deployment.flags(), deployment.cluster.nodes.iter());
+    let gateway = &mut deployment.gateways[0];
+    gateway.stop().await;
+    gateway.endpoint_flags = nodes.map(|it| format!("--endpoint={}", it.api())).collect();
+    gateway.start(&flags).await;
+    deployment.connections_delivered().await;
+}
+
+async fn benchmark(deployment: &mut Deployment, agent: &Agent) {
+    bypass_relays(deployment).await;
     let mut expected = 0;
     for concurrency in [1, 16] {
         let mut medians = Vec::new();
