@@ -12,7 +12,10 @@ use chancery_benches::{
     sample::Comparison,
     spire::{self, Spire},
 };
-use chancery_client::v1::{MintRequest, token_service_client::TokenServiceClient};
+use chancery_client::{
+    Client,
+    v1::{MintRequest, token_service_client::TokenServiceClient},
+};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, mint_request},
     chancery::succeed,
@@ -40,8 +43,7 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
         None => println!("  Vault is skipped: neither `vault` nor `bao` is on the PATH"),
     }
     let minimal = Minimal::start(&LaunchOptions::default());
-    let connect = |_| (minimal.client().channel().unwrap(), ES256_AUDIENCE);
-    let of_minimal: Vec<Caller> = (0..CONNECTIONS).map(connect).collect();
+    let of_minimal = connect(|| minimal.client(), ES256_AUDIENCE).await;
     let clusters = clusters(1).await;
     for (name, cluster) in &clusters {
         let process = [cluster.nodes[0].pid().unwrap()];
@@ -87,8 +89,8 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
     ratios.chain([overhead]).collect()
 }
 
-/// A connection of an agent, and the audience that it asks for.
-type Caller = (Channel, &'static str);
+/// A connection of an agent, and the request that it repeats.
+type Caller = (Channel, MintRequest);
 
 /// Registers an agent, and returns its callers for `EdDSA` tokens and for ES256 tokens.
 async fn callers(cluster: &Cluster) -> (Vec<Caller>, Vec<Caller>) {
@@ -98,17 +100,30 @@ async fn callers(cluster: &Cluster) -> (Vec<Caller>, Vec<Caller>) {
         &[&put[..], &["--profile", "profile"]].concat(),
     );
     let agent = Agent::register(cluster, "billing").await;
-    let channels = (0..CONNECTIONS).map(|_| agent.at(cluster, &[0]).channel().unwrap());
-    let channels: Vec<Channel> = channels.collect();
-    let for_audience = |audience| channels.iter().map(|it| (it.clone(), audience)).collect();
-    (for_audience(AUDIENCE), for_audience(ES256_AUDIENCE))
+    let client = || agent.at(cluster, &[0]);
+    (
+        connect(client, AUDIENCE).await,
+        connect(client, ES256_AUDIENCE).await,
+    )
 }
 
-async fn mint((connection, audience): Caller) {
-    let request = MintRequest {
-        audience: audience.to_owned(),
-        ..mint_request()
-    };
+/// Mints once on each connection, so that later requests carry a consistency token, as the SDK's do.
+async fn connect(new_client: impl Fn() -> Client, audience: &str) -> Vec<Caller> {
+    let mut callers = Vec::new();
+    for _ in 0..CONNECTIONS {
+        let client = new_client();
+        let mut request = MintRequest {
+            audience: audience.to_owned(),
+            ..mint_request()
+        };
+        let first = client.mint(request.clone()).await.unwrap();
+        request.min_revision = first.consistency_token;
+        callers.push((client.channel().unwrap(), request));
+    }
+    callers
+}
+
+async fn mint((connection, request): Caller) {
     let minted = TokenServiceClient::new(connection).mint(request).await;
     assert!(!minted.unwrap().into_inner().token.is_empty());
 }
