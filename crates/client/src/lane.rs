@@ -15,6 +15,7 @@ use chancery_wire::{
     v1::{MintRequest, MintResponse, token_service_client::TokenServiceClient},
 };
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tonic::{Code, Request, Status, transport::Channel};
 
 use crate::{
@@ -36,6 +37,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// for an unrelated reason, the mint is resent as a unary call.
 pub(crate) struct Lane {
     channel: Channel,
+    /// The channel's runtime, which also reads the streams. A caller's runtime may be idle.
+    runtime: Handle,
     in_flight: AtomicUsize,
     streams: Mutex<Streams>,
 }
@@ -75,6 +78,7 @@ impl Lane {
     pub(crate) fn over(channel: Channel) -> Self {
         Self {
             channel,
+            runtime: Handle::current(),
             in_flight: AtomicUsize::new(0),
             streams: Mutex::default(),
         }
@@ -89,7 +93,11 @@ impl Lane {
     ) -> Result<MintResponse, Status> {
         let in_flight = InFlight::begin(&self.in_flight);
         let is_alone = in_flight.is_alone && !needs_stream;
-        while let Some(stream) = self.stream(is_alone, SystemClock::boot()) {
+        // Bounded, because every new stream ends at once if the runtime has shut down.
+        for _ in 0..=STREAMS {
+            let Some(stream) = self.stream(is_alone, SystemClock::boot()) else {
+                break;
+            };
             match stream.mint(request.clone(), trace.clone()).await {
                 Answer::Received(answer) => return answer,
                 Answer::Lost(status) if is_loss(&status) => return Err(status),
@@ -139,7 +147,7 @@ impl Lane {
         }
         let refused = streams.no_stream_before.is_some_and(|until| now < until);
         if streams.open.len() < STREAMS && !refused {
-            let stream = Arc::new(SharedStream::open(self.channel.clone()));
+            let stream = Arc::new(SharedStream::open(self.channel.clone(), &self.runtime));
             streams.open.push(stream.clone());
             streams.streak = Streak::default();
             return Some(stream);

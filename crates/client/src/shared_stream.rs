@@ -10,7 +10,10 @@ use chancery_wire::v1::{
 };
 use futures::StreamExt as _;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::{
+    runtime::Handle,
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, transport::Channel};
 
@@ -60,7 +63,7 @@ struct Request {
 impl SharedStream {
     /// Opens a stream. Requests may be sent before it is open; if it cannot be opened, they are
     /// lost.
-    pub(crate) fn open(channel: Channel) -> Self {
+    pub(crate) fn open(channel: Channel, runtime: &Handle) -> Self {
         let (requests, receiver) = mpsc::channel(WINDOW);
         let slots = Arc::new(Semaphore::new(WINDOW));
         let unanswered = Arc::new(Mutex::new(Unanswered::default()));
@@ -68,7 +71,7 @@ impl SharedStream {
             slots: slots.clone(),
             unanswered: unanswered.clone(),
         };
-        tokio::spawn(reader.run(channel, receiver));
+        runtime.spawn(reader.run(channel, receiver));
         Self {
             requests,
             slots,

@@ -17,7 +17,10 @@ use chancery_wire::v1::{
     token_service_server::{TokenService, TokenServiceServer},
 };
 use futures::{Stream, StreamExt, future::join_all};
-use tokio::sync::{Notify, Semaphore};
+use tokio::{
+    runtime::{Builder, Runtime},
+    sync::{Notify, Semaphore},
+};
 use tonic::{Code, Request, Response, Status, Streaming, service::Routes};
 
 use super::{LONGEST_PAUSE, Lane, STREAK, Streak};
@@ -339,6 +342,35 @@ async fn frequent_mints_stay_unary_at_a_node_that_refuses_streams() {
         assert_eq!(mint(&lane, "a").await.unwrap(), "a");
     }
     assert_eq!(node.opened(), 1);
+}
+
+fn runtime() -> Runtime {
+    Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+#[tokio::test]
+async fn a_stream_works_while_the_runtime_of_its_first_caller_is_idle() {
+    let (node, lane) = MockTokens::ready(true);
+    let shared = lane.clone();
+    let opening = tokio::task::spawn_blocking(move || {
+        let other = runtime();
+        other
+            .block_on(shared.mint(request_for("a"), None, true))
+            .unwrap();
+        other
+    });
+    let idle = opening.await.unwrap();
+    let minted = tokio::time::timeout(Duration::from_secs(30), mint(&lane, "b")).await;
+    idle.shutdown_background();
+    assert_eq!(minted.expect("the stream is stuck").unwrap(), "b");
+    assert_eq!((node.alone(), node.opened()), (0, 1));
+}
+
+#[test]
+fn a_mint_fails_after_the_runtime_of_its_channel_has_shut_down() {
+    let (_, lane) = runtime().block_on(async { MockTokens::ready(true) });
+    let minted = runtime().block_on(lane.mint(request_for("a"), None, true));
+    assert!(minted.is_err());
 }
 
 #[test]
