@@ -22,6 +22,7 @@ use crate::{
     mint_stream::MintStream,
     pin::ClusterId,
     retry::RetryPolicy,
+    seen::with_limits,
     statistics::Statistics,
     trace::TraceSource,
 };
@@ -179,6 +180,7 @@ impl Client {
 
     /// As [`Self::mint`], for a token that nobody needs yet. The header rules out a shared stream.
     pub(crate) async fn prefetch(&self, message: v1::MintRequest) -> Result<Minted, Error> {
+        let message = with_limits(message);
         let mint = |attempt: Attempt| {
             let mut request = tonic::Request::new(message.clone());
             request

@@ -26,7 +26,7 @@ use crate::{
     membership::Membership,
     mint_limit::MintLimit,
     preference::{Preference, Problem},
-    seen::NewestState,
+    seen::{NewestState, with_limits},
     statistics::Counters,
     trace::Traceparent,
 };
@@ -245,6 +245,7 @@ impl Endpoints {
         trace: Traceparent,
         try_timeout: Duration,
     ) -> Result<v1::MintResponse, Status> {
+        let request = with_limits(request);
         if !request.min_revision.is_empty() {
             return node.lane.mint_unary(request, trace).await;
         }

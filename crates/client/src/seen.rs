@@ -150,7 +150,7 @@ impl NewestState {
 
 /// Moves a restricted request's audience to `limited_audience`, so that older nodes refuse the
 /// request instead of ignoring its restrictions.
-fn with_limits(mut request: MintRequest) -> MintRequest {
+pub(crate) fn with_limits(mut request: MintRequest) -> MintRequest {
     let is_limited = !request.may_act.is_empty()
         || !request.tool_calls.is_empty()
         || !request.dpop_proof.is_empty()

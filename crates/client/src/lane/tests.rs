@@ -24,7 +24,7 @@ use tokio::{
 use tonic::{Code, Request, Response, Status, Streaming, service::Routes};
 
 use super::{LONGEST_PAUSE, Lane, STREAK, Streak};
-use crate::{clock::SystemClock, error::reason_of, fake_node::FakeNode};
+use crate::{RetryPolicy, clock::SystemClock, error::reason_of, fake_node::FakeNode};
 
 /// The audience for which the mock refuses a streamed mint. `END` ends the stream instead, and
 /// `SWAP` gets a wrong sequence number.
@@ -371,6 +371,22 @@ fn a_mint_fails_after_the_runtime_of_its_channel_has_shut_down() {
     let (_, lane) = runtime().block_on(async { MockTokens::ready(true) });
     let minted = runtime().block_on(lane.mint(request_for("a"), None, true));
     assert!(minted.is_err());
+}
+
+/// The mock, like release `9d3fb3d`, knows no restrictions and reads only `audience`.
+#[tokio::test]
+async fn a_restricted_mint_never_looks_unrestricted_to_an_older_node() {
+    let routes = Routes::new(TokenServiceServer::new(MockTokens::ready(true).0));
+    let client = FakeNode::serve(routes).client(RetryPolicy::default());
+    for min_revision in ["", "own"] {
+        let request = MintRequest {
+            may_act: "helper".to_owned(),
+            min_revision: min_revision.to_owned(),
+            ..request_for("a")
+        };
+        assert_eq!(client.mint(request.clone()).await.unwrap().token_id, "");
+        assert_eq!(client.prefetch(request).await.unwrap().token_id, "");
+    }
 }
 
 #[test]
