@@ -1,6 +1,7 @@
 //! The authorization of one request's caller, which is checked again for as long as the request
 //! lasts.
 
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +23,7 @@ use super::{
     identity::Identity,
     refusal::Refusal,
     route::{Route, Shape},
-    rules::authorize,
+    rules::{KEY_COPIED, authorize},
 };
 
 /// The longest single sleep until an expiry: the wall clock may be set meanwhile.
@@ -41,6 +42,7 @@ pub(super) struct Authorization {
     /// The hash of the run secret that the request carried, which identifies the calling process.
     run: Option<SecretHash>,
     identity: Identity,
+    address: IpAddr,
     /// The quota key against which this caller's rejected requests are counted.
     quota_key: QuotaKey,
     /// The generation of the registry at the last check.
@@ -79,6 +81,7 @@ impl Authorization {
             certified,
             run,
             identity: authorized.identity,
+            address: connection.remote.ip().to_canonical(),
             quota_key,
             generation: AtomicU64::new(generation),
             expires_at: AtomicU64::new(authorized.expires_at.unwrap_or(NEVER)),
@@ -131,12 +134,27 @@ impl Authorization {
 
     /// Checks that no other run has reserved an instance's key since the stream was opened. A new
     /// run does not change the registry's generation.
-    pub(super) fn check_run(&self) -> Result<(), Refusal> {
+    pub(super) fn check_run(self: &Arc<Self>) -> Result<(), Refusal> {
         match self.identity {
             Identity::Agent {
                 instance: Some(_), ..
-            } => self.authorize_again(),
+            } => self.authorize_again().inspect_err(|refusal| {
+                if refusal.reason == KEY_COPIED {
+                    tokio::spawn(self.clone().report_copy());
+                }
+            }),
             _ => Ok(()),
+        }
+    }
+
+    /// Reports a copied key, unless this node was merely behind.
+    async fn report_copy(self: Arc<Self>) {
+        let registry = &self.shared.registry;
+        if registry.catch_up().await
+            && let Err(refusal) = self.authorize_again()
+            && refusal.reason == KEY_COPIED
+        {
+            registry.report_copy(&self.evidence, self.address);
         }
     }
 

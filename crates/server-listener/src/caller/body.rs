@@ -93,7 +93,9 @@ impl HttpBody for CheckedRequestBody {
             return self.refuse(refusal);
         }
         let polled = Pin::new(&mut self.inner).poll_frame(cx);
-        if let (Guard::Mints(authorization), Poll::Ready(Some(Ok(_)))) = (&self.guard, &polled)
+        // The empty frame that closes a stream is no use of the key.
+        if let (Guard::Mints(authorization), Poll::Ready(Some(Ok(frame)))) = (&self.guard, &polled)
+            && frame.data_ref().is_some_and(|data| !data.is_empty())
             && let Err(refusal) = authorization.check_run()
         {
             return self.refuse(refusal);

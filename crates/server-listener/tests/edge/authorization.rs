@@ -84,6 +84,11 @@ async fn a_mint_stream_ends_when_another_run_reserves_its_key() {
     stream.send_message(b"mint");
     let status = stream.answer().await.status().await;
     assert_eq!(call::reason(&status), "KEY_COPIED");
+    soon(
+        "the copy is reported",
+        node.registry.copy_reported.notified(),
+    )
+    .await;
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use chancery_credential::{CertificateStatement, KeyThumbprint, Revision};
 use chancery_revocation::{BootTime, Clock, Now, Verdict};
 use chancery_server_listener::caller::{Identity, Registration, Registry};
 use futures::future::BoxFuture;
+use tokio::sync::Notify;
 
 use super::Credentials;
 
@@ -20,6 +21,7 @@ pub struct FakeRegistry {
     stale: AtomicBool,
     /// Registrations that other nodes have acknowledged, and this one has still to apply.
     not_applied: Mutex<Vec<(KeyThumbprint, Registration)>>,
+    pub copy_reported: Notify,
 }
 
 impl Registry for FakeRegistry {
@@ -33,7 +35,9 @@ impl Registry for FakeRegistry {
 
     fn report_attempt(&self, _: &Evidence, _: &str) {}
 
-    fn report_copy(&self, _: &Evidence, _: IpAddr) {}
+    fn report_copy(&self, _: &Evidence, _: IpAddr) {
+        self.copy_reported.notify_one();
+    }
 
     fn report_unknown(&self, _: KeyThumbprint, _: IpAddr) {}
 
