@@ -87,6 +87,12 @@ const LAYERS: [(&str, &[&str]); 17] = [
     ("Background tasks", &["chancery_server"]),
 ];
 
+/// Lookups that requests share with commands and background tasks. They count for their caller.
+const SHARED: [&str; 2] = [
+    "chancery_authority::directory::",
+    "chancery_server_api::health::NodeStatus::",
+];
+
 /// Whether a layer does the same work for a request on every machine and under any load. The others
 /// depend on the CPU, the C++ compiler, or how threads and timers interleave.
 #[must_use]
@@ -118,6 +124,9 @@ pub fn layer_names() -> impl Iterator<Item = &'static str> {
 /// standard library, whose cost belongs to its caller.
 pub(super) fn layer_of(function: &str) -> Option<&'static str> {
     let path = function.trim_start_matches(['<', '&']);
+    if SHARED.iter().any(|prefix| path.starts_with(prefix)) {
+        return None;
+    }
     let mut layers = LAYERS.into_iter();
     let (name, _) = layers.find(|(_, prefixes)| prefixes.iter().any(|it| path.starts_with(*it)))?;
     Some(name)
