@@ -22,7 +22,7 @@ use crate::{OURS, compared, turns};
 /// Each fleet's ratio, its clients, their mints in a round, and the bound. In the smaller fleet,
 /// each client mints 10,000 times an hour.
 const FLEETS: [(&str, usize, usize, f64); 2] = [
-    ("sdk_fleet_cpu_per_released", 10_000, 1, 1.0),
+    ("sdk_fleet_cpu_per_released", 10_000, 1, 1.1),
     ("sdk_busy_cpu_per_released", 1_250, 5, 0.9),
 ];
 

@@ -153,25 +153,25 @@ pub async fn model_traffic() -> Vec<Ratio> {
         Ratio::of(
             "gateway_prompt_cpu_per_nginx",
             "gateway's CPU time for a 400 KB prompt under a token budget / nginx's",
-            AtMost(2.1),
+            AtMost(1.6),
             per_nginx(&prompts, 1),
         ),
         Ratio::of(
             "gateway_priced_prompt_cpu_per_nginx",
             "the same under a money budget",
-            AtMost(2.1),
+            AtMost(1.6),
             per_nginx(&prompts, 2),
         ),
         Ratio::of(
             "gateway_stream_cpu_per_nginx",
             "gateway's CPU time for a paced stream of 300 events under a token budget / nginx's",
-            AtMost(3.0),
+            AtMost(1.6),
             per_nginx(&streams, 1),
         ),
         Ratio::of(
             "gateway_priced_stream_cpu_per_nginx",
             "the same under a money budget",
-            AtMost(3.0),
+            AtMost(1.6),
             per_nginx(&streams, 2),
         ),
     ]
