@@ -180,9 +180,9 @@ drill-replace: rocksdb ## Replace every node, restart every gateway and rotate a
 	@cargo build --workspace --bin chancery --bin drill-replace
 	@"$$CARGO_TARGET_DIR/debug/drill-replace"
 
-drill-export: rocksdb ## Export 10 million calls while the exporter and nodes are killed, query them with DuckDB and ClickHouse, and measure the exporter
-	@cargo build --workspace --bin chancery --bin drill-export
-	@tests/export/run.sh "$$CARGO_TARGET_DIR" "$(or $(RECORDS),10000000)" duckdb chdb
+drill-export: rocksdb $(BUILD_DEPLOYED) ## Export 10 million calls while the exporter and nodes are killed, query them with DuckDB and ClickHouse, and measure the exporter
+	@cargo build --workspace --bin drill-export
+	@CHANCERY_BIN="$(DEPLOYED)" tests/export/run.sh "$$CARGO_TARGET_DIR" "$(or $(RECORDS),10000000)" duckdb chdb
 
 export-quick: rocksdb
 	@cargo build --workspace --bin chancery --bin drill-export
@@ -287,7 +287,7 @@ conformance: binary install-conformance ## Run the MCP, FAPI 2.0, JOSE cookbook 
 differential: binary install-differential ## Compare real clients' results with and without the gateway: ARGS='--seed 7 --only ranges'
 	@$(WITH_BINARY) tests/differential/run.sh "$(TARGET)/differential" --silence 300 $(ARGS)
 
-operations: binary install-oauth $(if $(ARGS),,github) ## Test operation rules with real SDKs and MinIO, after `make github`: ARGS='-k slack' or ARGS=benchmark
+operations: binary install-oauth $(if $(ARGS),,github) ## Test operation rules with real SDKs and MinIO, after `make github`: ARGS='-k slack'
 	@tests/operations/install.sh "$(TARGET)/operations"
 	@tests/operations/lint.sh "$(TARGET)/clients/oauth"
 	@$(WITH_BINARY) tests/operations/run.sh "$(TARGET)/operations" $(ARGS)
@@ -338,6 +338,10 @@ agents-quick: binary install-agents
 isolation: binary install-oauth ## Try each way out of `agent run --isolate`, and check that ordinary work succeeds inside
 	@tests/isolation/lint.sh "$(TARGET)/clients/oauth"
 	@$(WITH_BINARY) tests/isolation/run.sh
+
+bench-operations: $(BUILD_DEPLOYED) ## Measure what operation rules add to a gateway's CPU time
+	@tests/operations/install.sh "$(TARGET)/operations"
+	@CHANCERY_BIN="$(DEPLOYED)" tests/operations/run.sh "$(TARGET)/operations" benchmark
 
 bench-isolation: $(BUILD_DEPLOYED) ## Measure what isolation adds to the start of a run and to a request
 	@CHANCERY_BIN="$(DEPLOYED)" tests/isolation/run.sh benchmark
