@@ -123,7 +123,6 @@ async fn drill(deployment: &mut Deployment, agent: &Agent) {
     );
 }
 
-/// The two operations differ only in whether they are recorded in advance.
 /// Connects the first gateway directly to the nodes, because a relay adds a millisecond each way.
 async fn bypass_relays(deployment: &mut Deployment) {
     let (flags, nodes) = (deployment.flags(), deployment.cluster.nodes.iter());
@@ -134,6 +133,7 @@ async fn bypass_relays(deployment: &mut Deployment) {
     deployment.connections_delivered().await;
 }
 
+/// The two operations differ only in whether they are recorded in advance.
 async fn benchmark(deployment: &mut Deployment, agent: &Agent) {
     bypass_relays(deployment).await;
     let mut expected = 0;
