@@ -187,3 +187,19 @@ def test_a_process_reports_its_calls_before_it_dies_of_sigterm(endpoint: Endpoin
     command: list[Any] = [sys.executable, "-c", program, endpoint.path]
     assert subprocess.run(command, check=False, timeout=120).returncode == -signal.SIGTERM
     assert [call["method"] for call in endpoint.calls()] == ["WORKER", "PARENT"]
+
+
+def test_sigterm_ends_a_process_that_holds_a_lock_of_the_threading_module(
+    endpoint: Endpoint,
+) -> None:
+    """A new thread needs these locks, which `threading` holds as threads start and end."""
+    program = f"""{PROGRAM}
+import signal, threading
+with threading._active_limbo_lock:
+    with getattr(threading, "_shutdown_locks_lock", threading.Lock()):
+        signal.raise_signal(signal.SIGTERM)
+        signal.pause()
+"""
+    command: list[Any] = [sys.executable, "-c", program, endpoint.path]
+    assert subprocess.run(command, check=False, timeout=60).returncode == -signal.SIGTERM
+    assert [call["method"] for call in endpoint.calls()] == ["WORKER", "PARENT"]

@@ -7,6 +7,7 @@ workers of `multiprocessing`, which skip `atexit`.
 
 from __future__ import annotations
 
+import _thread
 import json
 import logging
 import math
@@ -196,25 +197,25 @@ def _terminate(number: int, _frame: object) -> None:
         return
     signal.signal(number, signal.SIG_DFL)
 
-    def flush() -> None:
-        for reporter in list(_reporters.values()):
-            reporter.flush()
-
     def flush_and_die() -> None:
         try:
-            flushing = threading.Thread(target=flush, daemon=True)
-            flushing.start()
-            flushing.join(TERMINATE_SECONDS)
+            for reporter in list(_reporters.values()):
+                reporter.flush()
         finally:
             os.kill(os.getpid(), number)
 
-    # The interrupted code may hold a reporter's lock. It continues if the flush has to wait for it.
+    def die_at_deadline() -> None:
+        time.sleep(TERMINATE_SECONDS)
+        os.kill(os.getpid(), number)
+
+    # `threading.Thread` needs locks that the interrupted code may hold.
     try:
-        dying = threading.Thread(target=flush_and_die)
-        dying.start()
-        dying.join(TERMINATE_SECONDS / 2)
+        _thread.start_new_thread(die_at_deadline, ())
+        _thread.start_new_thread(flush_and_die, ())
     except RuntimeError:
         os.kill(os.getpid(), number)
+    # That code may also hold a reporter's lock. It continues if the flush has to wait for it.
+    time.sleep(TERMINATE_SECONDS / 2)
 
 
 def _reset_all() -> None:
