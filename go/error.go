@@ -1,0 +1,87 @@
+package chancery
+
+import (
+	"errors"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// ErrClosed is returned by a [Client] that has been closed.
+var ErrClosed = errors.New("chancery: the client is closed")
+
+// Error is a refusal by a node or by a [Verifier].
+type Error struct {
+	// Code is the gRPC status code.
+	Code codes.Code
+	// Reason is a stable reason code, such as AGENT_SUSPENDED. It is empty if no node answered.
+	Reason string
+	// Message says what happened.
+	Message string
+	// Remedy says what to do. It may be empty.
+	Remedy string
+	// RetryAfter is how long to wait before a retry, or zero.
+	RetryAfter time.Duration
+}
+
+func (e *Error) Error() string {
+	text := "chancery: "
+	if e.Reason != "" {
+		text += e.Reason + ": "
+	}
+	text += e.Message
+	if e.Remedy != "" {
+		text += "; " + e.Remedy
+	}
+	return text
+}
+
+// GRPCStatus lets [status.Code] read the error's code.
+func (e *Error) GRPCStatus() *status.Status { return status.New(e.Code, e.Error()) }
+
+// Reason returns the reason code of err, or "" if it has none.
+func Reason(err error) string {
+	var refusal *Error
+	if errors.As(err, &refusal) {
+		return refusal.Reason
+	}
+	return ""
+}
+
+// nodeError converts the error of a gRPC call to a node.
+func nodeError(err error) *Error {
+	s := status.Convert(err)
+	e := &Error{Code: s.Code(), Message: s.Message()}
+	for _, detail := range s.Details() {
+		switch detail := detail.(type) {
+		case *errdetails.ErrorInfo:
+			e.Reason = detail.GetReason()
+		case *errdetails.LocalizedMessage:
+			e.Remedy = detail.GetMessage()
+		case *errdetails.RetryInfo:
+			e.RetryAfter = detail.GetRetryDelay().AsDuration()
+		}
+	}
+	return e
+}
+
+// isRateLimit reports whether the call may be repeated after e.RetryAfter.
+func (e *Error) isRateLimit() bool {
+	return e.Reason == "RATE_LIMITED" || e.Reason == "TOO_MANY_REJECTIONS" || e.Reason == "OVERLOADED"
+}
+
+// isUnsupported reports whether the node or the cluster version is too old for the method.
+func (e *Error) isUnsupported() bool {
+	return e.Code == codes.Unimplemented || e.Reason == "METHOD_NOT_IN_TABLE" || e.Reason == "VERSION_TOO_LOW"
+}
+
+// isFinal reports whether every node would give the same answer.
+func (e *Error) isFinal() bool {
+	if e.Reason == "" {
+		return e.Code == codes.Unimplemented || e.Code == codes.InvalidArgument
+	}
+	return e.Code != codes.Unavailable && e.Code != codes.DeadlineExceeded &&
+		e.Reason != "TOO_MANY_IN_FLIGHT" && !e.isRateLimit()
+}

@@ -1,0 +1,307 @@
+package chancery
+
+import (
+	"cmp"
+	"context"
+	"hash/maphash"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+
+	pb "chancery/v1"
+)
+
+const (
+	pollInterval  = 10 * time.Second
+	pollTimeout   = 3 * time.Second
+	probeDelay    = 2 * time.Second       // Spares short-lived programs the handshakes of probes.
+	probeLifetime = 10 * time.Minute      // How long a successful probe is valid.
+	failurePause  = 30 * time.Second      // How long a client does not move back to a failed node.
+	latencyWindow = 15 * time.Millisecond // Members this close to the nearest one are equally good.
+)
+
+// node is a seed or a member. membership.mu guards the fields after conn.
+type node struct {
+	address string
+	conn    *grpc.ClientConn
+
+	usable    bool      // Calls may fail over to it: it is a seed, or was reached once.
+	reachable bool      // It was serving at the last contact.
+	ready     bool      // It was ready for new clients at the last contact.
+	contacted time.Time // Zero before the first poll or probe.
+	failed    time.Time // When a call last failed there.
+	roundTrip time.Duration
+}
+
+// membership tracks the cluster's nodes, and chooses the one to call (decision 0059).
+type membership struct {
+	profile *profile
+	dial    func(address string) (*grpc.ClientConn, error)
+	refresh chan struct{} // Requests a poll after a failure.
+	rank    maphash.Seed  // Orders the members differently for each client.
+
+	mu      sync.Mutex
+	list    memberList
+	unsaved bool
+	nodes   []*node
+	current *node // Never nil.
+}
+
+func newMembership(p *profile, dial func(string) (*grpc.ClientConn, error)) (*membership, error) {
+	m := &membership{profile: p, dial: dial, refresh: make(chan struct{}, 1), rank: maphash.MakeSeed()}
+	for _, seed := range p.seeds {
+		conn, err := dial(seed)
+		if err != nil {
+			m.close()
+			return nil, err
+		}
+		m.nodes = append(m.nodes, &node{address: seed, conn: conn, usable: true})
+	}
+	m.current = m.nodes[0]
+	m.setList(p.loadMembers())
+	return m, nil
+}
+
+func (m *membership) close() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, n := range m.nodes {
+		n.conn.Close()
+	}
+}
+
+// pick returns the node to call, and the number of nodes that calls may use.
+func (m *membership) pick() (n *node, usable int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, n := range m.nodes {
+		if n.usable {
+			usable++
+		}
+	}
+	return m.current, max(usable, 1)
+}
+
+// avoid moves on from a node that failed a call.
+func (m *membership) avoid(n *node) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	n.failed = time.Now()
+	if m.current == n {
+		m.failOver()
+	}
+	notify(m.refresh)
+}
+
+// failOver moves to the usable node whose last failure is the oldest.
+func (m *membership) failOver() {
+	m.current = m.nodes[0]
+	for _, n := range m.nodes {
+		if n.usable && (!m.current.usable || n.failed.Before(m.current.failed)) {
+			m.current = n
+		}
+	}
+}
+
+// setList adds the new members, and drops the nodes that have left. A removed seed is only set
+// aside, because a restored cluster may reuse its address.
+func (m *membership) setList(list memberList) {
+	m.list = list
+	isSeedRemoved := false
+	m.nodes = slices.DeleteFunc(m.nodes, func(n *node) bool {
+		if slices.Contains(m.profile.seeds, n.address) {
+			n.usable = !slices.Contains(list.Removed, n.address)
+			isSeedRemoved = isSeedRemoved || !n.usable
+			return false
+		}
+		_, isMember := m.member(n)
+		if !isMember {
+			n.usable = false
+			n.conn.Close()
+		}
+		return !isMember
+	})
+	for _, member := range list.Members {
+		if slices.ContainsFunc(m.nodes, func(n *node) bool { return n.address == member.Address }) {
+			continue
+		}
+		if conn, err := m.dial(member.Address); err == nil {
+			m.nodes = append(m.nodes, &node{address: member.Address, conn: conn, usable: isSeedRemoved})
+		}
+	}
+	if !m.current.usable {
+		m.failOver()
+	}
+}
+
+func (m *membership) member(n *node) (member, bool) {
+	for _, member := range m.list.Members {
+		if member.Address == n.address {
+			return member, true
+		}
+	}
+	return member{}, false
+}
+
+// follow polls the membership until ctx ends.
+func (m *membership) follow(ctx context.Context) {
+	current, _ := m.pick()
+	if !m.ask(ctx, current) {
+		notify(m.refresh)
+	}
+	m.save()
+	for wait, failures := probeDelay, 0; ; wait = jitter(pollInterval) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+			failures = 0
+			m.update(ctx)
+		case <-m.refresh:
+			m.update(ctx)
+			// While calls keep failing, polls must not add to the cluster's load.
+			sleep(ctx, backoff(500*time.Millisecond, 4*time.Second, failures))
+			failures++
+		}
+	}
+}
+
+func (m *membership) update(ctx context.Context) {
+	current, _ := m.pick()
+	isServing := m.ask(ctx, current)
+
+	var probes sync.WaitGroup
+	probed := false
+	m.mu.Lock()
+	for _, n := range m.nodes {
+		_, isMember := m.member(n)
+		isDue := !n.reachable || !n.ready || time.Since(n.contacted) > probeLifetime
+		if n != current && (!isServing || isDue && (isMember || n.usable)) {
+			probed = true
+			// The first round trip includes the handshake, so only the second one measures latency.
+			probes.Go(func() { _ = m.ask(ctx, n) && m.ask(ctx, n) })
+		}
+	}
+	m.mu.Unlock()
+	probes.Wait()
+
+	// `node remove` waits until a node's clients report that they have reached another member.
+	if probed && isServing {
+		m.ask(ctx, current)
+	}
+	if chosen := m.choose(); chosen != current {
+		m.ask(ctx, chosen)
+	}
+	m.save()
+}
+
+// ask polls one node, and reports whether it serves this cluster.
+func (m *membership) ask(ctx context.Context, n *node) bool {
+	report := &pb.ListMembersRequest{}
+	m.mu.Lock()
+	for _, n := range m.nodes {
+		if n.reachable {
+			report.Reachable = append(report.Reachable, n.address)
+		} else if !n.contacted.IsZero() {
+			report.Unreachable = append(report.Unreachable, n.address)
+		}
+	}
+	m.mu.Unlock()
+
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	began := time.Now()
+	response, err := pb.NewMembershipServiceClient(n.conn).ListMembers(ctx, report)
+	took := time.Since(began)
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err != nil {
+		n.reachable = nodeError(err).isUnsupported() // An older release still serves.
+	} else {
+		n.reachable = m.learn(n, response) && response.GetServing()
+		if n.roundTrip == 0 || took < n.roundTrip {
+			n.roundTrip = took
+		}
+	}
+	n.contacted, n.ready = time.Now(), n.reachable && response.GetReady()
+	n.usable = n.usable || n.reachable && slices.Contains(m.nodes, n)
+	return n.reachable
+}
+
+// learn stores a newer list, and reports whether it accepts the list's cluster ID. It adopts
+// another ID, as after a restore, only if no node of the known cluster has answered lately.
+func (m *membership) learn(from *node, response *pb.ListMembersResponse) bool {
+	at, ok := parsePosition(response.GetConsistencyToken())
+	if !ok || m.profile.pin != nil && *m.profile.pin != at.cluster {
+		return false
+	}
+	if at.cluster == m.list.Cluster && at.revision < m.list.Revision {
+		return true
+	}
+	if at.cluster != m.list.Cluster && len(m.list.Members) > 0 {
+		isConfirmed := func(n *node) bool { return n != from && n.reachable && time.Since(n.contacted) < pollInterval }
+		if !response.GetServing() || slices.ContainsFunc(m.nodes, isConfirmed) {
+			return false
+		}
+	}
+	list := memberList{Seeds: m.profile.seeds, Cluster: at.cluster, Revision: at.revision, Removed: response.GetRemoved()}
+	for _, it := range response.GetMembers() {
+		list.Members = append(list.Members, member{it.GetAddress(), it.GetVoter(), it.GetCheckOnly()})
+	}
+	if len(list.Members) > 0 { // A key that is not registered gets no members.
+		m.unsaved = m.unsaved || list.Cluster != m.list.Cluster ||
+			!slices.Equal(list.Members, m.list.Members) || !slices.Equal(list.Removed, m.list.Removed)
+		m.setList(list)
+	}
+	return true
+}
+
+// choose moves to the best node, and returns it. A leading seed that is not a voter was chosen on
+// purpose: it is a load balancer, a tunnel or a read replica. Otherwise clients spread over the
+// nearest members by rendezvous hashing, so that a change of the membership moves few of them.
+func (m *membership) choose() *node {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	isHealthy := func(n *node) bool { return n.usable && n.ready && time.Since(n.failed) > failurePause }
+	for _, seed := range m.nodes[:len(m.profile.seeds)] {
+		if slices.Contains(m.list.Removed, seed.address) {
+			continue
+		}
+		if member, _ := m.member(seed); member.Voter {
+			break
+		}
+		if isHealthy(seed) {
+			m.current = seed
+			return seed
+		}
+	}
+	near := slices.DeleteFunc(slices.Clone(m.nodes), func(n *node) bool {
+		member, isMember := m.member(n)
+		return !isMember || member.CheckOnly || !isHealthy(n)
+	})
+	if len(near) > 0 {
+		nearest := slices.MinFunc(near, func(a, b *node) int { return cmp.Compare(a.roundTrip, b.roundTrip) })
+		near = slices.DeleteFunc(near, func(n *node) bool { return n.roundTrip > nearest.roundTrip+latencyWindow })
+		m.current = slices.MinFunc(near, func(a, b *node) int {
+			return cmp.Compare(maphash.String(m.rank, a.address), maphash.String(m.rank, b.address))
+		})
+	}
+	return m.current
+}
+
+func (m *membership) save() {
+	m.mu.Lock()
+	list, unsaved := m.list, m.unsaved
+	m.unsaved = false
+	m.mu.Unlock()
+	if !unsaved {
+		return
+	}
+	if err := m.profile.saveMembers(list); err != nil {
+		slog.Debug("chancery: cannot save the members, so a restart will need a seed", "error", err)
+	}
+}

@@ -1,0 +1,229 @@
+package chancery
+
+import (
+	"strings"
+	"sync"
+	"time"
+
+	pb "chancery/v1"
+)
+
+// The outcomes of validation that are not refusals. Every other outcome is a reason code.
+const (
+	valid = ""
+	stale = "STALE"
+	// The view is behind the token. These become refusals once the view is known to be complete.
+	keyUnknown      = "ISSUER_UNKNOWN"
+	revisionUnknown = "REVISION_UNKNOWN"
+)
+
+const maxLifetime = 3599 // In seconds, whatever the cluster's settings.
+
+// validator implements the algorithm in docs/guides/check-revocations.md, for one audience.
+type validator struct {
+	audience string
+	now      func() (wall time.Time, uptime time.Duration)
+	cache    signatureCache
+
+	mu    sync.RWMutex // Only the follower writes.
+	view  *view
+	terms *pb.Terms // Nil until a node has answered.
+}
+
+// validate returns the outcome, and the claims if the token's signature is known to be valid.
+// thumbprint is the SHA-256 of the client's TLS certificate, or nil.
+func (v *validator) validate(text string, thumbprint *[32]byte) (*Claims, string) {
+	if claims := v.cache.get(text); claims != nil {
+		v.mu.RLock()
+		defer v.mu.RUnlock()
+		if outcome := v.checkRecipient(claims, thumbprint); outcome != valid {
+			return claims, outcome
+		}
+		return claims, v.checkState(claims)
+	}
+
+	token, ok := parseToken(text)
+	if !ok {
+		return nil, "MALFORMED"
+	}
+	key, outcome := v.keyFor(token.claims, thumbprint)
+	if key == nil {
+		return nil, outcome
+	}
+	if !key.verifies(token) {
+		return nil, "BAD_SIGNATURE"
+	}
+	v.cache.put(text, token.claims)
+	return token.claims, v.recheck(token.claims)
+}
+
+// keyFor returns the key that must have signed a new token, or else an outcome other than valid.
+func (v *validator) keyFor(c *Claims, thumbprint *[32]byte) (*signingKey, string) {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	if outcome := v.checkRecipient(c, thumbprint); outcome != valid {
+		return nil, outcome
+	}
+	if key, _ := v.view.findKey(c); key != nil {
+		return key, valid
+	}
+	return nil, v.checkState(c)
+}
+
+// recheck validates a token whose signature and recipient have been checked before.
+func (v *validator) recheck(c *Claims) string {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	if c.issuer != v.terms.GetIssuer() {
+		return "WRONG_ISSUER"
+	}
+	return v.checkState(c)
+}
+
+// checkRecipient is steps 2 and 3. It refuses the bindings that this package does not check.
+func (v *validator) checkRecipient(c *Claims, thumbprint *[32]byte) string {
+	switch {
+	case v.terms == nil:
+		return stale
+	case c.issuer != v.terms.GetIssuer():
+		return "WRONG_ISSUER"
+	case c.audience != v.audience:
+		return "WRONG_AUDIENCE"
+	case c.certificate != nil && thumbprint == nil:
+		return "PROOF_MISSING"
+	case c.certificate != nil && *c.certificate != *thumbprint:
+		return "PROOF_MISMATCH"
+	case c.isSVID:
+		return "OTHER_KIND"
+	case c.isKeyBound:
+		return "KEY_PROOF_MISSING"
+	case c.isForRequest:
+		return "FOR_ONE_REQUEST"
+	}
+	return valid
+}
+
+// checkState is step 4, and steps 6 to 13. It also refuses tool limits, which nothing here enforces.
+func (v *validator) checkState(c *Claims) string {
+	key, outcome := v.view.findKey(c)
+	if outcome != valid {
+		return outcome
+	}
+	if outcome := v.view.checkRevocations(c, key, v.terms.GetTtlCapS()); outcome != valid {
+		return outcome
+	}
+	wall, now := v.now()
+	t := max(uint64(max(wall.Unix(), 0)), v.view.clock)
+	switch {
+	case t >= c.expires:
+		return "EXPIRED"
+	case c.issued > t && c.issued-t > v.terms.GetLeewayS():
+		return "NOT_YET_VALID"
+	case key == nil:
+		return keyUnknown
+	case c.rev > v.view.revision:
+		return revisionUnknown
+	case !v.view.isFresh(now):
+		return stale
+	case c.hasLimits:
+		return "TOOL_CALL_NOT_ALLOWED"
+	}
+	return valid
+}
+
+// findKey looks the key up by the number in jti. An unknown key is nil, and is no refusal yet.
+func (v *view) findKey(c *Claims) (*signingKey, string) {
+	number := c.id.keyNumber()
+	switch key := v.keys[number]; {
+	case key != nil && !key.has(c.keyID):
+		return nil, "WRONG_TOKEN_ID"
+	case key != nil && key.isRevoked:
+		return nil, "ISSUER_REVOKED"
+	case key != nil:
+		return key, valid
+	case uint64(number) < v.nextKey:
+		return nil, "ISSUER_EXPIRED"
+	}
+	for _, other := range v.keys {
+		if other.has(c.keyID) {
+			return nil, "WRONG_TOKEN_ID"
+		}
+	}
+	return nil, valid
+}
+
+// checkRevocations is steps 6 to 10.
+func (v *view) checkRevocations(c *Claims, key *signingKey, ttlCap uint64) string {
+	switch {
+	case key != nil && c.rev < key.openedAt:
+		return "BEFORE_ISSUER"
+	case key != nil && c.rev > key.retiredAt:
+		return "AFTER_RETIREMENT"
+	case v.isRevoked(c.id):
+		return "TOKEN_REVOKED"
+	case len(c.owners) == 0:
+		return "MALFORMED"
+	case c.expires-c.issued > min(ttlCap, maxLifetime):
+		return "LIFETIME_EXCEEDS_CAP"
+	}
+	for _, group := range [...]struct {
+		kind  string
+		names []string
+	}{{agentRevoked, c.agents}, {ownerRevoked, c.owners}, {grantSetRevoked, c.sets}, {everythingRevoked, []string{""}}} {
+		for _, name := range group.names {
+			if c.rev < v.watermarks[subject{group.kind, name}] {
+				return group.kind
+			}
+		}
+	}
+	for _, id := range c.ancestors {
+		switch key := v.keys[id.keyNumber()]; {
+		case key == nil && uint64(id.keyNumber()) < v.nextKey:
+			return "ANCESTOR_ISSUER_EXPIRED"
+		case key != nil && key.isRevoked:
+			return "ANCESTOR_ISSUER_REVOKED"
+		case v.isRevoked(id):
+			return "ANCESTOR_REVOKED"
+		case key == nil && c.rev <= v.revision, key != nil && key.openedAt > c.rev:
+			return "ANCESTOR_ISSUER_NOT_OPEN"
+		}
+	}
+	if c.rev < v.floor {
+		return "BELOW_FLOOR"
+	}
+	return valid
+}
+
+// cacheGenerationBytes limits the text of the tokens in each of the cache's two generations.
+const cacheGenerationBytes = 8 << 20
+
+// signatureCache holds the tokens whose signature has been verified, by their whole text. It needs
+// no invalidation, because everything else is checked on each use (decision 0022).
+type signatureCache struct {
+	mu         sync.RWMutex
+	young, old map[string]*Claims
+	bytes      int
+}
+
+func (c *signatureCache) get(token string) *Claims {
+	c.mu.RLock()
+	claims, isYoung := c.young[token]
+	if !isYoung {
+		claims = c.old[token]
+	}
+	c.mu.RUnlock()
+	if claims != nil && !isYoung {
+		c.put(token, claims)
+	}
+	return claims
+}
+
+func (c *signatureCache) put(token string, claims *Claims) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.young == nil || c.bytes+len(token) > cacheGenerationBytes {
+		c.young, c.old, c.bytes = map[string]*Claims{}, c.young, 0
+	}
+	c.young[strings.Clone(token)] = claims
+	c.bytes += len(token)
+}
