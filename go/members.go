@@ -32,7 +32,7 @@ type node struct {
 	reachable bool      // It was serving at the last contact.
 	ready     bool      // It was ready for new clients at the last contact.
 	contacted time.Time // Zero before the first poll or probe.
-	failed    time.Time // When a call last failed there.
+	failed    time.Time // When a call or a probe last failed there.
 	roundTrip time.Duration
 }
 
@@ -226,6 +226,9 @@ func (m *membership) ask(ctx context.Context, n *node) bool {
 		if n.roundTrip == 0 || took < n.roundTrip {
 			n.roundTrip = took
 		}
+	}
+	if !n.reachable {
+		n.failed = time.Now()
 	}
 	n.contacted, n.ready = time.Now(), n.reachable && response.GetReady()
 	n.usable = n.usable || n.reachable && slices.Contains(m.nodes, n)

@@ -137,7 +137,8 @@ func (v *Verifier) announce(err error) {
 func (v *Verifier) Ready() bool {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
-	return v.view.isFresh(uptime()) && !v.isClosed.Load()
+	_, now := v.now()
+	return v.view.isFresh(now) && !v.isClosed.Load()
 }
 
 // Close stops accepting tokens, ends monitored streams, and sends the remaining calls to the call
@@ -183,7 +184,7 @@ func (v *Verifier) verify(ctx context.Context, token string, conn *tls.Connectio
 		thumbprint = &sum
 	}
 	claims, outcome := v.validate(token, thumbprint)
-	if isBehind(outcome) && !v.isClosed.Load() {
+	if isBehind(outcome) {
 		claims, outcome = v.catchUp(ctx, token, thumbprint)
 	}
 	if v.isClosed.Load() {
@@ -204,7 +205,7 @@ func isBehind(outcome string) bool { return outcome == keyUnknown || outcome == 
 // waiting checks share the same pings.
 func (v *Verifier) catchUp(ctx context.Context, token string, thumbprint *[32]byte) (*Claims, string) {
 	defer v.catchingUp.Add(-1)
-	if v.catchingUp.Add(1) > maxCatchingUp {
+	if v.catchingUp.Add(1) > maxCatchingUp || !v.Ready() { // Requests must not pile up in an outage.
 		return nil, stale
 	}
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)

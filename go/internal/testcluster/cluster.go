@@ -5,8 +5,10 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -60,7 +62,7 @@ func Start(t testing.TB, nodes int) *Cluster {
 	c.join(first)
 	c.Run("owner", "add", "payments")
 	for range nodes - 1 {
-		c.Run("node", "promote", strconv.Itoa(c.AddLearner().Number))
+		c.AddVoter()
 	}
 	return c
 }
@@ -89,8 +91,10 @@ func (c *Cluster) join(n *Node) {
 	c.Serve(n)
 }
 
-// AddLearner adds and starts a node.
-func (c *Cluster) AddLearner() *Node {
+// AddVoter adds and starts a node.
+func (c *Cluster) AddVoter() { c.Run("node", "promote", strconv.Itoa(c.addLearner().Number)) }
+
+func (c *Cluster) addLearner() *Node {
 	n := c.request()
 	c.Run("node", "add", "--request", n.name+"/request.json", "--san", "127.0.0.1")
 	c.join(n)
@@ -99,7 +103,7 @@ func (c *Cluster) AddLearner() *Node {
 
 // Replace replaces a node with a new one, as an operator would.
 func (c *Cluster) Replace(old *Node) {
-	n := c.AddLearner()
+	n := c.addLearner()
 	c.Run("node", "replace", strconv.Itoa(old.Number), "--request", n.name+"/request.json", "--san", "127.0.0.1")
 	old.Kill()
 }
@@ -113,6 +117,8 @@ func (c *Cluster) Restore() {
 	n.name = "restored"
 	c.Run(append([]string{"restore", "backup.age", "--key", "backup.key", "--san", "127.0.0.1"}, n.flags()...)...)
 	c.Serve(n)
+	// The node suspends everything when it starts, and refuses a command that was issued before that.
+	Eventually(c.t, "the restored node", func() bool { return c.Serving() == 1 })
 	c.Run("resume", "everything", "--reason", "restored")
 }
 
@@ -166,6 +172,20 @@ func (c *Cluster) Leader() *Node {
 		return leader > 0
 	})
 	return c.Nodes[leader-1]
+}
+
+// Serving counts the nodes that are ready, or only wait for their new signing key to settle.
+func (c *Cluster) Serving() (count int) {
+	for _, n := range c.Nodes {
+		if response, err := http.Get("http://" + n.listen[2] + "/readyz"); err == nil {
+			body, _ := io.ReadAll(response.Body)
+			response.Body.Close()
+			if response.StatusCode == http.StatusOK || bytes.Contains(body, []byte("settl")) {
+				count++
+			}
+		}
+	}
+	return count
 }
 
 // Command prepares a CLI command of the operator, in the cluster's directory.
