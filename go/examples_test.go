@@ -20,7 +20,7 @@ func TestExamples(t *testing.T) {
 	if _, body := get(t, url, token); body != "42 for spiffe://example.org/billing\n" {
 		t.Fatalf("got %q", body)
 	}
-	c.Enforce("suspend", "billing")
+	c.Enforce("suspend", "agent", billingID)
 	if response, body := get(t, url, token); response.StatusCode != 401 {
 		t.Fatalf("a revoked token got %s: %s", response.Status, body)
 	}

@@ -235,7 +235,7 @@ func (c *Cluster) Agent(name string, flags ...string) string {
 		flags = append(flags, "--grant", Audience+" ledger:read ledger:write bearer")
 	}
 	c.Run("agent", "key", name)
-	c.Run(append([]string{"agent", "register", name, "--public-key", name + "/identity.pub", "--until", "nodes"}, flags...)...)
+	c.Run(append([]string{"agent", "register", "spiffe://example.org/" + name, "--public-key", name + "/identity.pub", "--until", "nodes"}, flags...)...)
 	return c.Path(name)
 }
 
