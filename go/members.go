@@ -181,8 +181,11 @@ func (m *membership) update(ctx context.Context) {
 		isDue := !n.reachable || !n.ready || time.Since(n.contacted) > probeLifetime
 		if n != current && (!isServing || isDue && (isMember || n.usable)) {
 			probed = true
-			// The first round trip includes the handshake, so only the second one measures latency.
-			probes.Go(func() { _ = m.ask(ctx, n) && m.ask(ctx, n) })
+			probes.Go(func() {
+				if m.ask(ctx, n) {
+					m.ask(ctx, n) // Measures the round trip without the handshake.
+				}
+			})
 		}
 	}
 	m.mu.Unlock()
