@@ -210,7 +210,7 @@ func (v *Verifier) catchUp(ctx context.Context, token string, thumbprint *[32]by
 	}
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	since := uptime()
+	_, since := v.now()
 	for wanted := v.proofWanted.Load(); wanted < int64(since); wanted = v.proofWanted.Load() {
 		v.proofWanted.CompareAndSwap(wanted, int64(since))
 	}
