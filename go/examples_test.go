@@ -32,3 +32,15 @@ func TestExamples(t *testing.T) {
 		t.Fatalf("the service did not exit cleanly: %v", err)
 	}
 }
+
+// Without the run's secret, a node would take the client's calls for a theft of the key.
+func TestExclusiveRun(t *testing.T) {
+	examples := buildExamples(t)
+	t.Parallel()
+	c := testcluster.Start(t, 1)
+	c.Agent("billing")
+	token := c.Run("agent", "run", "billing", "--exclusive", "--", "sh", "-c", `"$0" "$CHANCERY_PROFILE"`, examples+"/mint")
+	if _, ok := parseToken(strings.TrimSpace(token)); !ok {
+		t.Fatal("the program printed no token")
+	}
+}
