@@ -135,4 +135,5 @@ class Provider:
     def tokens(self) -> dict[str, object]:
         person = {"sub": "11", "email": "eva@acme.example", "email_verified": True, "groups": ["on-call"]}
         signed = self.token(CLIENT, nonce=self._nonce, **person)
-        return {"access_token": "unused", "token_type": "Bearer", "id_token": signed}
+        account = {"access_token": "for-tests-only-access", "refresh_token": "for-tests-only-refresh"}
+        return {**account, "token_type": "Bearer", "expires_in": 3600, "id_token": signed}

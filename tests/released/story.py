@@ -9,6 +9,7 @@ import shlex
 import subprocess
 import sys
 import time
+import urllib.parse
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -25,8 +26,11 @@ agent list
 approve
 audience list
 budget list
+calls --each
 checkpoint keys
 connection list
+connection operations api
+connection recording api
 findings --all
 grant-set list
 history --limit 0
@@ -47,6 +51,12 @@ prove check mint.tlog-proof --keys chancery.keys
 records find
 records sums --by grant
 records verify
+"""
+ROUTES = """
+[operations."refunds.create"]
+routes = ["POST /v1/refunds"]
+arguments.amount = { type = "number" }
+arguments.charge = { resource = true }
 """
 TIMEOUT_SECONDS = 60
 
@@ -97,6 +107,18 @@ class Cluster:
         if answer.returncode != 0 and not refused:
             sys.exit(f"keep: chancery {' '.join(words)}: {answer.stderr}")
         return answer.stdout
+
+    def start(self, line: str) -> subprocess.Popen[str]:
+        """Starts a command whose input and output are pipes."""
+        return subprocess.Popen(
+            [self._binary, *shlex.split(line)],
+            cwd=self.home,
+            env=self._environment | {"CHANCERY_PROFILE": "cluster/profile"},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
 
     def type(self, lines: str, by: str = "cluster/profile") -> None:
         """Runs each line as a command. A trailing backslash continues a line."""
@@ -222,15 +244,19 @@ epoch rotate --reason 'kept for later releases'
 
 
 def gateways(cluster: Cluster, port: int) -> None:
-    """Registers a gateway that never runs, a connection with a sealed secret, prices and budgets."""
+    """Registers a gateway, a connection with a sealed secret and a route file, prices and budgets."""
     secret = cluster.home / "api.secret"
     secret.touch(0o600)
     secret.write_text("for-tests-only-4f9c2e71b8d05a36")
+    (cluster.home / "routes.toml").write_text(ROUTES)
     cluster.type(f"""
 gateway init east
 connection add api --host api.example --header 'X-Api-Key: {{}}' --secret-file api.secret \
   --sealing-key east/sealing-key.pub
+connection routes api --file routes.toml
+connection recording api --paths true
 grant-set put callers --grant 'connection:api GET /v1'
+allow support 'connection:api tool=refunds.create(amount<=100,charge~ch_*)'
 budget set billing api 100 calls/day
 budget set --owner research api 5M tokens/month
 price set api small-model 0.15 0.60 --cached 0.075
@@ -238,6 +264,31 @@ budget set billing 20 usd/day
 gateway add east --public-key east/identity.pub --address 127.0.0.1:{port}
 """)
     secret.unlink()
+
+
+def calls(cluster: Cluster, port: int) -> None:
+    """Runs the gateway for one refused call, whose record names its operation."""
+    refund = "agent run support -- curl --silent https://api.example/v1/refunds -d amount=500&charge=ch_1"
+    with cluster.start(f"gateway run east --listen 127.0.0.1:{port} --log error") as gateway:
+        try:
+            until("the call was refused", lambda: "not_granted" in cluster.run(*refund.split(), refused=True))
+        finally:
+            gateway.terminate()
+    until("the call was recorded", lambda: "refunds.create" in cluster.run("calls", "--each"))
+
+
+def account(cluster: Cluster, provider: Provider) -> None:
+    """Signs in to an OAuth account, and answers as the browser would."""
+    endpoints = f"--set authorization-url={provider.url}/authorize --set token-url={provider.url}/token"
+    client = f"--set client-id={CLIENT} --roots provider.pem"
+    command = f"connection add notes --host notes.example --login --paste {endpoints} {client}"
+    with cluster.start(command) as add:
+        assert add.stdout
+        page = next(line for line in add.stdout if "state=" in line)
+        (state,) = urllib.parse.parse_qs(page.strip())["state"]
+        said, _ = add.communicate(f"http://127.0.0.1/?code=code&state={state}\n")
+    if add.returncode != 0:
+        sys.exit(f"keep: the sign-in failed: {said}")
 
 
 def during_suspensions(cluster: Cluster, provider: Provider) -> None:
@@ -298,6 +349,8 @@ def play(home: Path, binary: Path, port: int) -> None:
             tokens(cluster)
             during_suspensions(cluster, provider)
             gateways(cluster, port + 4)
+            calls(cluster, port + 4)
+            account(cluster, provider)
             prove(cluster)
             second_person(cluster)
             read(cluster, ONLINE_COMMANDS)

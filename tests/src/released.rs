@@ -33,10 +33,15 @@ impl Release {
         commit: "def14724",
         cluster_version: 11,
     };
-    /// The latest release.
-    pub const LATEST: Self = Self {
+    /// The last release without rules on operations, money budgets and OAuth accounts.
+    pub const BEFORE_OPERATIONS: Self = Self {
         commit: "b7da7d17",
         cluster_version: 13,
+    };
+    /// The latest release, 0.2.0.
+    pub const LATEST: Self = Self {
+        commit: "158392b8",
+        cluster_version: 16,
     };
 
     /// The release's binary. If it is missing, reports a skipped test and returns `None`.

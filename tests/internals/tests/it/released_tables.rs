@@ -17,6 +17,7 @@ fn released_data_has_a_readable_row_in_every_table() {
         ("b7da7d17", Table::Budget),
         ("a4ed1cda", Table::Budget),
         ("3c176629", Table::Prices),
+        ("158392b8", Table::Prices),
     ] {
         let home = unpack(commit);
         let survivor = Survivor::open(&home.path().join("cluster/node/data")).unwrap();

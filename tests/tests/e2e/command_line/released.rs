@@ -123,6 +123,11 @@ async fn the_seventh_releases_data_opens_and_its_pending_operations_complete() {
     goes_on("3c176629").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_of_0_2_0_opens_and_its_pending_operations_complete() {
+    goes_on("158392b8").await;
+}
+
 async fn goes_on(commit: &str) {
     let _ports = lease_ports(commit);
     let home = unpack(commit);

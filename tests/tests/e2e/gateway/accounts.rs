@@ -377,7 +377,7 @@ mod upgrades {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs a released binary: make test-extended"]
     async fn a_released_gateway_does_not_serve_an_account() {
-        let Some(released) = Release::LATEST.build() else {
+        let Some(released) = Release::BEFORE_OPERATIONS.build() else {
             return;
         };
         let (mut d, provider, agent) = start(2).await;

@@ -155,7 +155,7 @@ mod upgrades {
     #[tokio::test]
     #[ignore = "needs a released binary: make test-extended"]
     async fn with_an_older_node_a_stream_outlives_its_token_but_not_an_unrelated_grant_removal() {
-        let Some(released) = Release::LATEST.build() else {
+        let Some(released) = Release::BEFORE_OPERATIONS.build() else {
             return;
         };
         let mut deployment = Deployment::on(Cluster::of_build(released, 1).await, 1, &[]).await;

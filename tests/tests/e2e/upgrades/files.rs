@@ -59,7 +59,7 @@ const INHERITED: [(&str, FirstRelease); 7] = [
 ];
 
 /// The spending totals, which no node writes below cluster version 16.
-const SPENDING: (&str, FirstRelease) = ("calls/spending/#.totals", MustNotSee);
+pub const SPENDING: (&str, FirstRelease) = ("calls/spending/#.totals", MustNotSee);
 
 /// The files of a RocksDB database.
 const ROCKSDB: [&str; 9] = [

@@ -14,7 +14,7 @@ use super::files;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
 async fn inherited_logs_survive_a_rollback_and_removing_an_older_node_leaves_a_log_gap() {
-    for release in [Release::FIRST, Release::LATEST] {
+    for release in [Release::FIRST, Release::BEFORE_OPERATIONS] {
         if let Some(released) = release.build() {
             remove_and_roll_back(&released).await;
         }
@@ -69,7 +69,7 @@ async fn remove_and_roll_back(released: &Build) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
 async fn a_node_removed_before_the_upgrade_leaves_a_call_log_gap_dated_before_the_upgrade() {
-    let Some(released) = Release::LATEST.build() else {
+    let Some(released) = Release::BEFORE_OPERATIONS.build() else {
         return;
     };
     let mut cluster = Cluster::of_build(released.clone(), 1).await;

@@ -237,6 +237,12 @@ async fn a_cluster_from_before_gateways_is_upgraded_under_load_without_a_failed_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
+async fn a_cluster_from_before_operations_is_upgraded_under_load_without_a_failed_request() {
+    roll_followers_first(Release::BEFORE_OPERATIONS).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn a_cluster_of_the_latest_release_is_upgraded_under_load_without_a_failed_request() {
     roll_followers_first(Release::LATEST).await;
 }
@@ -257,6 +263,12 @@ async fn a_leader_of_the_latest_release_is_upgraded_first_and_a_node_is_killed_i
 #[ignore = "needs a released binary: make test-extended"]
 async fn the_first_release_and_this_build_replay_a_log_to_the_same_state() {
     replay_both_ways(Release::FIRST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
+async fn the_release_before_operations_and_this_build_replay_a_log_to_the_same_state() {
+    replay_both_ways(Release::BEFORE_OPERATIONS).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -291,9 +303,13 @@ async fn an_older_client_cannot_drop_grant_conditions_that_it_does_not_know() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
 async fn diff_and_apply_work_with_nodes_of_older_releases() {
-    for released in [Release::BEFORE_GATEWAYS, Release::LATEST]
-        .into_iter()
-        .filter_map(Release::build)
+    for released in [
+        Release::BEFORE_GATEWAYS,
+        Release::BEFORE_OPERATIONS,
+        Release::LATEST,
+    ]
+    .into_iter()
+    .filter_map(Release::build)
     {
         let cluster = Cluster::create_with(released, Network::loopback(), &SETTINGS, |_| {}).await;
         let home = cluster.path();

@@ -11,7 +11,7 @@ use chancery_tests::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
 async fn a_released_gateway_or_cli_cannot_bypass_a_money_budget() {
-    let Some(released) = Release::LATEST.build() else {
+    let Some(released) = Release::BEFORE_OPERATIONS.build() else {
         return;
     };
     let mut d = Deployment::on(Cluster::of(1).await, 2, &[]).await;

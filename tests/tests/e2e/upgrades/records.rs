@@ -7,7 +7,7 @@ use chancery_tests::{gateway::Deployment, released::Release, until::until};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
 async fn a_released_gateway_hides_no_change_and_cannot_bypass_required_recording() {
-    let Some(released) = Release::LATEST.build() else {
+    let Some(released) = Release::BEFORE_OPERATIONS.build() else {
         return;
     };
     let mut d = Deployment::start(&[]).await;

@@ -25,7 +25,7 @@ use serde_json::Value;
 
 use super::{
     SETTINGS, assert_same_state,
-    files::{self, FirstRelease, KINDS},
+    files::{self, FirstRelease, KINDS, SPENDING},
 };
 
 const PROFILE: [&str; 2] = ["--profile", "profile"];
@@ -276,6 +276,10 @@ async fn roll_back_and_forth(release: Release) {
     }
     rollback.restart(0, &this).await;
 
+    // A node saves its spending totals at a time of its own choosing.
+    if release.cluster_version >= 16 {
+        rollback.seen.remove(SPENDING.0);
+    }
     let written = KINDS.into_iter();
     let written =
         written.filter(|(_, first)| !is_first_release || *first != FirstRelease::MustNotSee);
@@ -286,6 +290,12 @@ async fn roll_back_and_forth(release: Release) {
 #[ignore = "needs a released binary: make test-extended"]
 async fn every_kind_of_file_survives_a_rollback_to_the_first_release() {
     roll_back_and_forth(Release::FIRST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
+async fn every_kind_of_file_survives_a_rollback_to_the_release_before_operations() {
+    roll_back_and_forth(Release::BEFORE_OPERATIONS).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

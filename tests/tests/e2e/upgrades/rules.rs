@@ -24,7 +24,7 @@ async fn generates(caller: &Caller, model: &str) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
 async fn released_programs_never_widen_a_rule_on_operations() {
-    let Some(released) = Release::LATEST.build() else {
+    let Some(released) = Release::BEFORE_OPERATIONS.build() else {
         return;
     };
     let mut d = Deployment::on(Cluster::of(1).await, 2, &[]).await;

@@ -1,3 +1,4 @@
+mod release_158392b8;
 mod release_3c176629;
 mod release_9d3fb3d;
 mod release_a4ed1cda;
