@@ -41,6 +41,7 @@ mod write_args;
 use std::process::ExitCode;
 
 use chancery_admin::{Failure, Kind, plain, redaction};
+use chancery_machine::stderr;
 use clap::{CommandFactory, FromArgMatches, Parser, builder::Resettable};
 
 use crate::{
@@ -92,20 +93,18 @@ fn main() -> ExitCode {
         Err(error) => return report_usage(&error),
     };
     let output = Output::new(chancery.output);
-    match run(&chancery.command, output) {
+    let code = match run(&chancery.command, output) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            if output.is_json() {
-                eprintln!(
-                    "{}",
-                    plain::plain_json(&exit::to_json(&failure).to_string())
-                );
-            } else {
-                eprintln!("{}", failure.to_text());
-            }
+            stderr::write_line(match output.is_json() {
+                true => plain::plain_json(&exit::to_json(&failure).to_string()),
+                false => failure.to_text(),
+            });
             ExitCode::from(exit::code(failure.kind))
         }
-    }
+    };
+    stderr::flush();
+    code
 }
 
 /// Parses the arguments of the process. A request for help is returned as an error.

@@ -9,6 +9,7 @@ use chancery_admin::{
     Failure, Notes,
     plain::{plain, plain_json, plain_lines},
 };
+use chancery_machine::stderr;
 use clap::ValueEnum;
 use comfy_table::{Table, presets};
 use serde::Serialize;
@@ -115,13 +116,13 @@ impl Output {
         } else {
             format!("({})", plain_lines(text))
         };
-        let _ = writeln!(io::stderr(), "{line}");
+        stderr::write_line(line);
     }
 
     /// Writes a note to standard error, unless the format is JSON.
     pub fn note(self, text: &str) {
         if !self.is_json() {
-            let _ = writeln!(io::stderr(), "{}", plain_lines(text));
+            stderr::write_line(plain_lines(text).to_string());
         }
     }
 }
@@ -144,6 +145,13 @@ pub fn print(text: &str) -> Result<(), Failure> {
         Err(error) => Err(Failure::local(format_args!("standard output: {error}"))),
         Ok(()) => Ok(()),
     }
+}
+
+/// Writes a server's line to standard output, without waiting for the reader or depending on one.
+pub fn announce(text: String) -> Result<(), Failure> {
+    let write = move || writeln!(io::stdout(), "{text}");
+    let thread = std::thread::Builder::new().spawn(write);
+    thread.map(drop).map_err(Failure::local)
 }
 
 fn serialized(value: &impl Serialize) -> Result<Value, Failure> {

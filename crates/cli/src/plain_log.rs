@@ -7,41 +7,39 @@ use chancery_admin::plain::{plain, plain_json};
 
 /// A writer that takes one log event at a time and writes it as one line, so that a line
 /// break in a value cannot forge another event.
-pub struct PlainLog<W> {
-    to: W,
+pub struct PlainLog<F> {
+    write_line: F,
     escape: fn(&str) -> String,
 }
 
-impl<W: Write> PlainLog<W> {
+impl<F: Fn(String)> PlainLog<F> {
     /// Creates an escaping writer for plain-text log lines.
-    pub fn text(to: W) -> Self {
+    pub fn text(write_line: F) -> Self {
         Self {
-            to,
+            write_line,
             escape: |line| plain(line).into_owned(),
         }
     }
 
     /// Creates an escaping writer for JSON log lines.
-    pub fn json(to: W) -> Self {
+    pub fn json(write_line: F) -> Self {
         Self {
-            to,
+            write_line,
             escape: plain_json,
         }
     }
 }
 
-impl<W: Write> Write for PlainLog<W> {
+impl<F: Fn(String)> Write for PlainLog<F> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(event);
         let line = text.strip_suffix('\n').unwrap_or(&text);
-        let mut line = (self.escape)(line);
-        line.push('\n');
-        self.to.write_all(line.as_bytes())?;
+        (self.write_line)((self.escape)(line));
         Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.to.flush()
+        Ok(())
     }
 }
 
@@ -54,22 +52,16 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Default)]
-    struct Shared(Arc<Mutex<Vec<u8>>>);
-
-    impl Write for Shared {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
+    struct Shared(Arc<Mutex<String>>);
 
     impl Shared {
+        fn writer(&self) -> impl Fn(String) + use<> {
+            let text = self.0.clone();
+            move |line| text.lock().unwrap().push_str(&(line + "\n"))
+        }
+
         fn lines(&self) -> Vec<String> {
-            let text = String::from_utf8(self.0.lock().unwrap().clone()).unwrap();
-            text.lines().map(str::to_owned).collect()
+            self.0.lock().unwrap().lines().map(str::to_owned).collect()
         }
     }
 
@@ -90,7 +82,7 @@ mod tests {
         let to = log.clone();
         let subscriber = tracing_subscriber::fmt()
             .with_ansi(false)
-            .with_writer(move || PlainLog::text(to.clone()))
+            .with_writer(move || PlainLog::text(to.writer()))
             .finish();
         with_default(subscriber, log_hostile_name);
         let lines = log.lines();
@@ -105,7 +97,7 @@ mod tests {
         let subscriber = tracing_subscriber::fmt()
             .json()
             .flatten_event(true)
-            .with_writer(move || PlainLog::json(to.clone()))
+            .with_writer(move || PlainLog::json(to.writer()))
             .finish();
         with_default(subscriber, log_hostile_name);
         let lines = log.lines();

@@ -18,6 +18,7 @@ const REQUESTS: &str = "chancery_gateway_requests_total";
 const STREAMS_CUT: &str = "chancery_gateway_streams_cut_total";
 const UPSTREAM_FAILURES: &str = "chancery_gateway_upstream_failures_total";
 const RECORDS_LOST: &str = "chancery_gateway_call_records_lost_total";
+const LOG_LINES_DROPPED: &str = "chancery_gateway_log_lines_dropped_total";
 const SCRUBBED: &str = "chancery_gateway_secrets_scrubbed_total";
 const UPSTREAM_SECONDS: &str = "chancery_gateway_upstream_response_seconds";
 const FETCHES: &str = "chancery_gateway_credential_fetches_total";
@@ -58,6 +59,7 @@ impl Telemetry {
             describe_counter!(STREAMS_CUT, "Responses that were cut after they began.");
             describe_counter!(UPSTREAM_FAILURES, "Requests without an upstream response.");
             describe_counter!(RECORDS_LOST, "Calls that are missing from the call log.");
+            describe_counter!(LOG_LINES_DROPPED, "Log lines that could not be written.");
             describe_counter!(SCRUBBED, "Occurrences of a secret removed from responses.");
             describe_counter!(
                 MODEL_TOKENS,
@@ -112,6 +114,7 @@ impl Telemetry {
         let status = &gauges.status;
         with_local_recorder(&self.recorder, || {
             counter!(RECORDS_LOST).absolute(gauges.lost_calls);
+            counter!(LOG_LINES_DROPPED).absolute(chancery_machine::stderr::dropped_lines());
             gauge!(READY).set(u8::from(status.ready));
             gauge!(UNUSABLE).set(status.unusable_revisions.len() as f64);
             gauge!(OPEN_STREAMS).set(gauges.open_streams as f64);

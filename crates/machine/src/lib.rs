@@ -1,5 +1,5 @@
-//! What a node reads from its machine: the clocks, the free space on a disk, and the CPU time and
-//! memory of its process.
+//! What a server uses of its machine: the clocks, the free space on a disk, the CPU time and memory
+//! of its process, and standard error.
 //!
 //! Read leases and all other durations that safety depends on are measured with CLOCK_BOOTTIME,
 //! which is never set and counts while the machine sleeps. The wall clock is for `iat`, `exp` and
@@ -14,6 +14,7 @@ mod process_usage;
 mod room;
 #[cfg(simulation)]
 pub mod simulated;
+pub mod stderr;
 mod steady_clock;
 #[cfg(not(simulation))]
 mod system_clock;

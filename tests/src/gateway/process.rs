@@ -193,7 +193,9 @@ impl Gateway {
         self.home.join(&self.name)
     }
 
-    fn log_file(&self) -> PathBuf {
+    /// The file that gets the gateway's output.
+    #[must_use]
+    pub fn log_file(&self) -> PathBuf {
         self.home.join(format!("{}.log", self.name))
     }
 

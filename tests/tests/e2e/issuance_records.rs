@@ -346,13 +346,16 @@ async fn until_ready(node: &Node) {
 }
 
 /// Asserts that the node reports, and has logged once, that its records are behind.
-fn assert_reports_records_behind(node: &Node) {
+async fn assert_reports_records_behind(node: &Node) {
     let (status, body) = get(&node.admin(), "/readyz").unwrap();
     assert_eq!(status, 503);
     assert!(body.contains("records behind"), "{body}");
     assert_eq!(metric(node, "chancery_records_behind"), 1.0);
-    let log = fs::read_to_string(node.log()).unwrap();
-    let count = log.matches("the issuance log cannot be written").count();
+    let count = until("the node had logged it", || async {
+        let log = fs::read_to_string(node.log()).unwrap();
+        Some(log.matches("the issuance log cannot be written").count()).filter(|it| *it > 0)
+    })
+    .await;
     assert_eq!(count, 1, "once, not for every record");
 }
 
@@ -368,7 +371,7 @@ async fn a_full_disk_refuses_mints_until_space_is_freed() {
         body.contains("records behind").then_some(())
     })
     .await;
-    assert_reports_records_behind(&cluster.nodes[0]);
+    assert_reports_records_behind(&cluster.nodes[0]).await;
     disk.free_space();
     until_ready(&cluster.nodes[0]).await;
     let (again, refused) = mint_over_stream(&client, 100).await;
@@ -398,7 +401,7 @@ async fn a_full_disk_drops_and_counts_issuance_records_if_so_configured() {
         body.contains("records behind").then_some(())
     })
     .await;
-    assert_reports_records_behind(&cluster.nodes[0]);
+    assert_reports_records_behind(&cluster.nodes[0]).await;
     disk.free_space();
     until_ready(&cluster.nodes[0]).await;
     let dropped = metric(&cluster.nodes[0], "chancery_records_dropped_total");

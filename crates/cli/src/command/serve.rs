@@ -1,11 +1,13 @@
 //! `chancery serve`: runs a node until a signal stops it.
 
 use std::{
+    backtrace::{Backtrace, BacktraceStatus},
     io::ErrorKind,
     path::{Path, PathBuf},
 };
 
 use chancery_admin::{Failure, Kind};
+use chancery_machine::stderr;
 use chancery_server::{Config, ConfigError, ServeError};
 use clap::{Args, ValueEnum};
 use tracing_subscriber::EnvFilter;
@@ -59,21 +61,41 @@ impl LogArgs {
         ["--log", &self.log, "--log-format", format]
     }
 
-    /// Initializes logging for this process.
+    /// Initializes logging for this process. From then on, nothing waits for the log's reader.
     pub fn start(&self) -> Result<(), Failure> {
         let filter = EnvFilter::try_new(&self.log)
             .map_err(|error| Failure::usage(format_args!("--log `{}`: {error}", self.log)))?;
+        stderr::detach(|lines| {
+            tracing::warn!(
+                lines,
+                "dropped log lines, because standard error was not read or could not be written"
+            );
+        })
+        .map_err(Failure::local)?;
+        // The default hook writes to standard error directly, which could stall the thread.
+        std::panic::set_hook(Box::new(|panic| {
+            let thread = std::thread::current();
+            stderr::write_line(format!(
+                "thread '{}' {panic}",
+                thread.name().unwrap_or("<unnamed>")
+            ));
+            let backtrace = Backtrace::capture();
+            if backtrace.status() == BacktraceStatus::Captured {
+                stderr::write_line(backtrace.to_string());
+            }
+            stderr::flush();
+        }));
         let builder = tracing_subscriber::fmt().with_env_filter(filter);
         match self.log_format {
             LogFormat::Text => builder
                 .with_ansi(false)
-                .with_writer(|| PlainLog::text(std::io::stderr()))
+                .with_writer(|| PlainLog::text(stderr::write_line))
                 .map_event_format(WithRequest)
                 .try_init(),
             LogFormat::Json => builder
                 .json()
                 .flatten_event(true)
-                .with_writer(|| PlainLog::json(std::io::stderr()))
+                .with_writer(|| PlainLog::json(stderr::write_line))
                 .map_event_format(WithRequest)
                 .try_init(),
         }

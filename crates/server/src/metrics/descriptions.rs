@@ -74,6 +74,12 @@ const SERVICE: &[Metric] = &[
     )
     .by("version,commit", &[]),
     metric(
+        Counter,
+        "chancery_log_lines_dropped_total",
+        "Number of log lines that were dropped, because standard error was not read or could not be \
+         written.",
+    ),
+    metric(
         Histogram,
         "chancery_request_seconds",
         "Request latency, in seconds. The `method` label is the request's path. Each request in a \

@@ -199,7 +199,10 @@ async fn reject_future_revision(
     let token = key.token(&beyond).unwrap();
     let reason = verdict(cluster, 0, agent, &token, "").await;
     assert_eq!(reason.as_deref(), Some("REVISION_UNKNOWN"));
-    assert!(has_logged_theft(cluster, 0), "there was no alarm");
+    until("the node raised the alarm", || async {
+        has_logged_theft(cluster, 0).then_some(())
+    })
+    .await;
 }
 
 /// Whether a node has logged that a signing key may be stolen.

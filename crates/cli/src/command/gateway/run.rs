@@ -15,7 +15,7 @@ use crate::{
         serve::{self, LogArgs},
         signals,
     },
-    output::{Output, print},
+    output::{Output, announce},
 };
 
 /// Arguments of `gateway run`.
@@ -185,19 +185,13 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         _ => Failure::local(error),
     })?;
     let (address, health) = (gateway.address(), gateway.health_address());
-    if output.is_json() {
-        output.event(
-            &json!({ "address": address, "health_address": health }),
-            &[],
-        )?;
-    } else {
-        // One write, because the reader may close the pipe after the first line.
-        let health = health.map(|health| format!("\nhealth checks and metrics on {health}"));
-        print(&format!(
-            "listening on {address}{}",
-            health.unwrap_or_default()
-        ))?;
-    }
+    announce(match output.is_json() {
+        true => json!({ "address": address, "health_address": health }).to_string(),
+        false => {
+            let health = health.map(|health| format!("\nhealth checks and metrics on {health}"));
+            format!("listening on {address}{}", health.unwrap_or_default())
+        }
+    })?;
     // Supervisors may repeat SIGTERM, so only Ctrl-C ends a drain early.
     let stopped = stopped.map(|()| tokio::signal::ctrl_c().map(drop));
     gateway.serve(stopped).await.map_err(Failure::local)
