@@ -351,6 +351,8 @@ fn add_reflection(grpc: &mut GrpcServices) -> Result<(), ReflectionError> {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(chancery_wire::FILE_DESCRIPTOR_SET)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+            // A generic client needs these to decode the reason code in a refusal's details.
+            .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
     };
     let v1 = describe().build_v1().map_err(failed)?;
     let v1alpha = describe().build_v1alpha().map_err(failed)?;

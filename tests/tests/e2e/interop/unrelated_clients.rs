@@ -122,6 +122,16 @@ async fn grpcurl_can_call_the_api_and_needs_a_client_certificate_for_protected_m
         format!("spiffe://{TRUST_DOMAIN}/agent")
     );
 
+    let refused = json!({ "audience": "https://other.example" });
+    let refused = grpcurl(
+        &cluster,
+        Some("agent"),
+        &["chancery.v1.TokenService/Mint"],
+        &refused,
+    );
+    let details = String::from_utf8_lossy(&refused.stderr);
+    assert!(details.contains(r#""reason": "NOT_GRANTED""#), "{details}");
+
     // Without a certificate, only the health service and the list of sign-in providers are
     // available.
     let health = home.join("health.bin");
