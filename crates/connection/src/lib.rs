@@ -44,6 +44,10 @@ pub use transport::{Received, enable_keepalive, is_unprocessed};
 /// What the audience of a connection's tokens begins with.
 pub const AUDIENCE_PREFIX: &str = "connection:";
 
+/// The header in which an S3 copy carries the token of a second grant. Gateways do not forward it.
+pub const SECOND_TOKEN_HEADER: http::HeaderName =
+    http::HeaderName::from_static("chancery-second-token");
+
 /// The audience of a connection's tokens.
 #[must_use]
 pub fn audience(connection: &str) -> String {

@@ -69,6 +69,8 @@ pub(crate) struct ProgramCall<'a> {
 pub(crate) struct Choice<'a> {
     pub(crate) connection: &'a Connection,
     pub(crate) grant: Option<&'a Grant>,
+    /// A grant without which `grant` would not allow the call.
+    pub(crate) second: Option<&'a Grant>,
     pub(crate) is_allowed: bool,
 }
 
@@ -80,6 +82,7 @@ impl ProgramCall<'_> {
         let without_grant = |connection, is_allowed| Choice {
             connection,
             grant: None,
+            second: None,
             is_allowed,
         };
         if let Some(delegated) = &self.presented.delegated {
@@ -96,6 +99,7 @@ impl ProgramCall<'_> {
             valid.map(move |grant| Choice {
                 connection,
                 grant: Some(grant),
+                second: None,
                 is_allowed: !matches!(self.decide(connection, grant), Decision::Deny(_)),
             })
         });
@@ -136,9 +140,26 @@ impl ProgramCall<'_> {
             .map(|it| Choice {
                 connection,
                 grant: Some(&**it),
+                second: None,
                 is_allowed: true,
             })
             .collect()
+    }
+
+    /// Two grants that allow the call together, for an S3 copy that no single grant allows.
+    pub(crate) fn pair<'a>(&self, connection: &'a Connection, now: u64) -> Option<[&'a Grant; 2]> {
+        let call = self.call(connection);
+        let valid = connection.grants.iter().filter(|it| it.is_valid_at(now));
+        let mut pairs = valid.clone().enumerate().flat_map(|(index, first)| {
+            valid
+                .clone()
+                .skip(index + 1)
+                .map(move |second| [&**first, &**second])
+        });
+        pairs.find(|pair| {
+            let rules = pair.map(|grant| grant.rules.as_slice()).concat();
+            matches!(decide(&rules, &call), Decision::Allow(_))
+        })
     }
 
     /// The tools that the program may call, with any of its grants.

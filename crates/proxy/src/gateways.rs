@@ -54,6 +54,7 @@ pub(crate) struct Outgoing<'a> {
     pub(crate) route: uri::PathAndQuery,
     pub(crate) headers: &'a HeaderMap,
     pub(crate) token: &'a str,
+    pub(crate) second_token: Option<&'a str>,
     pub(crate) body: &'a Replay,
     pub(crate) is_upgrade: bool,
 }
@@ -283,10 +284,16 @@ impl Address {
         *message.method_mut() = request.method.clone();
         let headers = message.headers_mut();
         headers.clone_from(request.headers);
-        let authorization = HeaderValue::try_from(format!("Bearer {}", request.token));
-        let mut authorization = authorization.map_err(|error| not_sent(&error.to_string()))?;
-        authorization.set_sensitive(true);
-        headers.insert(header::AUTHORIZATION, authorization);
+        let authorization = (header::AUTHORIZATION, format!("Bearer {}", request.token));
+        let second = request
+            .second_token
+            .map(|it| (chancery_connection::SECOND_TOKEN_HEADER, it.to_owned()));
+        for (name, token) in std::iter::once(authorization).chain(second) {
+            let mut value =
+                HeaderValue::try_from(token).map_err(|error| not_sent(&error.to_string()))?;
+            value.set_sensitive(true);
+            headers.insert(name, value);
+        }
         let mut uri = Uri::builder().path_and_query(request.route.clone());
         if !request.is_upgrade {
             uri = uri.scheme("https").authority(self.authority.clone());

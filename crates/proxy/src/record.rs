@@ -116,6 +116,7 @@ async fn send_stand_in(
         route: format!("/{connection}/{upstream}/{path}").try_into().ok()?,
         headers: &HeaderMap::from_iter([(header::COOKIE, HeaderValue::from_static("removed"))]),
         token,
+        second_token: None,
         body: &Replay::new(Empty::<Bytes>::new()),
         is_upgrade: false,
     };

@@ -153,6 +153,12 @@ impl Api {
         s3::prerequisites(self, request).is_empty()
     }
 
+    /// Whether a request with these headers copies an object, for which two grants may add up.
+    #[must_use]
+    pub fn is_s3_copy(&self, headers: &http::HeaderMap) -> bool {
+        self.s3.is_some() && headers.contains_key(s3::COPY_SOURCE)
+    }
+
     pub(crate) fn is_s3(&self, upstream: &Authority) -> bool {
         self.s3.is_some()
             && provider::is_aws_host(upstream.host())

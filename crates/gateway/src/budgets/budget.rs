@@ -135,6 +135,36 @@ impl Budget {
         self.spent.increment(cost);
     }
 
+    /// Whether the budget is an agent's or an owner's, and that one's name.
+    fn subject(&self) -> (&'static str, &str) {
+        match &self.key.subject {
+            Some(Subject::Agent(id)) => ("agent", id.splitn(4, '/').last().unwrap_or(id)),
+            Some(Subject::Owner(name)) => ("owner", name.as_str()),
+            None => ("", ""),
+        }
+    }
+
+    fn period(&self) -> &'static str {
+        match self.key.period() {
+            BudgetPeriod::Hour => "hour",
+            BudgetPeriod::Day => "day",
+            BudgetPeriod::Month | BudgetPeriod::Unspecified => "month",
+        }
+    }
+
+    pub(super) fn removal_command(&self) -> String {
+        let subject = match self.subject() {
+            ("owner", name) => format!("--owner {name}"),
+            (_, name) => name.to_owned(),
+        };
+        let connection = match self.is_across_connections() {
+            true => String::new(),
+            false => format!(" {}", self.key.connection),
+        };
+        let (unit, period) = (self.unit.name(), self.period());
+        format!("chancery budget remove {subject}{connection} {unit}/{period}")
+    }
+
     fn exhaustion(&self, amount: u64, left: u64, resets_ms: u64) -> String {
         let resets = jiff::Timestamp::from_millisecond(resets_ms.cast_signed());
         let resets = resets.unwrap_or(jiff::Timestamp::MAX);
@@ -157,16 +187,7 @@ impl Budget {
 /// Describes the budget for a refusal: `the budget of agent triage (100 calls/day at github)`.
 impl fmt::Display for Budget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, name) = match &self.key.subject {
-            Some(Subject::Agent(id)) => ("agent", id.splitn(4, '/').last().unwrap_or(id)),
-            Some(Subject::Owner(name)) => ("owner", name.as_str()),
-            None => ("", ""),
-        };
-        let period = match self.key.period() {
-            BudgetPeriod::Hour => "hour",
-            BudgetPeriod::Day => "day",
-            BudgetPeriod::Month | BudgetPeriod::Unspecified => "month",
-        };
+        let ((kind, name), period) = (self.subject(), self.period());
         let (limit, unit) = (self.unit.amount(self.limit.load(Relaxed)), self.unit.name());
         let connection = match self.is_across_connections() {
             true => "all connections",

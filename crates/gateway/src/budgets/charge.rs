@@ -71,6 +71,13 @@ impl CoveringBudgets<'_> {
         self.budgets.iter().any(|it| it.unit != Unit::Calls)
     }
 
+    /// The commands that remove every token and money budget that covers the call.
+    pub(crate) fn commands_to_stop_counting_tokens(&self) -> String {
+        let counting = self.budgets.iter().filter(|it| it.unit != Unit::Calls);
+        let commands: Vec<_> = counting.map(|it| it.removal_command()).collect();
+        commands.join(" && ")
+    }
+
     /// One connection can reach both Bedrock and other AWS services. A budget across all connections
     /// covers only Bedrock.
     pub(crate) fn at_host(mut self, host: &str) -> Self {

@@ -173,6 +173,7 @@ async fn fetch(
         pool: &agent.pool,
         upstream,
         is_grpc: false,
+        second: None,
     };
     let body = json!({ "query": QUERY, "variables": { "ids": ids } }).to_string();
     let sent = upstream::send(

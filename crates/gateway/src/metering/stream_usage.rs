@@ -23,6 +23,11 @@ pub(crate) fn is_opt_in(operation: Operation<'_>, host: &str) -> bool {
     operation.kind == Kind::Completion && !openai::always_streams_usage(host)
 }
 
+/// Whether the host is OpenAI's own, and not a compatible server.
+pub(crate) fn is_openai(host: &str) -> bool {
+    host == "api.openai.com" || host.ends_with(".api.openai.com")
+}
+
 /// The body with `stream_options.include_usage`, if it asks for a stream without that.
 pub(super) fn request(body: &Object<'_>) -> Result<Option<Vec<u8>>, Refusal> {
     if body.flag("stream")? != Some(true)

@@ -3,6 +3,7 @@
 mod authenticate;
 mod connection_test;
 mod record;
+mod second_token;
 mod stages;
 
 use std::sync::Arc;

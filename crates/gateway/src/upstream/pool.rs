@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use chancery_client::Accepted;
 use chancery_connection::{Authority, Refusal};
 use chancery_credential::TokenId;
 use futures::future::Either;
@@ -28,7 +29,7 @@ use super::{Destination, transport::Transport};
 use crate::{
     authorization::Authorization,
     body::RequestBody,
-    dial::{SocketHandle, unreachable},
+    dial::{Permission, SocketHandle, unreachable},
     refusals,
 };
 
@@ -47,6 +48,7 @@ const BUFFER_BYTES: usize = 128 << 10;
 struct Key {
     thread: ThreadId,
     token: TokenId,
+    second_token: Option<TokenId>,
     server: Arc<Authority>,
     is_plain: bool,
     is_grpc: bool,
@@ -178,6 +180,7 @@ fn key(to: &Destination<'_>) -> Key {
     Key {
         thread: thread::current().id(),
         token: to.token.jti,
+        second_token: to.second.map(|(token, _)| token.jti),
         server: to.upstream.authority.clone(),
         is_plain: to.upstream.is_plain,
         is_grpc: to.is_grpc,
@@ -202,9 +205,15 @@ async fn with_connect_timeout(
 impl Link {
     async fn open(to: &Destination<'_>, offers_http2: bool) -> Result<Arc<Self>, Refusal> {
         let server = &to.upstream.authority;
-        let hold = Authorization::new(to.verifier, to.authorizer, to.token, to.bearer)
-            .map(Box::new)
-            .map_err(|ended| refusals::ended(&ended))?;
+        let authorize = |(token, bearer): (&Accepted, &str)| {
+            Authorization::new(to.verifier, to.authorizer, token, bearer)
+                .map_err(|ended| refusals::ended(&ended))
+        };
+        let first = authorize((to.token, to.bearer))?;
+        let hold: Box<dyn Permission> = match to.second {
+            Some(second) => Box::new((first, authorize(second)?)),
+            None => Box::new(first),
+        };
         let (stream, socket, is_http2) = if to.upstream.is_plain {
             let (tcp, socket) = to.dialer.dial_plain(server, hold).await?;
             (Transport::new(tcp), socket, offers_http2 && to.is_grpc)

@@ -262,7 +262,7 @@ impl Prepared {
             inspections: &inspections,
             ..*call
         };
-        let Some(choice) = call.choose(table, now()) else {
+        let Some(mut choice) = call.choose(table, now()) else {
             let upstream = call.http.upstream;
             let mut refusal = unknown_host(upstream);
             if let Some(delegated) = &self.presented.delegated {
@@ -278,6 +278,12 @@ impl Prepared {
                 .map(|connection| &connection.spec);
             return is_fresh.then(|| refuse(&refusal, spec));
         };
+        if !choice.is_allowed
+            && choice.connection.api.is_s3_copy(&self.headers)
+            && let Some([first, second]) = call.pair(choice.connection, now())
+        {
+            (choice.grant, choice.second, choice.is_allowed) = (Some(first), Some(second), true);
+        }
         if !choice.is_allowed && !is_fresh {
             return None;
         }
@@ -349,7 +355,7 @@ impl Prepared {
     ) -> Result<Response<Body>, Refusal> {
         if let Some(delegated) = &self.presented.delegated {
             return self
-                .send_with_token(table, call, choice, &delegated.token)
+                .send_with_token(table, call, choice, &delegated.token, None)
                 .await;
         }
         let Some(grant) = choice.grant else {
@@ -378,14 +384,22 @@ impl Prepared {
         let mut tokens = 1;
         loop {
             grant.last_token.lock().replace_range(.., &token.token);
+            let second = match choice.second {
+                Some(grant) => Some(grant.tokens.token().await.map_err(mint_refusal)?),
+                None => None,
+            };
+            let second_token = second.as_ref().map(|it| it.token.as_str());
             let mut response = self
-                .send_with_token(table, call, choice, &token.token)
+                .send_with_token(table, call, choice, &token.token, second_token)
                 .await?;
             let is_refusal = response.headers().contains_key(REASON_HEADER);
             if !is_refusal || response.status() != StatusCode::UNAUTHORIZED {
                 return Ok(response);
             }
             grant.tokens.refused(&token);
+            if let Some((grant, token)) = choice.second.zip(second) {
+                grant.tokens.refused(&token);
+            }
             // Mint even if the request will not be retried: the result distinguishes a suspension
             // from an expired token.
             token = grant.tokens.token().await.map_err(mint_refusal)?;
@@ -407,6 +421,7 @@ impl Prepared {
         call: &ProgramCall<'_>,
         choice: &Choice<'_>,
         token: &str,
+        second_token: Option<&str>,
     ) -> Result<Response<Body>, Refusal> {
         let route = Route {
             connection: &choice.connection.spec.name,
@@ -419,6 +434,7 @@ impl Prepared {
             route: route.to_string().try_into().map_err(invalid_target)?,
             headers: &self.headers,
             token,
+            second_token,
             body: &self.body,
             is_upgrade: self.websocket.is_some(),
         };

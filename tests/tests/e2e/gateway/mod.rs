@@ -6,6 +6,7 @@ mod budget_api;
 mod budgets;
 mod classified;
 mod commands;
+mod copies;
 mod enforcement;
 mod evidence;
 mod failover;

@@ -13,7 +13,7 @@ use crate::{
     provider::{AWS_SCOPE_HEADER, is_aws_host},
 };
 
-const COPY_SOURCE: &str = "x-amz-copy-source";
+pub(super) const COPY_SOURCE: &str = "x-amz-copy-source";
 
 /// The service for which the request will be signed. No other service accepts that signature.
 fn service<'a>(request: &Request<'a>) -> &'a str {

@@ -48,6 +48,23 @@ impl Permission for Hold {
     }
 }
 
+/// A socket that needs two authorizations pauses and ends with either.
+impl<A: Permission, B: Permission> Permission for (A, B) {
+    fn check(&self) -> Poll<Result<(), Ended>> {
+        match (self.0.check()?, self.1.check()?) {
+            (Poll::Ready(()), Poll::Ready(())) => Poll::Ready(Ok(())),
+            _ => Poll::Pending,
+        }
+    }
+
+    fn poll_ended(&mut self, cx: &mut Context<'_>) -> Poll<Ended> {
+        match self.0.poll_ended(cx) {
+            Poll::Pending => self.1.poll_ended(cx),
+            ended => ended,
+        }
+    }
+}
+
 /// The stream that TLS reads and writes.
 pub(crate) struct Socket(Arc<Shared>);
 

@@ -100,7 +100,7 @@ impl<'a> Admitted<'a> {
             budgets,
             endpoint,
             is_unbounded: false,
-            hides_usage: false,
+            original_body: None,
             head,
             body: RequestBody::Streamed(body, stream.clone()),
             memory: Reservation::default(),

@@ -29,7 +29,7 @@ use chancery_connection::{Received, Refusal};
 use http::{Response, request::Parts};
 
 use self::{admitted::Admitted, classify::UpstreamResolver, state::Context};
-use super::record::Record;
+use super::{record::Record, second_token::SecondToken};
 use crate::{
     connections::Connection, peers::Peer, providers::Caller, response::ResponseBody, shared::Shared,
 };
@@ -45,6 +45,13 @@ pub(super) async fn forward(
     body: Received,
 ) -> Result<Response<ResponseBody>, Refusal> {
     let uri = std::mem::take(&mut head.uri);
+    let second = match SecondToken::find(connection, &head.headers) {
+        // Boxed, so that other requests carry neither the future nor its result.
+        Some(bearer) => Some(Box::new(
+            Box::pin(SecondToken::verify(bearer, connection, caller)).await?,
+        )),
+        None => None,
+    };
     let context = Context {
         limits: &shared.limits,
         agents: &shared.agents,
@@ -52,6 +59,7 @@ pub(super) async fn forward(
         connection,
         peer,
         token: caller.token,
+        second: second.as_deref(),
     };
     let admitted = Admitted::new(context, &uri, head, body, &mut record.summary)?;
     let ids = UpstreamResolver {

@@ -58,7 +58,7 @@ pub(super) async fn request_usage(state: &mut State<'_>) -> Result<(), Refusal> 
     if state.budgets.counts_tokens() || !stream_usage::is_opt_in(operation, host) {
         return Ok(());
     }
-    let is_openai = host == "api.openai.com" || host.ends_with(".api.openai.com");
+    let is_openai = stream_usage::is_openai(host);
     let prices = state
         .context
         .connections

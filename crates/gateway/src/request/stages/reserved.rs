@@ -33,10 +33,11 @@ impl<'a> Reserved<'a> {
 /// Estimates a model call that a budget covers, and makes sure that its response will have usage.
 fn prepare(state: &mut State<'_>) -> Result<Option<Usage>, Refusal> {
     if state.endpoint == Endpoint::Uncountable && state.budgets.counts_tokens() {
-        return Err(uncountable(
+        return Err(uncountable(&format!(
             "this endpoint is refused, because the gateway cannot count what it uses: call it \
-             through a connection without such a budget",
-        ));
+             through a connection without such a budget, or lift the limit with `{}`",
+            state.budgets.commands_to_stop_counting_tokens()
+        )));
     }
     let Some(operation) = state.budgeted_operation() else {
         return Ok(None);

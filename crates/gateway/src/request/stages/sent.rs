@@ -18,11 +18,12 @@ use crate::{
     metering::{
         BodyMeter, Endpoint, Meter,
         hang_up::{LingeringBody, MustFinish},
+        stream_usage,
     },
     providers::Caller,
     recording::{OutcomeFormat, OutcomeReader},
     refusals::{self, STREAM_TOO_OLD},
-    request::record::Record,
+    request::{record::Record, second_token::SecondToken},
     response::{Decoded, Decoder, RangeRequest, Relayed, ResponseBody, links},
     shared::Shared,
     upstream::{Destination, Head, Lease},
@@ -80,7 +81,12 @@ impl<'a> Credentialed<'a> {
             pool: &state.agent.pool,
             upstream: state.upstream,
             is_grpc: head.is_grpc(),
+            second: state.context.second.map(SecondToken::parts),
         };
+        // OpenAI knows the option that asks for usage, and a signed body cannot be exchanged.
+        let may_fall_back =
+            state.aws.is_none() && !stream_usage::is_openai(state.route.upstream.host());
+        let mut fallback = state.original_body.clone().filter(|_| may_fall_back);
         let (stream, sent_at) = (&state.stream, Instant::now());
         let must_finish = state
             .head
@@ -94,6 +100,7 @@ impl<'a> Credentialed<'a> {
             target,
             head,
             body,
+            &mut fallback,
             &mut is_unapplied,
             || {
                 record.open().accept();
@@ -115,6 +122,9 @@ impl<'a> Credentialed<'a> {
                 state.route.upstream
             ))
         })?;
+        if may_fall_back && fallback.is_none() {
+            state.original_body = None;
+        }
         if is_unapplied {
             std::mem::take(&mut charge).release();
             record.open().clear_usage();
@@ -177,7 +187,7 @@ impl Sent<'_> {
                 Some(Box::new(BodyMeter::new(
                     meter,
                     &mut head,
-                    state.hides_usage,
+                    state.original_body.is_some(),
                 )))
             }
             _ => None,

@@ -20,6 +20,7 @@ use crate::{
     peers::Peer,
     providers::Provider,
     refusals::{BODY_TOO_LARGE, INVALID_MCP},
+    request::second_token::SecondToken,
     response::AcceptedCodings,
 };
 
@@ -37,6 +38,7 @@ pub(super) struct Context<'a> {
     pub(super) peer: &'a Arc<Peer>,
     /// The claims of the request's token, which the verifier has accepted.
     pub(super) token: &'a Claims,
+    pub(super) second: Option<&'a SecondToken>,
 }
 
 /// A request in progress. The stages keep it in a box, so that their futures do not each copy it.
@@ -49,8 +51,8 @@ pub(super) struct State<'a> {
     pub(super) endpoint: Endpoint<'a>,
     /// Whether the call has reserved tokens, and may use far more.
     pub(super) is_unbounded: bool,
-    /// Whether the gateway has asked for usage that the agent does not expect.
-    pub(super) hides_usage: bool,
+    /// The agent's own body, if the gateway sends one that asks for usage instead.
+    pub(super) original_body: Option<Bytes>,
     /// The method, and the headers that will be sent.
     pub(super) head: Parts,
     pub(super) body: RequestBody,
@@ -92,7 +94,10 @@ pub(super) enum BodyNeed {
 
 impl<'a> State<'a> {
     pub(super) fn rules(&self) -> &'a [ToolCalls] {
-        &self.context.token.restrictions().tool_calls
+        match self.context.second {
+            Some(second) => &second.both_rules,
+            None => &self.context.token.restrictions().tool_calls,
+        }
     }
 
     pub(super) fn http(&self) -> HttpCall<'_> {
@@ -181,8 +186,10 @@ impl<'a> State<'a> {
         for checksum in ["content-digest", "content-md5", "x-amz-content-sha256"] {
             self.head.headers.remove(checksum);
         }
-        self.body = RequestBody::Buffered(body.into());
-        self.hides_usage = true;
+        let replacement = RequestBody::Buffered(body.into());
+        if let RequestBody::Buffered(original) = std::mem::replace(&mut self.body, replacement) {
+            self.original_body = Some(original);
+        }
     }
 
     /// The model call that the request makes, if a token or money budget covers it.

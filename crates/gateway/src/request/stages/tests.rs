@@ -152,6 +152,7 @@ impl Fixture {
             connection: &self.connections.get("api").unwrap(),
             peer: &slot.peer,
             token: &claims(rules),
+            second: None,
         };
         let mut summary = Summary::default();
         let admitted = Admitted::new(context, &uri, head, body, &mut summary)?;

@@ -180,6 +180,42 @@ async fn usage_is_requested_and_hidden_under_a_budget_and_only_observed_without_
 }
 
 #[tokio::test]
+async fn a_server_that_rejects_the_request_for_usage_gets_the_agents_own_body() {
+    let mut fixture = Fixture::start().await;
+    fixture.set_budget(10_000).await;
+    let stream = "data: {\"choices\":[],\"usage\":{\"total_tokens\":30}}\n\n";
+    let accepted = ([("content-type", "text/event-stream")], stream).into_response();
+    let invalid = (StatusCode::BAD_REQUEST, "no such model").into_response();
+    for (response, expected) in [(invalid, "no such model"), (accepted, stream)] {
+        let mut call = fixture.call(CHAT, json!({ "stream": true })).await;
+        let unknown_field = (StatusCode::UNPROCESSABLE_ENTITY, "stream_options");
+        call.provider.send(unknown_field.into_response()).unwrap();
+        let request;
+        (request, call.provider) = tokio::select! {
+            arrival = fixture.arrivals.next() => arrival.unwrap(),
+            answer = &mut call.agent => panic!("{answer:?}"),
+        };
+        let body = to_bytes(request.into_body(), usize::MAX).await.unwrap();
+        assert_eq!(body, r#"{"stream":true}"#);
+        assert_eq!(call.answer(response).await.body, expected);
+    }
+    fixture.assert_total(SPENT, 30).await;
+}
+
+#[tokio::test]
+async fn the_refusal_of_an_uncountable_endpoint_names_the_command_that_allows_it() {
+    let mut fixture = Fixture::start().await;
+    fixture.set_budget(10_000).await;
+    let refusal = fixture.caller.post("/v1/audio/speech", "{}").await;
+    refusal.assert_refused(400, UNCOUNTABLE);
+    let (_, command) = refusal.body.split_once("`chancery ").unwrap();
+    let command: Vec<_> = command.split('`').next().unwrap().split(' ').collect();
+    fixture.deployment.succeed(&command);
+    let call = fixture.call("/v1/audio/speech", json!({})).await;
+    call.answer("audio").await.assert_ok();
+}
+
+#[tokio::test]
 async fn without_a_budget_usage_is_requested_for_a_model_with_a_price() {
     let mut fixture = Fixture::start().await;
     fixture
