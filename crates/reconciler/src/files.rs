@@ -20,6 +20,7 @@ use serde::Deserialize;
 use crate::{
     budgets::{self, DesiredBudget},
     connections::{DesiredConnection, DesiredGateway},
+    unchanged::{Durations, is_duration},
 };
 
 /// The maximum file size in bytes, which is enough for about a million agents.
@@ -32,6 +33,8 @@ pub struct DesiredState {
     /// The budgets of each owner whose entry lists them.
     pub owner_budgets: BTreeMap<String, Vec<DesiredBudget>>,
     pub grant_sets: BTreeMap<String, Vec<v1::Grant>>,
+    /// For each grant set, one entry for each of its grants.
+    pub set_durations: BTreeMap<String, Vec<Durations>>,
     pub services: BTreeMap<String, DesiredService>,
     /// The agents, keyed by SPIFFE ID or by its path.
     pub agents: BTreeMap<String, DesiredAgent>,
@@ -62,6 +65,9 @@ pub struct DesiredAgent {
     /// keys.
     pub spec: v1::AgentSpec,
     pub names_keys: bool,
+    /// One entry for each grant.
+    pub durations: Vec<Durations>,
+    pub expires_is_duration: bool,
     /// `None` if the file has no `budgets` list; the agent then keeps its current budgets.
     pub budgets: Option<Vec<DesiredBudget>>,
 }
@@ -278,6 +284,9 @@ fn add(desired: &mut DesiredState, file: File, path: &Path) -> Result<(), String
     for (name, set) in grant_set {
         let grants = grants(&set.grants).map_err(|why| format!("grant set {name}: {why}"))?;
         once(desired, "grant set", &name, path)?;
+        desired
+            .set_durations
+            .insert(name.clone(), durations(&set.grants));
         desired.grant_sets.insert(name, grants);
     }
     for (name, service) in service {
@@ -363,6 +372,10 @@ fn grants(texts: &[String]) -> Result<Vec<v1::Grant>, String> {
     texts.iter().map(read).collect()
 }
 
+fn durations(grants: &[String]) -> Vec<Durations> {
+    grants.iter().map(|text| Durations::of(text)).collect()
+}
+
 /// Reads public key files, whose names are relative to the TOML file at `path`.
 fn read_keys(names: &[String], path: &Path) -> Result<Vec<Vec<u8>>, String> {
     let read = |name: &String| public_key(&path.with_file_name(name)).map_err(|it| it.message);
@@ -370,7 +383,7 @@ fn read_keys(names: &[String], path: &Path) -> Result<Vec<Vec<u8>>, String> {
 }
 
 fn spec(name: &str, agent: Agent, path: &Path) -> Result<DesiredAgent, String> {
-    let expires_at = match agent.expires {
+    let expires_at = match &agent.expires {
         Some(when) => when.parse::<Ending>()?.seconds(SystemTime::now()),
         None => 0,
     };
@@ -378,6 +391,8 @@ fn spec(name: &str, agent: Agent, path: &Path) -> Result<DesiredAgent, String> {
     let public_keys = read_keys(&agent.public_keys.unwrap_or_default(), path)?;
     Ok(DesiredAgent {
         names_keys,
+        durations: durations(&agent.grants),
+        expires_is_duration: agent.expires.as_deref().is_some_and(is_duration),
         budgets: agent.budgets.as_deref().map(budgets::parse).transpose()?,
         spec: v1::AgentSpec {
             id: name.to_owned(),

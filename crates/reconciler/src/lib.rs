@@ -21,6 +21,7 @@ mod rule_diff;
 mod siblings;
 #[cfg(test)]
 mod tests;
+mod unchanged;
 
 use std::{
     collections::BTreeMap,
@@ -43,6 +44,9 @@ pub use self::{
     confirmation::Unconfirmed, impact::AffectedCalls, plan::ChangeView, rule_diff::RuleDiff,
 };
 
+/// How many entries of one kind are named in notes.
+const MAX_NOTES: usize = 10;
+
 /// The changes that make a registry match the files, in the order in which they are applied.
 pub struct Plan {
     planned: Vec<Planned>,
@@ -63,6 +67,18 @@ impl Plan {
             !agents.any(|agent| agent.spec.owners.contains(owner))
         };
         let empties_owner = desired.complete.agents_of.iter().any(has_none);
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        let expired = unchanged::omit_expired(client, &mut desired, &found, now.as_secs()).await?;
+        for kept in [expired, unchanged::keep(&mut desired, &found)] {
+            kept.iter()
+                .take(MAX_NOTES)
+                .for_each(|note| notes.note_always(note));
+            if let more @ 1.. = kept.len().saturating_sub(MAX_NOTES) {
+                notes.note_always(&format!("{more} more entries are treated in the same way"));
+            }
+        }
         let mut planned = plan::plan(&desired, &found);
         removed_keys::mark(client, &mut planned).await?;
         operations.extend(&desired, &mut planned, notes).await?;

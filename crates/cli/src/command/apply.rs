@@ -60,6 +60,8 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
 
 Without a [complete] section, `apply` removes nothing, except a budget that is missing from a `budgets` list. It never suspends or resumes anything, and never changes the description of an existing owner.
 
+Give `expires`, `from=` and `until=` as timestamps, such as 2030-01-31T00:00:00Z. A duration, such as 8h, counts from when the entry was first applied, and applying it again never makes it later.
+
 A key that was removed from an agent during a suspension may be stolen. Registering that key again requires --allow-key."#;
 
 /// Arguments of `diff`.

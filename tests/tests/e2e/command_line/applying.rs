@@ -6,6 +6,7 @@ use chancery_tests::{
     agent::AUDIENCE,
     chancery::{json, run, succeed},
     cluster::Cluster,
+    until::until,
 };
 
 const PROFILE: [&str; 2] = ["--profile", "profile"];
@@ -289,4 +290,54 @@ async fn diff_refuses_what_apply_would_refuse_and_changes_nothing() {
     assert_eq!(try_file("diff", "audit", &chain).0, Some(0));
     let (_, told) = try_file("apply", "profile", &chain);
     assert!(told.contains("4 changes applied"), "{told}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn applying_an_unchanged_file_neither_extends_nor_revives_access() {
+    let cluster = Cluster::create(&[]).await;
+    let home = cluster.path();
+    let write = |expires: &str| {
+        let grants = "grants = ['mail send until=8h']";
+        let text = format!(
+            "[owner.a]\n[grant-set.s]\n{grants}\n[agent.long]\nowners = ['a']\nexpires = '90d'\n\
+             {grants}\n[agent.short]\nowners = ['a']\nexpires = '{expires}'"
+        );
+        fs::write(home.join("r.toml"), text).unwrap();
+    };
+    let (apply, diff) = (["apply", "-f", "r.toml"], ["diff", "-f", "r.toml"]);
+    write("1h");
+    succeed(&home, &command(&apply));
+    let expire = command(&["agent", "update", "short", "--expires=5s"]);
+    succeed(&home, &expire);
+    until("the cluster had dropped the expired agent", || async {
+        let shown = run(&home, &command(&["agent", "show", "short"]));
+        (!shown.status.success()).then_some(())
+    })
+    .await;
+
+    for expires in ["1h", "2020-01-01T00:00:00Z"] {
+        write(expires);
+        assert_eq!(json(&home, &command(&diff)), serde_json::json!([]));
+        let notes = String::from_utf8(run(&home, &command(&apply)).stderr).unwrap();
+        assert!(notes.contains("short is not registered"), "{notes}");
+        assert!(notes.contains("`until` stays at"), "{notes}");
+    }
+
+    // A registrar cannot read the audit log, which alone tells an expired agent from a new one.
+    succeed(&home, &command(&["operator", "key", "ci"]));
+    let add = [
+        "operator",
+        "add",
+        "ci",
+        "--role=registrar",
+        "--public-key=ci/identity.pub",
+    ];
+    succeed(&home, &command(&add));
+    write("1h");
+    let refused = run(&home, &[&apply[..], &["--profile", "ci"]].concat());
+    let refusal = String::from_utf8(refused.stderr).unwrap();
+    assert!(refusal.contains("write `expires = \"20"), "{refusal}");
+
+    write("2100-01-01T00:00:00Z");
+    assert_eq!(json(&home, &command(&diff))[0]["action"], "add");
 }
