@@ -1,4 +1,4 @@
-//! Nodes and gateways of the latest release are upgraded while that release's `agent run` calls an
+//! Nodes and gateways of a release are upgraded while that release's `agent run` calls an
 //! outside API.
 
 use chancery_tests::{
@@ -32,7 +32,17 @@ async fn streaming(deployment: &Deployment, name: &str) -> (Program, WebSocket) 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
 async fn nodes_and_gateways_are_upgraded_while_agents_of_the_latest_release_keep_running() {
-    let Some(released) = Release::LATEST.build() else {
+    upgrade_under_agents(Release::LATEST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
+async fn nodes_and_gateways_from_before_operations_are_upgraded_while_agents_keep_running() {
+    upgrade_under_agents(Release::BEFORE_OPERATIONS).await;
+}
+
+async fn upgrade_under_agents(release: Release) {
+    let Some(released) = release.build() else {
         return;
     };
     let mut cluster = Cluster::create_with(released, Network::loopback(), &SETTINGS, |_| {}).await;
@@ -45,8 +55,11 @@ async fn nodes_and_gateways_are_upgraded_while_agents_of_the_latest_release_keep
     let (program, mut socket) = streaming(&deployment, "old").await;
 
     let released = std::mem::replace(&mut deployment.cluster.build, Build::this());
-    let refused = deployment.run(&["connection", "add", "new", "--host=api.test", "--no-secret"]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("upgrade every node"));
+    let added = deployment.run(&["connection", "add", "new", "--host=api.test", "--no-secret"]);
+    assert_eq!(
+        String::from_utf8_lossy(&added.stderr).contains("upgrade every node"),
+        release.commit == Release::BEFORE_OPERATIONS.commit
+    );
     deployment.cluster.build = released;
 
     let caller = program.connect("api.test").await;
@@ -77,7 +90,7 @@ async fn nodes_and_gateways_are_upgraded_while_agents_of_the_latest_release_keep
         assert!(echoes(&mut socket).await, "a node's upgrade cut a stream");
     }
     let raise = async || deployment.cluster.raise_version(0).await.ok();
-    assert!(until("the version was raised", raise).await > Release::LATEST.cluster_version);
+    assert!(until("the version was raised", raise).await >= Release::LATEST.cluster_version);
     assert!(echoes(&mut socket).await);
     drop(socket);
 
@@ -105,4 +118,43 @@ async fn nodes_and_gateways_are_upgraded_while_agents_of_the_latest_release_keep
     deployment.succeed(&["stop", "old"]);
     assert!(!echoes(&mut socket).await);
     assert_same_state(&deployment.cluster, &VOTERS).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
+async fn doctor_names_what_will_behave_differently_until_the_gateways_are_upgraded() {
+    let Some(released) = Release::BEFORE_OPERATIONS.build() else {
+        return;
+    };
+    let cluster = Cluster::create_with(released, Network::loopback(), &SETTINGS, |_| {}).await;
+    let mut d = Deployment::on(cluster, 1, &[]).await;
+    let role = "--set=role-arn=arn:aws:iam::123456789012:role/agents";
+    d.add_connection_without_secret("aws", &["--preset=aws", "--set=region=us-east-1", role])
+        .await;
+    d.agent("mover", &["connection:aws PUT /work/"]).await;
+    d.agent(
+        "reader",
+        &["connection:aws GET /work/", "connection:api GET /"],
+    )
+    .await;
+    d.succeed(&["budget", "set", "talker", "api", "1M", "tokens/day"]);
+    d.succeed(&["budget", "set", "reader", "api", "1M", "calls/day"]);
+
+    d.cluster.build = Build::this();
+    let warnings = |d: &Deployment| {
+        let report = String::from_utf8(d.run(&["doctor"]).stdout).unwrap();
+        let lines = report
+            .lines()
+            .filter(|it| it.contains("upgraded gateways will"));
+        lines.map(str::to_owned).collect::<Vec<_>>()
+    };
+    let [budget, copies] = <[String; 2]>::try_from(warnings(&d)).unwrap();
+    assert!(budget.contains("/talker api tokens/day"), "{budget}");
+    assert!(copies.contains("/mover at aws"), "{copies}");
+
+    let flags = d.flags();
+    assert_eq!(d.gateways[0].stop().await, Some(0));
+    d.gateways[0].build = Build::this();
+    d.gateways[0].start(&flags).await;
+    assert_eq!(warnings(&d), [""; 0]);
 }

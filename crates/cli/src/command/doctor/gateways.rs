@@ -8,7 +8,7 @@ use chancery_admin::connection::{
 };
 use chancery_client::Client;
 
-use super::{accounts, budgets, discovery, finding::Finding};
+use super::{accounts, budgets, discovery, finding::Finding, upgrades};
 use crate::command::discovery::Destination;
 
 /// Asks a serving node for the gateways, and each gateway for its status. Also checks the budgets
@@ -21,7 +21,9 @@ pub(super) async fn check(client: &Client, published: Option<&Destination>) -> V
             return vec![Finding::warning(None, what, failure.next)];
         }
     };
-    let mut found = findings(&registry, &delivery::probe(&registry.gateways).await);
+    let probes = delivery::probe(&registry.gateways).await;
+    let mut found = findings(&registry, &probes);
+    found.extend(upgrades::check(client, &registry, &probes).await);
     found.extend(registry.accounts.iter().filter_map(accounts::finding));
     if !registry.connections.is_empty() {
         found.extend(budgets::check(client).await);

@@ -12,6 +12,7 @@ mod providers;
 mod slow_disks;
 #[cfg(test)]
 mod tests;
+mod upgrades;
 
 use std::time::Duration;
 

@@ -1,0 +1,162 @@
+//! Names the budgets and grants that will behave differently once old gateways are upgraded.
+//!
+//! Gateways from before 0.2.0 let some calls pass that a budget or a rule was meant to limit. A
+//! current gateway refuses them as soon as it starts, so operators need to know beforehand.
+
+use chancery_admin::{
+    Failure,
+    budget::{
+        list_budgets,
+        syntax::{Measure, describe},
+    },
+    connection::{Registry, delivery::Probe, grants::connection_of},
+    pages::{self, ListRequest},
+};
+use chancery_budget::Unit;
+use chancery_client::{
+    Client,
+    v1::{self, budget_key::Subject},
+};
+use chancery_connection::{provider::Kind, rule_from_message};
+use chancery_credential::ToolCalls;
+
+use super::finding::Finding;
+
+/// The most findings that are listed.
+const MAX_NAMED: usize = 50;
+/// The most pages of 1,000 agents that are searched.
+const MAX_PAGES: usize = 100;
+
+/// Returns nothing unless one of the gateways that answered is old.
+pub(super) async fn check(
+    client: &Client,
+    registry: &Registry,
+    probes: &[Probe<'_>],
+) -> Vec<Finding> {
+    let mut statuses = probes.iter().filter_map(|it| it.status.as_ref().ok());
+    if statuses.all(|it| it.capabilities.iter().any(|it| it == "operations")) {
+        return Vec::new();
+    }
+    let mut findings = Vec::new();
+    if let Err(failure) = search(client, registry, &mut findings).await {
+        let what = format!(
+            "the effects of upgrading the gateways were not checked: {}",
+            failure.message
+        );
+        findings.insert(0, Finding::warning(None, what, failure.next));
+    }
+    if let more @ 1.. = findings.len().saturating_sub(MAX_NAMED) {
+        findings.truncate(MAX_NAMED);
+        let what =
+            format!("{more} more budgets and grants will behave differently at upgraded gateways");
+        let next = "review `chancery budget list` and `chancery agent list` with the upgrade guide";
+        findings.push(Finding::warning(None, what, next));
+    }
+    findings
+}
+
+async fn search(
+    client: &Client,
+    registry: &Registry,
+    findings: &mut Vec<Finding>,
+) -> Result<(), Failure> {
+    let budgets = list_budgets(client, v1::ListBudgetsRequest::default()).await?;
+    let keys = budgets
+        .iter()
+        .filter_map(|it| it.budget.as_ref()?.key.as_ref());
+    findings.extend(keys.filter_map(|key| of_budget(registry, key)));
+
+    pages::for_each(client, v1::ListGrantSetsRequest::default(), |set| {
+        findings.extend(of_grants(
+            registry,
+            &format!("grant set {}", set.name),
+            &set.grants,
+        ));
+    })
+    .await?;
+    let mut request = v1::ListRequest {
+        page_size: 1_000,
+        ..v1::ListRequest::default()
+    };
+    for _ in 0..MAX_PAGES {
+        let (agents, next) = request.page(client).await?;
+        for spec in agents.into_iter().filter_map(|it| it.spec) {
+            findings.extend(of_grants(
+                registry,
+                &format!("agent {}", spec.id),
+                &spec.grants,
+            ));
+        }
+        match next {
+            Some(next) => request = next,
+            None => return Ok(()),
+        }
+    }
+    Err(Failure::local("only the first 100,000 agents were read")
+        .next("review the grants of the others with the upgrade guide"))
+}
+
+fn of_budget(registry: &Registry, key: &v1::BudgetKey) -> Option<Finding> {
+    let is_http = registry.spec(&key.connection).ok()?.mcp_path.is_empty();
+    let subject = match key.subject.as_ref()? {
+        Subject::Agent(id) => id.clone(),
+        Subject::Owner(name) => format!("--owner {name}"),
+    };
+    (is_http && Unit::of(key) == Unit::Tokens).then(|| {
+        Finding::warning(
+            None,
+            format!(
+                "upgraded gateways will refuse calls under the budget `{}` whose usage they cannot \
+                 count, such as speech, video, batches and fine-tuning",
+                describe(key)
+            ),
+            format!(
+                "if such calls are made, move them to another connection before you upgrade the \
+                 gateways, or run `chancery budget remove {subject} {} {}`",
+                key.connection,
+                Measure::of(key)
+            ),
+        )
+    })
+}
+
+fn of_grants(registry: &Registry, holder: &str, grants: &[v1::Grant]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for spec in registry.specs().filter(|it| it.mcp_path.is_empty()) {
+        let name = spec.name.as_str();
+        let grants = grants.iter().filter(|it| connection_of(it) == Some(name));
+        let rules = grants
+            .flat_map(|it| &it.tool_calls)
+            .filter_map(rule_from_message);
+        let (operations, paths): (Vec<_>, Vec<_>) = rules.partition(ToolCalls::is_operation_rule);
+        if let Some(rule) = operations.first() {
+            findings.push(Finding::warning(
+                None,
+                format!(
+                    "upgraded gateways will let {holder} call the operation `{}` at {name}; old \
+                     gateways allow nothing for that rule",
+                    rule.tool
+                ),
+                "if that is not intended, remove the rule before you upgrade the gateways",
+            ));
+        }
+        let may_put = |rule: &ToolCalls| {
+            !rule.allows_any_path()
+                && (rule.actions.is_empty() || rule.actions.iter().any(|it| it.as_str() == "PUT"))
+        };
+        if Kind::of(spec) == Some(Kind::Aws) && paths.iter().any(may_put) {
+            findings.push(Finding::warning(
+                None,
+                format!(
+                    "upgraded gateways will refuse S3 copies by {holder} at {name} from objects \
+                     that it may not read, and changes to a bucket's settings under `PUT /BUCKET/`"
+                ),
+                format!(
+                    "if it needs those, allow 'connection:{name} GET /SOURCE/' or \
+                     'connection:{name} PUT /BUCKET', and restart its `agent run` with this release"
+                ),
+            ));
+        }
+    }
+    findings
+}
