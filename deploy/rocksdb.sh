@@ -3,6 +3,9 @@
 # headers once for many source files, so it takes a fifth of the time of the crate's build script.
 # The result is recorded in .cargo/config.toml, so that a plain `cargo build` links it too. If
 # this script fails, the librocksdb-sys crate compiles RocksDB instead.
+#
+# The library is not optimized, which halves the time again. Packages and benchmarks pass --optimized.
+# Once an optimized library exists, every build uses that.
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -42,7 +45,7 @@ case "$(uname -s) $(uname -m)" in
 *) fall_back_to_cargo "this script supports only Linux on x86-64 or aarch64" ;;
 esac
 compiler=${CXX:-c++}
-flags="-O2 -fPIC -ffunction-sections -fdata-sections -std=c++20 -w -include cstdint $processor
+flags="-fPIC -ffunction-sections -fdata-sections -std=c++20 -w -include cstdint $processor
  -DLZ4=1 -DNDEBUG=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX
  -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT
  -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT
@@ -54,7 +57,12 @@ mkdir -p "$target"
 cache=$(cd "$target" && pwd)-rocksdb
 key=$(printf '%s\n' "$(basename "$crate")" "$(basename "$lz4")" "$($compiler --version)" "$flags" |
     sha256sum | cut -c1-16)
-library=$cache/$key
+if [ "${1:-}" = --optimized ] || [ -e "$cache/$key/librocksdb.a" ]; then
+    library=$cache/$key flags="-O2 $flags" minutes=7
+else
+    # crates/storage/build.rs looks for this suffix.
+    library=$cache/$key-unoptimized flags="-O0 $flags" minutes=3
+fi
 
 compile() {
     # A compiler process takes up to 3.3 GiB for a quarter of the sources, and 1.5 GiB for a sixteenth.
@@ -70,7 +78,7 @@ compile() {
         sed "s|^ *\(.*\)|#include \"$crate/rocksdb/\1\"|" >sources
     split -n "l/$parts" -d --additional-suffix=.cc sources part.
     cp "$crate/build_version.cc" part.version.cc
-    say "compiling RocksDB once, which takes about 6 minutes of CPU time ($jobs jobs in parallel)"
+    say "compiling RocksDB once, which takes about $minutes minutes of CPU time ($jobs jobs in parallel)"
     # shellcheck disable=SC2016
     find . -name 'part.*.cc' | sort | COMPILER=$compiler FLAGS="$flags" CRATE=$crate LZ4=$lz4 \
         BEGAN=$(date +%s) PARTS=$((parts + 1)) xargs -P "$jobs" -I '{}' sh -c '

@@ -12,7 +12,7 @@ target=$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-targe
 
 say() { printf 'package: %s\n' "$1" >&2; }
 
-deploy/rocksdb.sh
+deploy/rocksdb.sh --optimized
 # Releases use AWS-LC's default entropy source, which .cargo/config.toml turns off.
 export AWS_LC_SYS_NO_JITTER_ENTROPY=0
 

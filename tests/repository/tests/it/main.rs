@@ -5,6 +5,7 @@
 mod arrows;
 mod fuzz_targets;
 mod parsers;
+mod profile;
 mod targets;
 mod tree;
 mod versions;

@@ -65,13 +65,16 @@ fn the_readme_and_the_ci_workflow_name_the_rust_versions_of_the_manifests() {
     let sdk = rust_version("chancery-client");
     assert_file_contains("README.md", &format!("Rust {workspace} or newer"));
     assert_file_contains("README.md", &format!("SDK needs only Rust {sdk}"));
-    assert_file_contains(".github/workflows/ci.yml", &format!("rust:{workspace}-"));
+    for workflow in [".github/workflows/ci.yml", ".github/workflows/release.yml"] {
+        assert_file_contains(workflow, &format!("rust:{workspace}-"));
+    }
 }
 
 #[test]
 fn client_packages_and_deployment_files_have_the_version_of_the_binary() {
     let version = package("chancery-cli").version.to_string();
     for (file, template) in [
+        ("CHANGELOG.md", "\n## %\n"),
         ("deploy/compose.yaml", "CHANCERY_VERSION:-%}"),
         ("deploy/helm/chancery/Chart.yaml", "\nversion: %\n"),
         ("deploy/helm/chancery/Chart.yaml", "appVersion: %\n"),
