@@ -37,6 +37,9 @@ compilers:
 rocksdb: compilers
 	@deploy/rocksdb.sh
 
+rocksdb-optimized: compilers ## Compile RocksDB with optimization, before `cargo build --release`
+	@deploy/rocksdb.sh --optimized
+
 build: rocksdb ## Build the binaries
 	@cargo build --workspace $(BINARIES)
 
@@ -50,12 +53,12 @@ QUICK_CHECKS := check-format check-scripts check-workflows check-protos check-de
 SLOW_CHECKS := check-clippy check-docs
 INSTALL := install-test-tools,install-packages
 INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console,install-differential,install-github,install-agents
-SCRIPTED := beside:handbook beside:typescript python
+SCRIPTED := beside:handbook beside:typescript python go
 BOTH_TIERS := binary released wait idle:build-tests,build-sim-smoke,loom \
-	oauth-clients examples conformance differential-quick github-quick beside:agents-quick isolation $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo export-quick test-docs
+	oauth-clients examples conformance differential-quick github-quick beside:agents-quick isolation $(SCRIPTED) wait test-rust idle:sim-smoke test-extended go-extended demo export-quick test-docs
 
-test: rocksdb ## Run the Rust tests, the commands in the docs, and the tests of the Python and TypeScript packages
-	@tests/steps.sh binary idle:build-tests install-test-tools $(SCRIPTED) wait test-rust test-docs
+test: rocksdb ## Run the Rust tests, the commands in the docs, and the tests of the Go, Python and TypeScript packages
+	@tests/steps.sh binary keep-going install-test-tools beside:build-tests $(SCRIPTED) wait test-rust test-docs
 
 test-all: rocksdb ## Run `make test`, plus upgrade, interop, conformance, browser, loom and simulation tests
 	@tests/steps.sh beside:$(INSTALL_ALL) $(BOTH_TIERS)
@@ -71,7 +74,7 @@ ci:
 # The drills have deadlines, so they run one at a time. With CI=true, a skipped check is a failure.
 release-check: rocksdb ## Test the packages, the deployment files and Kubernetes, then run the attacks, short fault runs and the drills (needs root)
 	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" tests/steps.sh beside:install-test-tools,install-deploy binary released wait \
-		check-sdk-rust package-quick package-test deploy-check attacks nemesis powercut drill-expiry drill-replace kubernetes
+		check-sdk-rust package-quick package-test deploy-check attacks nemesis powercut drill-expiry drill-replace drill-go kubernetes
 
 # Set TEST on the command line. An environment variable named TEST must not deselect tests.
 TEST =
@@ -106,13 +109,14 @@ sdk-examples:
 	@cargo build --workspace --examples
 
 released:
-	@tests/released/build.sh "$$CHANCERY_RELEASED" 9d3fb3d def14724 b7da7d17
+	@tests/released/build.sh "$$CHANCERY_RELEASED" 9d3fb3d def14724 b7da7d17 158392b8
 
 install-test-tools:
 	@tests/need.sh curl:curl ip:iproute2 openssl:openssl sysctl:procps
 	@tests/tool.sh cargo-nextest || true
 
 install-packages:
+	@go/check.sh "$(TARGET)/clients/go" --install
 	@python/check.sh "$(TARGET)/clients/python" --install
 	@typescript/check.sh "$(TARGET)/clients/typescript" --install
 
@@ -134,7 +138,7 @@ install-agents:
 install-console:
 	@tests/interop/console/install.sh "$(TARGET)/interop/console"
 
-package: rocksdb ## Build a .deb, a tarball, a container image and an apt repository in target/package
+package: rocksdb-optimized ## Build a .deb, a tarball, a container image and an apt repository in target/package
 	@binary=$$(deploy/package/binary.sh) && deploy/package/build.sh "$$binary" "$$CARGO_TARGET_DIR/package"
 	@deploy/package/clients.sh "$$CARGO_TARGET_DIR/package/clients"
 
@@ -210,24 +214,24 @@ powercut: rocksdb ## Simulate power failures on real nodes: ROUNDS=100; FROM=n c
 MEASURED := $(if $(BINARY),CHANCERY_MEASURED="$(abspath $(BINARY))") "$$CARGO_TARGET_DIR/release"
 # Like the packages, benchmarks use AWS-LC's default entropy source, which .cargo/config.toml turns off.
 RELEASE_CARGO := AWS_LC_SYS_NO_JITTER_ENTROPY=0 cargo
-bench: rocksdb $(if $(filter-out restart,$(firstword $(PART))),,released) ## Compare each operation with its baseline (30 minutes): PART=calls, https, signatures, verifier, reporting, packages, restart, connections, gateway, models, budgets, cluster, overload, idle, agents or 'call-log [CALLS]'
+bench: rocksdb-optimized $(if $(filter-out restart,$(firstword $(PART))),,released) ## Compare each operation with its baseline (30 minutes): PART=calls, https, signatures, verifier, reporting, packages, restart, connections, gateway, models, budgets, cluster, overload, idle, agents or 'call-log [CALLS]'
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-report
 	@$(MEASURED)/bench-report "$$CARGO_TARGET_DIR/bench" $(PART)
 
-bench-growth: rocksdb ## Measure how the cost of a mint, a check and a write grows with the cluster (an hour)
+bench-growth: rocksdb-optimized ## Measure how the cost of a mint, a check and a write grows with the cluster (an hour)
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-growth
 	@$(MEASURED)/bench-growth "$$CARGO_TARGET_DIR/bench"
 
-bench-peers: rocksdb ## Compare Chancery with a minimal server, and with SPIRE, Vault, nginx, etcd and Redis if they are installed: PART=tokens, fleet, streams, sdk, writes or checks
+bench-peers: rocksdb-optimized ## Compare Chancery with a minimal server, and with SPIRE, Vault, nginx, etcd and Redis if they are installed: PART=tokens, fleet, streams, sdk, writes or checks
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-minimal --bin bench-peers
 	@$(MEASURED)/bench-peers "$$CARGO_TARGET_DIR/bench" $(PART)
 
-bench-layers: rocksdb ## Count the instructions, allocations and copies of whole requests by layer (needs valgrind): PART=mints, writes or forwarded
+bench-layers: rocksdb-optimized ## Count the instructions, allocations and copies of whole requests by layer (needs valgrind): PART=mints, writes or forwarded
 	@tests/need.sh valgrind:valgrind
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-minimal --bin bench-layers
 	@$(MEASURED)/bench-layers $(PART)
 
-bench-steps: rocksdb ## Benchmark each step of a mint, a check and a write; STEPS=text selects steps by name
+bench-steps: rocksdb-optimized ## Benchmark each step of a mint, a check and a write; STEPS=text selects steps by name
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery
 	@$(RELEASE_CARGO) bench --workspace --bench micro -- "$(STEPS)"
 
@@ -242,7 +246,9 @@ revoke-report: rocksdb ## Measure how long a revoked token is still accepted, an
 
 handbook: binary ## Run the commands in the docs on real nodes, and check links and samples; REWRITE=1 updates the output shown
 	@REWRITE= python3 tests/handbook/test_handbook.py
-	@python3 tests/handbook "$(TARGET)/debug/chancery" $(or $(PAGES),$$(grep -v '^\#' tests/handbook/pages.txt))
+	@if go/usable.sh; then go -C go mod download; omit='^#'; \
+	else tests/skip.sh "the README's commands: they need Go 1.25" || exit; omit='^#|,README.md$$'; fi && \
+	python3 tests/handbook "$(TARGET)/debug/chancery" $(or $(PAGES),$$(grep -Ev "$$omit" tests/handbook/pages.txt))
 
 reference: binary ## Regenerate docs/reference from the code
 	@REWRITE=1 $(WITH_BINARY) tests/rust.sh default reference_is_current --workspace
@@ -250,10 +256,20 @@ reference: binary ## Regenerate docs/reference from the code
 stubs: ## Regenerate the Go and Python gRPC stubs from proto/
 	@tests/protos/generate.sh "$(TARGET)/protos"
 
-clients: check-packages python typescript ## Lint, type-check and test the Python and TypeScript packages
+clients: check-packages go python typescript ## Lint, type-check and test the Go, Python and TypeScript packages
 
-python typescript: binary
+go python typescript: binary
 	@$(WITH_BINARY) $@/check.sh "$(TARGET)/clients/$@"
+
+go-extended: binary released sdk-examples
+	@$(WITH_BINARY) CHANCERY_VERDICTS="$(TARGET)/debug/examples/verdicts" go/check.sh "$(TARGET)/clients/go" --differential
+	@$(WITH_BINARY) go/check.sh "$(TARGET)/clients/go" --grpcurl
+	@for release in "$$CHANCERY_RELEASED"/*/chancery; do \
+		[ ! -e "$$release" ] || CHANCERY_BIN="$$release" go/check.sh "$(TARGET)/clients/go" 'TestExamples|TestRevokedTokenIsRefused' || exit; \
+	done
+
+drill-go: $(BUILD_DEPLOYED) ## Run a Go client and Go services through a leader kill, partitions and the replacement of all nodes
+	@CHANCERY_BIN="$(DEPLOYED)" go/check.sh "$(TARGET)/clients/go" --drill
 
 long-run: binary ## Check that Python and TypeScript programs keep renewing five-minute tokens: HOURS=2
 	@$(WITH_BINARY) HOURS="$(or $(HOURS),2)" python/check.sh "$(TARGET)/clients/python" long_run
@@ -365,7 +381,7 @@ SIMULATOR := "$(TARGET)/simulation/chancery-simulation"
 SEED ?= 1
 HOURS ?= 1
 
-simulation: rocksdb
+simulation: rocksdb-optimized
 	@$(BUILD_SIMULATOR) --quiet --profile simulation
 
 sim: simulation ## Replay one simulated cluster: SEED=…, ARGS="--trace --mutation …"
@@ -408,6 +424,7 @@ check-dependencies:
 	else tests/skip.sh "licences, bans and sources: cargo-deny is missing (cargo install --locked cargo-deny)"; fi
 
 check-packages:
+	@go/check.sh "$(TARGET)/clients/go" --lint
 	@python/check.sh "$(TARGET)/clients/python" --lint
 	@typescript/check.sh "$(TARGET)/clients/typescript" --lint
 

@@ -19,7 +19,7 @@ tools=$(cd "$tools" && pwd)
 CHANCERY_BIN=$(realpath -m "${CHANCERY_BIN:-${CARGO_TARGET_DIR:-$(dirname "$0")/../target}/debug/chancery}")
 export CHANCERY_BIN
 cd "$(dirname "$0")"
-command -v go >/dev/null 2>&1 || exec ../tests/skip.sh "the Go package: go is not installed"
+./usable.sh || exec ../tests/skip.sh "the Go package: it needs Go 1.25"
 
 # install PACKAGE VERSION: installs a program into a directory of its own, and puts that on the PATH.
 install() {

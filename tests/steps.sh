@@ -5,9 +5,11 @@
 #   beside:A,B    runs A, then B, in the background; their output is printed at the next `wait`
 #   idle:A,B      the same at the lowest priority, for work that has no deadlines
 #   wait          waits for the background; implied at the end
+#   keep-going    later steps run even if one of them fails
 #
 # A step that has succeeded is not repeated as a prerequisite of a later one. No step starts after one has
-# failed, unless make was given -k.
+# failed, except after `keep-going` or if make was given -k. A step that exceeds its timeout is killed, and
+# fails. STEP_TIMEOUT, such as 5h, replaces every step's timeout.
 set -eu
 cd "$(dirname "$0")/.."
 work=$(mktemp -d)
@@ -19,6 +21,26 @@ lanes=0
 flags=${MAKEFLAGS:-}
 case ${flags%% *} in *=* | -*) keep_going=false ;; *k*) keep_going=true ;; *) keep_going=false ;; esac
 
+# Several times what each step takes on two busy cores.
+timeout_of() {
+    case $1 in
+    handbook | python | typescript | go | test-docs) echo "${STEP_TIMEOUT:-30m}" ;;
+    test-rust) echo "${STEP_TIMEOUT:-60m}" ;;
+    *) echo "${STEP_TIMEOUT:-120m}" ;;
+    esac
+}
+
+# Prints a process's ID, and those of its descendants.
+process_tree() {
+    echo "$1"
+    for child in $(grep -ls "^PPid:.$1\$" /proc/[0-9]*/status | cut -d / -f 3); do process_tree "$child"; done
+}
+
+# ends_within DURATION PID. The step stays in the terminal's process group, so that it gets Ctrl-C.
+ends_within() {
+    timeout --foreground "$1" tail --sleep-interval=0.1 --pid="$2" --follow /dev/null || [ $? != 124 ]
+}
+
 # step NICENESS TARGET. A subshell, so that `times` counts this step alone.
 step() (
     [ ! -e "$work/failed" ] || $keep_going || exit 0
@@ -27,7 +49,18 @@ step() (
     made=$(awk '$5 == "ok" { print "--old-file=" $1 }' "$work/times")
     # The shell starts background jobs with these signals ignored.
     # shellcheck disable=SC2086
-    env --default-signal=INT,QUIT nice -n "$1" make --no-print-directory $made "$2" || result=FAILED
+    env --default-signal=INT,QUIT nice -n "$1" make --no-print-directory $made "$2" &
+    make=$!
+    if ! ends_within "$(timeout_of "$2")" $make; then
+        echo "$2 did not finish within $(timeout_of "$2"); set STEP_TIMEOUT to allow more" >&2
+        result=TIMEOUT processes=$(process_tree $make)
+        for signal in TERM KILL; do
+            # shellcheck disable=SC2086
+            kill -s $signal $processes 2>/dev/null || true
+            ends_within 10s $make || true
+        done
+    fi
+    wait $make || [ $result != ok ] || result=FAILED
     [ $result = ok ] || : >"$work/failed"
     wall=$(($(date +%s) - began))
     times >"$work/cpu-$2"
@@ -71,6 +104,7 @@ for word; do
     beside:*) lane 0 "${word#*:}" ;;
     idle:*) lane 19 "${word#*:}" ;;
     wait) join_lanes ;;
+    keep-going) [ -e "$work/failed" ] || keep_going=true ;;
     *) step 0 "$word" ;;
     esac
 done

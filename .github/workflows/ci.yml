@@ -39,6 +39,10 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: "20"
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          cache: false
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

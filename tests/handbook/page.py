@@ -16,6 +16,8 @@ VARYING = re.compile(
     r"|\b(?=[\w-]*[a-z])(?=[\w-]*[A-Z])[\w-]{22}\b)"
     r"|(?P<number>\d[\d.,]*\d|\d(?= ?(?:ms|s|m|h|MiB|%|days|bytes)\b)|(?<=  )\d(?=  ))"
 )
+# A duration after that replacement. Its units vary too: `45m` becomes `44m 59s` a second later.
+DURATION = re.compile(r"<number>(?:ms|s|m|h|days?)(?: <number>(?:ms|s|m|h))*\b")
 # Alone on a line, it matches any number of lines. At the end of a line, it matches the rest of that line.
 ELLIPSIS = "..."
 # The opening and closing lines of the blocks that are run. A hidden block is an HTML comment.
@@ -79,7 +81,7 @@ def _normalize(lines: tuple[str, ...] | list[str]) -> list[str]:
     def constant(found: re.Match[str]) -> str:
         return found[0] if found.lastgroup == "address" else f"<{found.lastgroup}>"
 
-    return [" ".join(VARYING.sub(constant, line).split()) for line in lines]
+    return [" ".join(DURATION.sub("<duration>", VARYING.sub(constant, line)).split()) for line in lines]
 
 
 def _matches(shown: list[str], printed: list[str]) -> bool:

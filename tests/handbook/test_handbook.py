@@ -42,6 +42,8 @@ class Pages(unittest.TestCase):
             "1",
             "...",
             "47",
+            "$ echo expires in 44m 59s",
+            "expires in 45m",
             "$ echo more than the page shows",
             "$ chancery stop",
             "chancery: refused: stop",
