@@ -246,7 +246,7 @@ revoke-report: rocksdb ## Measure how long a revoked token is still accepted, an
 
 handbook: binary ## Run the commands in the docs on real nodes, and check links and samples; REWRITE=1 updates the output shown
 	@REWRITE= python3 tests/handbook/test_handbook.py
-	@if go/usable.sh; then go -C go mod download; omit='^#'; \
+	@if go/usable.sh; then go -C go build ./examples/... || exit; omit='^#'; \
 	else tests/skip.sh "the README's commands: they need Go 1.25" || exit; omit='^#|,README.md$$'; fi && \
 	python3 tests/handbook "$(TARGET)/debug/chancery" $(or $(PAGES),$$(grep -Ev "$$omit" tests/handbook/pages.txt))
 

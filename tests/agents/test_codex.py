@@ -30,7 +30,8 @@ class Codex(unittest.TestCase):
         self.environment = os.environ | QUIET_ENVIRONMENT | {"HOME": str(self.project.parent)}
         self.environment |= {"OPENAI_API_KEY": SECRET, "GITHUB_TOKEN": SECRET}
         block = r"test_codex.py -->\n```sh\n(.*?)```"
-        story, self.stop_command, self.review_commands = re.findall(block, README.read_text(), re.DOTALL)
+        story, afterwards = re.findall(block, README.read_text(), re.DOTALL)
+        self.stop_command, self.review_commands = afterwards.split("\n", 1)
         setup, self.run_command = re.split("(?=chancery agent run)", story)
         routes = " ".join(f"--connect-to {host}:443=127.0.0.1:{self.apis.server_port}" for host in HOSTS)
         self.addCleanup(self.type, "chancery dev --stop ~/cluster")
