@@ -32,9 +32,10 @@ impl Object {
         let mut attributes = Attributes::new();
         attributes.insert(Attribute::ContentType, "application/json".into());
         attributes.insert(Attribute::CacheControl, cache_control.into());
-        let written = (to.store).put_opts(&to.path, json.into(), attributes.into());
+        let creator = to.creator()?;
+        let written = creator.put_opts(&to.path, json.into(), attributes.into());
         let written = written.await.map(drop);
-        written.map_err(|error| to.object.fault(explained(&error)))
+        written.map_err(|error| to.upload_fault(&error))
     }
 
     /// Writes the file `path` below this location, in one request.
@@ -43,8 +44,8 @@ impl Object {
     /// The request to the bucket fails.
     pub async fn put_file(&self, path: &str, contents: Vec<u8>) -> Result<(), BackupError> {
         let to = self.connect_below(path)?;
-        let written = to.store.put(&to.path, contents.into()).await.map(drop);
-        written.map_err(|error| to.object.fault(explained(&error)))
+        let written = to.creator()?.put(&to.path, contents.into()).await.map(drop);
+        written.map_err(|error| to.upload_fault(&error))
     }
 
     /// Reads the document `path` below this location.

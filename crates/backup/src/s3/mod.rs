@@ -4,6 +4,7 @@
 //! key, `object_store` tries a web identity token (IRSA), container credentials and the instance's role.
 
 mod documents;
+mod encryption;
 mod transport;
 
 use std::{
@@ -244,6 +245,21 @@ impl Connection {
         }
     }
 
+    /// A client for the request that creates an object. S3 rejects the encryption headers on other
+    /// requests, and `object_store` would send them when it aborts an upload.
+    fn creator(&self) -> Result<AmazonS3, BackupError> {
+        let builder = builder(&self.object.bucket, &self.transport, HeaderMap::new());
+        let store = encryption::configure(builder)
+            .map_err(|why| self.object.fault(why))?
+            .with_credentials(self.store.credentials().clone())
+            .build();
+        store.map_err(|error| self.object.fault(error))
+    }
+
+    fn upload_fault(&self, error: &Error) -> BackupError {
+        self.object.fault(encryption::with_remedy(explained(error)))
+    }
+
     /// A client that adds `If-None-Match: *`, for which `object_store` has no option in an upload of
     /// parts.
     fn conditional(&self) -> Result<AmazonS3, BackupError> {
@@ -272,8 +288,10 @@ impl Uploader {
     /// Begins to write `place`, or the object `name` below it if it is a prefix.
     pub(crate) fn begin(place: &Object, name: &str, runtime: Handle) -> Result<Self, BackupError> {
         let connection = Connection::new(place.named(name), runtime)?;
+        let creator = connection.creator()?;
         connection.check_absent()?;
-        let upload = connection.wait(connection.store.create_multipart(&connection.path))?;
+        let upload = (connection.runtime).block_on(creator.create_multipart(&connection.path));
+        let upload = upload.map_err(|error| connection.upload_fault(&error))?;
         Ok(Self {
             is_named_by_time: connection.object != *place,
             connection,
@@ -288,7 +306,9 @@ impl Uploader {
         let Connection { store, path, .. } = &self.connection;
         let part = std::mem::take(&mut self.part).into();
         let sending = store.put_part(path, &self.upload, self.sent.len(), part);
-        self.sent.push(self.connection.wait(sending)?);
+        let sent = self.connection.runtime.block_on(sending);
+        let sent = sent.map_err(|error| self.connection.upload_fault(&error))?;
+        self.sent.push(sent);
         Ok(())
     }
 

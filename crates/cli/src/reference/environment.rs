@@ -208,6 +208,18 @@ const VARIABLES: [(&str, &[(&str, &str)]); 5] = [
                 "`when_required` omits the SHA-256 checksum of each uploaded part, for a store that rejects it. A bucket with Object Lock needs the checksums.",
             ),
             (
+                "AWS_SERVER_SIDE_ENCRYPTION",
+                "The server-side encryption to request for uploads: `AES256` (SSE-S3), `aws:kms` (SSE-KMS) or `aws:kms:dsse`. Default: the bucket's default encryption.",
+            ),
+            (
+                "AWS_SSE_KMS_KEY_ID",
+                "The KMS key for SSE-KMS, spelled as in the bucket's policy. The account needs `kms:GenerateDataKey` for it, and for backups also `kms:Decrypt`. Default: the key that AWS manages.",
+            ),
+            (
+                "AWS_SSE_BUCKET_KEY_ENABLED",
+                "`true` requests an S3 Bucket Key for SSE-KMS.",
+            ),
+            (
                 "AWS_SESSION_TOKEN",
                 "The session token of temporary credentials.",
             ),

@@ -168,3 +168,78 @@ async fn a_backup_is_not_overwritten_even_if_the_store_mishandles_conditional_wr
         assert!(!replaced.load(Ordering::Acquire), "a store that {store}");
     }
 }
+
+/// Starts a mock S3 server that creates an object only with exactly this encryption and KMS key.
+/// Like S3, it rejects those headers on other requests. Returns its URL.
+async fn encrypting_store(required: [Option<&'static str>; 2]) -> String {
+    use axum::{extract::Request, http::StatusCode};
+    let answer = move |request: Request| async move {
+        let (request, body) = request.into_parts();
+        axum::body::to_bytes(body, usize::MAX).await.unwrap();
+        let requested = ["", "-aws-kms-key-id"].map(|suffix| {
+            let name = format!("x-amz-server-side-encryption{suffix}");
+            request.headers.get(name).map(|it| it.to_str().unwrap())
+        });
+        let continues = request
+            .uri
+            .query()
+            .is_some_and(|it| it.contains("uploadId"));
+        let creates = request.method != "HEAD" && !continues;
+        let (status, body) = match creates {
+            true if requested != required => (403, "<Error><Code>AccessDenied</Code></Error>"),
+            false if requested != [None; 2] => (400, "<Error><Code>InvalidArgument</Code></Error>"),
+            false if request.method == "HEAD" => (404, ""),
+            _ => (200, "<Result><UploadId>1</UploadId><ETag>1</ETag></Result>"),
+        };
+        (StatusCode::from_u16(status).unwrap(), [("etag", "1")], body)
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(answer)).into_future());
+    url
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backups_and_exports_request_the_encryption_that_a_bucket_requires() {
+    const ALGORITHM: &str = "AWS_SERVER_SIDE_ENCRYPTION";
+    const KEY: &str = "AWS_SSE_KMS_KEY_ID";
+    let cluster = Cluster::create(&[]).await;
+    let home = cluster.path();
+    make_key(&home);
+    for (algorithm, key) in [("AES256", None), ("aws:kms", Some("alias/audit"))] {
+        let url = encrypting_store([Some(algorithm), key]).await;
+        let account = Build::this()
+            .with("AWS_ENDPOINT_URL_S3", url)
+            .with("AWS_ACCESS_KEY_ID", "a-key")
+            .with("AWS_SECRET_ACCESS_KEY", "a-secret");
+        let with =
+            |algorithm: &str, key: &str| account.clone().with(ALGORITHM, algorithm).with(KEY, key);
+        for line in [
+            "backup create s3://audit/one --for backup.pub".to_owned(),
+            format!("export s3://audit/history --once --state state-{algorithm}"),
+        ] {
+            let command = Vec::from_iter(line.split(' ').chain(PROFILE));
+            for (build, remedy) in [
+                (
+                    with("", ""),
+                    "requires encryption, set AWS_SERVER_SIDE_ENCRYPTION",
+                ),
+                (with("kms", ""), "to AES256, aws:kms or"),
+                (
+                    with("", "alias/audit"),
+                    "needs AWS_SERVER_SIDE_ENCRYPTION=aws:kms",
+                ),
+                (with("aws:kms", "alias/é"), "not allowed"),
+                (with("aws:kms", "alias/other"), "kms:Decrypt"),
+            ] {
+                let output = build.run(&home, &command);
+                let told = String::from_utf8(output.stderr).unwrap();
+                assert!(
+                    output.status.code() == Some(1) && told.contains(remedy),
+                    "{line}: {told}"
+                );
+            }
+            with(algorithm, key.unwrap_or_default()).succeed(&home, &command);
+        }
+    }
+}
