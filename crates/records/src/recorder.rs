@@ -50,6 +50,15 @@ pub enum RecordError {
     Unsynced,
 }
 
+/// What the callers of [`Recorder::synced`] wait for.
+#[derive(Debug, Default)]
+struct SyncProgress {
+    /// The number of sync requests that have completed. They complete in order.
+    done: u64,
+    /// Whether the disk rejects writes or syncs, for example because it is full.
+    is_failing: bool,
+}
+
 /// Accepts the records of mints. Its memory is bounded, and enqueueing needs no lock or system
 /// call.
 #[derive(Debug)]
@@ -71,8 +80,7 @@ pub struct Recorder {
     uses: Mutex<Vec<Uses>>,
     /// How many callers have waited for a sync until now.
     syncs_wanted: AtomicU64,
-    /// The number of sync requests that have completed. They complete in order.
-    syncs_done: watch::Sender<u64>,
+    syncs: watch::Sender<SyncProgress>,
     /// The head of the synced part of the log.
     head: Mutex<Option<RecordsHead>>,
     /// The head of the chain of hourly rollups.
@@ -100,7 +108,7 @@ impl Recorder {
             refused: ArrayQueue::new(REFUSED_AT_ONCE),
             uses: Mutex::new(Vec::new()),
             syncs_wanted: AtomicU64::new(0),
-            syncs_done: watch::Sender::new(0),
+            syncs: watch::Sender::default(),
             head: Mutex::new(None),
             sums: Mutex::new(None),
             retention_estimate_ms: AtomicU64::new(0),
@@ -153,17 +161,18 @@ impl Recorder {
     /// process of this node finds it whatever happens to this one. One sync serves all that wait.
     ///
     /// # Errors
-    /// [`RecordError::Unsynced`], after a few seconds.
+    /// [`RecordError::Unsynced`], at once if the disk reports errors, and after a few seconds if it
+    /// hangs.
     pub async fn synced(&self) -> Result<(), RecordError> {
         let own = self.syncs_wanted.fetch_add(1, Ordering::SeqCst) + 1;
         if let Some(writer) = self.writer.get() {
             writer.unpark();
         }
-        let mut done = self.syncs_done.subscribe();
-        let synced = tokio::time::timeout(SYNC_TIMEOUT, done.wait_for(|done| *done >= own)).await;
-        match synced {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(RecordError::Unsynced),
+        let mut syncs = self.syncs.subscribe();
+        let waiting = syncs.wait_for(|syncs| syncs.done >= own || syncs.is_failing);
+        match tokio::time::timeout(SYNC_TIMEOUT, waiting).await {
+            Ok(Ok(syncs)) if syncs.done >= own => Ok(()),
+            _ => Err(RecordError::Unsynced),
         }
     }
 
@@ -174,10 +183,17 @@ impl Recorder {
 
     /// Completes the first `callers` sync requests.
     pub(super) fn set_syncs_done(&self, callers: u64) {
-        self.syncs_done.send_if_modified(|done| {
-            let more = *done < callers;
-            *done = callers.max(*done);
+        self.syncs.send_if_modified(|syncs| {
+            let more = syncs.done < callers;
+            syncs.done = callers.max(syncs.done);
             more
+        });
+    }
+
+    /// Sets whether the disk reports errors. While it does, no caller waits for a sync.
+    pub(super) fn set_failing(&self, is_failing: bool) {
+        self.syncs.send_if_modified(|syncs| {
+            std::mem::replace(&mut syncs.is_failing, is_failing) != is_failing
         });
     }
 

@@ -190,6 +190,9 @@ impl<D: Disk> Writer<D> {
             let last = self.recorder.is_quiet();
             let pass = self.pass(last);
             self.log_outage(&pass);
+            // A disk that is only slow may still complete a sync in time.
+            let has_failed = (pass.as_ref()).is_err_and(|it| it.kind() != io::ErrorKind::TimedOut);
+            (self.recorder).set_failing(has_failed || self.last_sync_failed);
             match pass {
                 Ok(Pass::More) => continue,
                 Ok(Pass::Finished) => {

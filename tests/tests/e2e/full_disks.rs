@@ -1,9 +1,12 @@
-//! All disks become full at the same time: registrations are refused first, so that the last space
-//! remains for suspensions.
+//! Disks become full. Registrations are refused first, so that the last space remains for
+//! suspensions, and mints are refused in time for clients to fail over.
 
-use chancery_client::v1;
+use std::time::Duration;
+
+use chancery_client::{Error, RetryPolicy, v1};
 use chancery_tests::{
-    agent::{Agent, register, register_fleet},
+    agent::{AUDIENCE, Agent, mint, register, register_fleet},
+    chancery::succeed,
     cluster::Cluster,
     small_disk::SmallDisk,
     stop::suspend,
@@ -60,6 +63,46 @@ async fn suspensions_succeed_when_all_disks_are_full() {
     until("registrations succeeded again", || async {
         let agent = Agent::unregistered("afterwards", "payments");
         register(&operator, agent.spec()).await.ok()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mint_that_needs_a_sync_is_refused_within_its_deadline_on_a_full_disk() {
+    let mut cluster = Cluster::of(1).await;
+    let mut disk = None;
+    let learner = cluster.join_as(|node| disk = SmallDisk::under(&node.directory(), DISK_MIB));
+    let learner = learner.await;
+    let Some(disk) = disk else { return };
+    let put = [
+        "audience",
+        "put",
+        AUDIENCE,
+        "--status-list",
+        "--profile=profile",
+    ];
+    succeed(&cluster.path(), &put);
+    let agent = Agent::register(&cluster, "billing").await;
+    let client = agent.at(&cluster, &[learner]);
+    until("the node minted", || async { mint(&client).await.ok() }).await;
+
+    disk.fill();
+    let retry = RetryPolicy {
+        try_timeout: Duration::from_secs(2),
+        deadline: Duration::from_secs(2),
+        ..RetryPolicy::default()
+    };
+    let hasty = client.with_retry(retry);
+    until("the client got a refusal instead of a timeout", || async {
+        let Err(Error::Unavailable { refusal, .. }) = mint(&hasty).await else {
+            return None;
+        };
+        (refusal?.reason == "AUDIT_BEHIND").then_some(())
+    })
+    .await;
+    disk.free_space();
+    until("the node minted again", || async {
+        mint(&client).await.ok()
     })
     .await;
 }

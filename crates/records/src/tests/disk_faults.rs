@@ -1,7 +1,11 @@
 //! A disk that accepts no writes: what mints do meanwhile, and that nothing is lost when it
 //! recovers.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+    task::{Context, Poll, Waker},
+};
 
 use chancery_machine::SystemClock;
 
@@ -285,4 +289,22 @@ async fn synced_returns_only_once_the_record_is_on_disk() {
     faults.unsynced.store(true, Ordering::SeqCst);
     mint(&recorder, 1, 1);
     assert_eq!(recorder.synced().await, Err(RecordError::Unsynced));
+}
+
+#[tokio::test]
+async fn nobody_waits_for_a_sync_while_the_disk_is_full() {
+    let (node, faults) = (node(), Faults::none());
+    let records = start_on(&node, &faults);
+    let recorder = records.recorder().clone();
+    until("its first segment was begun", || !recorder.is_full());
+    let is_refused_at_once = || {
+        let polled = pin!(recorder.synced()).poll(&mut Context::from_waker(Waker::noop()));
+        polled == Poll::Ready(Err(RecordError::Unsynced))
+    };
+    faults.room.store(0, Ordering::SeqCst);
+    mint(&recorder, 1, 1);
+    until("the writer noticed the full disk", is_refused_at_once);
+    faults.room.store(ROOM_FOR_ALL, Ordering::SeqCst);
+    until("the writer recovered", || !is_refused_at_once());
+    recorder.synced().await.unwrap();
 }

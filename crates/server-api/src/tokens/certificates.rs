@@ -60,7 +60,7 @@ impl CertificateService for Certificates {
             .certify(requester, &signing_request, &names, &ca, issued)
             .map_err(|error| mint_refusal(&error))?;
         drop(turn);
-        let synced = self.minter.synced().await;
+        let synced = super::synced_in_time(&self.minter, &caller).await;
         synced.map_err(|error| mint_refusal(&error))?;
         Ok(Response::new(answer(
             certified.certificate,

@@ -21,6 +21,7 @@ use std::{
 
 use chancery_credential::{Audience, CertificateThumbprint};
 use chancery_machine::SystemClock;
+use chancery_records::RecordError;
 use chancery_revocation::{Possession, SignedToken};
 use chancery_server_listener::{
     caller::{Caller, Identity, Shedding, reason_of, refuse},
@@ -67,6 +68,14 @@ pub(crate) struct TokenContext {
 struct Signed {
     response: v1::MintResponse,
     is_listed: bool,
+}
+
+/// Waits until the records of a unary call are synced. Fails before the caller's deadline, because a
+/// gRPC client retries a refusal at another node, but not a call that has timed out.
+async fn synced_in_time(minter: &Minter<SystemClock>, caller: &Caller) -> Result<(), MintError> {
+    let left = caller.answer_by.since(SystemClock::boot());
+    let synced = tokio::time::timeout(left.unwrap_or_default() * 9 / 10, minter.synced()).await;
+    synced.unwrap_or_else(|_| Err(RecordError::Unsynced.into()))
 }
 
 #[tonic::async_trait]
@@ -194,7 +203,7 @@ impl Tokens {
         drop(turn);
         if minted.is_listed {
             // Boxed, because few tokens are listed and the timer would enlarge every future.
-            let synced = Box::pin(self.0.minter.synced()).await;
+            let synced = Box::pin(synced_in_time(&self.0.minter, caller)).await;
             synced.map_err(|error| self.mint_refusal(&error))?;
         }
         Ok(minted.response)
@@ -339,7 +348,6 @@ pub(crate) fn certificate(bytes: &[u8]) -> Result<Option<CertificateThumbprint>,
 mod tests {
     use super::*;
     use crate::stream_refusal::refusal;
-    use chancery_records::RecordError;
     use tonic_types::StatusExt;
 
     #[test]
