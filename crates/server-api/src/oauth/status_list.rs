@@ -10,7 +10,7 @@ use axum::{
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chancery_credential::StatusListId;
 use chancery_server_listener::caller::{Refusal, http_refusal, refuse};
-use chancery_server_minting::status_lists::{StatusList, all_revoked, uri};
+use chancery_server_minting::status_lists::{StatusList, all_revoked, uri, without_tokens};
 use http::{HeaderValue, header};
 use serde_json::json;
 use tonic::{Code, Status};
@@ -86,6 +86,10 @@ impl OauthContext {
         if let Some(list) = all_revoked(view, issuer.node) {
             return Ok(Some(list));
         }
+        // Read before the request, so that a node that answers as a member is not taken for lost.
+        let is_removed = self.replica.consensus.read_state(|state| {
+            (state.node(issuer.node)).is_some_and(|node| node.removed_at.is_some())
+        });
         let asking = async {
             loop {
                 match lists.fetch(&self.replica.consensus, id, PEER_TIMEOUT).await {
@@ -100,7 +104,7 @@ impl OauthContext {
         let found = found
             .map_err(|_| {
                 unavailable(
-                    "the node that minted the tokens is responding slowly or has not applied the \
+                    "the node that knows the tokens is responding slowly or has not applied the \
                      latest revocations"
                         .into(),
                 )
@@ -109,7 +113,8 @@ impl OauthContext {
         if let Some(list) = &found {
             lists.hold(id, list.clone());
         }
-        Ok(found)
+        // This list is not cached, because a voter with a copy of the node's log may still appear.
+        Ok(found.or_else(|| is_removed.then(|| without_tokens(&issuer, revoked_at))))
     }
 }
 

@@ -5,12 +5,15 @@
 //! mint ─► takes the next index, stored in the token's id and record ─► its claims are kept here
 //! list ─► checks each token's claims against the revocation state ─► one bit per token
 //! ```
+//!
+//! After a node's removal, the voters build its lists from their copies of its issuance log.
 
 mod compressed;
+mod inherited;
 mod protocol;
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -32,13 +35,15 @@ use parking_lot::Mutex;
 use tracing::warn;
 
 use compressed::compressed;
+use inherited::InheritedTokens;
 pub use protocol::FetchError;
 
 use crate::issued::{IssuedCredentials, LONGEST};
 
 /// The maximum number of cached lists, from any node. Each has up to 20 KiB.
 const MAX_CACHED: usize = 1_024;
-/// The delay before reading the issuance log again after a failed attempt.
+/// The delay before reading the issuance log again after a failed attempt, and between checks for
+/// removed nodes whose tokens have expired.
 const RECALL_EVERY: Duration = Duration::from_secs(60);
 
 /// The status of each token of a list.
@@ -50,9 +55,29 @@ pub struct StatusList {
     pub compressed: Bytes,
 }
 
+impl StatusList {
+    fn new(revision: Revision, revoked: impl Iterator<Item = u32>) -> Self {
+        let compressed = compressed(StatusPosition::LIST_LENGTH, revoked).into();
+        Self {
+            revision,
+            compressed,
+        }
+    }
+}
+
+/// The tokens from which a list is built.
+enum Tokens {
+    /// This node's. An index without a token is valid, because it may be assigned while a verifier
+    /// caches the list.
+    Own,
+    /// A removed node's. An index without a token is revoked, because the copy may be incomplete.
+    Inherited(Arc<IssuedCredentials<StatusListId>>),
+}
+
 /// The tokens of this node that are in status lists, and the newest lists.
 pub struct StatusLists {
     pub issued: Arc<IssuedCredentials<StatusListId>>,
+    inherited: InheritedTokens,
     /// How many tokens this process has put into lists.
     count: AtomicU32,
     /// The first issuer of this process that has lists. Those of previous processes have lower
@@ -69,6 +94,7 @@ impl StatusLists {
     pub fn new(recent: Arc<Recent>) -> Self {
         Self {
             issued: Arc::default(),
+            inherited: InheritedTokens::default(),
             count: AtomicU32::new(0),
             first: AtomicU32::new(u32::MAX),
             recent,
@@ -112,12 +138,11 @@ impl StatusLists {
     /// Their lists are not served until then, because a missing token would appear valid.
     pub async fn run(self: Arc<Self>, records: PathBuf, consensus: Consensus) {
         let started = SystemClock::boot();
+        self.inherited.records.get_or_init(|| records.clone());
         loop {
-            // After a restart the local clock may be ahead, which would hide unexpired tokens.
-            let now_s =
-                SystemClock::wall_ms().min(consensus.read_state(State::calendar_ms)) / 1_000;
-            let (lists, records) = (self.clone(), records.clone());
-            let recall = move || lists.recall(&records, now_s, SystemClock::boot());
+            let now_s = consensus.read_state(now_s);
+            let (issued, records) = (self.issued.clone(), records.clone());
+            let recall = move || recall(&issued, &records, now_s);
             match tokio::task::spawn_blocking(recall).await {
                 Ok(Ok(())) => break,
                 Ok(Err(why)) => warn!(
@@ -136,26 +161,23 @@ impl StatusLists {
             }
         }
         self.issued.set_loaded();
-        std::future::pending().await
+        loop {
+            tokio::time::sleep(RECALL_EVERY).await;
+            consensus.read_state(|state| self.inherited.drop_expired(state));
+        }
     }
 
-    fn recall(&self, records: &Path, now_s: u64, now: BootTime) -> Result<(), String> {
-        let filter = Filter {
-            listed: true,
-            ..Filter::default()
-        };
-        let list_of = |id: &_| StatusPosition::of(id).list;
-        (self.issued).recall(records, filter, list_of, now_s, now)
-    }
-
-    /// Makes a list of this node's tokens. `None`: no token of the list can be valid. The error
-    /// says why the list cannot be made at present.
+    /// Makes a list. `None`: it has no unexpired tokens. The error says why the list cannot be made
+    /// at present.
     async fn make(
         &self,
         list: StatusListId,
+        tokens: Tokens,
         view: &Arc<View>,
     ) -> Result<Option<StatusList>, &'static str> {
-        if list.issuer.0 < self.first.load(Ordering::Relaxed) && !self.issued.is_loaded() {
+        let is_own = matches!(tokens, Tokens::Own);
+        if is_own && list.issuer.0 < self.first.load(Ordering::Relaxed) && !self.issued.is_loaded()
+        {
             return Err("the node has just started, and is still reading its issuance log");
         }
         let mut next_at = self.next_at.lock().await;
@@ -166,8 +188,12 @@ impl StatusLists {
             tokio::time::sleep(rest).await;
         }
         let begun = SystemClock::boot();
-        let (issued, view) = (self.issued.clone(), view.clone());
-        let made = tokio::task::spawn_blocking(move || made(&issued, &list, &view)).await;
+        let issued = match tokens {
+            Tokens::Own => self.issued.clone(),
+            Tokens::Inherited(issued) => issued,
+        };
+        let view = view.clone();
+        let made = tokio::task::spawn_blocking(move || made(&issued, &list, is_own, &view)).await;
         let made = made.map_err(|_| "the node is shutting down")?;
         let ended = SystemClock::boot();
         *next_at = ended.plus(3 * ended.since(begun).unwrap_or_default());
@@ -180,11 +206,32 @@ impl StatusLists {
     }
 }
 
+/// The time at which tokens are recalled. After a restart the local clock may be ahead, which would
+/// hide unexpired tokens.
+fn now_s(state: &State) -> u64 {
+    SystemClock::wall_ms().min(state.calendar_ms()) / 1_000
+}
+
+/// Loads the unexpired tokens of the issuance log in `records` that are in status lists.
+fn recall(
+    issued: &IssuedCredentials<StatusListId>,
+    records: &Path,
+    now_s: u64,
+) -> Result<(), String> {
+    let filter = Filter {
+        listed: true,
+        ..Filter::default()
+    };
+    let list_of = |id: &_| StatusPosition::of(id).list;
+    issued.recall(records, filter, list_of, now_s, SystemClock::boot())
+}
+
 /// Builds a list by checking each token for revocation. The view is read before the tokens; a token
 /// that is added later is checked by its mint.
 fn made(
     issued: &IssuedCredentials<StatusListId>,
     list: &StatusListId,
+    is_own: bool,
     view: &View,
 ) -> Result<Option<StatusList>, Stale> {
     let clock = SystemClock;
@@ -192,11 +239,19 @@ fn made(
         let Some(tokens) = issued.list(list, SystemClock::boot()) else {
             return Ok(None);
         };
-        let revoked = tokens.iter().filter(|token| token.is_revoked(view, &clock));
-        let places = revoked.map(|token| StatusPosition::of(&token.id).index);
-        Ok::<_, Stale>(Some(StatusList {
-            revision: serving.revision(),
-            compressed: compressed(StatusPosition::LIST_LENGTH, places).into(),
+        let indexes = |is_revoked: bool| {
+            let tokens = tokens
+                .iter()
+                .filter(move |it| it.is_revoked(view, &SystemClock) == is_revoked);
+            tokens.map(|token| StatusPosition::of(&token.id).index)
+        };
+        Ok::<_, Stale>(Some(match is_own {
+            true => StatusList::new(serving.revision(), indexes(true)),
+            false => {
+                let valid: HashSet<u32> = indexes(false).collect();
+                let others = (0..StatusPosition::LIST_LENGTH).filter(|it| !valid.contains(it));
+                StatusList::new(serving.revision(), others)
+            }
         }))
     })?;
     Ok(made)
@@ -208,10 +263,18 @@ pub fn all_revoked(view: &View, node: NodeNumber) -> Option<StatusList> {
     let revision = view.revision();
     let issuers = view.issuers();
     let is_revoked = |issuer: &Issuer| issuer.node != node || issuer.state == IssuerState::Revoked;
-    issuers.iter().all(is_revoked).then(|| StatusList {
-        revision,
-        compressed: compressed(StatusPosition::LIST_LENGTH, 0..StatusPosition::LIST_LENGTH).into(),
-    })
+    let is_all = issuers.iter().all(is_revoked);
+    is_all.then(|| StatusList::new(revision, 0..StatusPosition::LIST_LENGTH))
+}
+
+/// The list of a removed node whose tokens no member knows. Any revocation since `issuer` was
+/// registered may cover any of them, so it marks all as revoked.
+pub fn without_tokens(issuer: &Issuer, revoked_at: Revision) -> StatusList {
+    let revoked = match revoked_at <= issuer.opened_at {
+        true => 0,
+        false => StatusPosition::LIST_LENGTH,
+    };
+    StatusList::new(revoked_at, 0..revoked)
 }
 
 /// The URL of a list, in the tokens and in the list itself.

@@ -1,27 +1,29 @@
 //! Fetching a status list at any node. Only the node that minted the tokens knows which index
-//! belongs to which token, so other nodes ask that node.
+//! belongs to which token, so other nodes ask that node. After its removal, they ask the voters,
+//! which have copies of its issuance log.
 
 use std::time::Duration;
 
 use chancery_consensus::{Consensus, PeerContext, PeerHandler, SendError};
 use chancery_credential::{IssuerNumber, NodeNumber, Revision, StatusListId};
 use chancery_wire::peer as pb;
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use thiserror::Error;
 use tonic::Status;
 
-use super::{StatusList, StatusLists};
+use super::{StatusList, StatusLists, Tokens, inherited::Departed};
 
-/// The node that minted the tokens of a list did not return the list.
+/// No node that knows the tokens of a list returned the list.
 #[derive(Debug, Error)]
-#[error("node {node}, which minted the tokens, did not return their status list: {why}")]
+#[error("the status list of the tokens that node {node} minted is unavailable: {why}")]
 pub struct FetchError {
     node: NodeNumber,
     why: String,
 }
 
 impl StatusLists {
-    /// Gets a list from the node that minted its tokens, which may be this one. `None`: no token of
-    /// the list can be valid, or this node's view does not know its issuer yet.
+    /// Gets a list from a node that knows its tokens, which may be this one. `None`: no node knows
+    /// an unexpired token of the list, or this node's view does not know its issuer yet.
     ///
     /// # Errors
     /// [`FetchError`].
@@ -35,15 +37,58 @@ impl StatusLists {
             return Ok(None);
         };
         let node = issuer.node;
-        let found = if node == consensus.node() {
-            let made = self.make(list, consensus.view()).await;
-            made.map_err(ToOwned::to_owned)
-        } else {
-            let asked = ask(consensus, node, list, timeout).await;
-            asked.map_err(|error| error.to_string())
+        let departed = consensus.read_state(|state| Departed::of(state, node));
+        let found = match self
+            .tokens(node == consensus.node(), departed.as_ref())
+            .await
+        {
+            Some(tokens) => {
+                let made = self.make(list, tokens, consensus.view()).await;
+                made.map_err(ToOwned::to_owned)
+            }
+            None => {
+                let mut asked = vec![node];
+                if departed.is_some_and(|it| it.is_removed()) {
+                    let members = consensus.status().members.into_iter();
+                    let voters = members.filter(|it| it.voter && it.number != consensus.node());
+                    asked = voters.map(|voter| voter.number).collect();
+                }
+                let answer = ask_all(consensus, asked, list, timeout).await;
+                answer.map_err(|error| error.to_string())
+            }
         };
         found.map_err(|why| FetchError { node, why })
     }
+
+    /// The tokens of this node, or of a departed one whose log this node has.
+    async fn tokens(&self, is_own: bool, departed: Option<&Departed>) -> Option<Tokens> {
+        match is_own {
+            true => Some(Tokens::Own),
+            false => self.inherited.of(departed?).await.map(Tokens::Inherited),
+        }
+    }
+}
+
+/// The first list that one of `nodes` returns. `None` only if all have answered without one.
+async fn ask_all(
+    consensus: &Consensus,
+    nodes: Vec<NodeNumber>,
+    list: StatusListId,
+    timeout: Duration,
+) -> Result<Option<StatusList>, SendError> {
+    let mut answers = FuturesUnordered::new();
+    for node in nodes {
+        answers.push(ask(consensus, node, list, timeout));
+    }
+    let mut outcome = Ok(None);
+    while let Some(answer) = answers.next().await {
+        match answer {
+            Ok(Some(list)) => return Ok(Some(list)),
+            Ok(None) => {}
+            Err(error) => outcome = Err(error),
+        }
+    }
+    outcome
 }
 
 async fn ask(
@@ -75,7 +120,13 @@ impl PeerHandler<pb::FindStatusListRequest> for StatusLists {
             issuer: IssuerNumber(request.issuer),
             number: request.number,
         };
-        let made = self.make(list, context.view()).await;
+        // A key that this node does not know yet cannot be a removed node's.
+        let node = (context.view().issuer(list.issuer)).map_or(context.to, |issuer| issuer.node);
+        let departed = context.read_state(|state| Departed::of(state, node));
+        let made = match self.tokens(node == context.to, departed.as_ref()).await {
+            Some(tokens) => self.make(list, tokens, context.view()).await,
+            None => Ok(None),
+        };
         let list = made
             .map_err(Status::unavailable)?
             .map(|list| pb::StatusList {

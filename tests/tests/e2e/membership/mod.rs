@@ -8,4 +8,5 @@ mod handover;
 mod join_bundles;
 mod join_tokens;
 mod roles;
+mod status_lists;
 mod transcript;
