@@ -84,6 +84,13 @@ impl Cursor {
         request
     }
 
+    /// Limits the times to which logs that lack their position are rewound.
+    pub(crate) fn limit_times(&mut self, latest_ms: u64) {
+        for position in self.positions.values_mut() {
+            position.received_ms = position.received_ms.min(latest_ms);
+        }
+    }
+
     /// Moves past a response, and removes from it the reports that were seen before.
     pub(crate) fn advance(&mut self, response: &mut v1::ReadCallLogsResponse) {
         self.positions

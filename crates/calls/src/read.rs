@@ -30,7 +30,7 @@ const REWIND_MS: u64 = 60_000;
 ///
 /// If the log ends before the position or differs at it, then an original has lost its end to a power
 /// failure or was replaced, and is read again from a minute earlier. A copy is merely behind, and
-/// returns nothing.
+/// returns nothing, unless all of it is newer than the position.
 ///
 /// # Errors
 /// A file cannot be read.
@@ -56,7 +56,8 @@ pub fn read_log(
         .is_some_and(|first| *first <= position.segment)
         && !contains(directory, &position)?
     {
-        if !is_original {
+        let oldest = numbers.iter().find_map(header_of);
+        if !is_original && oldest.is_none_or(|it| it.created_ms <= position.received_ms) {
             return Ok(v1::ReadCallLogsResponse::default());
         }
         since_ms = since_ms.max(position.received_ms.saturating_sub(REWIND_MS));

@@ -58,6 +58,12 @@ impl Tail {
         self.cursor.request()
     }
 
+    /// Prepares for a cluster that was restored at `restored_ms`. It may give a node's number to
+    /// another node, whose log is then read from that time at the latest.
+    pub fn follow_restore(&mut self, restored_ms: u64) {
+        self.cursor.limit_times(restored_ms);
+    }
+
     /// Moves past the response to [`request`](Self::request). A call that was recorded in advance is
     /// held back until its result arrives. After `max_wait` it is yielded as pending, and a later result
     /// becomes a gap. A silent reporter's gap is held back too, for at most two minutes.
@@ -104,7 +110,11 @@ impl Tail {
 
     fn only_new(&mut self, mut gaps: Vec<v1::CallGap>) -> Vec<v1::CallGap> {
         let now_ms = self.cursor.read_until_ms;
-        gaps.retain(|gap| self.yielded.insert(gap.id.clone(), now_ms).is_none());
+        gaps.retain(|gap| {
+            // An id that contains a node's number can recur after a restore.
+            let seen_ms = self.yielded.insert(gap.id.clone(), now_ms.max(gap.time_ms));
+            seen_ms.is_none_or(|seen_ms| seen_ms < gap.time_ms)
+        });
         gaps
     }
 

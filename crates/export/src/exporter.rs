@@ -9,7 +9,7 @@ use std::{
 
 use chancery_admin::{Failure, Kind};
 use chancery_calls::Tail;
-use chancery_client::v1;
+use chancery_client::{OTHER_CLUSTER, v1};
 use chancery_records::Found;
 use tracing::{info, warn};
 
@@ -154,9 +154,14 @@ impl<'a> Exporter<'a> {
                 break;
             }
             if !self.options.once && refreshed.elapsed() >= REFRESH {
-                // The reads report an outage.
-                if let Ok(writers) = self.source.writers() {
-                    self.follow(&writers)?;
+                match self.source.writers() {
+                    Ok(writers) => self.follow(&writers)?,
+                    Err(failure) if failure.reason == OTHER_CLUSTER => {
+                        self.commit(true)?;
+                        return Err(other_cluster(failure).into());
+                    }
+                    // The reads report an outage.
+                    Err(_) => {}
                 }
                 refreshed = Instant::now();
             }
@@ -200,11 +205,13 @@ impl<'a> Exporter<'a> {
 
     /// Checks the cluster's identity, and schedules the logs that are new.
     fn follow(&mut self, writers: &v1::ListLogWritersResponse) -> Result<(), Error> {
-        let mut nodes = writers.nodes.clone();
+        let nodes = &writers.nodes;
         if matches!(self.source, Source::Cluster(_)) {
             self.check_cluster((writers.lineage_generation, writers.lineage_random))?;
-            // A restored cluster has forgotten some nodes, and reports their logs as lost.
-            nodes.extend(self.checkpoint.mints.keys());
+            self.source.pin(writers);
+            if self.options.logs.contains(&Log::Mints) {
+                self.drop_unlisted(nodes)?;
+            }
         }
         for &log in &self.options.logs {
             let nodes = match log {
@@ -220,6 +227,19 @@ impl<'a> Exporter<'a> {
         Ok(())
     }
 
+    /// Stops reading the issuance logs of the nodes that a restored cluster does not know.
+    fn drop_unlisted(&mut self, nodes: &[u64]) -> io::Result<()> {
+        let mut page = Page::default();
+        for (&node, position) in &mut self.checkpoint.mints {
+            page.gaps
+                .extend(position.set_listed(node, nodes.contains(&node)));
+        }
+        let is_listed = |id: &LogId| id.node.is_none_or(|node| nodes.contains(&node));
+        self.due.retain(|id, _| is_listed(id));
+        (self.status.0.lock().published_ms).retain(|id, _| is_listed(id));
+        self.write(page)
+    }
+
     fn check_cluster(&mut self, lineage: (u64, u64)) -> Result<(), Error> {
         let saved = (
             self.checkpoint.lineage_generation,
@@ -232,6 +252,9 @@ impl<'a> Exporter<'a> {
                     .next("use a separate destination and --state for each cluster")
                     .into());
             }
+            // The first part of a restored cluster's ID is the time of the restore.
+            let restored_ms = lineage.0.saturating_mul(1_000);
+            self.checkpoint.follow_restore(restored_ms);
             let mut page = Page::default();
             for &log in &self.options.logs {
                 let since_ms = match log {
@@ -242,7 +265,7 @@ impl<'a> Exporter<'a> {
                 };
                 page.gaps.push(Gap::new(
                     log,
-                    since_ms,
+                    since_ms.min(restored_ms),
                     now_ms(),
                     "the cluster was restored",
                 ));
@@ -400,4 +423,12 @@ fn unanswered(nodes: &[String]) -> Option<Failure> {
         message: format!("cannot read the call logs of {}", nodes.join(", ")),
         next: "check the nodes with `chancery status`".to_owned(),
     })
+}
+
+fn other_cluster(failure: Failure) -> Failure {
+    let message = "another cluster answers at the nodes' addresses".to_owned();
+    Failure { message, ..failure }.next(
+        "after a restore or a recovery, run `chancery profile pin --endpoint HOST:PORT`, and start \
+         the exporter again with the same state",
+    )
 }

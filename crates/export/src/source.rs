@@ -10,7 +10,7 @@ use std::{
 
 use chancery_admin::Failure;
 use chancery_calls::{CALLS_DIRECTORY, has_segments, merge_reads, read_log};
-use chancery_client::{Call, Client, v1};
+use chancery_client::{Call, Client, ClusterId, v1};
 use chancery_records::{
     InheritedLog, LogFile, RECORDS_DIRECTORY, inherited_directory, inherited_nodes, node_of,
 };
@@ -45,6 +45,16 @@ impl Source {
                 response.nodes = archives.mints.keys().copied().collect();
                 Ok(response)
             }
+        }
+    }
+
+    /// Makes all further reads fail at any other cluster, in whose logs the positions are invalid.
+    pub(crate) fn pin(&self, writers: &v1::ListLogWritersResponse) {
+        if let Self::Cluster(client) = self {
+            let mut id = ClusterId(Default::default());
+            (id.0.generation, id.0.random) = (writers.lineage_generation, writers.lineage_random);
+            // Clones share the pin.
+            drop(client.clone().pinned_to(id));
         }
     }
 

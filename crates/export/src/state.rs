@@ -48,6 +48,17 @@ pub(crate) struct Checkpoint {
     pub target: String,
 }
 
+impl Checkpoint {
+    /// Prepares the positions for a restored cluster, which may reuse revisions and node numbers.
+    pub(crate) fn follow_restore(&mut self, restored_ms: u64) {
+        self.audit.follow_restore();
+        self.calls.follow_restore(restored_ms);
+        for position in self.mints.values_mut() {
+            position.follow_restore(restored_ms);
+        }
+    }
+}
+
 /// A state directory, locked for this process.
 pub(crate) struct StateDirectory {
     path: PathBuf,

@@ -17,6 +17,7 @@ use chancery_tests::{
     cluster::{Cluster, long_retries},
     exporter::{Exporter, files},
     network::Network,
+    node::Node,
     until::until,
 };
 use serde_json::Value;
@@ -206,6 +207,81 @@ async fn an_export_continues_with_gaps_after_a_lost_node_and_a_recovery() {
             [1, 1]
         );
     }
+}
+
+/// Replaces the cluster with one that is restored from `backup`. Returns its node's position.
+async fn restore(cluster: &mut Cluster, backup: &str) -> usize {
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let position = cluster.request();
+    let node = &cluster.nodes[position];
+    let (name, api, peer, san) = (&node.name, node.api(), node.peer(), node.address);
+    let line = format!(
+        "restore {backup} --key backup.key --ca ca --dir {name} --name {name} --san {san} \
+         --api {api} --peer {peer} --profile profile"
+    );
+    succeed(cluster, &line);
+    cluster.start(position);
+    cluster.serving(position).await;
+    succeed(
+        cluster,
+        "resume everything --reason restored --profile profile",
+    );
+    position
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_record_is_exported_once_although_restores_reuse_revisions_and_node_numbers() {
+    let mut cluster = Cluster::of(1).await;
+    let out = cluster.path().join("out");
+    let agent = Agent::register(&cluster, "billing").await;
+    let add_owner = |cluster: &Cluster, name: &str| {
+        succeed(
+            cluster,
+            &format!("owner add {name} --reason {name} --profile profile"),
+        );
+    };
+    let back_up = |cluster: &Cluster, name: &str| {
+        succeed(
+            cluster,
+            &format!("backup create {name} --for backup.pub --profile profile"),
+        );
+    };
+    succeed(&cluster, "backup key");
+    back_up(&cluster, "older");
+    export_mints(&cluster, &[]).await;
+    // Only the last restore brings this change to the exporter.
+    add_owner(&cluster, "change-0");
+    back_up(&cluster, "newer");
+
+    for (round, backup) in (1..).zip(["older", "older", "newer"]) {
+        let first = restore(&mut cluster, backup).await;
+        add_owner(&cluster, &format!("change-{round}"));
+        report_at(&cluster, round, &[first]).await;
+        let mut minters = vec![first];
+        if round == 1 {
+            // The next cluster has fewer revisions, and no node with this one's number.
+            minters.push(cluster.join().await);
+        }
+        let mut ids = Vec::new();
+        for position in minters {
+            let client = agent.at(&cluster, &[position]);
+            let minted = until("the node mints", || async { mint(&client).await.ok() });
+            ids.push(minted.await.token_id);
+        }
+        export_mints(&cluster, &ids).await;
+    }
+    let mut reasons = column(&out.join("audit"), "reason");
+    reasons.retain(|it| it.starts_with("change-"));
+    assert_eq!(reasons, ["change-0", "change-1", "change-2", "change-3"]);
+    let actors = column(&out.join("audit"), "actor");
+    let beginnings = actors.iter().filter(|it| *it == "birth").count();
+    assert_eq!(
+        beginnings, 3,
+        "the cluster's creation, and a restore of each backup"
+    );
+    assert_eq!(count_once(&out.join("calls"), "id"), 300);
+    assert!(count_once(&out.join("mints"), "id") >= 4);
+    assert!(column(&out.join("gaps"), "origin").contains(&"node:103".to_owned()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -285,3 +285,43 @@ async fn closing_with_a_full_queue_still_syncs_and_indexes_the_log() {
     closing.await;
     assert!(files::index_path(directory.path(), 1).exists());
 }
+
+#[tokio::test]
+async fn another_log_under_the_same_node_number_is_read_after_a_restore() {
+    let (restored_ms, mut rng) = (NOW_MS - 600_000, Rng::with_seed(1));
+    let (previous, restored) = (tempdir().unwrap(), tempdir().unwrap());
+    // The previous cluster has kept running after the restore.
+    let mut tail = Tail::new(0);
+    let log = open(previous.path()).await;
+    store(&log, 1, false, Vec::new()).await;
+    drain(&mut tail, &[previous.path()], NOW_MS);
+    let mut report = report(&mut rng, 2, 1);
+    report.time_ms = restored_ms + 1;
+    let log = open(restored.path()).await;
+    append(&log, &report).await;
+
+    tail.follow_restore(restored_ms);
+    for is_original in [true, false] {
+        let read = read_log(restored.path(), &tail.request(), is_original).unwrap();
+        assert_eq!(read.reports.len(), 1, "{is_original}");
+    }
+}
+
+#[test]
+fn a_second_loss_of_a_node_number_is_another_gap() {
+    let mut tail = Tail::new(0);
+    let mut gaps = |lost_ms, read_ms| {
+        let mut response = v1::ReadCallLogsResponse::default();
+        response.read_until_ms = read_ms;
+        response.gaps.push(v1::CallGap {
+            id: "removed-102".to_owned(),
+            time_ms: lost_ms,
+            ..v1::CallGap::default()
+        });
+        tail.advance(response, MINUTE).gaps.len()
+    };
+    assert_eq!(
+        [gaps(50, 10), gaps(50, 20), gaps(50, 60), gaps(90, 95)],
+        [1, 0, 0, 1]
+    );
+}

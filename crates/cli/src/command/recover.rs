@@ -16,7 +16,7 @@ use super::{
     init::next_cluster_id,
     node::request::CONFIG_FILE,
     profile::Successor,
-    restore::{COLUMNS, NEXT, NewClusterView, restorer},
+    restore::{COLUMNS, NewClusterView, restorer},
 };
 use crate::{output::Output, shell::shell_word};
 
@@ -110,11 +110,11 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     }
     output.record(&begun, &COLUMNS)?;
     output.note(&format!(
-        "\nThe previous data is in `{}`.\nnext: chancery serve --config {}\n{}\n{}\n{NEXT}",
+        "\nThe previous data is in `{}`.\nnext: chancery serve --config {}\n{}\n{}",
         former.display(),
         shell_word(&args.dir.join(CONFIG_FILE)),
         successor.advice(),
-        begun.who_resumes()
+        begun.next_steps()
     ));
     Ok(())
 }

@@ -12,6 +12,7 @@ use chancery_admission::{
 use chancery_backup::{Archive, BackupLocation, FirstNode, Restored, first_node_after, restore};
 use chancery_client::{ClusterId, Profile};
 use chancery_credential::{KeyThumbprint, Revision};
+use chancery_server::CLUSTER_VERSION;
 use clap::Args;
 use serde::Serialize;
 use tokio::runtime::Handle;
@@ -74,6 +75,7 @@ pub struct NewClusterView {
     agents: usize,
     as_of_revision: u64,
     as_of: String,
+    cluster_version: u32,
     /// The only operator who may resume the cluster.
     resumed_by: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -99,13 +101,30 @@ impl NewClusterView {
             agents: restored.agents,
             as_of_revision: restored.former.0,
             as_of,
+            cluster_version: restored.version,
             resumed_by: restored.resumed_by.as_ref().map(ToString::to_string),
             profile: None,
         }
     }
 
+    /// The steps for the operator once the new cluster's first node runs.
+    pub fn next_steps(&self) -> String {
+        let (mut steps, version) = (
+            format!("{}\n{NEXT}", self.who_resumes()),
+            self.cluster_version,
+        );
+        if version < CLUSTER_VERSION {
+            steps += &format!(
+                "\nThe cluster starts at version {version}. Newer features, such as `chancery \
+                 export`, may be refused\nuntil you raise it to {CLUSTER_VERSION}:\n  chancery \
+                 cluster upgrade"
+            );
+        }
+        steps
+    }
+
     /// A message that says which operators can resume the new cluster, which starts suspended.
-    pub fn who_resumes(&self) -> String {
+    fn who_resumes(&self) -> String {
         match &self.resumed_by {
             Some(name) => format!(
                 "The cluster starts suspended. Only operator {name} can resume the cluster, and \
@@ -141,10 +160,10 @@ pub async fn run(args: &RestoreArgs, output: Output) -> Result<(), Failure> {
     }
     output.record(&begun, &COLUMNS)?;
     output.note(&format!(
-        "\nnext: chancery serve --config {}\n{}\n{}\n{NEXT}",
+        "\nnext: chancery serve --config {}\n{}\n{}",
         shell_word(&args.request.dir.join(CONFIG_FILE)),
         successor.advice(),
-        begun.who_resumes()
+        begun.next_steps()
     ));
     Ok(())
 }
@@ -247,8 +266,7 @@ fn check_is_free(directory: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The steps for the operator once the restored cluster's first node runs.
-pub const NEXT: &str = "\
+const NEXT: &str = "\
 Then repeat any suspensions and removals that are missing from the restored data. If agents use
 certificates, run `chancery workload-root renew` to certify this node's issuing CA and revoke the
 CAs of the previous nodes. Then allow agents to get tokens again:

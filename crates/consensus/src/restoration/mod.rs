@@ -57,6 +57,8 @@ pub struct Restored {
     pub former: Revision,
     /// The first revision of the restored cluster.
     pub revision: Revision,
+    /// The cluster version, which is that of the previous cluster.
+    pub version: u32,
     /// How many agents are registered.
     pub agents: usize,
     /// The only operator who may resume the cluster; `None` if every responder may.
@@ -151,6 +153,7 @@ impl Restoration {
         Ok(Restored {
             former,
             revision,
+            version: state.version(),
             agents: state.agent_count(),
             resumed_by,
         })

@@ -4,7 +4,7 @@ use chancery_admin::Failure;
 use chancery_client::v1;
 use prost::Message;
 
-use super::Page;
+use super::{Page, exported::Exported};
 use crate::{Log, Source, now_ms, tables::Gap};
 
 #[derive(Clone, PartialEq, Message)]
@@ -17,6 +17,9 @@ pub(crate) struct AuditPosition {
     /// A gap has been exported for the evictions before this revision.
     #[prost(uint64, tag = "3")]
     evicted_before: u64,
+    /// Absent in a position that release 0.2.0 saved.
+    #[prost(message, optional, tag = "4")]
+    exported: Option<Exported>,
 }
 
 pub(crate) fn read_audit(source: &Source, position: &mut AuditPosition) -> Result<Page, Failure> {
@@ -26,7 +29,18 @@ pub(crate) fn read_audit(source: &Source, position: &mut AuditPosition) -> Resul
 }
 
 impl AuditPosition {
-    fn advance(&mut self, response: v1::ReadAuditLogResponse, asked_ms: u64) -> Page {
+    /// Starts over in the log of a restored cluster.
+    pub(crate) fn follow_restore(&mut self) {
+        self.exported().rewind();
+        (self.next_revision, self.evicted_before) = (0, 0);
+    }
+
+    fn exported(&mut self) -> &mut Exported {
+        let released = || Exported::before(self.next_revision, self.read_ms);
+        self.exported.get_or_insert_with(released)
+    }
+
+    fn advance(&mut self, mut response: v1::ReadAuditLogResponse, asked_ms: u64) -> Page {
         let mut gaps = Vec::new();
         let expired_ms = asked_ms.saturating_sub(response.retention_ms);
         if (1..expired_ms).contains(&self.read_ms) {
@@ -41,9 +55,15 @@ impl AuditPosition {
             );
             gaps.push(Gap::new(Log::Audit, self.read_ms, asked_ms, &cause));
         }
+        let next = response
+            .entries
+            .last()
+            .map(|it| it.revision.saturating_add(1));
+        let exported = self.exported();
+        response.entries.retain(|entry| exported.add(entry));
+        self.next_revision = next.unwrap_or(self.next_revision);
         if let Some(last) = response.entries.last() {
-            (self.next_revision, self.read_ms) =
-                (last.revision.saturating_add(1), last.log_time_ms);
+            self.read_ms = last.log_time_ms;
         }
         if !response.has_more {
             self.read_ms = asked_ms;

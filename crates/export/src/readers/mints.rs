@@ -16,6 +16,7 @@ use crate::{
 
 /// The offset of a segment whose rest is skipped. A gap has been exported for it.
 const SKIPPED: u64 = u64::MAX;
+const LOST: &str = "the node was removed without handing over all of its log";
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct MintPosition {
@@ -41,6 +42,13 @@ pub(crate) struct MintPosition {
     /// Whether the log has been read to its end since its node was removed.
     #[prost(bool, tag = "7")]
     pub is_finished: bool,
+    /// When the cluster was restored, until the position has been found in the node's log again.
+    /// Otherwise 0. A restored cluster can give the node's number to another node.
+    #[prost(uint64, tag = "8")]
+    restored_ms: u64,
+    /// Whether the cluster has no node with this number.
+    #[prost(bool, tag = "9")]
+    is_unlisted: bool,
 }
 
 #[derive(Default)]
@@ -106,9 +114,9 @@ impl MintReader {
             listing = source.segments(node, position.segment)?;
         }
         (self.listing, self.listed_ms, self.index) = (listing, listed_ms, 0);
-        if self.listing.state() == LogState::Live
-            && (1..position.segment).contains(&self.listing.newest)
-        {
+        // Otherwise, a shorter log is an incomplete copy.
+        let may_be_replaced = self.listing.state() == LogState::Live || position.restored_ms != 0;
+        if may_be_replaced && (1..position.segment).contains(&self.listing.newest) {
             self.restart(position, page);
         } else if self.listing.segments.is_empty() {
             self.reach_end(position, page);
@@ -165,8 +173,7 @@ impl MintReader {
         let is_removed = matches!(state, LogState::HandedOver | LogState::Lost);
         if is_removed && !position.is_finished {
             if state == LogState::Lost {
-                let cause = "the node was removed without handing over all of its log";
-                page.gaps.push(position.gap(self.listed_ms, cause));
+                page.gaps.push(position.gap(self.listed_ms, LOST));
             } else if self.listing.newest < position.segment {
                 let cause = "the removed node's log expired before its end was exported";
                 page.gaps.push(position.gap(self.listed_ms, cause));
@@ -186,10 +193,15 @@ impl MintReader {
     fn restart(&mut self, position: &mut MintPosition, page: &mut Page) {
         page.gaps
             .push(position.gap(self.listed_ms, "the node's log was replaced"));
+        let mut replaced_ms = position.created_ms.max(position.replaced_ms);
+        if position.restored_ms != 0 {
+            // The previous cluster may have kept running beside the restored one.
+            replaced_ms = replaced_ms.min(position.restored_ms);
+        }
         *position = MintPosition {
             offset: SKIPPED,
             read_ms: position.read_ms,
-            replaced_ms: position.created_ms.max(position.replaced_ms),
+            replaced_ms,
             ..MintPosition::default()
         };
         *self = Self::default();
@@ -215,6 +227,23 @@ enum Next {
 }
 
 impl MintPosition {
+    pub(crate) fn follow_restore(&mut self, restored_ms: u64) {
+        self.restored_ms = restored_ms;
+        self.replaced_ms = self.replaced_ms.min(restored_ms);
+    }
+
+    /// Notes whether the cluster knows the node. Returns a gap if it has forgotten an unfinished log.
+    pub(crate) fn set_listed(&mut self, node: u64, is_listed: bool) -> Option<Gap> {
+        if std::mem::replace(&mut self.is_unlisted, !is_listed) != is_listed {
+            return None;
+        }
+        let was_finished = std::mem::replace(&mut self.is_finished, !is_listed);
+        (!is_listed && !was_finished).then(|| Gap {
+            origin: format!("node:{node}"),
+            ..self.gap(now_ms(), LOST)
+        })
+    }
+
     /// Moves past the complete frames in `stream`, and adds the new ones to `page`.
     fn take_frames(&mut self, segment: u64, stream: &mut SegmentStream, page: &mut Page) -> Next {
         while let Some(frame) = stream.pop() {
@@ -229,6 +258,7 @@ impl MintPosition {
                 Streamed::Header { created_ms, .. } if created_ms != self.created_ms => {
                     return Next::Restart;
                 }
+                Streamed::Header { .. } => self.restored_ms = 0,
                 Streamed::Broken => {
                     if (self.segment, self.offset) != (segment, SKIPPED) {
                         let cause = format!("segment {segment} is damaged after byte {offset}");
@@ -268,6 +298,7 @@ impl MintPosition {
             page.gaps.push(self.gap(created_ms, &cause));
         }
         (self.segment, self.created_ms, self.offset) = (segment, created_ms, SKIPPED);
+        self.restored_ms = 0;
         if !is_exported {
             (self.offset, self.replaced_ms) = (0, 0);
         }

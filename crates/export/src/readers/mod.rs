@@ -2,6 +2,7 @@
 
 mod audit;
 mod calls;
+mod exported;
 mod mints;
 
 use chancery_client::v1;

@@ -118,7 +118,7 @@ impl Calls {
             Code::FailedPrecondition,
             "VERSION_TOO_LOW",
             format!("this call needs cluster version {RECORDING_SINCE}"),
-            "upgrade every node, and raise the cluster version",
+            "upgrade every node, and then run `chancery cluster upgrade`",
         ))
     }
 }
