@@ -1,15 +1,22 @@
 //! `chancery cluster upgrade`.
 
-use chancery_admin::{Failure, write::CommittedView};
-use chancery_client::v1;
+use std::time::Duration;
+
+use chancery_admin::{Failure, time::DurationArg, write::CommittedView};
+use chancery_client::{Client, v1};
 use clap::{Args, Subcommand};
+use futures::future::join_all;
 use serde::Serialize;
 
+use super::node::is_member;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
     write_args::WriteArgs,
 };
+
+/// The timeout for the status of one node.
+const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(3));
 
 /// The cluster as a whole.
 #[derive(Debug, Subcommand)]
@@ -33,7 +40,7 @@ impl ClusterCommand {
 /// Arguments of `cluster upgrade`.
 #[derive(Debug, Args)]
 pub struct UpgradeArgs {
-    /// Cluster version to upgrade to [default: the newest version that all nodes support]
+    /// Cluster version to upgrade to [default: the newest version that any node supports]
     #[arg(long, value_name = "NUMBER")]
     version: Option<u32>,
     #[command(flatten)]
@@ -45,6 +52,8 @@ pub struct UpgradeArgs {
 #[derive(Serialize)]
 struct UpgradeView {
     cluster_version: u32,
+    /// False if the cluster had this version already.
+    changed: bool,
     committed: CommittedView,
 }
 
@@ -56,18 +65,37 @@ const COLUMNS: [Column; 3] = [
 
 async fn upgrade(args: &UpgradeArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
+    let statuses = statuses(&args.cluster).await?;
+    let members = statuses
+        .iter()
+        .flat_map(|it| &it.nodes)
+        .filter(|it| is_member(it));
+    // Without a version, a node of the previous release would confirm that release's version.
+    let newest = members.filter_map(|it| it.knows_version).max();
     let request = v1::UpgradeRequest {
         meta: write.meta(),
-        version: args.version.unwrap_or(0),
+        version: args.version.or(newest).unwrap_or(0),
     };
     let upgraded = write
         .send(args.cluster.client()?.upgrade_cluster(request))
         .await?;
-    output.record(
-        &UpgradeView {
-            cluster_version: upgraded.version,
-            committed: CommittedView::of(upgraded.committed)?,
-        },
-        &COLUMNS,
-    )
+    let mut committed = CommittedView::of(upgraded.committed)?;
+    let changed = (statuses.iter()).all(|it| it.cluster_version < upgraded.version);
+    if !changed {
+        "unchanged".clone_into(&mut committed.reached);
+    }
+    let view = UpgradeView {
+        cluster_version: upgraded.version,
+        changed,
+        committed,
+    };
+    output.record(&view, &COLUMNS)
+}
+
+/// The statuses of the nodes that answer.
+async fn statuses(cluster: &ClusterArgs) -> Result<Vec<v1::StatusResponse>, Failure> {
+    let clients = cluster.refreshed().await?.client_per_node(TIMEOUT)?;
+    let ask = |client: &Client| client.status(v1::StatusRequest::default()).into_future();
+    let answers = join_all(clients.iter().map(|(_, client)| ask(client))).await;
+    Ok(answers.into_iter().flatten().collect())
 }

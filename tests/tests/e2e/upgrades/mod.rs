@@ -1,6 +1,7 @@
 //! Clusters of released builds are upgraded to this build under load,
 //! node by node. `make test-all` provides the released binaries.
 
+mod advice;
 mod files;
 mod gateways;
 mod handover;
