@@ -610,6 +610,254 @@ func (x *ReadAuditLogResponse) GetRetentionMs() uint64 {
 	return 0
 }
 
+// The request of `ExportService.ReportExporter`.
+type ReportExporterRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Where the exporter writes, which identifies it. At most 4,096 bytes.
+	Destination string `protobuf:"bytes,1,opt,name=destination,proto3" json:"destination,omitempty"`
+	// How far the destination is behind the logs, beyond the exporter's interval, in milliseconds.
+	DelayMs uint64 `protobuf:"varint,2,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	// Makes the node forget the exporter, because it will not run again.
+	Retired       bool `protobuf:"varint,3,opt,name=retired,proto3" json:"retired,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportExporterRequest) Reset() {
+	*x = ReportExporterRequest{}
+	mi := &file_chancery_v1_export_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportExporterRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportExporterRequest) ProtoMessage() {}
+
+func (x *ReportExporterRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_export_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportExporterRequest.ProtoReflect.Descriptor instead.
+func (*ReportExporterRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_export_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ReportExporterRequest) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
+func (x *ReportExporterRequest) GetDelayMs() uint64 {
+	if x != nil {
+		return x.DelayMs
+	}
+	return 0
+}
+
+func (x *ReportExporterRequest) GetRetired() bool {
+	if x != nil {
+		return x.Retired
+	}
+	return false
+}
+
+// The response of `ExportService.ReportExporter`.
+type ReportExporterResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportExporterResponse) Reset() {
+	*x = ReportExporterResponse{}
+	mi := &file_chancery_v1_export_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportExporterResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportExporterResponse) ProtoMessage() {}
+
+func (x *ReportExporterResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_export_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportExporterResponse.ProtoReflect.Descriptor instead.
+func (*ReportExporterResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_export_proto_rawDescGZIP(), []int{10}
+}
+
+// The request of `ExportService.ListExporters`.
+type ListExportersRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListExportersRequest) Reset() {
+	*x = ListExportersRequest{}
+	mi := &file_chancery_v1_export_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListExportersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListExportersRequest) ProtoMessage() {}
+
+func (x *ListExportersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_export_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListExportersRequest.ProtoReflect.Descriptor instead.
+func (*ListExportersRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_export_proto_rawDescGZIP(), []int{11}
+}
+
+// The response of `ExportService.ListExporters`.
+type ListExportersResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The 64 exporters that reported last, at most.
+	Exporters     []*ExporterStatus `protobuf:"bytes,1,rep,name=exporters,proto3" json:"exporters,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListExportersResponse) Reset() {
+	*x = ListExportersResponse{}
+	mi := &file_chancery_v1_export_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListExportersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListExportersResponse) ProtoMessage() {}
+
+func (x *ListExportersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_export_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListExportersResponse.ProtoReflect.Descriptor instead.
+func (*ListExportersResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_export_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ListExportersResponse) GetExporters() []*ExporterStatus {
+	if x != nil {
+		return x.Exporters
+	}
+	return nil
+}
+
+// An exporter's last report.
+type ExporterStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `ReportExporterRequest.destination`.
+	Destination string `protobuf:"bytes,1,opt,name=destination,proto3" json:"destination,omitempty"`
+	// `ReportExporterRequest.delay_ms`.
+	DelayMs uint64 `protobuf:"varint,2,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	// The report's age, in milliseconds.
+	AgeMs         uint64 `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExporterStatus) Reset() {
+	*x = ExporterStatus{}
+	mi := &file_chancery_v1_export_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExporterStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExporterStatus) ProtoMessage() {}
+
+func (x *ExporterStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_export_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExporterStatus.ProtoReflect.Descriptor instead.
+func (*ExporterStatus) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_export_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ExporterStatus) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
+func (x *ExporterStatus) GetDelayMs() uint64 {
+	if x != nil {
+		return x.DelayMs
+	}
+	return 0
+}
+
+func (x *ExporterStatus) GetAgeMs() uint64 {
+	if x != nil {
+		return x.AgeMs
+	}
+	return 0
+}
+
 var File_chancery_v1_export_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_export_proto_rawDesc = "" +
@@ -648,17 +896,31 @@ const file_chancery_v1_export_proto_rawDesc = "" +
 	"\aentries\x18\x01 \x03(\v2\x19.chancery.v1.HistoryEntryR\aentries\x12\x19\n" +
 	"\bhas_more\x18\x02 \x01(\bR\ahasMore\x126\n" +
 	"\x17evicted_before_revision\x18\x03 \x01(\x04R\x15evictedBeforeRevision\x12!\n" +
-	"\fretention_ms\x18\x04 \x01(\x04R\vretentionMs*h\n" +
+	"\fretention_ms\x18\x04 \x01(\x04R\vretentionMs\"n\n" +
+	"\x15ReportExporterRequest\x12 \n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x19\n" +
+	"\bdelay_ms\x18\x02 \x01(\x04R\adelayMs\x12\x18\n" +
+	"\aretired\x18\x03 \x01(\bR\aretired\"\x18\n" +
+	"\x16ReportExporterResponse\"\x16\n" +
+	"\x14ListExportersRequest\"R\n" +
+	"\x15ListExportersResponse\x129\n" +
+	"\texporters\x18\x01 \x03(\v2\x1b.chancery.v1.ExporterStatusR\texporters\"d\n" +
+	"\x0eExporterStatus\x12 \n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x19\n" +
+	"\bdelay_ms\x18\x02 \x01(\x04R\adelayMs\x12\x15\n" +
+	"\x06age_ms\x18\x03 \x01(\x04R\x05ageMs*h\n" +
 	"\bLogState\x12\x19\n" +
 	"\x15LOG_STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eLOG_STATE_LIVE\x10\x01\x12\x19\n" +
 	"\x15LOG_STATE_HANDED_OVER\x10\x02\x12\x12\n" +
-	"\x0eLOG_STATE_LOST\x10\x032\xf8\x02\n" +
+	"\x0eLOG_STATE_LOST\x10\x032\xab\x04\n" +
 	"\rExportService\x12Y\n" +
 	"\x0eListLogWriters\x12\".chancery.v1.ListLogWritersRequest\x1a#.chancery.v1.ListLogWritersResponse\x12\\\n" +
 	"\x0fListLogSegments\x12#.chancery.v1.ListLogSegmentsRequest\x1a$.chancery.v1.ListLogSegmentsResponse\x12Y\n" +
 	"\x0eReadLogSegment\x12\".chancery.v1.ReadLogSegmentRequest\x1a#.chancery.v1.ReadLogSegmentResponse\x12S\n" +
-	"\fReadAuditLog\x12 .chancery.v1.ReadAuditLogRequest\x1a!.chancery.v1.ReadAuditLogResponseB-\n" +
+	"\fReadAuditLog\x12 .chancery.v1.ReadAuditLogRequest\x1a!.chancery.v1.ReadAuditLogResponse\x12Y\n" +
+	"\x0eReportExporter\x12\".chancery.v1.ReportExporterRequest\x1a#.chancery.v1.ReportExporterResponse\x12V\n" +
+	"\rListExporters\x12!.chancery.v1.ListExportersRequest\x1a\".chancery.v1.ListExportersResponseB-\n" +
 	"\vchancery.v1B\x06ExportZ\x16chancery/v1;chanceryv1b\x06proto3"
 
 var (
@@ -674,7 +936,7 @@ func file_chancery_v1_export_proto_rawDescGZIP() []byte {
 }
 
 var file_chancery_v1_export_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_chancery_v1_export_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_chancery_v1_export_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_chancery_v1_export_proto_goTypes = []any{
 	(LogState)(0),                   // 0: chancery.v1.LogState
 	(*LogSegment)(nil),              // 1: chancery.v1.LogSegment
@@ -686,26 +948,36 @@ var file_chancery_v1_export_proto_goTypes = []any{
 	(*ReadLogSegmentResponse)(nil),  // 7: chancery.v1.ReadLogSegmentResponse
 	(*ReadAuditLogRequest)(nil),     // 8: chancery.v1.ReadAuditLogRequest
 	(*ReadAuditLogResponse)(nil),    // 9: chancery.v1.ReadAuditLogResponse
-	(*HistoryEntry)(nil),            // 10: chancery.v1.HistoryEntry
+	(*ReportExporterRequest)(nil),   // 10: chancery.v1.ReportExporterRequest
+	(*ReportExporterResponse)(nil),  // 11: chancery.v1.ReportExporterResponse
+	(*ListExportersRequest)(nil),    // 12: chancery.v1.ListExportersRequest
+	(*ListExportersResponse)(nil),   // 13: chancery.v1.ListExportersResponse
+	(*ExporterStatus)(nil),          // 14: chancery.v1.ExporterStatus
+	(*HistoryEntry)(nil),            // 15: chancery.v1.HistoryEntry
 }
 var file_chancery_v1_export_proto_depIdxs = []int32{
 	1,  // 0: chancery.v1.ListLogSegmentsResponse.segments:type_name -> chancery.v1.LogSegment
 	0,  // 1: chancery.v1.ListLogSegmentsResponse.state:type_name -> chancery.v1.LogState
 	1,  // 2: chancery.v1.ReadLogSegmentRequest.segment:type_name -> chancery.v1.LogSegment
-	10, // 3: chancery.v1.ReadAuditLogResponse.entries:type_name -> chancery.v1.HistoryEntry
-	2,  // 4: chancery.v1.ExportService.ListLogWriters:input_type -> chancery.v1.ListLogWritersRequest
-	4,  // 5: chancery.v1.ExportService.ListLogSegments:input_type -> chancery.v1.ListLogSegmentsRequest
-	6,  // 6: chancery.v1.ExportService.ReadLogSegment:input_type -> chancery.v1.ReadLogSegmentRequest
-	8,  // 7: chancery.v1.ExportService.ReadAuditLog:input_type -> chancery.v1.ReadAuditLogRequest
-	3,  // 8: chancery.v1.ExportService.ListLogWriters:output_type -> chancery.v1.ListLogWritersResponse
-	5,  // 9: chancery.v1.ExportService.ListLogSegments:output_type -> chancery.v1.ListLogSegmentsResponse
-	7,  // 10: chancery.v1.ExportService.ReadLogSegment:output_type -> chancery.v1.ReadLogSegmentResponse
-	9,  // 11: chancery.v1.ExportService.ReadAuditLog:output_type -> chancery.v1.ReadAuditLogResponse
-	8,  // [8:12] is the sub-list for method output_type
-	4,  // [4:8] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	15, // 3: chancery.v1.ReadAuditLogResponse.entries:type_name -> chancery.v1.HistoryEntry
+	14, // 4: chancery.v1.ListExportersResponse.exporters:type_name -> chancery.v1.ExporterStatus
+	2,  // 5: chancery.v1.ExportService.ListLogWriters:input_type -> chancery.v1.ListLogWritersRequest
+	4,  // 6: chancery.v1.ExportService.ListLogSegments:input_type -> chancery.v1.ListLogSegmentsRequest
+	6,  // 7: chancery.v1.ExportService.ReadLogSegment:input_type -> chancery.v1.ReadLogSegmentRequest
+	8,  // 8: chancery.v1.ExportService.ReadAuditLog:input_type -> chancery.v1.ReadAuditLogRequest
+	10, // 9: chancery.v1.ExportService.ReportExporter:input_type -> chancery.v1.ReportExporterRequest
+	12, // 10: chancery.v1.ExportService.ListExporters:input_type -> chancery.v1.ListExportersRequest
+	3,  // 11: chancery.v1.ExportService.ListLogWriters:output_type -> chancery.v1.ListLogWritersResponse
+	5,  // 12: chancery.v1.ExportService.ListLogSegments:output_type -> chancery.v1.ListLogSegmentsResponse
+	7,  // 13: chancery.v1.ExportService.ReadLogSegment:output_type -> chancery.v1.ReadLogSegmentResponse
+	9,  // 14: chancery.v1.ExportService.ReadAuditLog:output_type -> chancery.v1.ReadAuditLogResponse
+	11, // 15: chancery.v1.ExportService.ReportExporter:output_type -> chancery.v1.ReportExporterResponse
+	13, // 16: chancery.v1.ExportService.ListExporters:output_type -> chancery.v1.ListExportersResponse
+	11, // [11:17] is the sub-list for method output_type
+	5,  // [5:11] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_export_proto_init() }
@@ -720,7 +992,7 @@ func file_chancery_v1_export_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_export_proto_rawDesc), len(file_chancery_v1_export_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   9,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

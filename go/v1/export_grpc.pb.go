@@ -23,6 +23,8 @@ const (
 	ExportService_ListLogSegments_FullMethodName = "/chancery.v1.ExportService/ListLogSegments"
 	ExportService_ReadLogSegment_FullMethodName  = "/chancery.v1.ExportService/ReadLogSegment"
 	ExportService_ReadAuditLog_FullMethodName    = "/chancery.v1.ExportService/ReadAuditLog"
+	ExportService_ReportExporter_FullMethodName  = "/chancery.v1.ExportService/ReportExporter"
+	ExportService_ListExporters_FullMethodName   = "/chancery.v1.ExportService/ListExporters"
 )
 
 // ExportServiceClient is the client API for ExportService service.
@@ -30,7 +32,8 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Serves the issuance logs and the audit log to `chancery export`, which reads calls with
-// `CallService.ReadCallLogs`. Any node answers for all nodes. Every method needs the auditor role.
+// `CallService.ReadCallLogs`. Any node answers for all nodes. Every method except `ListExporters`
+// needs the auditor role.
 // The format of a segment is internal, and can change with the cluster version.
 type ExportServiceClient interface {
 	// Lists the current and removed nodes that have written logs.
@@ -41,6 +44,10 @@ type ExportServiceClient interface {
 	ReadLogSegment(ctx context.Context, in *ReadLogSegmentRequest, opts ...grpc.CallOption) (*ReadLogSegmentResponse, error)
 	// Reads the audit log, oldest entries first. It omits the heads of the nodes' logs.
 	ReadAuditLog(ctx context.Context, in *ReadAuditLogRequest, opts ...grpc.CallOption) (*ReadAuditLogResponse, error)
+	// Stores an exporter's progress in the responding node's memory, for seven days.
+	ReportExporter(ctx context.Context, in *ReportExporterRequest, opts ...grpc.CallOption) (*ReportExporterResponse, error)
+	// Lists the exporters that have reported to the responding node. Any operator may call it.
+	ListExporters(ctx context.Context, in *ListExportersRequest, opts ...grpc.CallOption) (*ListExportersResponse, error)
 }
 
 type exportServiceClient struct {
@@ -91,12 +98,33 @@ func (c *exportServiceClient) ReadAuditLog(ctx context.Context, in *ReadAuditLog
 	return out, nil
 }
 
+func (c *exportServiceClient) ReportExporter(ctx context.Context, in *ReportExporterRequest, opts ...grpc.CallOption) (*ReportExporterResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReportExporterResponse)
+	err := c.cc.Invoke(ctx, ExportService_ReportExporter_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *exportServiceClient) ListExporters(ctx context.Context, in *ListExportersRequest, opts ...grpc.CallOption) (*ListExportersResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListExportersResponse)
+	err := c.cc.Invoke(ctx, ExportService_ListExporters_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ExportServiceServer is the server API for ExportService service.
 // All implementations must embed UnimplementedExportServiceServer
 // for forward compatibility.
 //
 // Serves the issuance logs and the audit log to `chancery export`, which reads calls with
-// `CallService.ReadCallLogs`. Any node answers for all nodes. Every method needs the auditor role.
+// `CallService.ReadCallLogs`. Any node answers for all nodes. Every method except `ListExporters`
+// needs the auditor role.
 // The format of a segment is internal, and can change with the cluster version.
 type ExportServiceServer interface {
 	// Lists the current and removed nodes that have written logs.
@@ -107,6 +135,10 @@ type ExportServiceServer interface {
 	ReadLogSegment(context.Context, *ReadLogSegmentRequest) (*ReadLogSegmentResponse, error)
 	// Reads the audit log, oldest entries first. It omits the heads of the nodes' logs.
 	ReadAuditLog(context.Context, *ReadAuditLogRequest) (*ReadAuditLogResponse, error)
+	// Stores an exporter's progress in the responding node's memory, for seven days.
+	ReportExporter(context.Context, *ReportExporterRequest) (*ReportExporterResponse, error)
+	// Lists the exporters that have reported to the responding node. Any operator may call it.
+	ListExporters(context.Context, *ListExportersRequest) (*ListExportersResponse, error)
 	mustEmbedUnimplementedExportServiceServer()
 }
 
@@ -128,6 +160,12 @@ func (UnimplementedExportServiceServer) ReadLogSegment(context.Context, *ReadLog
 }
 func (UnimplementedExportServiceServer) ReadAuditLog(context.Context, *ReadAuditLogRequest) (*ReadAuditLogResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReadAuditLog not implemented")
+}
+func (UnimplementedExportServiceServer) ReportExporter(context.Context, *ReportExporterRequest) (*ReportExporterResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportExporter not implemented")
+}
+func (UnimplementedExportServiceServer) ListExporters(context.Context, *ListExportersRequest) (*ListExportersResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListExporters not implemented")
 }
 func (UnimplementedExportServiceServer) mustEmbedUnimplementedExportServiceServer() {}
 func (UnimplementedExportServiceServer) testEmbeddedByValue()                       {}
@@ -222,6 +260,42 @@ func _ExportService_ReadAuditLog_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ExportService_ReportExporter_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportExporterRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ExportServiceServer).ReportExporter(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ExportService_ReportExporter_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ExportServiceServer).ReportExporter(ctx, req.(*ReportExporterRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ExportService_ListExporters_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListExportersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ExportServiceServer).ListExporters(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ExportService_ListExporters_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ExportServiceServer).ListExporters(ctx, req.(*ListExportersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ExportService_ServiceDesc is the grpc.ServiceDesc for ExportService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -244,6 +318,14 @@ var ExportService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReadAuditLog",
 			Handler:    _ExportService_ReadAuditLog_Handler,
+		},
+		{
+			MethodName: "ReportExporter",
+			Handler:    _ExportService_ReportExporter_Handler,
+		},
+		{
+			MethodName: "ListExporters",
+			Handler:    _ExportService_ListExporters_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

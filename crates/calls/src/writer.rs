@@ -98,6 +98,8 @@ impl Writer {
                 }
                 Job::Maintain(now_ms, done) => {
                     let maintained = self.attempt(|writer| writer.maintain(now_ms));
+                    let is_writable = maintained.is_ok() && self.has_space;
+                    gauge!("chancery_call_log_writable").set(u8::from(is_writable));
                     let _ = done.send(maintained.ok().and_then(|()| self.open_segment()));
                 }
                 Job::SyncFailed(error) => {
@@ -265,6 +267,11 @@ impl Writer {
     }
 
     fn maintain(&mut self, now_ms: u64) -> io::Result<()> {
+        self.measure_disk()?;
+        // Only a successful write shows that a failure is over, and no batch may arrive.
+        if self.failed_at.is_some() && self.has_space {
+            self.begin_segment(now_ms)?;
+        }
         if (self.open.as_ref()).is_some_and(|open| open.since.elapsed() >= SEGMENT_AGE) {
             self.close_segment()?;
         }

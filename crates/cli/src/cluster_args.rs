@@ -34,6 +34,17 @@ struct ClusterOptions {
 #[derive(Debug, Clone)]
 pub struct ClusterArgs(ClusterAccess);
 
+/// The profile from which a command takes its nodes' addresses, if it does.
+pub fn profile_of_command(mut matches: &ArgMatches) -> Option<PathBuf> {
+    while let Some((_, inner)) = matches.subcommand() {
+        matches = inner;
+    }
+    let profile = matches.try_get_one::<PathBuf>("profile").ok()?.cloned();
+    let endpoints = matches.try_get_many::<String>("endpoints").ok()?;
+    let endpoints = endpoints.into_iter().flatten().cloned().collect();
+    ClusterAccess::new(profile, endpoints, None, None, None).profile_of_endpoints()
+}
+
 impl Deref for ClusterArgs {
     type Target = ClusterAccess;
 

@@ -38,7 +38,7 @@ mod subject;
 mod webhook;
 mod write_args;
 
-use std::process::ExitCode;
+use std::{path::PathBuf, process::ExitCode};
 
 use chancery_admin::{Failure, Kind, plain, redaction};
 use chancery_machine::stderr;
@@ -82,6 +82,8 @@ struct Chancery {
     output: Format,
     #[command(subcommand)]
     command: Command,
+    #[arg(skip)]
+    profile: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
@@ -96,6 +98,7 @@ fn main() -> ExitCode {
     let code = match run(&chancery.command, output) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
+            let failure = command::dev::with_restart_advice(failure, chancery.profile.as_deref());
             stderr::write_line(match output.is_json() {
                 true => plain::plain_json(&exit::to_json(&failure).to_string()),
                 false => failure.to_text(),
@@ -113,7 +116,12 @@ fn parse(add_help: fn(clap::Command) -> clap::Command) -> Result<Chancery, clap:
     let mut command = add_help(command);
     command
         .try_get_matches_from_mut(std::env::args_os())
-        .and_then(|matches| Chancery::from_arg_matches(&matches))
+        .and_then(|matches| {
+            Ok(Chancery {
+                profile: cluster_args::profile_of_command(&matches),
+                ..Chancery::from_arg_matches(&matches)?
+            })
+        })
         .map_err(|error| error.format(&mut command))
 }
 

@@ -401,9 +401,8 @@ impl<'a> Exporter<'a> {
         for (&table, count) in &rows {
             *progress.rows.entry(table).or_default() += count;
         }
-        let oldest_ms = progress.published_ms.values().copied().min();
-        let lag_seconds = now_ms.saturating_sub(oldest_ms.unwrap_or(now_ms)) / 1_000;
         drop(progress);
+        let lag_seconds = self.status.lag().unwrap_or_default().as_secs();
         let [calls, mints, audit, gaps] =
             ["calls", "mints", "audit", "gaps"].map(|table| rows.get(table).copied().unwrap_or(0));
         if calls + mints + audit + gaps > 0 {

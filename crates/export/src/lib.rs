@@ -12,6 +12,7 @@
 
 mod destination;
 mod exporter;
+mod heartbeat;
 mod output;
 mod readers;
 mod source;
@@ -26,6 +27,7 @@ use std::{
 
 pub use destination::Destination;
 pub use exporter::run;
+pub use heartbeat::{retire, send_heartbeats};
 pub use source::{Archives, Source};
 pub use status::Status;
 

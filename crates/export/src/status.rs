@@ -1,6 +1,6 @@
 //! The exporter's progress, as Prometheus metrics.
 
-use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
+use std::{collections::BTreeMap, fmt::Write as _, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 
@@ -20,6 +20,13 @@ pub(crate) struct Progress {
 }
 
 impl Status {
+    /// How far the destination is behind the slowest log; `None` before the first commit.
+    #[must_use]
+    pub fn lag(&self) -> Option<Duration> {
+        let oldest_ms = self.0.lock().published_ms.values().copied().min()?;
+        Some(Duration::from_millis(now_ms().saturating_sub(oldest_ms)))
+    }
+
     /// The metrics, in Prometheus's text format. The lag grows even if the exporter hangs.
     #[must_use]
     pub fn metrics(&self) -> String {

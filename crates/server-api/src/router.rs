@@ -46,7 +46,7 @@ use crate::{
         trust_domains::TrustDomains,
     },
     gateways::Gateways,
-    handover::Exports,
+    handover::{Exporters, Exports},
     health,
     oauth::{self, Assertions, OauthContext},
     openapi,
@@ -329,7 +329,8 @@ fn add_audit(grpc: &mut GrpcServices, node: Components) {
         }),
         ExportServiceServer(Exports {
             handover: node.handover.clone(),
-            readers: Readers::new()
+            readers: Readers::new(),
+            exporters: Exporters::default()
         }),
         FindingServiceServer(Findings {
             replica: replica.clone(),

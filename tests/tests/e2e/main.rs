@@ -19,6 +19,7 @@ mod console;
 mod credentials;
 mod delegation;
 mod disk_model;
+mod doctor;
 mod enforcement;
 mod every_mint;
 mod export;

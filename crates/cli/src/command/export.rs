@@ -10,10 +10,12 @@ use std::{
 
 use axum::{Router, routing::get};
 use chancery_admin::{
-    Failure,
+    ClusterAccess, Failure,
     time::{DurationArg, Moment},
 };
-use chancery_export::{Archives, Destination, Format, Log, Options, Source, Status};
+use chancery_export::{
+    Archives, Destination, Format, Log, Options, Source, Status, send_heartbeats,
+};
 use clap::{Args, ValueEnum};
 use tokio::net::TcpListener;
 use tracing::info;
@@ -52,6 +54,10 @@ pub struct ExportArgs {
     /// Exit at the end of the logs
     #[arg(long)]
     once: bool,
+    /// Export nothing, and tell the nodes that the exporter of this destination will not run again,
+    /// so that `chancery doctor` no longer reports it
+    #[arg(long, conflicts_with_all = ["once", "archives"])]
+    retire: bool,
     /// Read archives or nodes' directories instead of the cluster, and then exit
     #[arg(long = "archive", value_name = "DIR", num_args = 1..)]
     archives: Vec<PathBuf>,
@@ -140,6 +146,9 @@ impl ExportArgs {
 }
 
 pub async fn run(args: &ExportArgs) -> Result<(), Failure> {
+    if args.retire {
+        return chancery_export::retire(&args.cluster, &args.destination).await;
+    }
     let options = args.options()?;
     let source = match args.archives.as_slice() {
         [] => Source::Cluster(args.cluster.client()?),
@@ -152,6 +161,8 @@ pub async fn run(args: &ExportArgs) -> Result<(), Failure> {
     if let Some(address) = args.health_listen {
         serve_metrics(address, status.clone()).await?;
     }
+    let cluster = ClusterAccess::clone(&args.cluster);
+    tokio::spawn(send_heartbeats(cluster, options.clone(), status.clone()));
     let stopped = signals::until_stopped_with("the exporter reads its files only at startup");
     let stopped = stopped.map_err(Failure::local)?;
     let (running, stop) = mpsc::channel();

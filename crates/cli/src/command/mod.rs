@@ -15,7 +15,7 @@ mod checkpoint;
 mod completions;
 mod connection;
 mod console;
-mod dev;
+pub mod dev;
 mod disallow;
 mod discovery;
 mod doctor;

@@ -1,6 +1,10 @@
 //! The issuance logs and the audit log, in the order in which they were written.
 
 methods! {
+    /// Lists the exporters that have reported to the node.
+    fn list_exporters(ListExportersRequest) -> Call<ListExportersResponse>
+        = "ExportService/ListExporters";
+
     /// Lists the segment files of a node's issuance log.
     fn list_log_segments(ListLogSegmentsRequest) -> Call<ListLogSegmentsResponse>
         = "ExportService/ListLogSegments";
@@ -16,4 +20,8 @@ methods! {
     /// Reads a part of a segment file of an issuance log.
     fn read_log_segment(ReadLogSegmentRequest) -> Call<ReadLogSegmentResponse>
         = "ExportService/ReadLogSegment";
+
+    /// Reports an exporter's progress to the node.
+    fn report_exporter(ReportExporterRequest) -> Call<ReportExporterResponse>
+        = "ExportService/ReportExporter";
 }

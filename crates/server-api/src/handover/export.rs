@@ -15,7 +15,7 @@ use chancery_wire::{
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tonic::{Code, Request, Response, Status};
 
-use super::{Handover, has_served, key_of};
+use super::{Exporters, Handover, has_served, key_of};
 use crate::{
     audit::history::{self, Readers},
     split,
@@ -28,10 +28,29 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Exports {
     pub(crate) handover: Arc<Handover>,
     pub(crate) readers: Readers,
+    pub(crate) exporters: Exporters,
 }
 
 #[tonic::async_trait]
 impl ExportService for Exports {
+    async fn report_exporter(
+        &self,
+        request: Request<v1::ReportExporterRequest>,
+    ) -> Result<Response<v1::ReportExporterResponse>, Status> {
+        self.exporters
+            .report(request.into_inner(), SystemClock::boot())?;
+        Ok(Response::new(v1::ReportExporterResponse::default()))
+    }
+
+    async fn list_exporters(
+        &self,
+        _: Request<v1::ListExportersRequest>,
+    ) -> Result<Response<v1::ListExportersResponse>, Status> {
+        let mut response = v1::ListExportersResponse::default();
+        response.exporters = self.exporters.list(SystemClock::boot());
+        Ok(Response::new(response))
+    }
+
     async fn list_log_writers(
         &self,
         _: Request<v1::ListLogWritersRequest>,

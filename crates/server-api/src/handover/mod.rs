@@ -8,9 +8,11 @@
 //! - `pull`: copies what this node lacks;
 //! - `removal`: what `RemoveNode` waits for;
 //! - `export`: serves the same files to `chancery export`;
+//! - `exporters`: their progress, for `chancery doctor`;
 //! - `retention`: deletes old copies.
 
 mod export;
+mod exporters;
 mod pull;
 mod removal;
 mod retention;
@@ -39,7 +41,7 @@ use tokio::{
 };
 use tracing::warn;
 
-pub(crate) use self::export::Exports;
+pub(crate) use self::{export::Exports, exporters::Exporters};
 pub use self::{serve::HandoverRequests, store::LogStore};
 use crate::LocalCalls;
 

@@ -332,6 +332,11 @@ pub const ROUTES: &[Route] = &[
         Unary,
     ),
     route(
+        "/chancery.v1.ExportService/ListExporters",
+        &[ReadRegistry],
+        Unary,
+    ),
+    route(
         "/chancery.v1.ExportService/ListLogSegments",
         &[ReadHistory],
         Unary,
@@ -350,6 +355,11 @@ pub const ROUTES: &[Route] = &[
         "/chancery.v1.ExportService/ReadLogSegment",
         &[ReadHistory],
         Pages,
+    ),
+    route(
+        "/chancery.v1.ExportService/ReportExporter",
+        &[ReadHistory],
+        Unary,
     ),
     route("/chancery.v1.FindingService/Close", &[SlowAgents], Unary),
     route("/chancery.v1.FindingService/List", &[ReadRegistry], Urgent),

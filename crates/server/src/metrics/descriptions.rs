@@ -354,6 +354,11 @@ const CALLS: &[Metric] = &[
     ),
     metric(
         Gauge,
+        "chancery_call_log_writable",
+        "1 if this node can store calls; 0 after an I/O error, or while its disk is nearly full.",
+    ),
+    metric(
+        Gauge,
         "chancery_call_log_bytes",
         "Size of this node's call log on disk.",
     ),

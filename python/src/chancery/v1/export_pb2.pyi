@@ -306,3 +306,121 @@ class ReadAuditLogResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReadAuditLogResponse: _TypeAlias = ReadAuditLogResponse  # noqa: Y015
+
+@_typing.final
+class ReportExporterRequest(_message.Message):
+    """The request of `ExportService.ReportExporter`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DESTINATION_FIELD_NUMBER: _builtins.int
+    DELAY_MS_FIELD_NUMBER: _builtins.int
+    RETIRED_FIELD_NUMBER: _builtins.int
+    destination: _builtins.str
+    """Where the exporter writes, which identifies it. At most 4,096 bytes."""
+    delay_ms: _builtins.int
+    """How far the destination is behind the logs, beyond the exporter's interval, in milliseconds."""
+    retired: _builtins.bool
+    """Makes the node forget the exporter, because it will not run again."""
+    def __init__(
+        self,
+        *,
+        destination: _builtins.str = ...,
+        delay_ms: _builtins.int = ...,
+        retired: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_ms", b"delay_ms", "destination", b"destination", "retired", b"retired"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReportExporterRequest: _TypeAlias = ReportExporterRequest  # noqa: Y015
+
+@_typing.final
+class ReportExporterResponse(_message.Message):
+    """The response of `ExportService.ReportExporter`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReportExporterResponse: _TypeAlias = ReportExporterResponse  # noqa: Y015
+
+@_typing.final
+class ListExportersRequest(_message.Message):
+    """The request of `ExportService.ListExporters`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListExportersRequest: _TypeAlias = ListExportersRequest  # noqa: Y015
+
+@_typing.final
+class ListExportersResponse(_message.Message):
+    """The response of `ExportService.ListExporters`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    EXPORTERS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def exporters(self) -> _containers.RepeatedCompositeFieldContainer[Global___ExporterStatus]:
+        """The 64 exporters that reported last, at most."""
+
+    def __init__(
+        self,
+        *,
+        exporters: _abc.Iterable[Global___ExporterStatus] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["exporters", b"exporters"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListExportersResponse: _TypeAlias = ListExportersResponse  # noqa: Y015
+
+@_typing.final
+class ExporterStatus(_message.Message):
+    """An exporter's last report."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DESTINATION_FIELD_NUMBER: _builtins.int
+    DELAY_MS_FIELD_NUMBER: _builtins.int
+    AGE_MS_FIELD_NUMBER: _builtins.int
+    destination: _builtins.str
+    """`ReportExporterRequest.destination`."""
+    delay_ms: _builtins.int
+    """`ReportExporterRequest.delay_ms`."""
+    age_ms: _builtins.int
+    """The report's age, in milliseconds."""
+    def __init__(
+        self,
+        *,
+        destination: _builtins.str = ...,
+        delay_ms: _builtins.int = ...,
+        age_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["age_ms", b"age_ms", "delay_ms", b"delay_ms", "destination", b"destination"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExporterStatus: _TypeAlias = ExporterStatus  # noqa: Y015

@@ -27,7 +27,8 @@ if _version_not_supported:
 
 class ExportServiceStub(object):
     """Serves the issuance logs and the audit log to `chancery export`, which reads calls with
-    `CallService.ReadCallLogs`. Any node answers for all nodes. Every method needs the auditor role.
+    `CallService.ReadCallLogs`. Any node answers for all nodes. Every method except `ListExporters`
+    needs the auditor role.
     The format of a segment is internal, and can change with the cluster version.
     """
 
@@ -57,11 +58,22 @@ class ExportServiceStub(object):
                 request_serializer=chancery_dot_v1_dot_export__pb2.ReadAuditLogRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_export__pb2.ReadAuditLogResponse.FromString,
                 _registered_method=True)
+        self.ReportExporter = channel.unary_unary(
+                '/chancery.v1.ExportService/ReportExporter',
+                request_serializer=chancery_dot_v1_dot_export__pb2.ReportExporterRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_export__pb2.ReportExporterResponse.FromString,
+                _registered_method=True)
+        self.ListExporters = channel.unary_unary(
+                '/chancery.v1.ExportService/ListExporters',
+                request_serializer=chancery_dot_v1_dot_export__pb2.ListExportersRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_export__pb2.ListExportersResponse.FromString,
+                _registered_method=True)
 
 
 class ExportServiceServicer(object):
     """Serves the issuance logs and the audit log to `chancery export`, which reads calls with
-    `CallService.ReadCallLogs`. Any node answers for all nodes. Every method needs the auditor role.
+    `CallService.ReadCallLogs`. Any node answers for all nodes. Every method except `ListExporters`
+    needs the auditor role.
     The format of a segment is internal, and can change with the cluster version.
     """
 
@@ -93,6 +105,20 @@ class ExportServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReportExporter(self, request, context):
+        """Stores an exporter's progress in the responding node's memory, for seven days.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListExporters(self, request, context):
+        """Lists the exporters that have reported to the responding node. Any operator may call it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ExportServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -116,6 +142,16 @@ def add_ExportServiceServicer_to_server(servicer, server):
                     request_deserializer=chancery_dot_v1_dot_export__pb2.ReadAuditLogRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_export__pb2.ReadAuditLogResponse.SerializeToString,
             ),
+            'ReportExporter': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReportExporter,
+                    request_deserializer=chancery_dot_v1_dot_export__pb2.ReportExporterRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_export__pb2.ReportExporterResponse.SerializeToString,
+            ),
+            'ListExporters': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListExporters,
+                    request_deserializer=chancery_dot_v1_dot_export__pb2.ListExportersRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_export__pb2.ListExportersResponse.SerializeToString,
+            ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
             'chancery.v1.ExportService', rpc_method_handlers)
@@ -126,7 +162,8 @@ def add_ExportServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class ExportService(object):
     """Serves the issuance logs and the audit log to `chancery export`, which reads calls with
-    `CallService.ReadCallLogs`. Any node answers for all nodes. Every method needs the auditor role.
+    `CallService.ReadCallLogs`. Any node answers for all nodes. Every method except `ListExporters`
+    needs the auditor role.
     The format of a segment is internal, and can change with the cluster version.
     """
 
@@ -228,6 +265,60 @@ class ExportService(object):
             '/chancery.v1.ExportService/ReadAuditLog',
             chancery_dot_v1_dot_export__pb2.ReadAuditLogRequest.SerializeToString,
             chancery_dot_v1_dot_export__pb2.ReadAuditLogResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReportExporter(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.ExportService/ReportExporter',
+            chancery_dot_v1_dot_export__pb2.ReportExporterRequest.SerializeToString,
+            chancery_dot_v1_dot_export__pb2.ReportExporterResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListExporters(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.ExportService/ListExporters',
+            chancery_dot_v1_dot_export__pb2.ListExportersRequest.SerializeToString,
+            chancery_dot_v1_dot_export__pb2.ListExportersResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -28,7 +28,8 @@ GRPC_VERSION: str
 
 class ExportServiceStub:
     """Serves the issuance logs and the audit log to `chancery export`, which reads calls with
-    `CallService.ReadCallLogs`. Any node answers for all nodes. Every method needs the auditor role.
+    `CallService.ReadCallLogs`. Any node answers for all nodes. Every method except `ListExporters`
+    needs the auditor role.
     The format of a segment is internal, and can change with the cluster version.
     """
 
@@ -44,11 +45,16 @@ class ExportServiceStub:
     """Reads a part of a segment file."""
     ReadAuditLog: _grpc.UnaryUnaryMultiCallable[_export_pb2.ReadAuditLogRequest, _export_pb2.ReadAuditLogResponse]
     """Reads the audit log, oldest entries first. It omits the heads of the nodes' logs."""
+    ReportExporter: _grpc.UnaryUnaryMultiCallable[_export_pb2.ReportExporterRequest, _export_pb2.ReportExporterResponse]
+    """Stores an exporter's progress in the responding node's memory, for seven days."""
+    ListExporters: _grpc.UnaryUnaryMultiCallable[_export_pb2.ListExportersRequest, _export_pb2.ListExportersResponse]
+    """Lists the exporters that have reported to the responding node. Any operator may call it."""
 
 @_typing.type_check_only
 class ExportServiceAsyncStub(ExportServiceStub):
     """Serves the issuance logs and the audit log to `chancery export`, which reads calls with
-    `CallService.ReadCallLogs`. Any node answers for all nodes. Every method needs the auditor role.
+    `CallService.ReadCallLogs`. Any node answers for all nodes. Every method except `ListExporters`
+    needs the auditor role.
     The format of a segment is internal, and can change with the cluster version.
     """
 
@@ -61,10 +67,15 @@ class ExportServiceAsyncStub(ExportServiceStub):
     """Reads a part of a segment file."""
     ReadAuditLog: _aio.UnaryUnaryMultiCallable[_export_pb2.ReadAuditLogRequest, _export_pb2.ReadAuditLogResponse]  # type: ignore[assignment]
     """Reads the audit log, oldest entries first. It omits the heads of the nodes' logs."""
+    ReportExporter: _aio.UnaryUnaryMultiCallable[_export_pb2.ReportExporterRequest, _export_pb2.ReportExporterResponse]  # type: ignore[assignment]
+    """Stores an exporter's progress in the responding node's memory, for seven days."""
+    ListExporters: _aio.UnaryUnaryMultiCallable[_export_pb2.ListExportersRequest, _export_pb2.ListExportersResponse]  # type: ignore[assignment]
+    """Lists the exporters that have reported to the responding node. Any operator may call it."""
 
 class ExportServiceServicer(metaclass=_abc_1.ABCMeta):
     """Serves the issuance logs and the audit log to `chancery export`, which reads calls with
-    `CallService.ReadCallLogs`. Any node answers for all nodes. Every method needs the auditor role.
+    `CallService.ReadCallLogs`. Any node answers for all nodes. Every method except `ListExporters`
+    needs the auditor role.
     The format of a segment is internal, and can change with the cluster version.
     """
 
@@ -99,5 +110,21 @@ class ExportServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_export_pb2.ReadAuditLogResponse, _abc.Awaitable[_export_pb2.ReadAuditLogResponse]]:
         """Reads the audit log, oldest entries first. It omits the heads of the nodes' logs."""
+
+    @_abc_1.abstractmethod
+    def ReportExporter(
+        self,
+        request: _export_pb2.ReportExporterRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_export_pb2.ReportExporterResponse, _abc.Awaitable[_export_pb2.ReportExporterResponse]]:
+        """Stores an exporter's progress in the responding node's memory, for seven days."""
+
+    @_abc_1.abstractmethod
+    def ListExporters(
+        self,
+        request: _export_pb2.ListExportersRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_export_pb2.ListExportersResponse, _abc.Awaitable[_export_pb2.ListExportersResponse]]:
+        """Lists the exporters that have reported to the responding node. Any operator may call it."""
 
 def add_ExportServiceServicer_to_server(servicer: ExportServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

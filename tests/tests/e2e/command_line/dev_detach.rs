@@ -108,3 +108,19 @@ fn stop_does_not_signal_the_process_named_in_a_copied_pid_file() {
     assert!(succeeded(dev.chancery("dev --stop copy")).starts_with("no development cluster"));
     succeeded(dev.chancery("whoami --profile d/profile"));
 }
+
+#[test]
+fn commands_say_how_to_start_a_development_cluster_that_is_stopped() {
+    let dev = Detached::new();
+    succeeded(dev.start());
+    succeeded(dev.chancery("dev --stop d"));
+    let directory = dev.home.path().canonicalize().unwrap().join("d");
+    let advice = format!("`chancery dev {} --detach`", directory.display());
+    for command in ["doctor", "agent list"] {
+        let output = dev.chancery(&format!("{command} --profile d/profile --timeout 1s"));
+        let text = stderr(&output) + &String::from_utf8_lossy(&output.stdout);
+        assert!(text.contains(&advice) && !text.contains("--lost"), "{text}");
+    }
+    succeeded(dev.chancery("dev d --detach"));
+    succeeded(dev.chancery("agent list --profile d/profile"));
+}

@@ -23,6 +23,7 @@ use chancery_credential::PrincipalName;
 use chancery_server::Config;
 use clap::Args;
 
+pub use self::pid_file::with_restart_advice;
 use self::{
     detach::Startup,
     directory::DevDirectory,

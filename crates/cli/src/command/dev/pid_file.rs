@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_admin::Failure;
+use chancery_admin::{Failure, Kind};
 use rustix::{
     fs::{FlockOperation, fcntl_lock},
     io::Errno,
@@ -95,6 +95,26 @@ pub(super) async fn stop(directory: &Path, output: Output) -> Result<(), Failure
     }
     output.note(&format!("stopped the development cluster in {shown}"));
     Ok(())
+}
+
+/// Says how to start the development cluster, if `failure` is an outage and `profile` belongs to one
+/// that is not running.
+pub fn with_restart_advice(failure: Failure, profile: Option<&Path>) -> Failure {
+    let profile = profile.and_then(|it| it.canonicalize().ok());
+    let directory = profile
+        .as_deref()
+        .filter(|it| it.ends_with("profile"))
+        .and_then(Path::parent);
+    let is_stopped =
+        |it: &&Path| it.join(FILE).exists() && matches!(lock_on(&it.join(FILE)), Ok(None));
+    let is_unanswered = failure.kind == Kind::Outage && failure.reason.is_empty();
+    match directory.filter(|_| is_unanswered).filter(is_stopped) {
+        Some(directory) => failure.next(format_args!(
+            "the development cluster is not running: start it with `chancery dev {} --detach`",
+            shell_word(directory)
+        )),
+        None => failure,
+    }
 }
 
 /// The lock that another process holds on the file, if any.

@@ -10,7 +10,12 @@ use chancery_client::{Client, Error, Metrics, v1};
 use chancery_credential::ConsistencyToken;
 use v1::node::Standing;
 
-use super::{finding::Finding, providers};
+use super::{
+    finding::Finding,
+    providers,
+    quorum::{Cluster, stays},
+};
+use crate::command::node::is_member;
 
 /// The clock skew that causes a warning. At 2 s, a node stops serving.
 const CLOCK_WARNING_MS: u64 = 500;
@@ -22,10 +27,6 @@ const SILENT_MS: u64 = 5_000;
 const FAR_BEHIND: u64 = 10_000;
 const DAY_S: f64 = 86_400.0;
 const MIB: f64 = 1_048_576.0;
-
-pub const RENEW_EXPIRED: &str = "check this machine's clock; if the time is correct, run \
-    `chancery node renew BUNDLE` with the node's previous join bundle, and install the new bundle \
-    with `chancery join`";
 
 /// The status and metrics that one node reported.
 pub struct NodeReport {
@@ -96,22 +97,17 @@ fn why(error: &Error) -> String {
     }
 }
 
-/// Runs all checks on the nodes' reports, and returns the problems found.
+/// Runs all checks on the nodes' reports, and returns the problems found, those of the cluster first.
 pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
-    let mut findings = Vec::new();
+    let cluster = Cluster::of(nodes);
+    let mut findings = Vec::from_iter(cluster.finding());
+    compare_nodes(&cluster, &mut findings);
     for node in nodes {
         let Some(status) = &node.status else {
-            let next = match node.has_expired_certificate() {
-                true => RENEW_EXPIRED,
-                false => {
-                    "start the node, or fix its DNS record; if the node is permanently lost, run \
-                     `chancery node remove N --lost`"
-                }
-            };
-            let what = format!("the node is unreachable: {}", node.error);
-            findings.push(Finding::fault(Some(&node.endpoint), what, next));
+            findings.push(cluster.unreachable(node));
             continue;
         };
+        findings.extend(check_read_lease(node.name(), status, &cluster));
         by_status(node.name(), status, &mut findings);
         by_metrics(node.name(), &node.metrics, &mut findings);
         findings.extend(super::slow_disks::finding(node, nodes));
@@ -119,22 +115,59 @@ pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
         let listed = node.providers.iter().cloned();
         findings.extend(listed.filter_map(|it| providers::finding(node.name(), it)));
     }
-    let answered = nodes.iter().filter_map(|node| node.status.as_ref());
-    check_cluster(&answered.collect::<Vec<_>>(), &mut findings);
+    if let Some(leader) = cluster.leader() {
+        let is_reported = |member: &v1::Node| {
+            (nodes.iter()).any(|it| it.status.is_none() && it.endpoint == member.api_address)
+        };
+        for member in leader
+            .nodes
+            .iter()
+            .filter(|it| is_member(it) && !is_reported(it))
+        {
+            by_leader(member, leader, &mut findings);
+        }
+    }
+    findings.retain(|it| cluster.has_quorum() || !it.needs_quorum);
     findings
+}
+
+fn check_read_lease(
+    name: &str,
+    status: &v1::StatusResponse,
+    cluster: &Cluster<'_>,
+) -> Option<Finding> {
+    if status.fresh {
+        return None;
+    }
+    let number = status.node;
+    let (why, next) = match cluster.member(number) {
+        Some(member) if stays(member) => (
+            "it has no read lease (it cannot confirm that its state is current)",
+            "check that this node and the leader can reach each other; the node's log gives the \
+             cause"
+                .to_owned(),
+        ),
+        Some(member) if member.barred => (
+            "it is revoked",
+            format!(
+                "run `chancery node remove {number} --compromised`, or see `chancery node readmit --help`"
+            ),
+        ),
+        Some(_) => (
+            "it is being removed",
+            format!("finish the removal with `chancery node remove {number}`"),
+        ),
+        None => (
+            "it is not a member",
+            "if the node was removed, stop it; if it is joining, wait for it".to_owned(),
+        ),
+    };
+    let what = format!("the node refuses requests because {why}");
+    Some(Finding::fault(Some(name), what, next).needing_quorum())
 }
 
 fn by_status(name: &str, status: &v1::StatusResponse, findings: &mut Vec<Finding>) {
     let name = Some(name);
-    if !status.fresh {
-        findings.push(Finding::fault(
-            name,
-            "the node refuses requests because it has no read lease (it cannot confirm that its \
-             state is current)",
-            "start the other nodes, or check that this node can reach them; the node's log gives \
-             the cause",
-        ));
-    }
     if status.records_behind {
         findings.push(Finding::fault(
             name,
@@ -166,28 +199,35 @@ fn by_status(name: &str, status: &v1::StatusResponse, findings: &mut Vec<Finding
         ));
     }
     if status.open_alerts > 0 && status.leader == status.node {
-        findings.push(Finding::warning(
-            None,
-            match status.open_alerts {
-                1 => "anomaly detection has 1 open alert".to_owned(),
-                count => format!("anomaly detection has {count} open alerts"),
-            },
-            "run `chancery findings` for details",
-        ));
+        findings.push(
+            Finding::warning(
+                None,
+                match status.open_alerts {
+                    1 => "anomaly detection has 1 open alert".to_owned(),
+                    count => format!("anomaly detection has {count} open alerts"),
+                },
+                "run `chancery findings` for details",
+            )
+            .needing_quorum(),
+        );
     }
     if status.behind > FAR_BEHIND {
-        findings.push(Finding::warning(
-            name,
-            format!("the node is {} log entries behind", status.behind),
-            "wait for this node to catch up before you stop another node",
-        ));
+        findings.push(
+            Finding::warning(
+                name,
+                format!("the node is {} log entries behind", status.behind),
+                "wait for this node to catch up before you stop another node",
+            )
+            .needing_quorum(),
+        );
     }
 }
 
 /// Formats seconds as minutes, hours or days.
-fn duration(seconds: u64) -> String {
+pub(super) fn duration(seconds: u64) -> String {
     match seconds {
-        0..7_200 => format!("{} minutes", seconds / 60),
+        0..120 => format!("{seconds} seconds"),
+        120..7_200 => format!("{} minutes", seconds / 60),
         7_200..172_800 => format!("{} hours", seconds / 3_600),
         _ => format!("{} days", seconds / 86_400),
     }
@@ -205,9 +245,9 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
             format!("{what} expires in {left:.0} days")
         };
         if left < 3.0 {
-            findings.push(Finding::fault(name, text, next));
+            findings.push(Finding::fault(name, text, next).needing_quorum());
         } else if left < warn_days {
-            findings.push(Finding::warning(name, text, next));
+            findings.push(Finding::warning(name, text, next).needing_quorum());
         }
     };
     ends(
@@ -254,6 +294,14 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
             findings.push(Finding::warning(name, what, next));
         }
     }
+    if metrics.get("chancery_call_log_writable") == Some(0.0) {
+        findings.push(Finding::fault(
+            name,
+            "the node cannot write its call log, so calls have fewer copies or are lost",
+            "free up disk space, or fix the I/O error that the node's log shows; the node then \
+             continues by itself",
+        ));
+    }
     if metrics
         .get("chancery_everything_suspended")
         .is_some_and(|it| it > 0.0)
@@ -263,7 +311,7 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
             "everything is suspended: no agent can get a token",
             "run `chancery history --about everything` to see why all agents were suspended, then \
              run `chancery resume everything`",
-        ));
+        ).needing_quorum());
     }
     if let Some(step) = metrics
         .get("chancery_clock_step_seconds")
@@ -280,11 +328,14 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
         .get("chancery_settings_broken")
         .is_some_and(|it| it > 0.0)
     {
-        findings.push(Finding::warning(
-            name,
-            "the cluster settings violate a constraint of this node's release",
-            "run `chancery settings explain` to see which constraint is violated",
-        ));
+        findings.push(
+            Finding::warning(
+                name,
+                "the cluster settings violate a constraint of this node's release",
+                "run `chancery settings explain` to see which constraint is violated",
+            )
+            .needing_quorum(),
+        );
     }
 }
 
@@ -300,26 +351,41 @@ fn check_persistent_key(
         .filter(|it| !it.check_only);
     let keepers = node.metrics.get("chancery_sealing_key_keepers");
     if minting.count() > 1 && keepers == Some(0.0) {
-        findings.push(Finding::warning(
-            Some(node.name()),
-            "no peer holds this node's key-encryption key, so a restart would lose its \
+        findings.push(
+            Finding::warning(
+                Some(node.name()),
+                "no peer holds this node's key-encryption key, so a restart would lose its \
              persistent signing key",
-            "do not restart this node until it and a peer have both been running for a minute",
-        ));
+                "do not restart this node until it and a peer have both been running for a minute",
+            )
+            .needing_quorum(),
+        );
     }
 }
 
-/// Runs the cluster-wide checks, which compare nodes or use the leader's view of them.
-fn check_cluster(answers: &[&v1::StatusResponse], findings: &mut Vec<Finding>) {
-    let builds: BTreeSet<&str> = answers.iter().map(|it| it.version.as_str()).collect();
-    if builds.len() > 1 {
-        let builds: Vec<_> = builds.into_iter().collect();
-        findings.push(Finding::warning(
-            None,
-            format!("the nodes run different builds: {}", builds.join(", ")),
-            "upgrade the remaining nodes, one at a time",
-        ));
-    }
+/// Names the nodes whose release is older than another's. Releases can share a version number.
+fn check_releases(answers: &[&v1::StatusResponse]) -> Option<Finding> {
+    let releases = answers.iter().filter_map(|status| {
+        let own = status.nodes.iter().find(|it| it.number == status.node)?;
+        let parts = status.version.split('.').map(|it| it.parse::<u64>().ok());
+        Some((
+            (own.knows_version, Vec::from_iter(parts)),
+            own.name.as_str(),
+        ))
+    });
+    let (newest, _) = releases.clone().max()?;
+    let older = BTreeSet::from_iter(releases.filter(|it| it.0 < newest).map(|it| it.1));
+    let older = Vec::from_iter(older).join(", ");
+    let next =
+        format!("upgrade {older}, one node at a time and only while all other voters are running");
+    let finding = Finding::warning(None, "the nodes run different releases", next);
+    (!older.is_empty()).then(|| finding.needing_quorum())
+}
+
+/// Runs the checks that compare the nodes' answers.
+fn compare_nodes(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
+    let answers = &cluster.answers;
+    findings.extend(check_releases(answers));
     let lineages: BTreeSet<String> = (answers.iter())
         .filter_map(|it| it.consistency_token.parse::<ConsistencyToken>().ok())
         .map(|token| token.lineage.to_string())
@@ -342,46 +408,19 @@ fn check_cluster(answers: &[&v1::StatusResponse], findings: &mut Vec<Finding>) {
         digests.insert(&answer.state_digest);
     }
     if states.values().any(|digests| digests.len() > 1) {
-        findings.push(Finding::fault(
-            None,
-            "two nodes have different states at the same revision",
-            "find out which machine is faulty, and remove its node with `chancery node remove`",
-        ));
-    }
-    let Some(leader) = answers.iter().find(|it| it.leader == it.node) else {
-        // Only a leader grants read leases, so a follower that has one shows that there is a leader.
-        if !answers.is_empty() && answers.iter().all(|it| !it.fresh) {
-            findings.push(Finding::fault(
+        findings.push(
+            Finding::fault(
                 None,
-                "none of the reachable nodes is the leader; without a leader, nothing can be \
-                 changed or revoked",
-                "start the other voters; if a majority of the voters have lost their disks, see \
-                 `chancery recover --help`",
-            ));
-        }
-        return;
-    };
-    for node in &leader.nodes {
-        by_leader(node, leader, findings);
-    }
-    let voters = leader
-        .nodes
-        .iter()
-        .filter(|it| it.standing() == Standing::Voter);
-    if voters.count() == 2 {
-        findings.push(Finding::warning(
-            None,
-            "the cluster has only two voters, so it becomes unavailable if either voter fails",
-            "add a third voter with `chancery node invite`",
-        ));
+                "two nodes have different states at the same revision",
+                "find out which machine is faulty, and remove its node with `chancery node remove`",
+            )
+            .needing_quorum(),
+        );
     }
 }
 
 fn by_leader(node: &v1::Node, leader: &v1::StatusResponse, findings: &mut Vec<Finding>) {
     let name = Some(node.name.as_str());
-    if !matches!(node.standing(), Standing::Voter | Standing::Learner) {
-        return;
-    }
     if let Some(silent) = node
         .heard_ms
         .filter(|ms| *ms > SILENT_MS && node.number != leader.node)

@@ -20,6 +20,9 @@ pub struct Finding {
     pub node: Option<String>,
     pub what: String,
     pub next: String,
+    /// Whether the remedy works only while the cluster has a quorum.
+    #[serde(skip)]
+    pub needs_quorum: bool,
 }
 
 impl Finding {
@@ -29,7 +32,14 @@ impl Finding {
             node: node.map(ToOwned::to_owned),
             what: what.into(),
             next: next.into(),
+            needs_quorum: false,
         }
+    }
+
+    /// Marks the finding to be left out during an outage.
+    pub const fn needing_quorum(mut self) -> Self {
+        self.needs_quorum = true;
+        self
     }
 
     pub fn warning(node: Option<&str>, what: impl Into<String>, next: impl Into<String>) -> Self {

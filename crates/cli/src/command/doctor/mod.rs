@@ -5,10 +5,12 @@ mod budgets;
 mod clients;
 mod discovery;
 mod examination;
+mod exporters;
 mod finding;
 mod gateways;
 mod members;
 mod providers;
+mod quorum;
 mod slow_disks;
 #[cfg(test)]
 mod tests;
@@ -23,7 +25,7 @@ use clap::Args;
 use futures::future::join_all;
 
 use self::finding::{Finding, Severity};
-use super::discovery::Destination;
+use super::{discovery::Destination, node::status::upgrade_note};
 use crate::{
     cluster_args::ClusterArgs,
     other_clusters::{self, ProbedNode},
@@ -44,7 +46,9 @@ others. Requires an operator's profile, with any role. After a restore or a reco
 also checks the addresses of the previous cluster's nodes. It asks each gateway whether it is ready
 and can open every connection's secret, and reports exhausted budgets. If a connection uses workload
 identity federation, it compares the documents at the issuer URL with the current signing keys.
-It also names the clients that would not find another node if theirs were removed.
+It also names the clients that would not find another node if theirs were removed, and exporters
+that have stopped or fallen behind. While the cluster has no quorum, it leaves out the problems that
+cannot be fixed without one.
 
 For monitoring: the exit code is 0 if there are no problems, 6 if a problem needs attention, and
 4 if no node is reachable. With --output json, `severity` is `warning` for problems that can wait
@@ -101,15 +105,28 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
     }
     let serving = (nodes.iter()).find(|node| node.status.as_ref().is_some_and(|it| it.fresh));
     let serving = serving.and_then(|node| clients.iter().find(|it| it.0 == node.endpoint));
-    let mut findings = members::complete(&mut nodes, &clients, output).await;
+    let answers = |endpoint: &String| {
+        nodes
+            .iter()
+            .any(|it| it.endpoint == *endpoint && it.status.is_some())
+    };
+    let reachable = Vec::from_iter(clients.iter().filter(|it| answers(&it.0)).map(|it| &it.1));
+    let only_reachable_by_peers = members::complete(&mut nodes, &clients, output).await;
+    let mut findings = examine(&nodes);
+    findings.extend(only_reachable_by_peers);
     if let Some((_, client)) = serving {
+        findings.extend(exporters::check(reachable.into_iter()).await);
         findings.extend(gateways::check(client, args.published.as_ref()).await);
         findings.extend(clients::check(client, &nodes, output).await);
     }
-    findings.extend(examine(&nodes));
     findings.extend(others.iter().map(of_other_cluster));
-    let mut answers = nodes.iter().filter_map(|node| node.status.as_ref());
-    if answers.clone().any(|it| it.fresh) && answers.all(|it| it.leader != it.node) {
+    let cluster = quorum::Cluster::of(&nodes);
+    if let Some(leader) = cluster.leader() {
+        // Not a finding, because an operator may wait so that a rollback stays possible.
+        if let Some(note) = upgrade_note(leader.cluster_version, &leader.nodes) {
+            output.note(&note);
+        }
+    } else if cluster.has_quorum() {
         output.note_always(
             "the leader is not among the nodes that answered, so replication and clocks were not \
              checked: add the leader's address with --endpoint",
@@ -131,17 +148,8 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
         return Ok(());
     }
     output.list(&findings, &COLUMNS)?;
-    if nodes.iter().all(|node| node.status.is_none()) {
-        let mut failure = Failure::local("no node is reachable");
-        failure.kind = Kind::Outage;
-        if nodes.iter().any(NodeReport::has_expired_certificate) {
-            return Err(failure.next(examination::RENEW_EXPIRED));
-        }
-        return Err(failure.next(
-            "start the nodes, or update `endpoints` in the profile's client.toml if they were \
-             replaced; if a majority of the voters have lost their disks, see `chancery \
-             recover --help`",
-        ));
+    if cluster.answers.is_empty() {
+        return Err(quorum::none_reachable(&nodes));
     }
     let urgent = findings.iter().filter(|it| it.severity == Severity::Fault);
     let urgent = urgent.count();

@@ -16,6 +16,7 @@ fn cluster() -> Vec<NodeReport> {
     let node = |number: u64| Node {
         number,
         name: format!("n{number}"),
+        api_address: format!("n{number}.test.example:7411"),
         peer_address: format!("n{number}.test.example:7412"),
         standing: Standing::Voter.into(),
         heard_ms: Some(50),
@@ -79,7 +80,22 @@ fn each_node_problem_yields_one_finding_with_a_severity_and_a_remedy() {
     assert!(gone.what.contains("connection refused"));
 
     type Change = fn(&mut NodeReport, &mut Node);
-    let cases: [(Change, Severity, &str); 13] = [
+    let cases: [(Change, Severity, &str); 16] = [
+        (
+            |node, _| node.metrics = with("chancery_call_log_writable 0"),
+            Fault,
+            "cannot write its call log",
+        ),
+        (
+            |node, known| (node.status.as_mut().unwrap().fresh, known.retiring) = (false, true),
+            Fault,
+            "being removed",
+        ),
+        (
+            |node, _| node.status.as_mut().unwrap().nodes[1].knows_version = Some(8),
+            Warning,
+            "different releases",
+        ),
         (
             |_, known| known.clock_ahead_ms = Some(-3_600_000),
             Fault,
@@ -191,6 +207,71 @@ fn no_missing_leader_is_reported_while_a_follower_has_a_read_lease() {
             .iter()
             .any(|it| it.next.contains("chancery recover"))
     );
+}
+
+/// Three nodes, of which only the first `running` answer.
+fn without_quorum(running: usize, leader: u64) -> Vec<NodeReport> {
+    let mut nodes = cluster();
+    for node in &mut nodes {
+        node.metrics = with("chancery_everything_suspended 1\nchancery_sealing_key_keepers 0");
+        let status = node.status.as_mut().unwrap();
+        (status.fresh, status.leader) = (false, leader);
+    }
+    for node in &mut nodes[running..] {
+        node.status = None;
+    }
+    nodes
+}
+
+#[test]
+fn without_a_quorum_the_outage_comes_first_and_a_recovery_is_the_only_command() {
+    for leader in [0, 1, 2] {
+        let findings = examine(&without_quorum(1, leader));
+        let [outage, others @ ..] = findings.as_slice() else {
+            panic!("no findings");
+        };
+        assert!(outage.what.contains("needs 2 of 3 voters"), "{outage:?}");
+        assert!(outage.next.contains("n2, n3") && outage.next.contains("recover --dir DIR` on n1"));
+        assert_eq!(others.len(), 2, "{others:?}");
+        assert!(
+            others.iter().all(|it| !it.next.contains("`chancery")),
+            "{others:?}"
+        );
+    }
+}
+
+#[test]
+fn no_command_is_advised_while_a_majority_runs_without_a_quorum_or_nothing_answers() {
+    for running in [0, 2, 3] {
+        let findings = examine(&without_quorum(running, 0));
+        assert!(!findings.is_empty());
+        assert!(
+            findings.iter().all(|it| !it.next.contains("`chancery")),
+            "{findings:?}"
+        );
+    }
+}
+
+#[test]
+fn a_removal_is_advised_only_for_a_member_that_the_leader_does_not_hear() {
+    let advice = |heard_ms, endpoint: &str, error: &str| {
+        let mut nodes = cluster();
+        nodes[0].status.as_mut().unwrap().nodes[1].heard_ms = Some(heard_ms);
+        nodes[1] = NodeReport::unreachable(endpoint, error.to_owned());
+        Vec::from_iter(examine(&nodes).into_iter().map(|it| it.next))
+    };
+    let lost = advice(90_000, "n2.test.example:7411", "refused");
+    assert!(
+        lost.len() == 1 && lost[0].contains("node remove 2 --lost"),
+        "{lost:?}"
+    );
+    for advice in [
+        advice(50, "n2.test.example:7411", "refused"),
+        advice(90_000, "n2.test.example:7411", "NotValidForName"),
+        advice(90_000, "removed.test.example:7411", "refused"),
+    ] {
+        assert!(!advice.concat().contains("--lost"), "{advice:?}");
+    }
 }
 
 #[test]

@@ -118,7 +118,11 @@ pub async fn run(args: &StatusArgs, output: Output) -> Result<(), Failure> {
     complete(&mut answers);
     let views: Vec<_> = answers.iter().map(|answer| &answer.view).collect();
     output.list(&views, &COLUMNS)?;
-    if let Some(note) = upgrade_note(&answers) {
+    let of_leader = |answer: &Answer| {
+        let status = (answer.view.status.as_ref()).filter(|it| it.leader == it.node)?;
+        upgrade_note(status.cluster_version, &answer.nodes)
+    };
+    if let Some(note) = answers.iter().find_map(of_leader) {
         output.note(&note);
     }
     // One answer is enough for success: the table shows the errors of the other nodes.
@@ -131,17 +135,8 @@ pub async fn run(args: &StatusArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// Advice on raising the cluster version, if the leader reports a member that supports a newer one.
-fn upgrade_note(answers: &[Answer]) -> Option<String> {
-    let leads = |answer: &&Answer| {
-        let status = answer.view.status.as_ref();
-        status.is_some_and(|status| status.leader == status.node)
-    };
-    let leader = answers.iter().find(leads)?;
-    let present = leader.view.status.as_ref()?.cluster_version;
-    let members = leader.nodes.iter().filter(|node| {
-        use v1::node::Standing;
-        matches!(node.standing(), Standing::Voter | Standing::Learner)
-    });
+pub fn upgrade_note(present: u32, nodes: &[v1::Node]) -> Option<String> {
+    let members = nodes.iter().filter(|node| super::is_member(node));
     let mut knows = members.map(|node| (node.number, node.knows_version));
     let newest = knows.clone().filter_map(|(_, knows)| knows).max()?;
     if newest <= present {

@@ -1,0 +1,82 @@
+//! Finds exporters that have stopped or fallen behind.
+
+use std::{collections::BTreeMap, path::Path};
+
+use chancery_client::{Client, v1};
+use futures::future::join_all;
+
+use super::{examination::duration, finding::Finding};
+use crate::shell::shell_word;
+
+/// An exporter reports every 15 s.
+const SILENT_MS: u64 = 60_000;
+const DELAYED_MS: u64 = 300_000;
+
+pub(super) async fn check(clients: impl Iterator<Item = &Client>) -> Vec<Finding> {
+    let request = v1::ListExportersRequest::default;
+    let lists = join_all(clients.map(|it| it.list_exporters(request()).into_future())).await;
+    // A node of an older release does not have the method.
+    findings(
+        lists
+            .into_iter()
+            .flatten()
+            .flat_map(|it| it.exporters)
+            .collect(),
+    )
+}
+
+/// Checks the newest report of each exporter, because it may not reach every node.
+fn findings(mut reports: Vec<v1::ExporterStatus>) -> Vec<Finding> {
+    reports.sort_by_key(|it| std::cmp::Reverse(it.age_ms));
+    let newest = BTreeMap::from_iter(reports.iter().map(|it| (&it.destination, it)));
+    newest.into_values().filter_map(finding).collect()
+}
+
+fn finding(report: &v1::ExporterStatus) -> Option<Finding> {
+    let destination = shell_word(Path::new(&report.destination));
+    let (what, next) = if report.age_ms > SILENT_MS {
+        (
+            format!("has not reported for {}", duration(report.age_ms / 1_000)),
+            format!(
+                "start it with the same state, before the nodes delete records; if it is no longer \
+                 needed, run `chancery export {destination} --retire`"
+            ),
+        )
+    } else if report.delay_ms > DELAYED_MS {
+        (
+            format!("is {} behind", duration(report.delay_ms / 1_000)),
+            "read the exporter's log, which names any node or destination that fails".to_owned(),
+        )
+    } else {
+        return None;
+    };
+    Some(Finding::warning(
+        None,
+        format!("the exporter to {destination} {what}"),
+        next,
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exporter_is_stalled_only_if_its_newest_report_is_old() {
+        let found = |ages: &[u64]| {
+            let report = |age_ms: &u64| {
+                let mut report = v1::ExporterStatus::default();
+                (report.destination, report.age_ms) = ("/my history".to_owned(), *age_ms);
+                report
+            };
+            findings(ages.iter().map(report).collect())
+        };
+        assert_eq!(found(&[900_000, 10_000, 900_000]), []);
+        let found = found(&[900_000, 120_000]);
+        assert!(found[0].what.ends_with("for 2 minutes"), "{found:?}");
+        assert!(
+            found[0].next.contains("export '/my history' --retire"),
+            "{found:?}"
+        );
+    }
+}
