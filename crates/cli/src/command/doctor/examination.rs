@@ -10,11 +10,7 @@ use chancery_client::{Client, Error, Metrics, v1};
 use chancery_credential::ConsistencyToken;
 use v1::node::Standing;
 
-use super::{
-    finding::Finding,
-    providers,
-    quorum::{Cluster, stays},
-};
+use super::{finding::Finding, providers, quorum::Cluster};
 use crate::command::node::is_member;
 
 /// The clock skew that causes a warning. At 2 s, a node stops serving.
@@ -107,7 +103,7 @@ pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
             findings.push(cluster.unreachable(node));
             continue;
         };
-        findings.extend(check_read_lease(node.name(), status, &cluster));
+        findings.extend(check_serving(node.name(), status, &cluster));
         by_status(node.name(), status, &mut findings);
         by_metrics(node.name(), &node.metrics, &mut findings);
         findings.extend(super::slow_disks::finding(node, nodes));
@@ -131,38 +127,38 @@ pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
     findings
 }
 
-fn check_read_lease(
+/// Reports a node that runs, but does not serve.
+fn check_serving(
     name: &str,
     status: &v1::StatusResponse,
     cluster: &Cluster<'_>,
 ) -> Option<Finding> {
-    if status.fresh {
-        return None;
-    }
     let number = status.node;
-    let (why, next) = match cluster.member(number) {
-        Some(member) if stays(member) => (
-            "it has no read lease (it cannot confirm that its state is current)",
+    let (what, next) = match cluster.member(number) {
+        Some(member) if member.barred => (
+            "the node mints no tokens because it is revoked",
+            format!(
+                "run `chancery node remove {number} --compromised`, or see `chancery node readmit \
+                 --help`"
+            ),
+        ),
+        _ if status.fresh => return None,
+        Some(member) if member.retiring => (
+            "the node refuses requests because it is being removed",
+            format!("finish the removal with `chancery node remove {number}`"),
+        ),
+        Some(_) => (
+            "the node refuses requests because it has no read lease (it cannot confirm that its \
+             state is current)",
             "check that this node and the leader can reach each other; the node's log gives the \
              cause"
                 .to_owned(),
         ),
-        Some(member) if member.barred => (
-            "it is revoked",
-            format!(
-                "run `chancery node remove {number} --compromised`, or see `chancery node readmit --help`"
-            ),
-        ),
-        Some(_) => (
-            "it is being removed",
-            format!("finish the removal with `chancery node remove {number}`"),
-        ),
         None => (
-            "it is not a member",
+            "the node refuses requests because it is not a member",
             "if the node was removed, stop it; if it is joining, wait for it".to_owned(),
         ),
     };
-    let what = format!("the node refuses requests because {why}");
     Some(Finding::fault(Some(name), what, next).needing_quorum())
 }
 

@@ -150,7 +150,7 @@ impl<'a> Cluster<'a> {
 }
 
 /// Whether a member is neither revoked nor being removed.
-pub(super) const fn stays(node: &v1::Node) -> bool {
+const fn stays(node: &v1::Node) -> bool {
     !node.barred && !node.retiring
 }
 
