@@ -109,6 +109,7 @@ fn branch_from(first: &HistoryEntry) -> u32 {
     let mut bytes = first.request_id.clone().unwrap_or_default().random;
     bytes.extend(first.revision.to_be_bytes());
     bytes.extend(first.log_time_ms.to_be_bytes());
+    bytes.extend(first.reason.as_bytes());
     crc32c::crc32c(&bytes).max(UNKNOWN + 1)
 }
 
