@@ -97,6 +97,7 @@ async fn voters_and_learners_serve_the_current_lists_of_a_removed_node() {
         }
     }
     cluster.start(0);
+    cluster.serving(0).await;
     assert_eq!(valid_at(&cluster, 0, &tokens).await, [false; 3]);
 }
 
