@@ -4,7 +4,7 @@
 # The result is recorded in .cargo/config.toml, so that a plain `cargo build` links it too. If
 # this script fails, the librocksdb-sys crate compiles RocksDB instead.
 #
-# The library is not optimized, which halves the time again. Packages and benchmarks pass --optimized.
+# The library is not optimized, which saves another 40 %. Packages and benchmarks pass --optimized.
 # Once an optimized library exists, every build uses that.
 set -eu
 cd "$(dirname "$0")/.."
@@ -61,7 +61,7 @@ if [ "${1:-}" = --optimized ] || [ -e "$cache/$key/librocksdb.a" ]; then
     library=$cache/$key flags="-O2 $flags" minutes=7
 else
     # crates/storage/build.rs looks for this suffix.
-    library=$cache/$key-unoptimized flags="-O0 $flags" minutes=3
+    library=$cache/$key-unoptimized flags="-O0 $flags" minutes=4
 fi
 
 compile() {
