@@ -146,7 +146,8 @@ impl ProgramCall<'_> {
             .collect()
     }
 
-    /// Two grants that allow the call together, for an S3 copy that no single grant allows.
+    /// Two grants that allow the call together, for an S3 copy that no single grant allows. A path
+    /// rule for the destination comes first, because older gateways see only the first token.
     pub(crate) fn pair<'a>(&self, connection: &'a Connection, now: u64) -> Option<[&'a Grant; 2]> {
         let call = self.call(connection);
         let valid = connection.grants.iter().filter(|it| it.is_valid_at(now));
@@ -156,10 +157,13 @@ impl ProgramCall<'_> {
                 .skip(index + 1)
                 .map(move |second| [&**first, &**second])
         });
-        pairs.find(|pair| {
+        let mut pair = pairs.find(|pair| {
             let rules = pair.map(|grant| grant.rules.as_slice()).concat();
             matches!(decide(&rules, &call), Decision::Allow(_))
-        })
+        })?;
+        let by_path = Call::Http(self.http);
+        pair.sort_by_key(|grant| !matches!(decide(&grant.rules, &by_path), Decision::Allow(_)));
+        Some(pair)
     }
 
     /// The tools that the program may call, with any of its grants.

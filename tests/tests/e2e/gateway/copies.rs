@@ -7,6 +7,7 @@ use chancery_tests::{
     agent::Agent,
     cluster::Cluster,
     gateway::{Answer, Caller, Deployment, Program, Upstream, text_body},
+    released::Release,
 };
 use futures::{StreamExt, channel::mpsc};
 
@@ -15,7 +16,7 @@ const SESSION: &str = "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIden
     <AccessKeyId>ASIAEXAMPLEEXAMPLE00</AccessKeyId><SecretAccessKey>made-up-secret-access-key</SecretAccessKey>\
     <SessionToken>made-up-session-token</SessionToken><Expiration>2100-01-01T00:00:00Z</Expiration>\
     </Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>";
-const GRANTS: [&str; 2] = ["connection:aws PUT /work/", "connection:aws GET /inbox/"];
+const GRANTS: [&str; 2] = ["connection:aws GET /inbox/", "connection:aws PUT /work/"];
 
 /// A copy to `/work/slow` never ends. The receiver gets a message when it has arrived.
 async fn start() -> (Deployment, mpsc::UnboundedReceiver<()>) {
@@ -115,11 +116,32 @@ async fn a_second_token_must_be_the_agents_own_and_stay_valid_throughout_the_cop
     let revoke = async {
         arrivals.next().await.unwrap();
         std::fs::write(deployment.cluster.path().join("reads.jwt"), &reads).unwrap();
-        deployment.succeed(&["token", "revoke", "reads.jwt"]);
+        deployment.succeed(&["token", "revoke", "reads.jwt", "--reason=leaked"]);
     };
     let (cut, ()) = tokio::join!(copy("/work/slow", &reads), revoke);
     assert!(cut.reason().is_some(), "{}", cut.body);
     copy("/work/b", &reads)
         .await
         .assert_refused(401, "TOKEN_REVOKED");
+}
+
+mod upgrades {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs a released binary: make test-extended"]
+    async fn a_copy_still_works_at_a_gateway_that_ignores_the_second_token() {
+        let Some(released) = Release::BEFORE_OPERATIONS.build() else {
+            return;
+        };
+        let (mut deployment, _) = start().await;
+        let flags = deployment.flags();
+        assert_eq!(deployment.gateways[0].stop().await, Some(0));
+        deployment.gateways[0].build = released;
+        deployment.gateways[0].start(&flags).await;
+        deployment.agent("mover", &GRANTS).await;
+        let program = Program::of_agent(&deployment, "mover");
+        let (s3, source) = (program.connect(S3).await, ("x-amz-copy-source", "inbox/a"));
+        put(&s3, "/work/b", &[source]).await.assert_ok();
+    }
 }
