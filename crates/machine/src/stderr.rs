@@ -15,7 +15,7 @@ use parking_lot::{Condvar, Mutex};
 /// The most text that waits for the reader.
 const CAPACITY_BYTES: usize = 4 << 20;
 /// How long [`flush`] waits for the reader.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a full pipe is tried again if another process has made it non-blocking.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -11,6 +11,7 @@ use std::{
 
 use chancery_admin::Failure;
 use chancery_admission::{Admission, AdmissionError, Installation, NodeKeys};
+use chancery_machine::stderr;
 use clap::Args;
 use serde::Serialize;
 
@@ -81,6 +82,8 @@ const COLUMNS: [Column; 6] = [
 pub async fn run(args: &JoinArgs, output: Output) -> Result<(), Failure> {
     if args.serve {
         serve::harden()?;
+        // This process becomes a node, so it must not wait for the reader of its output either.
+        stderr::detach(drop).map_err(Failure::local)?;
     }
     let joined = match (&args.admission, &args.token) {
         (Some(bundle), _) => Some(install(&args.dir, bundle, SystemTime::now())?),
@@ -90,16 +93,21 @@ pub async fn run(args: &JoinArgs, output: Output) -> Result<(), Failure> {
         }
     };
     let config = args.dir.join(CONFIG_FILE);
-    if let Some((admission, installed)) = &joined {
-        print(admission, *installed, output)?;
-        if *installed == Installation::Joined && !args.serve {
-            let config = shell_word(&config);
-            output.note(&format!("\nnext: chancery serve --config {config}"));
-        }
-    }
     if !args.serve {
+        if let Some((admission, installed)) = joined {
+            print(&admission, installed, output)?;
+            if installed == Installation::Joined {
+                let config = shell_word(&config);
+                output.note(&format!("\nnext: chancery serve --config {config}"));
+            }
+        }
         return Ok(());
     }
+    if let Some((admission, installed)) = joined {
+        let printing = tokio::task::spawn_blocking(move || print(&admission, installed, output));
+        let _ = tokio::time::timeout(stderr::FLUSH_TIMEOUT, printing).await;
+    }
+    stderr::flush();
     let mut node = Command::new(std::env::current_exe().map_err(Failure::local)?);
     let error = node.args(["serve", "--config"]).arg(&config).exec();
     let next = format!("run `chancery serve --config {}`", shell_word(&config));
