@@ -262,8 +262,10 @@ func TestProfiles(t *testing.T) {
 		"":              "needs endpoints",
 		"endpoints = 1": "endpoints",
 		"proxy = 'x'":   `unknown setting "proxy"`,
-		"endpoints = ['node']\nroot = 'r'\nidentity = 'i'":                  "is not HOST:PORT",
-		"endpoints = ['127.0.0.1:1']\nroot = 'client.toml'\nidentity = 'i'": "has no certificate",
+		"endpoints = ['node']\nroot = 'r'\nidentity = 'i'":                    "is neither HOST:PORT",
+		"endpoints = ['http://a:1']\nroot = 'r'\nidentity = 'i'":              "is neither HOST:PORT",
+		"endpoints = [' HTTPS://a:1/']\nroot = 'client.toml'\nidentity = 'i'": "has no certificate",
+		"endpoints = ['127.0.0.1:1']\nroot = 'client.toml'\nidentity = 'i'":   "has no certificate",
 	} {
 		os.WriteFile(dir+"/client.toml", []byte(text), 0o600)
 		if _, err := NewClient(dir); !strings.Contains(fmt.Sprint(err), want) {

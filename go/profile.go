@@ -44,10 +44,15 @@ func loadProfile(dir string) (*profile, error) {
 	if len(file.Endpoints) == 0 || file.Root == "" || file.Identity == "" {
 		return nil, errors.New("client.toml needs endpoints, root and identity")
 	}
-	for _, seed := range file.Endpoints {
-		if _, _, err := net.SplitHostPort(seed); err != nil {
-			return nil, fmt.Errorf("the endpoint %q in client.toml is not HOST:PORT", seed)
+	for i, endpoint := range file.Endpoints {
+		seed := strings.TrimSuffix(strings.TrimSpace(endpoint), "/")
+		if scheme, rest, _ := strings.Cut(seed, "://"); strings.EqualFold(scheme, "https") {
+			seed = rest
 		}
+		if _, _, err := net.SplitHostPort(seed); err != nil || strings.ContainsAny(seed, "/?#") {
+			return nil, fmt.Errorf("the endpoint %q in client.toml is neither HOST:PORT nor https://HOST:PORT", endpoint)
+		}
+		file.Endpoints[i] = seed
 	}
 	p := &profile{dir: dir, seeds: file.Endpoints}
 	if p.tls, err = loadTLS(p.path(file.Root), p.path(file.Identity)); err != nil {
