@@ -618,7 +618,10 @@ type ReportExporterRequest struct {
 	// How far the destination is behind the logs, beyond the exporter's interval, in milliseconds.
 	DelayMs uint64 `protobuf:"varint,2,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
 	// Makes the node forget the exporter, because it will not run again.
-	Retired       bool `protobuf:"varint,3,opt,name=retired,proto3" json:"retired,omitempty"`
+	Retired bool `protobuf:"varint,3,opt,name=retired,proto3" json:"retired,omitempty"`
+	// The state directory of an exporter that writes to standard output, which is then part of its
+	// identity. At most 4,096 bytes.
+	State         string `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -672,6 +675,13 @@ func (x *ReportExporterRequest) GetRetired() bool {
 		return x.Retired
 	}
 	return false
+}
+
+func (x *ReportExporterRequest) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
 }
 
 // The response of `ExportService.ReportExporter`.
@@ -802,7 +812,9 @@ type ExporterStatus struct {
 	// `ReportExporterRequest.delay_ms`.
 	DelayMs uint64 `protobuf:"varint,2,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
 	// The report's age, in milliseconds.
-	AgeMs         uint64 `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
+	AgeMs uint64 `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
+	// `ReportExporterRequest.state`.
+	State         string `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -858,6 +870,13 @@ func (x *ExporterStatus) GetAgeMs() uint64 {
 	return 0
 }
 
+func (x *ExporterStatus) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
 var File_chancery_v1_export_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_export_proto_rawDesc = "" +
@@ -896,19 +915,21 @@ const file_chancery_v1_export_proto_rawDesc = "" +
 	"\aentries\x18\x01 \x03(\v2\x19.chancery.v1.HistoryEntryR\aentries\x12\x19\n" +
 	"\bhas_more\x18\x02 \x01(\bR\ahasMore\x126\n" +
 	"\x17evicted_before_revision\x18\x03 \x01(\x04R\x15evictedBeforeRevision\x12!\n" +
-	"\fretention_ms\x18\x04 \x01(\x04R\vretentionMs\"n\n" +
+	"\fretention_ms\x18\x04 \x01(\x04R\vretentionMs\"\x84\x01\n" +
 	"\x15ReportExporterRequest\x12 \n" +
 	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x19\n" +
 	"\bdelay_ms\x18\x02 \x01(\x04R\adelayMs\x12\x18\n" +
-	"\aretired\x18\x03 \x01(\bR\aretired\"\x18\n" +
+	"\aretired\x18\x03 \x01(\bR\aretired\x12\x14\n" +
+	"\x05state\x18\x04 \x01(\tR\x05state\"\x18\n" +
 	"\x16ReportExporterResponse\"\x16\n" +
 	"\x14ListExportersRequest\"R\n" +
 	"\x15ListExportersResponse\x129\n" +
-	"\texporters\x18\x01 \x03(\v2\x1b.chancery.v1.ExporterStatusR\texporters\"d\n" +
+	"\texporters\x18\x01 \x03(\v2\x1b.chancery.v1.ExporterStatusR\texporters\"z\n" +
 	"\x0eExporterStatus\x12 \n" +
 	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x19\n" +
 	"\bdelay_ms\x18\x02 \x01(\x04R\adelayMs\x12\x15\n" +
-	"\x06age_ms\x18\x03 \x01(\x04R\x05ageMs*h\n" +
+	"\x06age_ms\x18\x03 \x01(\x04R\x05ageMs\x12\x14\n" +
+	"\x05state\x18\x04 \x01(\tR\x05state*h\n" +
 	"\bLogState\x12\x19\n" +
 	"\x15LOG_STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eLOG_STATE_LIVE\x10\x01\x12\x19\n" +

@@ -1,7 +1,7 @@
 //! Reports the exporter's progress to every node, so that `chancery doctor` notices if it stalls.
 
 use std::{
-    path::{self, PathBuf},
+    path::{self, Path, PathBuf},
     time::Duration,
 };
 
@@ -23,7 +23,7 @@ pub async fn send_heartbeats(cluster: ClusterAccess, options: Options, status: S
     if options.once || options.state.is_none() {
         return;
     }
-    let mut report = report_for(&options.destination);
+    let mut report = report_for(&options.destination, options.state.as_deref());
     loop {
         let Some(lag) = status.lag() else {
             sleep(STARTUP_POLL).await;
@@ -42,24 +42,32 @@ pub async fn send_heartbeats(cluster: ClusterAccess, options: Options, status: S
 ///
 /// # Errors
 /// No node has accepted the request.
-pub async fn retire(cluster: &ClusterAccess, destination: &Destination) -> Result<(), Failure> {
-    let mut report = report_for(destination);
+pub async fn retire(
+    cluster: &ClusterAccess,
+    destination: &Destination,
+    state: Option<&Path>,
+) -> Result<(), Failure> {
+    let mut report = report_for(destination, state);
     report.retired = true;
     send(cluster, &report).await
 }
 
-/// Names the destination as an argument of `chancery export` that works in any directory.
-fn report_for(destination: &Destination) -> v1::ReportExporterRequest {
+/// Names the exporter by arguments of `chancery export` that work in any directory.
+fn report_for(destination: &Destination, state: Option<&Path>) -> v1::ReportExporterRequest {
+    let absolute = |directory: &Path| {
+        let absolute = path::absolute(directory).unwrap_or_default();
+        PathBuf::from_iter(absolute.components())
+            .display()
+            .to_string()
+    };
     let mut report = v1::ReportExporterRequest::default();
     report.destination = match destination {
-        Destination::Standard => "-".to_owned(),
-        Destination::Bucket(bucket) => bucket.place().trim_end_matches('/').to_owned(),
-        Destination::Directory(directory) => {
-            let absolute = path::absolute(directory).unwrap_or_default();
-            PathBuf::from_iter(absolute.components())
-                .display()
-                .to_string()
+        Destination::Standard => {
+            report.state = state.map(absolute).unwrap_or_default();
+            "-".to_owned()
         }
+        Destination::Bucket(bucket) => bucket.place().trim_end_matches('/').to_owned(),
+        Destination::Directory(directory) => absolute(directory),
     };
     report
 }

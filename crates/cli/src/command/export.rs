@@ -147,7 +147,8 @@ impl ExportArgs {
 
 pub async fn run(args: &ExportArgs) -> Result<(), Failure> {
     if args.retire {
-        return chancery_export::retire(&args.cluster, &args.destination).await;
+        return chancery_export::retire(&args.cluster, &args.destination, args.state.as_deref())
+            .await;
     }
     let options = args.options()?;
     let source = match args.archives.as_slice() {

@@ -27,8 +27,12 @@ impl Exporters {
             let why = format!("the value must have 1 to {MAX_DESTINATION_BYTES} bytes");
             return Err(parse::invalid("destination", why));
         }
+        if report.state.len() > MAX_DESTINATION_BYTES {
+            let why = format!("the value must have at most {MAX_DESTINATION_BYTES} bytes");
+            return Err(parse::invalid("state", why));
+        }
         let mut reports = self.0.lock();
-        reports.retain(|(earlier, _)| earlier.destination != report.destination);
+        reports.retain(|(it, _)| it.destination != report.destination || it.state != report.state);
         if !report.retired {
             reports.push_back((report, now));
         }
@@ -46,6 +50,7 @@ impl Exporters {
                 let mut status = v1::ExporterStatus::default();
                 (status.destination, status.delay_ms) =
                     (report.destination.clone(), report.delay_ms);
+                status.state.clone_from(&report.state);
                 status.age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
                 listed.push(status);
             }

@@ -316,22 +316,28 @@ class ReportExporterRequest(_message.Message):
     DESTINATION_FIELD_NUMBER: _builtins.int
     DELAY_MS_FIELD_NUMBER: _builtins.int
     RETIRED_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
     destination: _builtins.str
     """Where the exporter writes, which identifies it. At most 4,096 bytes."""
     delay_ms: _builtins.int
     """How far the destination is behind the logs, beyond the exporter's interval, in milliseconds."""
     retired: _builtins.bool
     """Makes the node forget the exporter, because it will not run again."""
+    state: _builtins.str
+    """The state directory of an exporter that writes to standard output, which is then part of its
+    identity. At most 4,096 bytes.
+    """
     def __init__(
         self,
         *,
         destination: _builtins.str = ...,
         delay_ms: _builtins.int = ...,
         retired: _builtins.bool = ...,
+        state: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_ms", b"delay_ms", "destination", b"destination", "retired", b"retired"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_ms", b"delay_ms", "destination", b"destination", "retired", b"retired", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -404,22 +410,26 @@ class ExporterStatus(_message.Message):
     DESTINATION_FIELD_NUMBER: _builtins.int
     DELAY_MS_FIELD_NUMBER: _builtins.int
     AGE_MS_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
     destination: _builtins.str
     """`ReportExporterRequest.destination`."""
     delay_ms: _builtins.int
     """`ReportExporterRequest.delay_ms`."""
     age_ms: _builtins.int
     """The report's age, in milliseconds."""
+    state: _builtins.str
+    """`ReportExporterRequest.state`."""
     def __init__(
         self,
         *,
         destination: _builtins.str = ...,
         delay_ms: _builtins.int = ...,
         age_ms: _builtins.int = ...,
+        state: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["age_ms", b"age_ms", "delay_ms", b"delay_ms", "destination", b"destination"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["age_ms", b"age_ms", "delay_ms", b"delay_ms", "destination", b"destination", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

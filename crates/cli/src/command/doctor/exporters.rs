@@ -28,12 +28,15 @@ pub(super) async fn check(clients: impl Iterator<Item = &Client>) -> Vec<Finding
 /// Checks the newest report of each exporter, because it may not reach every node.
 fn findings(mut reports: Vec<v1::ExporterStatus>) -> Vec<Finding> {
     reports.sort_by_key(|it| std::cmp::Reverse(it.age_ms));
-    let newest = BTreeMap::from_iter(reports.iter().map(|it| (&it.destination, it)));
+    let newest = BTreeMap::from_iter(reports.iter().map(|it| ((&it.destination, &it.state), it)));
     newest.into_values().filter_map(finding).collect()
 }
 
 fn finding(report: &v1::ExporterStatus) -> Option<Finding> {
-    let destination = shell_word(Path::new(&report.destination));
+    let mut destination = shell_word(Path::new(&report.destination));
+    if !report.state.is_empty() {
+        destination += &format!(" --state {}", shell_word(Path::new(&report.state)));
+    }
     let (what, next) = if report.age_ms > SILENT_MS {
         (
             format!("has not reported for {}", duration(report.age_ms / 1_000)),
@@ -60,6 +63,21 @@ fn finding(report: &v1::ExporterStatus) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_running_exporter_to_standard_output_does_not_hide_a_stopped_one() {
+        let reports = [("/a", 900_000), ("/b", 0)].map(|(state, age_ms)| {
+            let mut report = v1::ExporterStatus::default();
+            (report.destination, report.state) = ("-".to_owned(), state.to_owned());
+            report.age_ms = age_ms;
+            report
+        });
+        let [found] = <[Finding; 1]>::try_from(findings(reports.into())).unwrap();
+        assert!(
+            found.next.contains("export - --state /a --retire"),
+            "{found:?}"
+        );
+    }
 
     #[test]
     fn an_exporter_is_stalled_only_if_its_newest_report_is_old() {
