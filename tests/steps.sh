@@ -43,6 +43,7 @@ ends_within() {
 
 # step NICENESS TARGET. A subshell, so that `times` counts this step alone.
 step() (
+    [ ! -e "$work/interrupted" ] || exit 0
     [ ! -e "$work/failed" ] || $keep_going || exit 0
     echo "==> $2"
     began=$(date +%s) result=ok
@@ -97,7 +98,7 @@ report() {
     rm -rf "$work"
 }
 trap report EXIT
-trap ': >"$work/failed"; keep_going=false; exit 130' INT TERM
+trap ': >"$work/interrupted"; exit 130' INT TERM
 
 for word; do
     case $word in

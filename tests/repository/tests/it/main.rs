@@ -6,6 +6,7 @@ mod arrows;
 mod fuzz_targets;
 mod parsers;
 mod profile;
+mod steps;
 mod targets;
 mod tree;
 mod versions;
