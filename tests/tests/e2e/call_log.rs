@@ -97,8 +97,13 @@ async fn calls_are_listed_once_after_retries_and_the_loss_of_a_node() {
     assert_eq!(found.len(), 1_000);
     assert_eq!(found[0].reporter, "service:ledger");
     assert!(found == pages_at(2, 77).await, "ids or order differ");
-    let verified = json(&cluster.path(), &words("records verify --calls n3/calls"));
-    assert!(verified["records"].as_u64() >= Some(1_000), "{verified}");
+    // The lost node copied the first batch to one of the others. Which one depends on timing.
+    let stored = ["n1", "n3"].map(|node| {
+        let line = format!("records verify --calls {node}/calls");
+        json(&cluster.path(), &words(&line))["records"].as_u64()
+    });
+    assert!(stored.iter().all(|it| *it >= Some(750)), "{stored:?}");
+    assert!(stored.iter().any(|it| *it >= Some(1_000)), "{stored:?}");
 
     let output = run(&cluster.path(), &words("calls billing --profile profile"));
     let (table, notes) = (output.stdout, String::from_utf8(output.stderr).unwrap());
