@@ -109,17 +109,21 @@ fn verified(node: &Node) -> Value {
 
 /// Flips a bit in the middle of a node's oldest segment, which is compressed by now or soon.
 fn flip_a_bit(node: &Node) {
+    let flipped = |mut bytes: Vec<u8>| {
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 8;
+        bytes
+    };
     let segment = node.directory().join("records/00000000000000000001.seg");
     // An interrupted compression leaves both files, and readers take the uncompressed one.
-    let path = if segment.exists() {
-        segment
-    } else {
-        segment.with_extension("seg.zst")
-    };
-    let mut bytes = fs::read(&path).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 8;
-    fs::write(path, bytes).unwrap();
+    if let Ok(bytes) = fs::read(&segment) {
+        return fs::write(segment, flipped(bytes)).unwrap();
+    }
+    // Some bits of a compressed file do not affect its contents, so flip one of the contents.
+    let compressed = segment.with_extension("seg.zst");
+    let bytes = zstd::decode_all(fs::File::open(&compressed).unwrap()).unwrap();
+    let bytes = zstd::bulk::compress(&flipped(bytes), 1).unwrap();
+    fs::write(compressed, bytes).unwrap();
 }
 
 /// Prints a count and its rate since `began`. Returns the current time.
