@@ -33,6 +33,16 @@ pub fn add_endpoint(directory: &Path, endpoint: &str) -> Result<(), Failure> {
     replace(directory, &profile)
 }
 
+/// Replaces the profile's list of nodes.
+pub fn set_endpoints(directory: &Path, endpoints: &[String]) -> Result<(), Failure> {
+    let mut profile = Profile::read(directory).map_err(|error| load_failure(directory, error))?;
+    if profile.endpoints == endpoints {
+        return Ok(());
+    }
+    profile.endpoints = endpoints.to_vec();
+    replace(directory, &profile)
+}
+
 /// Reads the cluster ID that a profile is pinned to, if any.
 pub fn read_pin(directory: &Path) -> Result<Option<ClusterPin>, Failure> {
     ClusterPin::read(directory).map_err(|error| {
@@ -57,7 +67,7 @@ pub fn repoint(
     endpoints: &[String],
     previous: &[String],
 ) -> Result<(), Failure> {
-    let mut profile = Profile::read(directory).map_err(|error| load_failure(directory, error))?;
+    let profile = Profile::read(directory).map_err(|error| load_failure(directory, error))?;
     let before = read_pin(directory)?;
     let is_same = (before.as_ref()).is_some_and(|pin| pin.cluster_id == cluster);
     let mut pin = before.unwrap_or_else(|| ClusterPin::new(cluster));
@@ -71,11 +81,7 @@ pub fn repoint(
     known.dedup();
     // The pin comes first: after an interruption, commands are refused instead of misdirected.
     write_pin(directory, &pin)?;
-    if profile.endpoints == endpoints {
-        return Ok(());
-    }
-    profile.endpoints = endpoints.to_vec();
-    replace(directory, &profile)
+    set_endpoints(directory, endpoints)
 }
 
 /// Removes a node from the profile's list, unless it is the only one left.

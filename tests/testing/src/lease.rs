@@ -71,8 +71,26 @@ impl Lease {
 /// A free port of 127.0.0.1, which no other test gets while this process runs.
 #[must_use]
 pub fn free_port() -> u16 {
-    let is_free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     let (port, lease) = Lease::any("port", PORTS, is_free);
     std::mem::forget(lease);
     port
+}
+
+/// Like [`free_port`], and also reserves the port that is `distance` higher.
+#[must_use]
+pub fn free_port_pair(distance: u16) -> u16 {
+    loop {
+        let first = free_port();
+        let second = first + distance;
+        if let Some(lease) = Lease::try_take(&format!("port/{second}"))
+            && is_free(second)
+        {
+            std::mem::forget(lease);
+            return first;
+        }
+    }
+}
+
+fn is_free(port: u16) -> bool {
+    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
 }

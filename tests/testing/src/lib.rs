@@ -14,7 +14,7 @@ pub use dev::Dev;
 pub use generated::{
     assert_generated_file, assert_generated_section, markdown_line, markdown_table, repository_path,
 };
-pub use lease::{Lease, free_port};
+pub use lease::{Lease, free_port, free_port_pair};
 pub use process::in_own_process;
 pub use programs::{chancery_binary, example_binary, profile_directory};
 pub use skip::skip;

@@ -2,7 +2,7 @@
 
 use std::{fs, net::TcpStream, process::Output};
 
-use chancery_testing::free_port;
+use chancery_testing::free_port_pair;
 use chancery_tests::chancery::run;
 use tempfile::TempDir;
 
@@ -11,7 +11,7 @@ use super::shell::stderr;
 /// A development cluster in the directory `d`, which is stopped even if the test panics.
 struct Detached {
     home: TempDir,
-    /// The node's API, peer and admin ports, and the gateway's port.
+    /// The first node's API, peer and admin ports, and the gateway's port.
     ports: [u16; 4],
 }
 
@@ -19,19 +19,27 @@ impl Detached {
     fn new() -> Self {
         Self {
             home: tempfile::tempdir().unwrap(),
-            ports: std::array::from_fn(|_| free_port()),
+            // A second node's ports are 10 higher.
+            ports: std::array::from_fn(|_| free_port_pair(10)),
         }
     }
 
     fn chancery(&self, line: &str) -> Output {
-        run(self.home.path(), &line.split(' ').collect::<Vec<_>>())
+        run(
+            self.home.path(),
+            &line.split_whitespace().collect::<Vec<_>>(),
+        )
     }
 
     fn start(&self) -> Output {
+        self.start_with("")
+    }
+
+    fn start_with(&self, options: &str) -> Output {
         let [api, peer, admin, gateway] = self.ports;
         self.chancery(&format!(
             "dev d --detach --api-port {api} --peer-port {peer} --admin-port {admin} \
-             --gateway-port {gateway}"
+             --gateway-port {gateway} {options}"
         ))
     }
 
@@ -79,6 +87,16 @@ fn detach_returns_once_the_cluster_is_ready_and_stop_once_it_has_exited() {
     assert_eq!(dev.listening(), [false; 4]);
     succeeded(dev.start());
     assert!(succeeded(dev.chancery("owner list --profile d/profile")).contains("payments"));
+}
+
+#[test]
+fn the_gateway_of_a_development_cluster_follows_the_membership() {
+    let dev = Detached::new();
+    succeeded(dev.start_with("--nodes 2"));
+    let output = dev.chancery("doctor --profile d/profile");
+    let report = stderr(&output) + &String::from_utf8_lossy(&output.stdout);
+    assert!(report.contains("2 nodes answered"), "{report}");
+    assert!(!report.contains("do not follow the membership"), "{report}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use std::{
 use chancery_admin::{
     ClusterAccess, Failure,
     connection::Registry,
-    profile::{IDENTITY_FILE, read_identity},
+    profile::{IDENTITY_FILE, read_identity, set_endpoints},
     time::DurationArg,
     write::WriteRequest,
 };
@@ -233,14 +233,15 @@ impl DevGateway {
 
     fn spawn(&self, directory: &Path, address: SocketAddr, log: &Path) -> Result<Child, Failure> {
         // The operator's profile has the nodes and roots that were added since the first start.
-        let (endpoints, root) = (self.cluster.endpoints()?, self.cluster.root_file()?);
+        // With `--endpoint`, the gateway would not follow the membership.
+        set_endpoints(directory, &self.cluster.endpoints()?)?;
+        let root = self.cluster.root_file()?;
         let spawn = || {
             let log = File::options().create(true).append(true).open(log)?;
             chancery()?
                 .args(["gateway", "run", "--drain-timeout", "1s"])
                 .args(["--listen", &address.to_string()])
                 .args(["--parent", &std::process::id().to_string()])
-                .args(endpoints.iter().flat_map(|it| ["--endpoint", it]))
                 .arg("--root")
                 .args([&root, directory])
                 .args(&self.arguments)
