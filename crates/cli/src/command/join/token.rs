@@ -109,7 +109,10 @@ fn already_joined(args: &JoinArgs, token: &JoinToken, output: Output) -> Result<
         joined.name
     );
     if args.serve && joined.name == token.name && token.pins(&joined.root_certificate) {
-        output.note(&format!("{holds}, so the join token was not used"));
+        output.note(&format!(
+            "{holds}, so the join token was not used. If that node was removed, join with a new \
+             directory in --dir"
+        ));
         return Ok(());
     }
     Err(Failure::refused(holds)
