@@ -95,7 +95,7 @@ fn the_gateway_of_a_development_cluster_follows_the_membership() {
     succeeded(dev.start_with("--nodes 2"));
     let output = dev.chancery("doctor --profile d/profile");
     let report = stderr(&output) + &String::from_utf8_lossy(&output.stdout);
-    assert!(report.contains("2 nodes answered"), "{report}");
+    assert!(report.contains("only two voters"), "{report}");
     assert!(!report.contains("do not follow the membership"), "{report}");
 }
 
