@@ -46,7 +46,7 @@ build: rocksdb ## Build the binaries
 demo: build ## Start three nodes, kill the leader under load, then run an isolated agent and stop it
 	@"$$CARGO_TARGET_DIR/debug/demo" $(ARGS)
 
-# The steps of each run, in the notation of tests/steps.sh. Cargo locks the target directory, so
+# The steps of each run, in the notation of tests/harness/scripts/steps.sh. Cargo locks the target directory, so
 # compilation overlaps only with downloads and with suites that do not call Cargo. Suites that run in
 # parallel share no port and no directory.
 QUICK_CHECKS := check-format check-scripts check-workflows check-protos check-dependencies
@@ -58,22 +58,22 @@ BOTH_TIERS := binary released wait idle:build-tests,build-sim-smoke,loom \
 	oauth-clients examples conformance differential-quick github-quick beside:agents-quick isolation $(SCRIPTED) wait test-rust idle:sim-smoke test-extended go-extended demo export-quick test-docs
 
 test: rocksdb ## Run the Rust tests, the commands in the docs, and the tests of the Go, Python and TypeScript packages
-	@tests/steps.sh binary keep-going install-test-tools beside:build-tests $(SCRIPTED) wait test-rust test-docs
+	@tests/harness/scripts/steps.sh binary keep-going install-test-tools beside:build-tests $(SCRIPTED) wait test-rust test-docs
 
 test-all: rocksdb ## Run `make test`, plus upgrade, interop, conformance, browser, loom and simulation tests
-	@tests/steps.sh beside:$(INSTALL_ALL) $(BOTH_TIERS)
+	@tests/harness/scripts/steps.sh beside:$(INSTALL_ALL) $(BOTH_TIERS)
 
 check: rocksdb ## Check formatting, lints, types, protos, licences and API documentation, without changing files
-	@tests/steps.sh $(QUICK_CHECKS) beside:check-packages $(SLOW_CHECKS)
+	@tests/harness/scripts/steps.sh $(QUICK_CHECKS) beside:check-packages $(SLOW_CHECKS)
 
 # .ci/run runs this target, which combines check, test-all, package-quick, deploy-files and bench-guard.
 ci:
-	@tests/steps.sh compilers $(QUICK_CHECKS) beside:$(INSTALL_ALL),check-packages,install-deploy rocksdb $(SLOW_CHECKS) \
+	@tests/harness/scripts/steps.sh compilers $(QUICK_CHECKS) beside:$(INSTALL_ALL),check-packages,install-deploy rocksdb $(SLOW_CHECKS) \
 		$(BOTH_TIERS) beside:package-quick deploy-files wait bench-guard
 
 # The drills have deadlines, so they run one at a time. With CI=true, a skipped check is a failure.
 release-check: rocksdb ## Test the packages, the deployment files and Kubernetes, then run the attacks, short fault runs and the drills (needs root)
-	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" tests/steps.sh beside:install-test-tools,install-deploy binary released wait \
+	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" tests/harness/scripts/steps.sh beside:install-test-tools,install-deploy binary released wait \
 		check-sdk-rust package-quick package-test deploy-check attacks nemesis powercut drill-expiry drill-replace drill-go kubernetes
 
 # Set TEST on the command line. An environment variable named TEST must not deselect tests.
@@ -86,14 +86,14 @@ NEEDS_tests := binary sdk-examples install-test-tools
 
 # Doctests are selected by their names: --doc would compile chancery-features, and with it every crate.
 test-crate: rocksdb $(NEEDS_$(CRATE)) ## Test one crate: CRATE=authority; TEST=text selects tests by name
-	@$(if $(NEEDS_$(CRATE)),$(WITH_BINARY)) tests/rust.sh default "$(TEST)" $(ONE_CRATE)
+	@$(if $(NEEDS_$(CRATE)),$(WITH_BINARY)) tests/harness/scripts/rust.sh default "$(TEST)" $(ONE_CRATE)
 	@[ -n "$(TEST)" ] || cargo test --quiet $(ONE_CRATE) -- '(line'
 
 test-rust: binary
-	@$(WITH_BINARY) tests/rust.sh default "$(TEST)" --workspace
+	@$(WITH_BINARY) tests/harness/scripts/rust.sh default "$(TEST)" --workspace
 
 test-extended: binary released interop-tools install-console ## Run the Rust tests that need a released binary, a third-party program or Chromium; TEST=text selects tests by name
-	@$(WITH_BINARY) tests/rust.sh extended "$(TEST)" --workspace
+	@$(WITH_BINARY) tests/harness/scripts/rust.sh extended "$(TEST)" --workspace
 
 # --doc would also run rustdoc on the crates that have `doctest = false`.
 test-docs: rocksdb
@@ -109,11 +109,11 @@ sdk-examples:
 	@cargo build --workspace --examples
 
 released:
-	@tests/released/build.sh "$$CHANCERY_RELEASED" 9d3fb3d def14724 b7da7d17 158392b8
+	@tests/releases/build.sh "$$CHANCERY_RELEASED" 9d3fb3d def14724 b7da7d17 158392b8
 
 install-test-tools:
-	@tests/need.sh curl:curl ip:iproute2 openssl:openssl sysctl:procps
-	@tests/tool.sh cargo-nextest || true
+	@tests/harness/scripts/need.sh curl:curl ip:iproute2 openssl:openssl sysctl:procps
+	@tests/harness/scripts/tool.sh cargo-nextest || true
 
 install-packages:
 	@go/check.sh "$(TARGET)/clients/go" --install
@@ -121,22 +121,22 @@ install-packages:
 	@typescript/check.sh "$(TARGET)/clients/typescript" --install
 
 install-oauth:
-	@tests/interop/clients/install.sh "$(TARGET)/clients/oauth"
+	@tests/clients/oauth/install.sh "$(TARGET)/clients/oauth"
 
 install-conformance:
-	@tests/interop/conformance/install.sh "$(TARGET)/conformance"
+	@tests/clients/conformance/install.sh "$(TARGET)/conformance"
 
 install-github:
-	@tests/github/install.sh "$(TARGET)/github"
+	@tests/clients/github/install.sh "$(TARGET)/github"
 
 install-differential:
-	@tests/differential/install.sh "$(TARGET)/differential"
+	@tests/clients/differential/install.sh "$(TARGET)/differential"
 
 install-agents:
-	@tests/agents/install.sh "$(TARGET)-agents" quick
+	@tests/clients/agents/install.sh "$(TARGET)-agents" quick
 
 install-console:
-	@tests/interop/console/install.sh "$(TARGET)/interop/console"
+	@tests/clients/console/install.sh "$(TARGET)/interop/console"
 
 package: rocksdb-optimized ## Build a .deb, a tarball, a container image and an apt repository in target/package
 	@binary=$$(deploy/package/binary.sh) && deploy/package/build.sh "$$binary" "$$CARGO_TARGET_DIR/package"
@@ -167,7 +167,7 @@ deploy-check: deploy-files ## Run `make deploy-files`, then test faults, alerts 
 	@deploy/check/overload.sh "$(DEPLOYED)" $(if $(CHANCERY_BIN),,70)
 
 kubernetes: $(BUILD_DEPLOYED) released ## Run the Kubernetes docs in a real one-machine cluster (needs root); CHANCERY_BIN=… tests another binary
-	@CHANCERY_BIN="$(DEPLOYED)" tests/kubernetes/run.sh "$(TARGET)-kubernetes"
+	@CHANCERY_BIN="$(DEPLOYED)" tests/drills/kubernetes/run.sh "$(TARGET)-kubernetes"
 
 drill-expiry: $(BUILD_DEPLOYED) install-test-tools ## Step the clocks past day 400 with only the packaged renewal, and check that agents still work (needs root)
 	@deploy/check/expiry.sh "$(DEPLOYED)"
@@ -186,11 +186,11 @@ drill-replace: rocksdb ## Replace every node, restart every gateway and rotate a
 
 drill-export: rocksdb $(BUILD_DEPLOYED) ## Export 10 million calls while the exporter and nodes are killed, query them with DuckDB and ClickHouse, and measure the exporter
 	@cargo build --workspace --bin drill-export
-	@CHANCERY_BIN="$(DEPLOYED)" tests/export/run.sh "$$CARGO_TARGET_DIR" "$(or $(RECORDS),10000000)" duckdb chdb
+	@CHANCERY_BIN="$(DEPLOYED)" tests/drills/export/run.sh "$$CARGO_TARGET_DIR" "$(or $(RECORDS),10000000)" duckdb chdb
 
 export-quick: rocksdb
 	@cargo build --workspace --bin chancery --bin drill-export
-	@tests/export/run.sh "$$CARGO_TARGET_DIR" 20000 duckdb
+	@tests/drills/export/run.sh "$$CARGO_TARGET_DIR" 20000 duckdb
 
 attacks: rocksdb ## Run known attacks against a local three-node cluster, and check that each one fails
 	@cargo build --workspace --bin chancery --bin attacks
@@ -227,7 +227,7 @@ bench-peers: rocksdb-optimized ## Compare Chancery with a minimal server, and wi
 	@$(MEASURED)/bench-peers "$$CARGO_TARGET_DIR/bench" $(PART)
 
 bench-layers: rocksdb-optimized ## Count the instructions, allocations and copies of whole requests by layer (needs valgrind): PART=mints, writes or forwarded
-	@tests/need.sh valgrind:valgrind
+	@tests/harness/scripts/need.sh valgrind:valgrind
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-minimal --bin bench-layers
 	@$(MEASURED)/bench-layers $(PART)
 
@@ -236,25 +236,25 @@ bench-steps: rocksdb-optimized ## Benchmark each step of a mint, a check and a w
 	@$(RELEASE_CARGO) bench --workspace --bench micro -- "$(STEPS)"
 
 bench-guard: rocksdb ## Check the work of hot paths and whole requests against their budgets (needs valgrind); RECORD=1 resets those of requests
-	@if tests/need.sh valgrind:valgrind; then \
+	@if tests/harness/scripts/need.sh valgrind:valgrind; then \
 		cargo build --workspace --bin chancery --bin bench-guard && "$$CARGO_TARGET_DIR/debug/bench-guard" $(if $(filter 1,$(RECORD)),--record); \
-	else tests/skip.sh "bench-guard: valgrind is not installed"; fi
+	else tests/harness/scripts/skip.sh "bench-guard: valgrind is not installed"; fi
 
 revoke-report: rocksdb ## Measure how long a revoked token is still accepted, and write docs/reference/revocation-latency.md
 	@cargo build --workspace --bin chancery --bin revoke-report
 	@"$$CARGO_TARGET_DIR/debug/revoke-report" --docs docs/reference
 
 handbook: binary ## Run the commands in the docs on real nodes, and check links and samples; REWRITE=1 updates the output shown
-	@REWRITE= python3 tests/handbook/test_handbook.py
+	@REWRITE= python3 tests/repository/handbook/test_handbook.py
 	@if go/usable.sh; then go -C go build ./examples/... || exit; omit='^#'; \
-	else tests/skip.sh "the README's commands: they need Go 1.25" || exit; omit='^#|,README.md$$'; fi && \
-	python3 tests/handbook "$(TARGET)/debug/chancery" $(or $(PAGES),$$(grep -Ev "$$omit" tests/handbook/pages.txt))
+	else tests/harness/scripts/skip.sh "the README's commands: they need Go 1.25" || exit; omit='^#|,README.md$$'; fi && \
+	python3 tests/repository/handbook "$(TARGET)/debug/chancery" $(or $(PAGES),$$(grep -Ev "$$omit" tests/repository/handbook/pages.txt))
 
 reference: binary ## Regenerate docs/reference from the code
-	@REWRITE=1 $(WITH_BINARY) tests/rust.sh default reference_is_current --workspace
+	@REWRITE=1 $(WITH_BINARY) tests/harness/scripts/rust.sh default reference_is_current --workspace
 
 stubs: ## Regenerate the Go and Python gRPC stubs from proto/
-	@tests/protos/generate.sh "$(TARGET)/protos"
+	@tests/repository/protos/generate.sh "$(TARGET)/protos"
 
 clients: check-packages go python typescript ## Lint, type-check and test the Go, Python and TypeScript packages
 
@@ -276,106 +276,106 @@ long-run: binary ## Check that Python and TypeScript programs keep renewing five
 	@$(WITH_BINARY) HOURS="$(or $(HOURS),2)" typescript/check.sh "$(TARGET)/clients/typescript" long-run
 
 interop-tools: ## Install the third-party programs that `make test-extended` needs
-	@tests/need.sh tinyproxy:tinyproxy-bin
-	@tests/interop/tools.sh "$(TARGET)/interop"
-	@tests/interop/kube-apiserver.sh "$(TARGET)/interop/kube-apiserver"
+	@tests/harness/scripts/need.sh tinyproxy:tinyproxy-bin
+	@tests/clients/interop/tools.sh "$(TARGET)/interop"
+	@tests/clients/interop/kube-apiserver.sh "$(TARGET)/interop/kube-apiserver"
 	@crates/workload/tests/spiffe_and_envoy/tools.sh "$(TARGET)/interop/workload"
-	@tests/interop/gateway/install.sh "$(TARGET)/interop/gateway"
+	@tests/clients/gateway/install.sh "$(TARGET)/interop/gateway"
 
 interop: rocksdb ## Test third-party programs and all examples against real nodes
-	@tests/steps.sh test-interop clients oauth-clients examples conformance console
+	@tests/harness/scripts/steps.sh test-interop clients oauth-clients examples conformance console
 
 test-interop: binary interop-tools
-	@$(WITH_BINARY) tests/rust.sh extended interop:: --workspace
+	@$(WITH_BINARY) tests/harness/scripts/rust.sh extended interop:: --workspace
 
 oauth-clients: binary install-oauth interop-tools ## Test the OAuth clients of docs/reference/compatible-clients.md against a node, and lint the test programs
-	@tests/interop/clients/lint.sh "$(TARGET)/clients/oauth"
-	@tests/interop/gateway/lint.sh "$(TARGET)/interop/gateway" "$(TARGET)/clients/oauth"
-	@$(WITH_BINARY) tests/interop/clients/run.sh "$(TARGET)/clients/oauth"
+	@tests/clients/oauth/lint.sh "$(TARGET)/clients/oauth"
+	@tests/clients/gateway/lint.sh "$(TARGET)/interop/gateway" "$(TARGET)/clients/oauth"
+	@$(WITH_BINARY) tests/clients/oauth/run.sh "$(TARGET)/clients/oauth"
 
 examples: binary interop-tools install-oauth ## Run the examples, including those for nginx and Envoy, against a node
 	@PATH="$$PATH:/usr/sbin:$(TARGET)/interop/nginx/usr/sbin:$(TARGET)/interop/workload/python/bin" \
-		$(WITH_BINARY) tests/interop/examples/run.sh "$(TARGET)/clients/oauth"
+		$(WITH_BINARY) tests/clients/examples/run.sh "$(TARGET)/clients/oauth"
 
 conformance: binary install-conformance ## Run the MCP, FAPI 2.0, JOSE cookbook and OCSF checks of docs/reference/conformance.md
-	@$(WITH_BINARY) tests/interop/conformance/run.sh "$(TARGET)/conformance"
+	@$(WITH_BINARY) tests/clients/conformance/run.sh "$(TARGET)/conformance"
 
 differential: binary install-differential ## Compare real clients' results with and without the gateway: ARGS='--seed 7 --only ranges'
-	@$(WITH_BINARY) tests/differential/run.sh "$(TARGET)/differential" --silence 300 $(ARGS)
+	@$(WITH_BINARY) tests/clients/differential/run.sh "$(TARGET)/differential" --silence 300 $(ARGS)
 
 operations: binary install-oauth $(if $(ARGS),,github) ## Test operation rules with real SDKs and MinIO, after `make github`: ARGS='-k slack'
-	@tests/operations/install.sh "$(TARGET)/operations"
-	@tests/operations/lint.sh "$(TARGET)/clients/oauth"
-	@$(WITH_BINARY) tests/operations/run.sh "$(TARGET)/operations" $(ARGS)
+	@tests/clients/operations/install.sh "$(TARGET)/operations"
+	@tests/clients/operations/lint.sh "$(TARGET)/clients/oauth"
+	@$(WITH_BINARY) tests/clients/operations/run.sh "$(TARGET)/operations" $(ARGS)
 
 accounts: binary install-oauth interop-tools ## Test OAuth accounts with the official MCP SDKs: ARGS='-k storm'
-	@tests/accounts/lint.sh "$(TARGET)/clients/oauth" "$(TARGET)/interop"
-	@$(WITH_BINARY) tests/accounts/run.sh "$(TARGET)/interop" scenarios $(ARGS)
+	@tests/clients/accounts/lint.sh "$(TARGET)/clients/oauth" "$(TARGET)/interop"
+	@$(WITH_BINARY) tests/clients/accounts/run.sh "$(TARGET)/interop" scenarios $(ARGS)
 
 drill-refresh-kills: binary interop-tools ## Kill a gateway at each step of refreshing an OAuth account
-	@$(WITH_BINARY) tests/accounts/run.sh "$(TARGET)/interop" kills
+	@$(WITH_BINARY) tests/clients/accounts/run.sh "$(TARGET)/interop" kills
 
 drill-keycloak: binary interop-tools ## Share an account at Keycloak among 100 callers, with leader kills and gateway restarts: DRILL_SECONDS=600
-	@$(WITH_BINARY) tests/accounts/run.sh "$(TARGET)/interop" keycloak
+	@$(WITH_BINARY) tests/clients/accounts/run.sh "$(TARGET)/interop" keycloak
 
 github: binary install-github install-oauth ## Test rules on GitHub operations with gh, git and Gitea, including a 1 GiB push: ARGS='-k lfs'
-	@tests/github/lint.sh "$(TARGET)/clients/oauth"
-	@PUSH_MIB=1024 $(WITH_BINARY) tests/github/run.sh "$(TARGET)/github" $(ARGS)
+	@tests/clients/github/lint.sh "$(TARGET)/clients/oauth"
+	@PUSH_MIB=1024 $(WITH_BINARY) tests/clients/github/run.sh "$(TARGET)/github" $(ARGS)
 
 story: binary install-github install-agents install-oauth ## Test the run summary, the console and `review --propose` with Codex, gh and git: ARGS='-k proposal'; PICTURES=docs/operations regenerates two screenshots
-	@tests/story/lint.sh "$(TARGET)/clients/oauth"
-	@$(WITH_BINARY) tests/story/run.sh "$(TARGET)/github" "$(TARGET)-agents" $(ARGS)
+	@tests/clients/story/lint.sh "$(TARGET)/clients/oauth"
+	@$(WITH_BINARY) tests/clients/story/run.sh "$(TARGET)/github" "$(TARGET)-agents" $(ARGS)
 
 github-quick: binary install-github install-oauth
-	@tests/github/lint.sh "$(TARGET)/clients/oauth"
-	@$(WITH_BINARY) tests/github/run.sh "$(TARGET)/github" -k test_ids -k gh_reads -k git_pushes -k public_clones
+	@tests/clients/github/lint.sh "$(TARGET)/clients/oauth"
+	@$(WITH_BINARY) tests/clients/github/run.sh "$(TARGET)/github" -k test_ids -k gh_reads -k git_pushes -k public_clones
 
 differential-quick: binary install-differential
-	@tests/differential/lint.sh "$(TARGET)/differential"
-	@$(WITH_BINARY) tests/differential/run.sh "$(TARGET)/differential" --seed 1 --rounds 1
+	@tests/clients/differential/lint.sh "$(TARGET)/differential"
+	@$(WITH_BINARY) tests/clients/differential/run.sh "$(TARGET)/differential" --seed 1 --rounds 1
 
 agents: $(BUILD_DEPLOYED) ## Run real agents with the recipes of docs/guides/agent-recipes.md: ARGS='codex-openai --only stop'
-	@tests/agents/install.sh "$(TARGET)-agents" all
-	@tests/agents/lint.sh "$(TARGET)-agents" all
-	@CHANCERY_BIN="$(DEPLOYED)" tests/agents/run.sh "$(TARGET)-agents" $(ARGS)
+	@tests/clients/agents/install.sh "$(TARGET)-agents" all
+	@tests/clients/agents/lint.sh "$(TARGET)-agents" all
+	@CHANCERY_BIN="$(DEPLOYED)" tests/clients/agents/run.sh "$(TARGET)-agents" $(ARGS)
 
 agents-isolated: $(BUILD_DEPLOYED) ## Run the same agents under --isolate, as root and as an ordinary user
-	@tests/agents/install.sh "$(TARGET)-agents" all
-	@CHANCERY_BIN="$(DEPLOYED)" tests/agents/run.sh "$(TARGET)-agents" test_network test_codex
+	@tests/clients/agents/install.sh "$(TARGET)-agents" all
+	@CHANCERY_BIN="$(DEPLOYED)" tests/clients/agents/run.sh "$(TARGET)-agents" test_network test_codex
 	@for user in '' 54321; do \
-		AS_USER=$$user CHANCERY_BIN="$(DEPLOYED)" tests/agents/run.sh "$(TARGET)-agents" $(ARGS) --isolate || exit; \
+		AS_USER=$$user CHANCERY_BIN="$(DEPLOYED)" tests/clients/agents/run.sh "$(TARGET)-agents" $(ARGS) --isolate || exit; \
 	done
 
 agents-quick: binary install-agents
-	@tests/agents/lint.sh "$(TARGET)-agents" quick
-	@$(WITH_BINARY) tests/agents/run.sh "$(TARGET)-agents" codex-openai vercel-ai-sdk-anthropic
-	@$(WITH_BINARY) tests/agents/run.sh "$(TARGET)-agents" test_network test_codex.Codex.test_readme
+	@tests/clients/agents/lint.sh "$(TARGET)-agents" quick
+	@$(WITH_BINARY) tests/clients/agents/run.sh "$(TARGET)-agents" codex-openai vercel-ai-sdk-anthropic
+	@$(WITH_BINARY) tests/clients/agents/run.sh "$(TARGET)-agents" test_network test_codex.Codex.test_readme
 
 isolation: binary install-oauth ## Try each way out of `agent run --isolate`, and check that ordinary work succeeds inside
-	@tests/isolation/lint.sh "$(TARGET)/clients/oauth"
-	@$(WITH_BINARY) tests/isolation/run.sh
+	@tests/clients/isolation/lint.sh "$(TARGET)/clients/oauth"
+	@$(WITH_BINARY) tests/clients/isolation/run.sh
 
 bench-operations: $(BUILD_DEPLOYED) ## Measure what operation rules add to a gateway's CPU time
-	@tests/operations/install.sh "$(TARGET)/operations"
-	@CHANCERY_BIN="$(DEPLOYED)" tests/operations/run.sh "$(TARGET)/operations" benchmark
+	@tests/clients/operations/install.sh "$(TARGET)/operations"
+	@CHANCERY_BIN="$(DEPLOYED)" tests/clients/operations/run.sh "$(TARGET)/operations" benchmark
 
 bench-isolation: $(BUILD_DEPLOYED) ## Measure what isolation adds to the start of a run and to a request
-	@CHANCERY_BIN="$(DEPLOYED)" tests/isolation/run.sh benchmark
+	@CHANCERY_BIN="$(DEPLOYED)" tests/clients/isolation/run.sh benchmark
 
 console: binary install-console ## Test the web console in Chromium; PICTURES=docs/operations regenerates the screenshots
-	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" $(WITH_BINARY) tests/rust.sh extended console:: --workspace
+	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" $(WITH_BINARY) tests/harness/scripts/rust.sh extended console:: --workspace
 
 llama: $(BUILD_DEPLOYED) ## Check that budgets are charged what a real llama.cpp server reports (downloads a 270 MB model)
-	@tests/interop/llama/run.sh "$(TARGET)-llama" "$(DEPLOYED)"
+	@tests/clients/llama/run.sh "$(TARGET)-llama" "$(DEPLOYED)"
 
 loom: ## Check the order in which revocations are published, under every thread interleaving
-	@RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/crates/revocation/tests/loom-rustc.sh" \
+	@RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/crates/base/revocation/tests/loom-rustc.sh" \
 		cargo test -p chancery-revocation -p chancery-features --test revocation publication_loom
 
 # The simulator is built from a copy of the sources that has deliberate bugs: see docs/internals/simulation.md.
-BUILD_SIMULATOR := tests/mutation/source.sh copy "$(TARGET)/simulation-source" && \
-	CARGO_TARGET_DIR="$(TARGET)" RUSTC_WRAPPER="$(CURDIR)/tests/simulation/rustc.sh" \
-	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tests/simulation/rustc.sh" \
+BUILD_SIMULATOR := tests/verification/mutation/source.sh copy "$(TARGET)/simulation-source" && \
+	CARGO_TARGET_DIR="$(TARGET)" RUSTC_WRAPPER="$(CURDIR)/tests/verification/simulation/rustc.sh" \
+	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tests/verification/simulation/rustc.sh" \
 	cargo build --manifest-path "$(TARGET)/simulation-source/Cargo.toml" -p chancery-simulation
 SIMULATOR := "$(TARGET)/simulation/chancery-simulation"
 SEED ?= 1
@@ -395,7 +395,7 @@ sim-hunt: simulation ## Inject each deliberate bug, and search for a simulation 
 
 # This build is not optimized, so it reuses the third-party crates that the tests compiled.
 build-sim-smoke: rocksdb
-	@$(BUILD_SIMULATOR) -p chancery-features --bin chancery-simulation --config tests/simulation/smoke.toml
+	@$(BUILD_SIMULATOR) -p chancery-features --bin chancery-simulation --config tests/verification/simulation/smoke.toml
 
 # In seed 67, the log of a node with a slow disk passes the snapshot that the node is receiving.
 sim-smoke: build-sim-smoke
@@ -410,18 +410,18 @@ check-scripts:
 	@deploy/check-scripts.sh
 
 check-workflows:
-	@if tests/tool.sh actionlint; then actionlint .github/workflows/*.yml; \
-	else tests/skip.sh "GitHub workflows: actionlint is not installed"; fi
+	@if tests/harness/scripts/tool.sh actionlint; then actionlint .github/workflows/*.yml; \
+	else tests/harness/scripts/skip.sh "GitHub workflows: actionlint is not installed"; fi
 
 check-sdk-rust: ## Compile the Rust SDK with the oldest Rust that it supports
-	@tests/compatibility/oldest-rust.sh
+	@tests/releases/rust-sdk/oldest-rust.sh
 
 check-protos:
-	@tests/protos/check.sh "$(TARGET)/protos"
+	@tests/repository/protos/check.sh "$(TARGET)/protos"
 
 check-dependencies:
-	@if tests/tool.sh cargo-deny; then cargo deny check licenses bans sources; \
-	else tests/skip.sh "licences, bans and sources: cargo-deny is missing (cargo install --locked cargo-deny)"; fi
+	@if tests/harness/scripts/tool.sh cargo-deny; then cargo deny check licenses bans sources; \
+	else tests/harness/scripts/skip.sh "licences, bans and sources: cargo-deny is missing (cargo install --locked cargo-deny)"; fi
 
 check-packages:
 	@go/check.sh "$(TARGET)/clients/go" --lint
@@ -436,7 +436,7 @@ check-docs: rocksdb
 	@RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 
 deny: ## Check dependencies for licences, bans, sources and security advisories (needs the network)
-	@tests/tool.sh cargo-deny || { echo "cargo install --locked cargo-deny" >&2; exit 1; }
+	@tests/harness/scripts/tool.sh cargo-deny || { echo "cargo install --locked cargo-deny" >&2; exit 1; }
 	@cargo deny check
 
 mutants: rocksdb ## Run mutation tests on the code that validates tokens and commands: ARGS="-p chancery-revocation"

@@ -65,7 +65,7 @@ breaking:
   # its Java class.
   use:
     - FILE
-  # The releases in tests/released do not set these options.
+  # The releases in tests/releases do not set these options.
   except:
     - FILE_SAME_GO_PACKAGE
     - FILE_SAME_JAVA_OUTER_CLASSNAME

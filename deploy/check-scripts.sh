@@ -2,7 +2,7 @@
 # Runs shellcheck on every shell script.
 set -eu
 cd "$(dirname "$0")/.."
-tests/need.sh shellcheck:shellcheck || exec tests/skip.sh "shell scripts: shellcheck is not installed"
+tests/harness/scripts/need.sh shellcheck:shellcheck || exec tests/harness/scripts/skip.sh "shell scripts: shellcheck is not installed"
 git ls-files | while IFS= read -r file; do
     case $file:$(head -c 9 "$file" | tr -cd '#!a-z/') in *.sh:* | *':#!/bin/sh'*) printf '%s\n' "$file" ;; esac
 done | xargs shellcheck --external-sources --severity=warning

@@ -60,7 +60,7 @@ key=$(printf '%s\n' "$(basename "$crate")" "$(basename "$lz4")" "$($compiler --v
 if [ "${1:-}" = --optimized ] || [ -e "$cache/$key/librocksdb.a" ]; then
     library=$cache/$key flags="-O2 $flags" minutes=7
 else
-    # crates/storage/build.rs looks for this suffix.
+    # crates/node/storage/build.rs looks for this suffix.
     library=$cache/$key-unoptimized flags="-O0 $flags" minutes=4
 fi
 

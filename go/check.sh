@@ -19,7 +19,7 @@ tools=$(cd "$tools" && pwd)
 CHANCERY_BIN=$(realpath -m "${CHANCERY_BIN:-${CARGO_TARGET_DIR:-$(dirname "$0")/../target}/debug/chancery}")
 export CHANCERY_BIN
 cd "$(dirname "$0")"
-./usable.sh || exec ../tests/skip.sh "the Go package: it needs Go 1.25"
+./usable.sh || exec ../tests/harness/scripts/skip.sh "the Go package: it needs Go 1.25"
 
 # install PACKAGE VERSION: installs a program into a directory of its own, and puts that on the PATH.
 install() {
@@ -48,7 +48,7 @@ case ${2:-} in
     staticcheck .
     ;;
 --drill)
-    [ "$(uname)" = Linux ] || exec ../tests/skip.sh "the Go drill: its partitions need Linux"
+    [ "$(uname)" = Linux ] || exec ../tests/harness/scripts/skip.sh "the Go drill: its partitions need Linux"
     run -tags drill -v -run '^TestDrill' .
     ;;
 --differential)

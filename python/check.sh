@@ -8,7 +8,7 @@ tools=${1:?usage: python/check.sh DIRECTORY-FOR-TOOLS}
 mkdir -p "$tools"
 tools=$(cd "$tools" && pwd)
 cd "$(dirname "$0")"
-../tests/need.sh venv:python3-venv
+../tests/harness/scripts/need.sh venv:python3-venv
 
 # One environment for each major version of the MCP SDK. LangChain's adapters need version 1.
 for line in mcp1 mcp2; do
@@ -17,11 +17,11 @@ for line in mcp1 mcp2; do
     if [ -e "$installed" ] && [ "$(cat "$installed")" = "$wanted" ]; then
         # The editable install may point to another checkout.
         grep -qxsF "$(pwd -P)/src" "$tools/$line"/lib/*/site-packages/*.pth ||
-            ../tests/venv.sh "$tools/$line" --no-deps -e .
+            ../tests/harness/scripts/venv.sh "$tools/$line" --no-deps -e .
         continue
     fi
     rm -rf "${tools:?}/$line"
-    ../tests/venv.sh "$tools/$line" -r "tests/requirements-$line.txt" -e .
+    ../tests/harness/scripts/venv.sh "$tools/$line" -r "tests/requirements-$line.txt" -e .
     printf '%s\n' "$wanted" >"$installed"
 done
 [ "${2:-}" != --install ] || exit 0

@@ -6,9 +6,9 @@
 set -eu
 tools=${1:?usage: typescript/check.sh DIRECTORY-FOR-TOOLS}
 cd "$(dirname "$0")"
-../tests/need.sh npm:npm
+../tests/harness/scripts/need.sh npm:npm
 export CHANCERY_BIN="${CHANCERY_BIN:-$(cd .. && pwd)/target/debug/chancery}"
-CHANCERY_VECTORS=$(cd ../tests/vectors && pwd)
+CHANCERY_VECTORS=$(cd ../tests/clients/vectors && pwd)
 export CHANCERY_VECTORS
 
 mkdir -p "$tools"

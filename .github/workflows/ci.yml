@@ -51,7 +51,7 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
-          tests/need.sh venv:python3-venv jq:jq systemd-analyze:systemd
+          tests/harness/scripts/need.sh venv:python3-venv jq:jq systemd-analyze:systemd
       - name: Cache RocksDB and the released binaries
         if: matrix.target == 'ci'
         uses: actions/cache@v4

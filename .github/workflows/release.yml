@@ -36,7 +36,7 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add llvm-tools
-          tests/need.sh venv:python3-venv jq:jq ip:iproute2
+          tests/harness/scripts/need.sh venv:python3-venv jq:jq ip:iproute2
       - run: make package package-test
         env:
           CI: "true"

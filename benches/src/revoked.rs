@@ -19,7 +19,7 @@ const TOKENS: usize = 1 << 20;
 /// The number of tokens in a batch.
 const BATCH: usize = 16;
 /// The most memory that a node uses to keep recent changes for watchers that come back, bytes
-/// (`crates/server-replica/src/feed/recent.rs`).
+/// (`crates/node/server-replica/src/feed/recent.rs`).
 const KEPT_FOR_WATCHERS: f64 = 16.0 * 1024.0 * 1024.0;
 
 /// A revocation view with many revoked tokens, and tokens to validate against it.

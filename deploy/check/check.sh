@@ -45,7 +45,7 @@ if command -v systemd-analyze >/dev/null 2>&1; then
     if systemd-analyze verify "$tools"/units/* 2>&1 | grep .; then exit 1; fi
     ok "systemd accepts the units"
 else
-    ../../tests/skip.sh "systemd units: systemd-analyze is not installed"
+    ../../tests/harness/scripts/skip.sh "systemd units: systemd-analyze is not installed"
 fi
 
 # The tests run in their own network namespace, so their nodes can use the default ports.

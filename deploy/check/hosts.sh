@@ -5,7 +5,7 @@
 # The calling script is re-executed in new namespaces, so everything is cleaned up however it exits.
 set -eu
 if [ -z "${CHANCERY_HOSTS:-}" ]; then
-    [ "$(id -u)" -eq 0 ] || exec "$(dirname "$0")/../../tests/skip.sh" "${0##*/}: network namespaces need root"
+    [ "$(id -u)" -eq 0 ] || exec "$(dirname "$0")/../../tests/harness/scripts/skip.sh" "${0##*/}: network namespaces need root"
     chancery=$(command -v "${1:?give the chancery binary}")
     shift
     directory=$(mktemp -d)
@@ -67,7 +67,7 @@ eventually() {
     done
 }
 ok() { printf 'ok: %s\n' "$1"; }
-# set_ns FILE MILLISECONDS: writes the duration as 8 bytes of nanoseconds, for the libraries in tests/preload.
+# set_ns FILE MILLISECONDS: writes the duration as 8 bytes of nanoseconds, for the libraries in tests/harness/preload.
 set_ns() {
     left=$(($2 * 1000000))
     bytes=

@@ -11,7 +11,7 @@ tools=$2
 
 # ── Preloaded libraries that inject clock and disk faults ────────────────────
 for fault in clock sync; do
-    cc -shared -fPIC -O2 -o $fault.so "$checks/../../tests/preload/$fault.c" -ldl
+    cc -shared -fPIC -O2 -o $fault.so "$checks/../../tests/harness/preload/$fault.c" -ldl
 done
 node_environment() {
     echo "LD_PRELOAD=$PWD/clock.so:$PWD/sync.so" \

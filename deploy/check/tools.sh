@@ -18,8 +18,8 @@ stamp="$1/installed-$(sha256sum "$here/tools.sh" | cut -c1-16)"
 mkdir -p "$1"
 into=$(cd "$1" && pwd)
 echo "deploy-check: installing helm, kustomize, kubeconform and Prometheus into $into"
-"$here/../../tests/need.sh" venv:python3-venv curl:curl ip:iproute2
-"$here/../../tests/need.sh" systemd-analyze:systemd || true
+"$here/../../tests/harness/scripts/need.sh" venv:python3-venv curl:curl ip:iproute2
+"$here/../../tests/harness/scripts/need.sh" systemd-analyze:systemd || true
 python3 -m venv "$into/python"
 "$into/python/bin/pip" install --quiet --disable-pip-version-check --no-deps "kubernetes-validate==$SCHEMAS"
 # Remove each schema's `$id`, so that references resolve to local files instead of URLs.

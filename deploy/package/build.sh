@@ -19,7 +19,7 @@ gzip_level=9 deb_compression=xz deb_level=6
 [ "${3:-}" != --fast ] || gzip_level=1 deb_compression=zstd deb_level=1
 
 say() { printf 'package: %s\n' "$1" >&2; }
-tests/need.sh dpkg-deb:dpkg apt-ftparchive:apt-utils strip:binutils
+tests/harness/scripts/need.sh dpkg-deb:dpkg apt-ftparchive:apt-utils strip:binutils
 
 version=$("$binary" --version | cut -d ' ' -f 2)
 debian=$(dpkg --print-architecture)

@@ -4,7 +4,7 @@
 set -eu
 packages=$(cd "$1" && pwd)
 [ "$(id -u)" -eq 0 ] || { echo "package-test: this test creates a chroot: run it as root" >&2; exit 1; }
-"$(dirname "$0")/../../tests/need.sh" debootstrap:debootstrap ip:iproute2 skopeo:skopeo
+"$(dirname "$0")/../../tests/harness/scripts/need.sh" debootstrap:debootstrap ip:iproute2 skopeo:skopeo
 cache=${CHANCERY_TEST_ROOT:-$packages/../debian.tar}
 suite=$(. /etc/os-release && echo "$VERSION_CODENAME")
 work=$(mktemp -d)

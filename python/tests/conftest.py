@@ -26,7 +26,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
     """Reports skipped tests to `make`. With CI=true they fail the run."""
-    script = Path(__file__).parents[2] / "tests/skip.sh"
+    script = Path(__file__).parents[2] / "tests/harness/scripts/skip.sh"
     reporter = session.config.pluginmanager.get_plugin("terminalreporter")
     for report in reporter.stats.get("skipped", []) if reporter else []:
         reason = f"python/{report.nodeid}: {report.longrepr[2]}"

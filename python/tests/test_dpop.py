@@ -21,7 +21,7 @@ from jwt.algorithms import ECAlgorithm
 from authority import ROOT, Authority, Endpoint, wait_for
 from chancery import protect
 
-FILE = json.loads((ROOT / "tests/vectors/dpop.json").read_text())
+FILE = json.loads((ROOT / "tests/clients/vectors/dpop.json").read_text())
 
 
 class Client:

@@ -18,7 +18,7 @@ from authority import ROOT, wait_for
 from chancery import Caller, NotAllowed, caller, protect
 from fake_endpoint import Endpoint, begin
 
-FILE = json.loads((ROOT / "tests/vectors/tool-calls.json").read_text())
+FILE = json.loads((ROOT / "tests/clients/vectors/tool-calls.json").read_text())
 URL = "https://bank.example/mcp"
 TOKEN = {"authorization": "Bearer a"}
 JSON = {"content-type": "application/json"}

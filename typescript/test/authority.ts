@@ -17,7 +17,7 @@ const CHANCERY = process.env.CHANCERY_BIN ?? join(import.meta.dirname, "../../ta
 
 /**
  * A free port that no other test gets while this process runs: an abstract socket is its lease.
- * Node.js cannot bind the datagram sockets of tests/testing/src/lease.rs, so it uses a lower range.
+ * Node.js cannot bind the datagram sockets of tests/harness/support/src/lease.rs, so it uses a lower range.
  */
 export async function freePort(): Promise<number> {
   for (let attempt = 0; attempt < 100; attempt++) {

@@ -36,7 +36,7 @@ interface Request {
   replayed: boolean;
 }
 
-const directory = process.env.CHANCERY_VECTORS ?? join(import.meta.dirname, "../../tests/vectors");
+const directory = process.env.CHANCERY_VECTORS ?? join(import.meta.dirname, "../../tests/clients/vectors");
 const file: {
   request: Request;
   proof: Proof;

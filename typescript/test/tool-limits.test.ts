@@ -23,7 +23,7 @@ test("a token limits what is passed to a tool", () => {
   new Caller({ sub: "spiffe://example.org/free" }).checkTool({ tool: "anything", arguments: {} });
 });
 
-const directory = process.env.CHANCERY_VECTORS ?? join(import.meta.dirname, "../../tests/vectors");
+const directory = process.env.CHANCERY_VECTORS ?? join(import.meta.dirname, "../../tests/clients/vectors");
 const file: {
   limits: Record<string, unknown>;
   vectors: (ToolCall & { name: string; limits: string; refusal: string | null })[];

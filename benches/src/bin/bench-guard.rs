@@ -144,7 +144,10 @@ async fn count(cluster: &mut CountedCluster, transport: Option<Transport>) -> Co
 
 /// Reports that the instruction count check was skipped. In CI, a skip is a failure.
 fn skip(reason: &str) -> ExitCode {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/skip.sh");
+    let script = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../tests/harness/scripts/skip.sh"
+    );
     if Command::new(script).arg(reason).status().unwrap().success() {
         ExitCode::SUCCESS
     } else {

@@ -1,4 +1,4 @@
-//! Runs a server under Callgrind, and collects its counts through `tests/preload/counters.c`.
+//! Runs a server under Callgrind, and collects its counts through `tests/harness/preload/counters.c`.
 
 use std::{
     fs,

@@ -16,7 +16,7 @@ const ALLOCATORS: [&str; 7] = [
     "realloc",
     "posix_memalign",
 ];
-/// The prefix of the functions with which `tests/preload/counters.c` reports a copy's length.
+/// The prefix of the functions with which `tests/harness/preload/counters.c` reports a copy's length.
 const COPIED_BIT: &str = "copied_bit_";
 
 /// An amount of work.

@@ -1,6 +1,6 @@
 """Checks tool calls against a token's `authorization_details` (RFC 9396).
 
-All SDKs are tested against the vectors in tests/vectors/tool-calls.json.
+All SDKs are tested against the vectors in tests/clients/vectors/tool-calls.json.
 """
 
 from __future__ import annotations

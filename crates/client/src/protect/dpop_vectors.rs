@@ -9,7 +9,7 @@ use tower::{ServiceExt, service_fn};
 use super::*;
 use crate::verifier::fixture::{Fixture, WALL, claims, token};
 
-const VECTORS: &str = include_str!("../../../../tests/vectors/dpop.json");
+const VECTORS: &str = include_str!("../../../../tests/clients/vectors/dpop.json");
 
 /// Merges two JSON objects. Fields of `overrides` replace those of `defaults`.
 fn merged(defaults: &Value, overrides: &Value) -> Value {

@@ -1,4 +1,4 @@
-//! Runs `tests/vectors/tool-calls.json`, which the Python and TypeScript packages run too.
+//! Runs `tests/clients/vectors/tool-calls.json`, which the Python and TypeScript packages run too.
 
 use chancery_credential::{
     Alternatives, ArgumentLimit, ArgumentValues, ToolCall, ToolCallRefusal, ToolCalls,
@@ -34,7 +34,7 @@ fn limit(details: &Value) -> ToolCalls {
 
 #[test]
 fn every_tool_call_test_vector_gets_its_expected_decision() {
-    let file = include_str!("../../../../tests/vectors/tool-calls.json");
+    let file = include_str!("../../../../tests/clients/vectors/tool-calls.json");
     let file: Value = serde_json::from_str(file).unwrap();
     let vectors = file["vectors"].as_array().unwrap();
     assert!(vectors.len() > 50);

@@ -8,8 +8,8 @@ set -eu
 ENVOY=1.40.2
 SPIFFE=0.4.0
 here=$(cd "$(dirname "$0")" && pwd)
-# shellcheck source=tests/interop/suite.sh
-. "$here/../../../../tests/interop/suite.sh"
+# shellcheck source=tests/harness/scripts/suite.sh
+. "$here/../../../../tests/harness/scripts/suite.sh"
 example="$here/../../../../examples/go-spiffe"
 once "$0" "$example"/* "$here"/peer/*
 

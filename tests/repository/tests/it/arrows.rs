@@ -5,275 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cargo_metadata::{Dependency, DependencyKind, Metadata};
 
-use crate::tree::metadata;
-
-/// Each crate, and the crates that it may depend on.
-const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("credential", &[]),
-    ("revocation", &["credential"]),
-    ("transparency", &["credential"]),
-    ("authority", &["credential", "revocation", "transparency"]),
-    ("activity", &["credential"]),
-    ("files", &[]),
-    ("keystore", &["files"]),
-    ("machine", &["revocation"]),
-    ("outbound", &[]),
-    ("sandbox", &[]),
-    ("storage", &["files"]),
-    ("wire", &["credential"]),
-    (
-        "consensus",
-        &[
-            "authority",
-            "credential",
-            "machine",
-            "revocation",
-            "storage",
-            "transparency",
-            "wire",
-        ],
-    ),
-    (
-        "records",
-        &[
-            "activity",
-            "authority",
-            "credential",
-            "files",
-            "machine",
-            "revocation",
-            "transparency",
-        ],
-    ),
-    ("calls", &["files", "machine", "wire"]),
-    (
-        "admission",
-        &["authority", "consensus", "credential", "files", "keystore"],
-    ),
-    (
-        "server-listener",
-        &[
-            "authority",
-            "consensus",
-            "credential",
-            "files",
-            "keystore",
-            "machine",
-            "revocation",
-            "wire",
-        ],
-    ),
-    (
-        "server-replica",
-        &[
-            "authority",
-            "consensus",
-            "credential",
-            "machine",
-            "revocation",
-            "server-listener",
-            "wire",
-        ],
-    ),
-    (
-        "server-minting",
-        &[
-            "admission",
-            "authority",
-            "consensus",
-            "credential",
-            "files",
-            "keystore",
-            "machine",
-            "records",
-            "revocation",
-            "server-listener",
-            "server-replica",
-            "transparency",
-            "wire",
-        ],
-    ),
-    (
-        "server-federation",
-        &[
-            "authority",
-            "consensus",
-            "credential",
-            "files",
-            "machine",
-            "outbound",
-            "revocation",
-            "server-minting",
-        ],
-    ),
-    (
-        "server-activity",
-        &[
-            "activity",
-            "authority",
-            "consensus",
-            "credential",
-            "files",
-            "machine",
-            "records",
-            "revocation",
-            "wire",
-        ],
-    ),
-    (
-        "server-api",
-        &[
-            "activity",
-            "admission",
-            "authority",
-            "budget",
-            "calls",
-            "consensus",
-            "credential",
-            "files",
-            "machine",
-            "records",
-            "revocation",
-            "server-activity",
-            "server-federation",
-            "server-listener",
-            "server-minting",
-            "server-replica",
-            "transparency",
-            "wire",
-        ],
-    ),
-    (
-        "server",
-        &[
-            "admission",
-            "authority",
-            "calls",
-            "consensus",
-            "credential",
-            "files",
-            "keystore",
-            "machine",
-            "outbound",
-            "records",
-            "revocation",
-            "server-activity",
-            "server-api",
-            "server-federation",
-            "server-listener",
-            "server-minting",
-            "server-replica",
-            "wire",
-        ],
-    ),
-    ("client", &["credential", "files", "revocation", "wire"]),
-    ("workload", &["client", "credential"]),
-    ("connection", &["client", "credential"]),
-    (
-        "gateway",
-        &[
-            "budget",
-            "client",
-            "connection",
-            "credential",
-            "files",
-            "machine",
-            "outbound",
-        ],
-    ),
-    ("budget", &["wire"]),
-    ("proxy", &["client", "connection", "credential", "outbound"]),
-    ("console", &["budget", "client", "connection"]),
-    ("load", &[]),
-    (
-        "backup",
-        &[
-            "calls",
-            "consensus",
-            "credential",
-            "files",
-            "outbound",
-            "wire",
-        ],
-    ),
-    (
-        "admin",
-        &[
-            "admission",
-            "backup",
-            "budget",
-            "client",
-            "connection",
-            "credential",
-            "files",
-            "keystore",
-        ],
-    ),
-    (
-        "supervisor",
-        &[
-            "admin",
-            "admission",
-            "client",
-            "connection",
-            "credential",
-            "files",
-            "proxy",
-            "sandbox",
-            "workload",
-        ],
-    ),
-    (
-        "kubernetes",
-        &["admin", "admission", "client", "credential"],
-    ),
-    (
-        "reconciler",
-        &[
-            "admin",
-            "budget",
-            "client",
-            "connection",
-            "credential",
-            "files",
-        ],
-    ),
-    (
-        "export",
-        &["admin", "backup", "calls", "client", "files", "records"],
-    ),
-    (
-        "loadtest",
-        &["admin", "client", "credential", "load", "machine"],
-    ),
-    (
-        "cli",
-        &[
-            "admin",
-            "admission",
-            "backup",
-            "budget",
-            "calls",
-            "client",
-            "connection",
-            "console",
-            "credential",
-            "export",
-            "files",
-            "gateway",
-            "keystore",
-            "kubernetes",
-            "loadtest",
-            "machine",
-            "reconciler",
-            "records",
-            "server",
-            "supervisor",
-            "transparency",
-            "workload",
-        ],
-    ),
-];
+use crate::tree::{metadata, root, table};
 
 /// Pairs of a restricted library and a crate that may use it. No unlisted crate may use it.
 const RESTRICTED_LIBRARIES: &[(&str, &str)] = &[
@@ -324,7 +56,7 @@ fn crates(metadata: &Metadata) -> BTreeMap<String, BTreeSet<String>> {
         .into_iter()
         .filter_map(|package| {
             let crate_name = package.name.strip_prefix("chancery-")?.to_owned();
-            let inside = package.manifest_path.parent()?.parent()?.file_name()? == "crates";
+            let inside = package.manifest_path.starts_with(root().join("crates"));
             inside.then(|| {
                 let normal = package
                     .dependencies
@@ -345,14 +77,12 @@ fn crates(metadata: &Metadata) -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 fn crates_have_only_their_allowed_workspace_dependencies() {
     let crates = crates(&metadata());
-    let allowed: BTreeMap<&str, BTreeSet<&str>> = ALLOWED_DEPENDENCIES
-        .iter()
-        .map(|(name, to)| (*name, to.iter().copied().collect()))
-        .collect();
+    let allowed: BTreeMap<String, BTreeSet<String>> =
+        table("dependencies.toml").try_into().unwrap();
     assert_eq!(
-        crates.keys().map(String::as_str).collect::<BTreeSet<_>>(),
-        allowed.keys().copied().collect(),
-        "a crate was added or removed: change ARCHITECTURE.md and this table"
+        crates.keys().collect::<Vec<_>>(),
+        allowed.keys().collect::<Vec<_>>(),
+        "a crate was added or removed: change ARCHITECTURE.md and dependencies.toml"
     );
     for (crate_name, dependencies) in &crates {
         for other in dependencies
@@ -361,7 +91,7 @@ fn crates_have_only_their_allowed_workspace_dependencies() {
         {
             assert!(
                 allowed[crate_name.as_str()].contains(other),
-                "`{crate_name}` depends on `{other}`, for which ARCHITECTURE.md has no arrow"
+                "`{crate_name}` depends on `{other}`, which dependencies.toml does not allow"
             );
         }
     }
@@ -409,7 +139,7 @@ fn the_end_to_end_tests_depend_on_the_sdk_only() {
                 allowed.contains(name)
                     || crates["client"].contains(name)
                     || name == "chancery-features",
-                "`{}` depends on `{name}`: ask the binary, or move the test to tests/internals",
+                "`{}` depends on `{name}`: ask the binary, or move the test to tests/verification/internals",
                 package.name
             );
         }

@@ -18,8 +18,9 @@ fn targets() -> BTreeMap<String, BTreeSet<String>> {
             continue;
         }
         let path = file.display().to_string();
-        let (_, within) = path.rsplit_once("crates/").unwrap();
-        let (crate_name, _) = within.split_once('/').unwrap();
+        let mut directories = file.ancestors();
+        let package = directories.find(|directory| directory.join("Cargo.toml").exists());
+        let crate_name = package.unwrap().file_name().unwrap().to_str().unwrap();
         let text = fs::read_to_string(&file).unwrap();
         let names: BTreeSet<String> = text
             .lines()

@@ -1,4 +1,4 @@
-//! `tests/steps.sh`, which runs the suites of `make test`.
+//! `tests/harness/scripts/steps.sh`, which runs the suites of `make test`.
 
 use std::{fs, path::Path, process::Command};
 
@@ -11,10 +11,10 @@ const MAKEFILE: &str =
 /// Returns whether the run succeeded, and each step with its result.
 fn run(name: &str, timeout: &str, steps: &str) -> (bool, Vec<String>) {
     let home = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    fs::create_dir_all(home.join("tests")).unwrap();
+    fs::create_dir_all(home.join("tests/harness/scripts")).unwrap();
     fs::write(home.join("Makefile"), MAKEFILE).unwrap();
-    let script = home.join("tests/steps.sh");
-    fs::copy(root().join("tests/steps.sh"), &script).unwrap();
+    let script = home.join("tests/harness/scripts/steps.sh");
+    fs::copy(root().join("tests/harness/scripts/steps.sh"), &script).unwrap();
     let output = Command::new("sh")
         .arg(script)
         .args(steps.split(' '))

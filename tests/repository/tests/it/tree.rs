@@ -31,3 +31,9 @@ pub fn files(directory: &Path) -> Vec<PathBuf> {
     all.sort();
     all
 }
+
+/// Reads one of this package's TOML files.
+pub fn table(name: &str) -> toml::Table {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(name);
+    fs::read_to_string(file).unwrap().parse().unwrap()
+}

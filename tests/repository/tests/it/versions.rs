@@ -82,7 +82,7 @@ fn client_packages_and_deployment_files_have_the_version_of_the_binary() {
         ("docs/typescript.md", "chancery-client-%.tgz"),
         ("package.json", r#""version": "%""#),
         ("python/pyproject.toml", r#"version = "%""#),
-        ("tests/interop/examples/packages.sh", "client-%.tgz"),
+        ("tests/clients/examples/packages.sh", "client-%.tgz"),
         ("typescript/package.json", r#""version": "%""#),
     ] {
         assert_file_contains(file, &template.replace('%', &version));

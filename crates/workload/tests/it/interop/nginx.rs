@@ -12,7 +12,7 @@ use crate::endpoint::{
     node::Node,
 };
 
-/// The nginx binary that `tests/interop/tools.sh` unpacked, or else the system's.
+/// The nginx binary that `tests/clients/interop/tools.sh` unpacked, or else the system's.
 fn nginx() -> PathBuf {
     let test = std::env::current_exe().unwrap();
     let target = test.ancestors().nth(3).unwrap();

@@ -1,0 +1,11 @@
+#!/bin/sh
+# Checks the types and style of this directory with the linters of ../oauth: lint.sh LINTERS DIR
+set -eu
+linters=$(cd "$1" && pwd)
+tools=$(cd "$2" && pwd)
+cd "$(dirname "$0")"
+settings=../oauth/python/pyproject.toml
+"$linters/python/bin/ruff" check --quiet --no-cache --config "$settings" .
+"$linters/python/bin/ruff" format --quiet --no-cache --check --config "$settings" .
+"$linters/python/bin/mypy" --no-error-summary --config-file "$settings" --cache-dir="$linters/mypy-accounts" \
+    --python-executable "$tools/gateway/python/bin/python" ./*.py

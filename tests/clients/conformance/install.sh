@@ -1,0 +1,15 @@
+#!/bin/sh
+# Installs MCP's conformance suite and what the programs beside this file need into the directory DIR, each in a fixed
+# version. `run.sh` runs them.
+set -eu
+here=$(cd "$(dirname "$0")" && pwd)
+# shellcheck source=tests/harness/scripts/suite.sh
+. "$here/../../harness/scripts/suite.sh"
+
+need curl:curl npm:npm openssl:openssl
+once "$0" "$here/../../harness/scripts/suite.sh" "$here/package.json" "$here/requirements.txt"
+install_python -r "$here/requirements.txt"
+cp "$here/package.json" "$into/"
+(cd "$into" && npm install --silent --no-audit --no-fund --no-package-lock)
+install_node
+: >"$stamp"

@@ -1,0 +1,81 @@
+//! The fixtures of released builds in `tests/releases`, and their binaries.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use chancery_testing::skip;
+use tempfile::TempDir;
+
+use crate::chancery::Build;
+
+/// A directory that has `<commit>/chancery` for each [`Release`].
+const BINARIES: &str = "CHANCERY_RELEASED";
+
+/// An earlier release whose binary is run in compatibility tests.
+#[derive(Debug, Clone, Copy)]
+pub struct Release {
+    /// Its abbreviated hash.
+    pub commit: &'static str,
+    /// The newest cluster version that it supports.
+    pub cluster_version: u32,
+}
+
+impl Release {
+    /// The first release.
+    pub const FIRST: Self = Self {
+        commit: "9d3fb3d",
+        cluster_version: 1,
+    };
+    /// The last release without gateways and the call log.
+    pub const BEFORE_GATEWAYS: Self = Self {
+        commit: "def14724",
+        cluster_version: 11,
+    };
+    /// The last release without rules on operations, money budgets and OAuth accounts.
+    pub const BEFORE_OPERATIONS: Self = Self {
+        commit: "b7da7d17",
+        cluster_version: 13,
+    };
+    /// The latest release, 0.2.0.
+    pub const LATEST: Self = Self {
+        commit: "158392b8",
+        cluster_version: 16,
+    };
+
+    /// The release's binary. If it is missing, reports a skipped test and returns `None`.
+    #[must_use]
+    pub fn build(self) -> Option<Build> {
+        let directory = std::env::var_os(BINARIES).filter(|path| !path.is_empty());
+        let binary = directory.map(|path| Path::new(&path).join(self.commit).join("chancery"));
+        let binary = binary.filter(|binary| binary.exists());
+        if binary.is_none() {
+            let commit = self.commit;
+            skip(&format!(
+                "there is no ${BINARIES}/{commit}/chancery: run `make test-all`"
+            ));
+        }
+        binary.map(Build::at)
+    }
+}
+
+/// The path of the fixture file `tests/releases/<commit>/<name>`.
+#[must_use]
+pub fn file(commit: &str, name: &str) -> PathBuf {
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases");
+    released.join(commit).join(name)
+}
+
+/// Extracts a released commit's data fixture into a temporary directory.
+#[must_use]
+pub fn unpack(commit: &str) -> TempDir {
+    let home = tempfile::tempdir().unwrap();
+    let unpacked = Command::new("tar")
+        .arg("-xzf")
+        .arg(file(commit, "data.tar.gz"))
+        .current_dir(home.path())
+        .status();
+    assert!(unpacked.unwrap().success());
+    home
+}

@@ -1,0 +1,152 @@
+"""Runs every command on pages of the docs, in order, and compares what is printed with what the pages show.
+
+usage: python3 tests/repository/handbook CHANCERY PAGE[,PAGE…]…
+
+Pages that are joined by commas run in one shell, so that each continues with the cluster of the one before.
+Each argument has a directory of its own. Where Linux permits it, the run has its own loopback interface, so
+that nodes have the ports shown, and its own tmpfs, so that `chancery doctor` finds no slow or full disk.
+page.py says what is compared. A command has to succeed unless the page shows its error. A repeatable command
+is retried for a while until its output matches. README.md describes hidden set-up blocks.
+
+REWRITE=1 writes the actual output to the pages: review the diff.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from links import broken_links
+from page import Step, steps
+from samples import untested_samples, visible_scaffolding
+from shell import LIMIT_SECONDS, Answer, Shell
+
+REPEATABLE = re.compile(
+    r"^(chancery (doctor|top|history|calls|records find|\S+ (list|status|renew))\b|curl|grep)"
+)
+SETUP = Path(__file__).resolve().with_name("setup.sh")
+RETRY_SECONDS = 20
+ERROR = "chancery: "
+OWN_LOOPBACK = ["unshare", "--map-root-user", "--net", "--mount"]
+
+
+def matches(step: Step, answer: Answer) -> bool:
+    """Whether a command did what the page says."""
+    fails = step.command.startswith("chancery") and any(line.startswith(ERROR) for line in step.shown)
+    return answer.code is not None and (answer.code != 0) == fails and step.matches(answer.printed)
+
+
+def run(shell: Shell, step: Step) -> Answer:
+    """Runs a command. Retries a repeatable one, because the nodes may not have caught up yet."""
+    limit = time.monotonic() + RETRY_SECONDS
+    while True:
+        answer = shell.run(step.command)
+        if matches(step, answer) or not REPEATABLE.match(step.command) or time.monotonic() > limit:
+            return answer
+
+
+def describe_mismatch(page: Path, step: Step, answer: Answer) -> str:
+    """The error message for a command whose result differs from the page."""
+    ended = "did not end" if answer.code is None else f"ended with {answer.code}"
+    difference = step.difference(str(page), answer.printed) or "\n".join(answer.printed)
+    return f"{page}:{step.line}: `{step.command}` {ended}, and the page says otherwise\n{difference}\n"
+
+
+@contextmanager
+def scratch_directory() -> Iterator[Path]:
+    """An empty directory, which is a tmpfs if the run has its own mount namespace."""
+    with tempfile.TemporaryDirectory() as directory:
+        mount = ["mount", "-t", "tmpfs", "-o", "size=16g,mode=700", "tmpfs", directory]
+        is_mounted = "HANDBOOK_MOUNTS" in os.environ and permitted(mount)
+        try:
+            yield Path(directory)
+        finally:
+            if is_mounted:
+                subprocess.run(["umount", "--lazy", directory], check=True)
+
+
+def check_pages(pages: list[Path], chancery: Path) -> bool:
+    """Runs pages in one new shell and directory, until one of them is wrong."""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("CHANCERY_")}
+    environment["PATH"] = f"{chancery.parent}:{environment['PATH']}"
+    with scratch_directory() as directory, Shell(directory, environment) as shell:
+        shell.run(f"source {shlex.quote(str(SETUP))}")
+        try:
+            return all(check(page, shell) for page in pages)
+        finally:
+            stop_detached_clusters(directory, chancery)
+
+
+def stop_detached_clusters(directory: Path, chancery: Path) -> None:
+    """Stops the clusters of `chancery dev --detach`, which would outlive the shell and keep their ports."""
+    for pid_file in directory.glob("*/dev.pid"):
+        stop = [str(chancery), "dev", "--stop", str(pid_file.parent)]
+        subprocess.run(stop, capture_output=True, check=True, timeout=LIMIT_SECONDS)
+
+
+def check(page: Path, shell: Shell) -> bool:
+    """Runs the commands of a page, and stops at the first mismatch."""
+    begin = time.monotonic()
+    lines = page.read_text().splitlines()
+    rewrites = os.environ.get("REWRITE") == "1"
+    shifted = 0
+    count = 0
+    for step in steps(page.read_text()):
+        answer = run(shell, step)
+        count += 1
+        if matches(step, answer):
+            continue
+        print(describe_mismatch(page, step, answer), file=sys.stderr)
+        if not rewrites or answer.code is None:
+            return False
+        start = step.output_line - 1 + shifted
+        lines[start : start + len(step.shown)] = answer.printed
+        shifted += len(answer.printed) - len(step.shown)
+        page.write_text("\n".join(lines) + "\n")
+    print(f"ok: {page}: {count} commands in {time.monotonic() - begin:.0f} s")
+    return True
+
+
+def permitted(command: list[str]) -> bool:
+    """Whether a command exists, and succeeds."""
+    return (
+        bool(shutil.which(command[0])) and subprocess.run(command, stderr=subprocess.DEVNULL).returncode == 0
+    )
+
+
+def main() -> int:
+    """Checks the pages, after re-executing itself in a new network namespace if that is permitted."""
+    if len(sys.argv) < 3:
+        print(__doc__, file=sys.stderr)
+        return 2
+    if "HANDBOOK_LOOPBACK" not in os.environ:
+        os.environ["HANDBOOK_LOOPBACK"] = "own"
+        if permitted([*OWN_LOOPBACK, "true"]):
+            os.environ["HANDBOOK_MOUNTS"] = "own"
+            up = 'ip link set lo up && exec "$@"'
+            os.execvp(OWN_LOOPBACK[0], [*OWN_LOOPBACK, "sh", "-c", up, "sh", sys.executable, *sys.argv])
+    found = shutil.which(sys.argv[1])
+    if found is None:
+        print(f"no such program: {sys.argv[1]}", file=sys.stderr)
+        return 2
+    # Unwind on SIGTERM, so that the page's nodes are stopped.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    sequences = [[Path(name) for name in argument.split(",")] for argument in sys.argv[2:]]
+    broken = broken_links(Path()) + untested_samples(Path()) + visible_scaffolding(Path())
+    print("".join(f"{link}\n" for link in broken), end="", file=sys.stderr)
+    results = [check_pages(pages, Path(found).resolve()) for pages in sequences]
+    return 0 if all(results) and not broken else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

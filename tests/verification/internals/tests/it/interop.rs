@@ -1,0 +1,101 @@
+//! Costs agree with the genai-prices package. Its prices pass through `price import` and a cluster,
+//! and the gateway's pricing code computes each cost from what the cluster returns.
+
+use std::{collections::BTreeMap, fs, process::Command, sync::Arc};
+
+use chancery_budget::{Usage, prices::Prices};
+use chancery_client::v1;
+use chancery_tests::{cluster::Cluster, gateway::Deployment, interop::tool};
+use serde_json::Value;
+
+const SEED: &str = "1";
+const CALLS: usize = 1_000;
+
+fn usage(call: &Value) -> Usage {
+    let count = |name: &str| call[name].as_u64().unwrap_or(0);
+    let (cached, cache_write) = (count("cache_read_tokens"), count("cache_write_tokens"));
+    Usage {
+        model: call["model"].as_str().unwrap().to_owned(),
+        service_tier: call["tier"].as_str().unwrap().to_owned(),
+        input: count("input_tokens") - cached - cache_write,
+        cached,
+        cache_write,
+        output: count("output_tokens"),
+        cache_write_1h: count("cache_write_1h_tokens"),
+        input_audio: count("input_audio_tokens"),
+        output_audio: count("output_audio_tokens"),
+        output_image: count("output_image_tokens"),
+        web_searches: count("web_searches"),
+        ..Usage::default()
+    }
+}
+
+async fn import(deployment: &Deployment, provider: &str) -> Arc<Prices> {
+    let provider = format!("--provider={provider}");
+    deployment.succeed(&[
+        "price",
+        "import",
+        "prices.json",
+        "--connection=api",
+        &provider,
+    ]);
+    let mut request = v1::GetPricesRequest::default();
+    request.connection = "api".to_owned();
+    let response = deployment.cluster.operator().get_prices(request).await;
+    Arc::new(Prices::new(&response.unwrap().prices.unwrap().models).unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the genai-prices package: make test-extended"]
+async fn costs_agree_with_the_genai_prices_package() {
+    let deployment = Deployment::on(Cluster::of(1).await, 1, &[]).await;
+    let directory = deployment.cluster.path();
+    let mut oracle = Command::new(tool("gateway/python/bin/python"));
+    oracle
+        .arg(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../clients/gateway/price_oracle.py"
+        ))
+        .arg(&directory);
+    assert!(
+        oracle
+            .args([SEED, &CALLS.to_string()])
+            .status()
+            .unwrap()
+            .success()
+    );
+    let calls: Vec<Value> =
+        serde_json::from_slice(&fs::read(directory.join("calls.json")).unwrap()).unwrap();
+    let mut by_provider = BTreeMap::<_, Vec<_>>::new();
+    for call in &calls {
+        by_provider
+            .entry(call["provider"].as_str().unwrap())
+            .or_default()
+            .push(call);
+    }
+    by_provider.retain(|_, calls| calls.iter().any(|call| !call["nanodollars"].is_null()));
+
+    let (mut agreed, mut unpriced, mut different) = (0, 0, Vec::new());
+    for (provider, calls) in &by_provider {
+        let prices = import(&deployment, provider).await;
+        for call in calls {
+            let usage = usage(call);
+            let quote = prices.quote(&usage, call["at"].as_u64().unwrap()).ok();
+            match (
+                quote.and_then(|(quote, _)| quote.cost(&usage)),
+                call["nanodollars"].as_u64(),
+            ) {
+                // A few prices have more than nine decimal places.
+                (Some(cost), Some(expected)) if cost.abs_diff(expected) <= 1 => agreed += 1,
+                (None, None) => unpriced += 1,
+                (cost, _) => different.push(format!("{cost:?} for {call}")),
+            }
+        }
+    }
+    println!(
+        "{} providers: {agreed} costs agree, {unpriced} calls are unpriced in both",
+        by_provider.len()
+    );
+    assert!(different.is_empty(), "{}", different.join("\n"));
+    assert_eq!(agreed, CALLS);
+}
