@@ -1,4 +1,5 @@
-# The commands for building and testing Chancery. `make` lists them; CONTRIBUTING.md explains them.
+# The commands for building and testing Chancery. `make help-all` lists them; CONTRIBUTING.md and
+# tests/README.md explain them.
 #
 # Every target selects the whole workspace, or one crate together with chancery-features. Cargo then
 # resolves one set of features, and compiles each third-party crate once.
@@ -21,14 +22,28 @@ export PATH := $(PATH):$(CHANCERY_TOOLS)/bin
 export PYTHONPYCACHEPREFIX := $(TARGET)/pycache
 unexport PYTHONDONTWRITEBYTECODE
 
+# The binary that the suites test: the development build, or CHANCERY_BIN, which Cargo then does not build.
+TESTED := $(abspath $(or $(CHANCERY_BIN),$(TARGET)/debug/chancery))
 # Tells the tests that the binary is up to date, so that they do not each run Cargo.
-WITH_BINARY := CHANCERY_BIN="$(TARGET)/debug/chancery"
+WITH_BINARY := CHANCERY_BIN="$(TESTED)"
+IN_NAMESPACES := $(WITH_BINARY) tests/harness/scripts/namespace.sh
 BINARIES := --bin chancery --bin demo
 
-help: ## List these commands
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
+EVERYDAY := setup build demo fix check test test-crate test-all handbook clients reference stubs bench package \
+	release-check help-all
+# $(call describe,TARGETS,WIDTH) prints the description of each of these targets, or else of every target.
+describe = awk -F ':.*\#\# ' -v names='$(1)' '/^[a-z-]+:.*\#\# / { text[$$1] = $$2; all = all " " $$1 } \
+	END { count = split(names ? names : all, name, " "); \
+		for (i = 1; i <= count; i++) printf "  make %-$(2)s %s\n", name[i], text[name[i]] }' Makefile
 
-setup: rocksdb install-test-tools ## Prepare a clone for Cargo: install the compilers and test tools (or print how), and compile RocksDB
+help: ## List the everyday commands
+	@$(call describe,$(EVERYDAY),14)
+	@printf '\ntests/README.md says which command runs each suite.\n'
+
+help-all: ## List every command, including single suites, drills and benchmarks
+	@$(call describe,,19)
+
+setup: rocksdb install-test-tools ## Install the compilers and test tools (or print how), and compile RocksDB
 	@cargo fetch --locked --quiet
 
 compilers:
@@ -43,38 +58,52 @@ rocksdb-optimized: compilers ## Compile RocksDB with optimization, before `cargo
 build: rocksdb ## Build the binaries
 	@cargo build --workspace $(BINARIES)
 
-demo: build ## Start three nodes, kill the leader under load, then run an isolated agent and stop it
+demo: build ## Kill a leader under load, then run an isolated agent and stop it
 	@"$$CARGO_TARGET_DIR/debug/demo" $(ARGS)
 
 # The steps of each run, in the notation of tests/harness/scripts/steps.sh. Cargo locks the target directory, so
 # compilation overlaps only with downloads and with suites that do not call Cargo. Suites that run in
 # parallel share no port and no directory.
-QUICK_CHECKS := check-format check-scripts check-workflows check-protos check-dependencies
+QUICK_CHECKS := check-format check-scripts check-workflows check-protos check-dependencies check-simulator-patch
 SLOW_CHECKS := check-clippy check-docs
-INSTALL := install-test-tools,install-packages
-INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console,install-differential,install-github,install-agents
+LINTS := check-packages,check-suites
+INSTALL := install-test-tools,install-packages,interop-tools,install-oauth,install-console,install-differential,install-github,install-agents
 SCRIPTED := beside:handbook beside:typescript python go
-BOTH_TIERS := binary released wait idle:build-tests,build-sim-smoke,loom \
-	oauth-clients examples conformance differential-quick github-quick beside:agents-quick isolation $(SCRIPTED) wait test-rust idle:sim-smoke test-extended go-extended demo export-quick test-docs
+CLIENT_SUITES := oauth-clients examples differential-quick github-quick beside:agents-quick isolation
+RUST_SUITES := test-rust test-extended demo test-docs
+# What `make test-all` runs and CI does not.
+SLOW_SUITES := conformance go-extended export-quick sim-smoke
 
-test: rocksdb ## Run the Rust tests, the commands in the docs, and the tests of the Go, Python and TypeScript packages
+test: rocksdb ## Test the crates, the docs' commands and the client packages
 	@tests/harness/scripts/steps.sh binary keep-going install-test-tools beside:build-tests $(SCRIPTED) wait test-rust test-docs
 
-test-all: rocksdb ## Run `make test`, plus upgrade, interop, conformance, browser, loom and simulation tests
-	@tests/harness/scripts/steps.sh beside:$(INSTALL_ALL) $(BOTH_TIERS)
+test-all: rocksdb ## Add upgrade, interop, conformance, browser, loom and simulation tests
+	@tests/harness/scripts/steps.sh beside:$(INSTALL),install-conformance binary released wait \
+		idle:build-tests,build-sim-smoke,loom $(CLIENT_SUITES) $(SCRIPTED) wait $(RUST_SUITES) $(SLOW_SUITES)
 
-check: rocksdb ## Check formatting, lints, types, protos, licences and API documentation, without changing files
-	@tests/harness/scripts/steps.sh $(QUICK_CHECKS) beside:check-packages $(SLOW_CHECKS)
+check: rocksdb ## Check formatting, lints, types, protos, licences and API documentation
+	@tests/harness/scripts/steps.sh $(QUICK_CHECKS) beside:$(LINTS) $(SLOW_CHECKS)
 
-# .ci/run runs this target, which combines check, test-all, package-quick, deploy-files and bench-guard.
+# .ci/run runs this target: check, test-all without the slow suites, and bench-guard.
 ci:
-	@tests/harness/scripts/steps.sh compilers $(QUICK_CHECKS) beside:$(INSTALL_ALL),check-packages,install-deploy rocksdb $(SLOW_CHECKS) \
-		$(BOTH_TIERS) beside:package-quick deploy-files wait bench-guard
+	@tests/harness/scripts/steps.sh compilers $(QUICK_CHECKS) beside:$(INSTALL),$(LINTS) rocksdb $(SLOW_CHECKS) \
+		binary released wait idle:build-tests,loom $(CLIENT_SUITES) $(SCRIPTED) wait $(RUST_SUITES) bench-guard
+
+# Two jobs of .github/workflows/ci.yml.
+ci-rust:
+	@tests/harness/scripts/steps.sh beside:install-test-tools,interop-tools,install-console binary released \
+		build-tests wait $(RUST_SUITES) loom bench-guard
+
+ci-clients:
+	@tests/harness/scripts/steps.sh beside:$(INSTALL) binary wait $(CLIENT_SUITES) $(SCRIPTED)
 
 # The drills have deadlines, so they run one at a time. With CI=true, a skipped check is a failure.
-release-check: rocksdb ## Test the packages, the deployment files and Kubernetes, then run the attacks, short fault runs and the drills (needs root)
-	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" tests/harness/scripts/steps.sh beside:install-test-tools,install-deploy binary released wait \
-		check-sdk-rust package-quick package-test deploy-check attacks nemesis powercut drill-expiry drill-replace drill-go kubernetes
+release-check: rocksdb ## Run every suite that CI does not, including the drills (needs root)
+	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" tests/harness/scripts/steps.sh \
+		beside:install-test-tools,install-deploy binary released wait check-sdk-rust $(SLOW_SUITES) \
+		differential github operations accounts story agents agents-isolated llama \
+		package-quick package-test deploy-check attacks nemesis powercut \
+		drill-expiry drill-replace drill-go drill-records drill-refresh-kills drill-keycloak kubernetes
 
 # Set TEST on the command line. An environment variable named TEST must not deselect tests.
 TEST =
@@ -102,8 +131,8 @@ test-docs: rocksdb
 build-tests: build
 	@cargo test --no-run --workspace
 
-binary: rocksdb
-	@cargo build --workspace --bin chancery
+binary: $(if $(CHANCERY_BIN),,rocksdb)
+	@$(if $(CHANCERY_BIN),true,cargo build --workspace --bin chancery)
 
 sdk-examples:
 	@cargo build --workspace --examples
@@ -136,20 +165,17 @@ install-agents:
 	@tests/clients/agents/install.sh "$(TARGET)-agents" quick
 
 install-console:
-	@tests/clients/console/install.sh "$(TARGET)/interop/console"
+	@tests/harness/scripts/need.sh chromium:chromium chromedriver:chromium-driver
 
-package: rocksdb-optimized ## Build a .deb, a tarball, a container image and an apt repository in target/package
+package: rocksdb-optimized ## Build a .deb, a tarball, an image and an apt repository in target/package
 	@binary=$$(deploy/package/binary.sh) && deploy/package/build.sh "$$binary" "$$CARGO_TARGET_DIR/package"
 	@deploy/package/clients.sh "$$CARGO_TARGET_DIR/package/clients"
 
-# The binary that the deployment checks test: the development build, or CHANCERY_BIN.
-DEPLOYED := $(abspath $(or $(CHANCERY_BIN),$(TARGET)/debug/chancery))
-BUILD_DEPLOYED := $(if $(CHANCERY_BIN),,binary)
 QUICK_PACKAGES := $(TARGET)/package-quick
 
-package-quick: $(BUILD_DEPLOYED) ## Build the same packages from the development binary, for tests, in target/package-quick
+package-quick: binary ## Build the same packages from the development binary, for tests, in target/package-quick
 	@rm -rf "$(QUICK_PACKAGES)"
-	@deploy/package/build.sh "$(DEPLOYED)" "$(QUICK_PACKAGES)" --fast
+	@deploy/package/build.sh "$(TESTED)" "$(QUICK_PACKAGES)" --fast
 	@deploy/package/clients.sh "$(QUICK_PACKAGES)/clients"
 
 package-test: ## Install and test each package in a fresh Debian without a compiler (needs root): PACKAGES=target/package
@@ -158,35 +184,35 @@ package-test: ## Install and test each package in a fresh Debian without a compi
 install-deploy:
 	@deploy/check/tools.sh "$(TARGET)/deploy"
 
-deploy-files: $(BUILD_DEPLOYED) install-deploy ## Validate the deployment and monitoring files, and test them on real nodes
-	@deploy/check/check.sh "$(TARGET)/deploy" "$(DEPLOYED)"
+deploy-files: binary install-deploy ## Validate the deployment and monitoring files, and test them on real nodes
+	@deploy/check/check.sh "$(TARGET)/deploy" "$(TESTED)"
 
 deploy-check: deploy-files ## Run `make deploy-files`, then test faults, alerts and overload on three hosts (needs root)
-	@deploy/check/three-hosts.sh "$(DEPLOYED)"
-	@deploy/check/night.sh "$(DEPLOYED)" "$(TARGET)/deploy"
-	@deploy/check/overload.sh "$(DEPLOYED)" $(if $(CHANCERY_BIN),,70)
+	@deploy/check/three-hosts.sh "$(TESTED)"
+	@deploy/check/night.sh "$(TESTED)" "$(TARGET)/deploy"
+	@deploy/check/overload.sh "$(TESTED)" $(if $(CHANCERY_BIN),,70)
 
-kubernetes: $(BUILD_DEPLOYED) released ## Run the Kubernetes docs in a real one-machine cluster (needs root); CHANCERY_BIN=… tests another binary
-	@CHANCERY_BIN="$(DEPLOYED)" tests/drills/kubernetes/run.sh "$(TARGET)-kubernetes"
+kubernetes: binary released ## Run the Kubernetes docs in a real one-machine cluster (needs root); CHANCERY_BIN=… tests another binary
+	@$(WITH_BINARY) tests/drills/kubernetes/run.sh "$(TARGET)-kubernetes"
 
-drill-expiry: $(BUILD_DEPLOYED) install-test-tools ## Step the clocks past day 400 with only the packaged renewal, and check that agents still work (needs root)
-	@deploy/check/expiry.sh "$(DEPLOYED)"
+drill-expiry: binary install-test-tools ## Step the clocks past day 400 with only the packaged renewal, and check that agents still work (needs root)
+	@deploy/check/expiry.sh "$(TESTED)"
 
 drill-records: rocksdb ## Kill gateways and nodes during 10,000 writes, and check that each has a record
 	@cargo build --workspace --bin chancery --bin drill-records
 	@"$$CARGO_TARGET_DIR/debug/drill-records"
 
-bench-records: rocksdb $(BUILD_DEPLOYED) ## Measure the latency of recording in advance, and the size of a record on a node
+bench-records: rocksdb binary ## Measure the latency of recording in advance, and the size of a record on a node
 	@cargo build --workspace --bin drill-records
-	@CHANCERY_BIN="$(DEPLOYED)" "$$CARGO_TARGET_DIR/debug/drill-records" benchmark
+	@$(WITH_BINARY) "$$CARGO_TARGET_DIR/debug/drill-records" benchmark
 
 drill-replace: rocksdb ## Replace every node, restart every gateway and rotate all keys and certificates under load
 	@cargo build --workspace --bin chancery --bin drill-replace
 	@"$$CARGO_TARGET_DIR/debug/drill-replace"
 
-drill-export: rocksdb $(BUILD_DEPLOYED) ## Export 10 million calls while the exporter and nodes are killed, query them with DuckDB and ClickHouse, and measure the exporter
+drill-export: rocksdb binary ## Export 10 million calls while the exporter and nodes are killed, query them with DuckDB and ClickHouse, and measure the exporter
 	@cargo build --workspace --bin drill-export
-	@CHANCERY_BIN="$(DEPLOYED)" tests/drills/export/run.sh "$$CARGO_TARGET_DIR" "$(or $(RECORDS),10000000)" duckdb chdb
+	@$(WITH_BINARY) tests/drills/export/run.sh "$$CARGO_TARGET_DIR" "$(or $(RECORDS),10000000)" duckdb chdb
 
 export-quick: rocksdb
 	@cargo build --workspace --bin chancery --bin drill-export
@@ -214,7 +240,9 @@ powercut: rocksdb ## Simulate power failures on real nodes: ROUNDS=100; FROM=n c
 MEASURED := $(if $(BINARY),CHANCERY_MEASURED="$(abspath $(BINARY))") "$$CARGO_TARGET_DIR/release"
 # Like the packages, benchmarks use AWS-LC's default entropy source, which .cargo/config.toml turns off.
 RELEASE_CARGO := AWS_LC_SYS_NO_JITTER_ENTROPY=0 cargo
-bench: rocksdb-optimized $(if $(filter-out restart,$(firstword $(PART))),,released) ## Compare each operation with its baseline (30 minutes): PART=calls, https, signatures, verifier, reporting, packages, restart, connections, gateway, models, budgets, cluster, overload, idle, agents or 'call-log [CALLS]'
+# PART is calls, https, signatures, verifier, reporting, packages, restart, connections, gateway, models, budgets,
+# cluster, overload, idle, agents or 'call-log [CALLS]'.
+bench: rocksdb-optimized $(if $(filter-out restart,$(firstword $(PART))),,released) ## Compare each operation with its baseline (30 minutes); PART=… selects one
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-report
 	@$(MEASURED)/bench-report "$$CARGO_TARGET_DIR/bench" $(PART)
 
@@ -244,11 +272,11 @@ revoke-report: rocksdb ## Measure how long a revoked token is still accepted, an
 	@cargo build --workspace --bin chancery --bin revoke-report
 	@"$$CARGO_TARGET_DIR/debug/revoke-report" --docs docs/reference
 
-handbook: binary ## Run the commands in the docs on real nodes, and check links and samples; REWRITE=1 updates the output shown
+handbook: binary ## Run the docs' commands on real nodes; REWRITE=1 updates their output
 	@REWRITE= python3 tests/repository/handbook/test_handbook.py
 	@if go/usable.sh; then go -C go build ./examples/... || exit; omit='^#'; \
 	else tests/harness/scripts/skip.sh "the README's commands: they need Go 1.25" || exit; omit='^#|,README.md$$'; fi && \
-	python3 tests/repository/handbook "$(TARGET)/debug/chancery" $(or $(PAGES),$$(grep -Ev "$$omit" tests/repository/handbook/pages.txt))
+	python3 tests/repository/handbook "$(TESTED)" $(or $(PAGES),$$(grep -Ev "$$omit" tests/repository/handbook/pages.txt))
 
 reference: binary ## Regenerate docs/reference from the code
 	@REWRITE=1 $(WITH_BINARY) tests/harness/scripts/rust.sh default reference_is_current --workspace
@@ -268,8 +296,8 @@ go-extended: binary released sdk-examples
 		[ ! -e "$$release" ] || CHANCERY_BIN="$$release" go/check.sh "$(TARGET)/clients/go" 'TestExamples|TestRevokedTokenIsRefused' || exit; \
 	done
 
-drill-go: $(BUILD_DEPLOYED) ## Run a Go client and Go services through a leader kill, partitions and the replacement of all nodes
-	@CHANCERY_BIN="$(DEPLOYED)" go/check.sh "$(TARGET)/clients/go" --drill
+drill-go: binary ## Run a Go client and Go services through a leader kill, partitions and the replacement of all nodes
+	@$(WITH_BINARY) go/check.sh "$(TARGET)/clients/go" --drill
 
 long-run: binary ## Check that Python and TypeScript programs keep renewing five-minute tokens: HOURS=2
 	@$(WITH_BINARY) HOURS="$(or $(HOURS),2)" python/check.sh "$(TARGET)/clients/python" long_run
@@ -278,7 +306,6 @@ long-run: binary ## Check that Python and TypeScript programs keep renewing five
 interop-tools: ## Install the third-party programs that `make test-extended` needs
 	@tests/harness/scripts/need.sh tinyproxy:tinyproxy-bin
 	@tests/clients/interop/tools.sh "$(TARGET)/interop"
-	@tests/clients/interop/kube-apiserver.sh "$(TARGET)/interop/kube-apiserver"
 	@crates/workload/tests/spiffe_and_envoy/tools.sh "$(TARGET)/interop/workload"
 	@tests/clients/gateway/install.sh "$(TARGET)/interop/gateway"
 
@@ -288,9 +315,7 @@ interop: rocksdb ## Test third-party programs and all examples against real node
 test-interop: binary interop-tools
 	@$(WITH_BINARY) tests/harness/scripts/rust.sh extended interop:: --workspace
 
-oauth-clients: binary install-oauth interop-tools ## Test the OAuth clients of docs/reference/compatible-clients.md against a node, and lint the test programs
-	@tests/clients/oauth/lint.sh "$(TARGET)/clients/oauth"
-	@tests/clients/gateway/lint.sh "$(TARGET)/interop/gateway" "$(TARGET)/clients/oauth"
+oauth-clients: binary install-oauth ## Test the OAuth clients of docs/reference/compatible-clients.md against a node
 	@$(WITH_BINARY) tests/clients/oauth/run.sh "$(TARGET)/clients/oauth"
 
 examples: binary interop-tools install-oauth ## Run the examples, including those for nginx and Envoy, against a node
@@ -301,72 +326,66 @@ conformance: binary install-conformance ## Run the MCP, FAPI 2.0, JOSE cookbook 
 	@$(WITH_BINARY) tests/clients/conformance/run.sh "$(TARGET)/conformance"
 
 differential: binary install-differential ## Compare real clients' results with and without the gateway: ARGS='--seed 7 --only ranges'
-	@$(WITH_BINARY) tests/clients/differential/run.sh "$(TARGET)/differential" --silence 300 $(ARGS)
+	@$(IN_NAMESPACES) differential --silence 300 $(ARGS)
 
-operations: binary install-oauth $(if $(ARGS),,github) ## Test operation rules with real SDKs and MinIO, after `make github`: ARGS='-k slack'
+operations: binary $(if $(ARGS),,github) ## Test operation rules with real SDKs and MinIO, after `make github`: ARGS='-k slack'
 	@tests/clients/operations/install.sh "$(TARGET)/operations"
-	@tests/clients/operations/lint.sh "$(TARGET)/clients/oauth"
-	@$(WITH_BINARY) tests/clients/operations/run.sh "$(TARGET)/operations" $(ARGS)
+	@$(IN_NAMESPACES) operations $(ARGS)
 
-accounts: binary install-oauth interop-tools ## Test OAuth accounts with the official MCP SDKs: ARGS='-k storm'
-	@tests/clients/accounts/lint.sh "$(TARGET)/clients/oauth" "$(TARGET)/interop"
-	@$(WITH_BINARY) tests/clients/accounts/run.sh "$(TARGET)/interop" scenarios $(ARGS)
+accounts: binary interop-tools ## Test OAuth accounts with the official MCP SDKs: ARGS='-k storm'
+	@$(IN_NAMESPACES) accounts scenarios $(ARGS)
 
 drill-refresh-kills: binary interop-tools ## Kill a gateway at each step of refreshing an OAuth account
-	@$(WITH_BINARY) tests/clients/accounts/run.sh "$(TARGET)/interop" kills
+	@$(IN_NAMESPACES) accounts kills
 
 drill-keycloak: binary interop-tools ## Share an account at Keycloak among 100 callers, with leader kills and gateway restarts: DRILL_SECONDS=600
-	@$(WITH_BINARY) tests/clients/accounts/run.sh "$(TARGET)/interop" keycloak
+	@$(IN_NAMESPACES) accounts keycloak
 
-github: binary install-github install-oauth ## Test rules on GitHub operations with gh, git and Gitea, including a 1 GiB push: ARGS='-k lfs'
-	@tests/clients/github/lint.sh "$(TARGET)/clients/oauth"
-	@PUSH_MIB=1024 $(WITH_BINARY) tests/clients/github/run.sh "$(TARGET)/github" $(ARGS)
+github: binary install-github ## Test rules on GitHub operations with gh, git and Gitea, including a 1 GiB push: ARGS='-k lfs'
+	@PUSH_MIB=1024 $(IN_NAMESPACES) github $(ARGS)
 
-story: binary install-github install-agents install-oauth ## Test the run summary, the console and `review --propose` with Codex, gh and git: ARGS='-k proposal'; PICTURES=docs/operations regenerates two screenshots
-	@tests/clients/story/lint.sh "$(TARGET)/clients/oauth"
-	@$(WITH_BINARY) tests/clients/story/run.sh "$(TARGET)/github" "$(TARGET)-agents" $(ARGS)
+story: binary install-github install-agents ## Test the run summary, the console and `review --propose` with Codex, gh and git: ARGS='-k proposal'; PICTURES=docs/operations regenerates two screenshots
+	@$(IN_NAMESPACES) story $(ARGS)
 
-github-quick: binary install-github install-oauth
-	@tests/clients/github/lint.sh "$(TARGET)/clients/oauth"
-	@$(WITH_BINARY) tests/clients/github/run.sh "$(TARGET)/github" -k test_ids -k gh_reads -k git_pushes -k public_clones
+github-quick: binary install-github
+	@$(IN_NAMESPACES) github -k test_ids -k gh_reads -k git_pushes -k public_clones
 
 differential-quick: binary install-differential
-	@tests/clients/differential/lint.sh "$(TARGET)/differential"
-	@$(WITH_BINARY) tests/clients/differential/run.sh "$(TARGET)/differential" --seed 1 --rounds 1
+	@$(IN_NAMESPACES) differential --seed 1 --rounds 1
 
-agents: $(BUILD_DEPLOYED) ## Run real agents with the recipes of docs/guides/agent-recipes.md: ARGS='codex-openai --only stop'
+agents: binary ## Run real agents with the recipes of docs/guides/agent-recipes.md: ARGS='codex-openai --only stop'
 	@tests/clients/agents/install.sh "$(TARGET)-agents" all
-	@tests/clients/agents/lint.sh "$(TARGET)-agents" all
-	@CHANCERY_BIN="$(DEPLOYED)" tests/clients/agents/run.sh "$(TARGET)-agents" $(ARGS)
+	@tests/harness/scripts/lint.sh agents
+	@$(IN_NAMESPACES) agents $(ARGS)
 
-agents-isolated: $(BUILD_DEPLOYED) ## Run the same agents under --isolate, as root and as an ordinary user
+agents-isolated: binary ## Run the same agents under --isolate, as root and as an ordinary user
 	@tests/clients/agents/install.sh "$(TARGET)-agents" all
-	@CHANCERY_BIN="$(DEPLOYED)" tests/clients/agents/run.sh "$(TARGET)-agents" test_network test_codex
+	@$(IN_NAMESPACES) agents test_network test_codex
 	@for user in '' 54321; do \
-		AS_USER=$$user CHANCERY_BIN="$(DEPLOYED)" tests/clients/agents/run.sh "$(TARGET)-agents" $(ARGS) --isolate || exit; \
+		AS_USER=$$user $(IN_NAMESPACES) agents $(ARGS) --isolate || exit; \
 	done
 
 agents-quick: binary install-agents
-	@tests/clients/agents/lint.sh "$(TARGET)-agents" quick
-	@$(WITH_BINARY) tests/clients/agents/run.sh "$(TARGET)-agents" codex-openai vercel-ai-sdk-anthropic
-	@$(WITH_BINARY) tests/clients/agents/run.sh "$(TARGET)-agents" test_network test_codex.Codex.test_readme
+	@$(IN_NAMESPACES) agents codex-openai vercel-ai-sdk-anthropic
+	@$(IN_NAMESPACES) agents test_network test_codex.Codex.test_readme
 
-isolation: binary install-oauth ## Try each way out of `agent run --isolate`, and check that ordinary work succeeds inside
-	@tests/clients/isolation/lint.sh "$(TARGET)/clients/oauth"
+isolation: binary ## Try each way out of `agent run --isolate`, and check that ordinary work succeeds inside
 	@$(WITH_BINARY) tests/clients/isolation/run.sh
 
-bench-operations: $(BUILD_DEPLOYED) ## Measure what operation rules add to a gateway's CPU time
+bench-operations: binary ## Measure what operation rules add to a gateway's CPU time
 	@tests/clients/operations/install.sh "$(TARGET)/operations"
-	@CHANCERY_BIN="$(DEPLOYED)" tests/clients/operations/run.sh "$(TARGET)/operations" benchmark
+	@$(IN_NAMESPACES) operations benchmark
 
-bench-isolation: $(BUILD_DEPLOYED) ## Measure what isolation adds to the start of a run and to a request
-	@CHANCERY_BIN="$(DEPLOYED)" tests/clients/isolation/run.sh benchmark
+bench-isolation: binary ## Measure what isolation adds to the start of a run and to a request
+	@$(WITH_BINARY) tests/clients/isolation/run.sh benchmark
 
 console: binary install-console ## Test the web console in Chromium; PICTURES=docs/operations regenerates the screenshots
 	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" $(WITH_BINARY) tests/harness/scripts/rust.sh extended console:: --workspace
 
-llama: $(BUILD_DEPLOYED) ## Check that budgets are charged what a real llama.cpp server reports (downloads a 270 MB model)
-	@tests/clients/llama/run.sh "$(TARGET)-llama" "$(DEPLOYED)"
+llama: binary ## Check that budgets are charged what a real llama.cpp server reports (downloads a 270 MB model)
+	@tests/clients/llama/install.sh "$(TARGET)-llama"
+	@tests/harness/scripts/lint.sh llama
+	@$(IN_NAMESPACES) llama
 
 loom: ## Check the order in which revocations are published, under every thread interleaving
 	@RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/crates/base/revocation/tests/loom-rustc.sh" \
@@ -406,6 +425,12 @@ sim-smoke: build-sim-smoke
 check-format:
 	@cargo fmt --all --check
 
+check-suites: ## Lint and type-check the tests that are not written in Rust
+	@tests/harness/scripts/lint.sh
+
+check-simulator-patch:
+	@tests/verification/mutation/source.sh copy "$(TARGET)/simulation-source"
+
 check-scripts:
 	@deploy/check-scripts.sh
 
@@ -444,6 +469,7 @@ mutants: rocksdb ## Run mutation tests on the code that validates tokens and com
 	@cargo mutants --output "$$CARGO_TARGET_DIR" $(ARGS)
 
 fix: rocksdb ## Format the code, and apply lint suggestions
+	@tests/harness/scripts/lint.sh --fix
 	@cargo fmt --all
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	@cargo fmt --all

@@ -8,21 +8,10 @@ tools=${1:?usage: python/check.sh DIRECTORY-FOR-TOOLS}
 mkdir -p "$tools"
 tools=$(cd "$tools" && pwd)
 cd "$(dirname "$0")"
-../tests/harness/scripts/need.sh venv:python3-venv
 
 # One environment for each major version of the MCP SDK. LangChain's adapters need version 1.
 for line in mcp1 mcp2; do
-    wanted=$(cat "tests/requirements-$line.txt" tests/requirements-grpc.txt ../examples/python/requirements.txt)
-    installed=$tools/$line/installed.txt
-    if [ -e "$installed" ] && [ "$(cat "$installed")" = "$wanted" ]; then
-        # The editable install may point to another checkout.
-        grep -qxsF "$(pwd -P)/src" "$tools/$line"/lib/*/site-packages/*.pth ||
-            ../tests/harness/scripts/venv.sh "$tools/$line" --no-deps -e .
-        continue
-    fi
-    rm -rf "${tools:?}/$line"
-    ../tests/harness/scripts/venv.sh "$tools/$line" -r "tests/requirements-$line.txt" -e .
-    printf '%s\n' "$wanted" >"$installed"
+    ../tests/harness/scripts/install.sh pip "$tools/$line" -r "tests/requirements-$line.txt" -e "$(pwd -P)"
 done
 [ "${2:-}" != --install ] || exit 0
 bin=$tools/mcp1/bin

@@ -10,7 +10,7 @@ set -eu
 . "$(dirname "$0")/hosts.sh"
 unset HTTPS_PROXY https_proxy ALL_PROXY all_proxy
 
-ip netns exec operator python3 "$checks/../../tests/repository/handbook/mock_github.py" mock >mock.out 2>&1 &
+ip netns exec operator python3 "$checks/../../tests/harness/python/mock_apis.py" mock >mock.out 2>&1 &
 cc -shared -fPIC -O2 -o clock.so "$checks/../../tests/harness/preload/clock.c" -ldl
 set_ns clock 0
 export LD_PRELOAD="$PWD/clock.so" CHANCERY_TEST_CLOCK="$PWD/clock" TMPDIR="$PWD"

@@ -5,16 +5,16 @@ import json
 import os
 import re
 import shlex
-import socket
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
-from urllib.request import HTTPCookieProcessor, build_opener, urlopen
+from urllib.request import urlopen
 
-CHANCERY = os.environ["CHANCERY_BIN"]
+from harness.certificates import create_certificates
+from harness.cluster import LOCAL_UPSTREAMS, Console, chancery, start_cluster
+from harness.processes import run, serve, until
+
 TOOLS = Path(os.environ["TOOLS"])
 HERE = Path(__file__).parent
 MCP = "--preset mcp --url https://mcp.test/mcp --login"
@@ -22,42 +22,13 @@ API = (
     "--host mcp.test --login --set scope=notes --set authorization-url=https://mcp.test/authorize "
     "--set token-url=https://mcp.test/token --set registration-url=https://mcp.test/register"
 )
-processes: dict[str, subprocess.Popen[str]] = {}
-
-
-def run(command: str, check: bool = True) -> str:
-    done = subprocess.run(shlex.split(command), input="", capture_output=True, text=True, timeout=300)
-    assert not (check and done.returncode), f"{command}: {done.stdout}{done.stderr}"
-    return done.stdout if check else done.stdout + done.stderr
-
-
-def chancery(arguments: str, check: bool = True) -> str:
-    return run(f"{CHANCERY} {arguments}", check)
 
 
 def spawn(arguments: str, stderr: int | None = None) -> subprocess.Popen[str]:
     pipe = subprocess.PIPE
     return subprocess.Popen(
-        [CHANCERY, *shlex.split(arguments)], stdin=pipe, stdout=pipe, stderr=stderr, text=True
+        ["chancery", *shlex.split(arguments)], stdin=pipe, stdout=pipe, stderr=stderr, text=True
     )
-
-
-def until(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 300
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.2)
-
-
-def serve(name: str, command: str, port: int) -> None:
-    def listens() -> bool:
-        assert processes[name].poll() is None, f"{name} has exited"
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
-
-    with Path(f"{name}.log").open("a") as log:
-        processes[name] = subprocess.Popen(shlex.split(command), stdout=log, stderr=log, text=True)
-    until(f"{name} listened", listens)
 
 
 def await_ready(port: int) -> None:
@@ -67,29 +38,17 @@ def await_ready(port: int) -> None:
 
 def start_gateway(number: int) -> None:
     listen = f"--listen 127.0.0.1:{7500 + number} --health-listen 127.0.0.1:{7600 + number}"
-    serve(
-        f"g{number}",
-        f"{CHANCERY} gateway run g{number} {listen} --upstream-ca ca.pem --allow-network 127.0.0.1/32",
-        7500 + number,
-    )
+    serve(f"g{number}", f"chancery gateway run g{number} {listen} {LOCAL_UPSTREAMS}", 7500 + number)
     await_ready(7600 + number)
 
 
 def start(nodes: int, gateways: int) -> None:
-    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
-    run(f"{request} -keyout ca.key -out ca.pem -subj /CN=ca -addext keyUsage=keyCertSign")
-    run(
-        f"{request} -keyout server.key -out server.pem -subj /CN=server -CA ca.pem -CAkey ca.key "
-        "-addext subjectAltName=DNS:mcp.test,DNS:sso.test -addext basicConstraints=CA:FALSE"
-    )
-    Path("bin").mkdir()
+    create_certificates(["mcp.test", "sso.test"])
     Path("bin/xdg-open").symlink_to("/bin/true")
     os.environ["SSL_CERT_FILE"] = str(Path("ca.pem").resolve())
     serve("server", f"{sys.executable} {HERE}/server.py", 443)
     reset()
-    serve("cluster", f"{CHANCERY} dev cluster --nodes {nodes} --no-gateway", 7411)
-    until("the cluster was ready", lambda: "CHANCERY_PROFILE" in Path("cluster.log").read_text())
-    os.environ["CHANCERY_PROFILE"] = str(Path("cluster/profile").resolve())
+    start_cluster(f"--nodes {nodes} --no-gateway")
     endpoints = " ".join(f"--endpoint 127.0.0.1:{7411 + 10 * node}" for node in range(nodes))
     for number in range(gateways):
         shared = "--sealing-key-from g0" if number else ""
@@ -155,11 +114,7 @@ def account(name: str) -> dict[str, Any]:
 def console(path: str) -> str:
     server = spawn("console", subprocess.STDOUT)
     try:
-        line = next(line for line in server.stdout or [] if "key=" in line)
-        link, origin = re.findall(r"((http://[^/]+)\S*)", line)[0]
-        browser = build_opener(HTTPCookieProcessor())
-        browser.open(link).close()
-        return str(browser.open(origin + path).read().decode())
+        return Console(next(line for line in server.stdout or [] if "key=" in line)).fetch(path)
     finally:
         server.terminate()
         server.communicate()

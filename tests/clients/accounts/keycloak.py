@@ -11,22 +11,10 @@ from collections import Counter
 from datetime import datetime
 from pathlib import Path
 
-from deployment import (
-    HERE,
-    TOOLS,
-    account,
-    add,
-    await_ready,
-    callers,
-    chancery,
-    outcomes,
-    processes,
-    run,
-    serve,
-    start,
-    start_gateway,
-    until,
-)
+from deployment import HERE, TOOLS, account, add, await_ready, callers, outcomes, start, start_gateway
+from harness.certificates import CERTIFICATE, KEY
+from harness.cluster import chancery
+from harness.processes import run, serve, servers, until
 
 
 def start_keycloak() -> None:
@@ -38,8 +26,8 @@ def start_keycloak() -> None:
     command = (
         "env JAVA_OPTS_APPEND=-XX:TieredStopAtLevel=1 kc/bin/kc.sh start --optimized --import-realm "
         "--cache=local --http-host=127.0.0.1 --hostname-strict=false "
-        f"--https-certificate-file={Path.cwd()}/server.pem "
-        f"--https-certificate-key-file={Path.cwd()}/server.key --log-level=info,org.keycloak.events:debug"
+        f"--https-certificate-file={Path.cwd()}/{CERTIFICATE} "
+        f"--https-certificate-key-file={Path.cwd()}/{KEY} --log-level=info,org.keycloak.events:debug"
     )
     serve("keycloak", command, 8443)
     until("Keycloak had started", lambda: "Listening on" in Path("keycloak.log").read_text())
@@ -51,7 +39,7 @@ def kill_leader() -> None:
     pid = int(re.findall(r"pid=(\d+)", run(f"ss -Hltnp sport = :{port}"))[0])
     os.kill(pid, signal.SIGKILL)
     until("the leader had exited", lambda: not Path(f"/proc/{pid}").exists())
-    processes["cluster"].send_signal(signal.SIGUSR1)
+    servers["cluster"].send_signal(signal.SIGUSR1)
     await_ready(port + 2)
 
 
@@ -73,7 +61,7 @@ class Keycloak(unittest.TestCase):
             pause(11)
             kill_leader()
             pause(6)
-            gateway = processes[f"g{rounds % 3}"]
+            gateway = servers[f"g{rounds % 3}"]
             gateway.terminate()
             assert gateway.wait() == 0
             start_gateway(rounds % 3)

@@ -10,16 +10,14 @@ from deployment import (
     await_generation,
     await_ready,
     call,
-    chancery,
     control,
-    processes,
     reset,
-    run,
     sign_in,
     start,
     start_gateway,
-    until,
 )
+from harness.cluster import chancery
+from harness.processes import run, servers, until
 
 # The states in which the account may end up.
 STEPS = {
@@ -33,7 +31,7 @@ STEPS = {
 
 
 def advance_to(step: str) -> None:
-    server, cluster = processes["server"], processes["cluster"]
+    server, cluster = servers["server"], servers["cluster"]
     if step in ("connecting", "claiming"):
         server.send_signal(signal.SIGSTOP)
         until("the gateway connected", lambda: run("ss -Hltn sport = :443").split()[1] != "0")
@@ -58,10 +56,10 @@ def kill_at(step: str) -> str:
     add(step)
     control(lifetime=3600)
     advance_to(step)
-    processes["g0"].kill()
-    processes["g0"].wait()
+    servers["g0"].kill()
+    servers["g0"].wait()
     for name in "server", "cluster":
-        processes[name].send_signal(signal.SIGCONT)
+        servers[name].send_signal(signal.SIGCONT)
     control(hold="")
     await_ready(7413)
     start_gateway(0)

@@ -18,19 +18,17 @@ from deployment import (
     await_generation,
     call,
     callers,
-    chancery,
     console,
     control,
     outcomes,
-    processes,
     reset,
-    run,
     sign_in,
     spawn,
     start,
     start_gateway,
-    until,
 )
+from harness.cluster import chancery
+from harness.processes import run, servers, until
 
 
 class Accounts(unittest.TestCase):
@@ -49,7 +47,7 @@ class Accounts(unittest.TestCase):
         said = add("notes", MCP, "tool=search(limit<=10)")
         assert re.search(r"scope +notes\s+token-url +https://mcp.test/token", said), said
         assert control()["resource"] == "https://mcp.test/mcp"
-        clients = HERE.parent / "interop/gateway"
+        clients = HERE.parent / "gateway"
         shutil.copy(clients / "mcp.mjs", ".")
         Path("node_modules").symlink_to(TOOLS / "gateway/javascript/node_modules")
         for program in f"{sys.executable} {clients}/mcp_client.py", f"{TOOLS}/gateway/conda/bin/node mcp.mjs":
@@ -216,8 +214,8 @@ class Accounts(unittest.TestCase):
         chancery(f"gateway reseal g0 --to {key}")
         for number in range(2):
             Path(f"g{number}/sealing-keys/{old.name}").unlink()
-            processes[f"g{number}"].terminate()
-            processes[f"g{number}"].wait()
+            servers[f"g{number}"].terminate()
+            servers[f"g{number}"].wait()
             start_gateway(number)
         await_generation("resealed", account("resealed")["generation"] + 1)
         assert call("resealed") == "ok"

@@ -8,6 +8,7 @@ from typing import Any
 
 import jwt
 import uvicorn
+from harness.certificates import CERTIFICATE, KEY
 from mcp.server.auth.provider import (
     AccessToken,
     AuthorizationCode,
@@ -156,10 +157,5 @@ app = server.streamable_http_app(transport_security=TransportSecuritySettings(al
 app.add_route("/control", control, ["POST"])
 app.add_route("/api/{name}", api)
 uvicorn.run(
-    app,
-    port=443,
-    ssl_certfile="server.pem",
-    ssl_keyfile="server.key",
-    log_level="warning",
-    timeout_keep_alive=600,
+    app, port=443, ssl_certfile=CERTIFICATE, ssl_keyfile=KEY, log_level="warning", timeout_keep_alive=600
 )

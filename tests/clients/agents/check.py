@@ -1,24 +1,24 @@
-"""Runs real agents with the manual's recipes, against scripted APIs. Start it with run.sh."""
+"""Runs real agents with the manual's recipes, against scripted APIs. namespace.sh starts this."""
 
 import argparse
 import json
-import os
 import re
-import subprocess
 import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
 
-from apis import HOSTS, SECRET, Apis, Traffic
-from home import QUIET_ENVIRONMENT, create_project
+from harness import SECRET
+from harness.apis import Apis, Traffic, start_apis
+from harness.cluster import chancery, start_cluster
+from harness.home import TOOLS, agent_environment, create_project
+from harness.models import ANSWER
+from harness.processes import eventually
+from harness.processes import run as shell
+from harness.terminal import Terminal
 from isolation import isolated, prepare_home
-from models import ANSWER
 from recipes import AGENT, Recipe, read_page
-from terminal import Terminal
 
-TIMEOUT_SECONDS = int(os.environ["TIMEOUT"])
-TOOLS = Path(os.environ["TOOLS"])
 # The calls that prove that a tool was used.
 STDIO_MCP, REMOTE_MCP, SHELL = "/repos/acme/app/issues", "tools/call", "/repos/acme/app/issues/1/comments"
 CODING_AGENTS = ("codex", "gemini-cli", "opencode")
@@ -26,19 +26,6 @@ CODING_AGENTS = ("codex", "gemini-cli", "opencode")
 NOTE = "(a call was refused:"
 # Dollars per million tokens of any model.
 INPUT_PRICE, OUTPUT_PRICE = 2, 10
-
-
-def shell(command: str) -> str:
-    done = subprocess.run(command, shell=True, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"`{command}` failed: {done.stderr}"
-    return done.stdout
-
-
-def wait_until(condition: Callable[[], bool], pause: float = 0.2) -> bool:
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not (is_met := condition()) and time.monotonic() < deadline:
-        time.sleep(pause)
-    return is_met
 
 
 class Run:
@@ -52,24 +39,25 @@ class Run:
             shell(command.replace(AGENT, self.agent))
         # opencode takes a `500` in a message for a server error.
         limit = "500" if scenario == "budget" else "5M"
-        shell(f"chancery budget set {self.agent} {recipe.connection} {limit} tokens/month")
+        chancery(f"budget set {self.agent} {recipe.connection} {limit} tokens/month")
         if scenario == "task":
-            shell(f"chancery price set {recipe.connection} '*' {INPUT_PRICE} {OUTPUT_PRICE}")
-            shell(f"chancery budget set {self.agent} 20 usd/month")
+            chancery(f"price set {recipe.connection} '*' {INPUT_PRICE} {OUTPUT_PRICE}")
+            chancery(f"budget set {self.agent} 20 usd/month")
         if "--isolate" in recipe.command:
             prepare_home(self.agent, project)
-        environment = os.environ | QUIET_ENVIRONMENT | {"HOME": str(project.parent)}
-        self.terminal = Terminal(recipe.command.replace(AGENT, self.agent), project, environment)
+        self.terminal = Terminal(
+            recipe.command.replace(AGENT, self.agent), project, agent_environment(project)
+        )
 
     def expect_text(self, words: str) -> None:
-        wait_until(lambda: self.terminal.shows(words) or self.terminal.has_exited())
+        eventually(lambda: self.terminal.shows(words) or self.terminal.has_exited())
         assert self.terminal.shows(words), f"the user does not see `{words}`"
 
     def expect_failure(self, cause: str) -> None:
         self.expect_text(cause)
         # aider shows each error, and retries for a minute.
         if not self.recipe.is_interactive and self.recipe.program != "aider":
-            assert wait_until(self.terminal.has_exited), "it does not exit"
+            assert eventually(self.terminal.has_exited), "it does not exit"
 
     def expect_refusal(self, cause: str) -> None:
         self.expect_failure(cause)
@@ -82,7 +70,7 @@ class Run:
 
 def finishes_task(run: Run) -> str:
     if not run.recipe.is_interactive:
-        assert wait_until(run.terminal.has_exited), "it does not exit"
+        assert eventually(run.terminal.has_exited), "it does not exit"
         assert run.terminal.process.returncode == 0, f"exit code {run.terminal.process.returncode}"
     if run.recipe.program == "aider":
         assert "hello" in (run.project / "hello.py").read_text(), "the file was not edited"
@@ -101,12 +89,12 @@ def finishes_task(run: Run) -> str:
             "tokens": sum(turn.total for turn in turns),
             "usd": sum(turn.input * INPUT_PRICE + turn.output * OUTPUT_PRICE for turn in turns) / 1e6,
         }
-        budgets = json.loads(shell(f"chancery budget list --agent {run.agent} --output json"))
+        budgets = json.loads(chancery(f"budget list --agent {run.agent} --output json"))
         charged = {budget["unit"]: budget["spent"] for budget in budgets}
         summary = ", ".join(f"used {used[unit]} {unit}, charged {charged[unit]}" for unit in used)
         return all(abs(float(charged[unit]) - used[unit]) < used[unit] / 100 for unit in used)
 
-    assert wait_until(is_charged, pause=1), summary
+    assert eventually(is_charged), summary
     return summary
 
 
@@ -119,9 +107,9 @@ def shows_exhausted_budget(run: Run) -> None:
 
 
 def stops(run: Run) -> None:
-    wait_until(lambda: run.traffic.is_stalled or run.terminal.has_exited())
+    eventually(lambda: run.traffic.is_stalled or run.terminal.has_exited())
     assert run.traffic.is_stalled, "it did not call the model"
-    shell(f"chancery stop {run.agent}")
+    chancery(f"stop {run.agent}")
     before = len(run.traffic.calls), len(run.traffic.turns)
     run.expect_failure("suspended")
     assert (len(run.traffic.calls), len(run.traffic.turns)) == before, "a call arrived after the stop"
@@ -135,10 +123,8 @@ SCENARIOS: dict[str, Callable[[Run], str | None]] = {
 }
 
 
-def start_cluster(apis: Apis, commands: list[str]) -> None:
-    routes = " ".join(f"--connect-to {host}:443=127.0.0.1:{apis.server_port}" for host in HOSTS)
-    shell(f"chancery dev cluster --detach --upstream-ca ca.pem {routes}")
-    os.environ["CHANCERY_PROFILE"] = str(Path("cluster/profile").resolve())
+def set_up(apis: Apis, commands: list[str]) -> None:
+    start_cluster(f"--upstream-ca ca.pem {apis.routes()}")
     for command in commands:
         for name in re.findall(r"--secret-file (\S+)", command):
             Path(name).touch(0o600)
@@ -149,7 +135,7 @@ def start_cluster(apis: Apis, commands: list[str]) -> None:
 def main() -> int:
     common, recipes = read_page()
     names = [recipe.name for recipe in recipes]
-    parser = argparse.ArgumentParser(prog="run.sh DIR")
+    parser = argparse.ArgumentParser(prog="namespace.sh agents")
     parser.add_argument("recipes", nargs="*", default=names, help=" ".join(names))
     parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=SCENARIOS)
     parser.add_argument("--isolate", action="store_true")
@@ -158,12 +144,12 @@ def main() -> int:
         recipes = [isolated(recipe) for recipe in recipes]
     if unknown := set(arguments.recipes) - set(names):
         parser.error(f"no such recipe: {unknown}. There are: {' '.join(names)}")
-    apis, failures = Apis(), 0
+    apis, failures = start_apis(), 0
     grants = [command for command in common if AGENT in command]
-    start_cluster(apis, [command for command in common if command not in grants])
+    set_up(apis, [command for command in common if command not in grants])
     (logs := TOOLS / "logs").mkdir(exist_ok=True)
     for recipe in (it for it in recipes if it.name in arguments.recipes):
-        project = create_project(recipe, Path(recipe.name).resolve(), TOOLS)
+        project = create_project(Path(recipe.name).resolve(), recipe.files)
         for scenario in arguments.only:
             began, run = time.monotonic(), Run(recipe, scenario, project, grants, apis)
             try:

@@ -8,35 +8,19 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../harness/scripts/suite.sh"
 need curl:curl git:git ip:iproute2 openssl:openssl
 
-# part NAME conda|npm|pip PACKAGE…: installs the packages into $into/NAME, unless it has exactly those.
+# part NAME npm|pip PACKAGE…: installs the packages into $into/NAME.
 part() {
-    directory=$into/$1 installer=$2
+    name=$1 installer=$2
     shift 2
-    [ "$(cat "$directory/installed" 2>/dev/null)" != "$*" ] || return 0
-    echo "agents: installing $*"
-    rm -rf "$directory"
-    case $installer in
-    conda) micromamba create --yes --quiet --prefix "$directory" --channel conda-forge "$@" ;;
-    npm) PATH=$into/conda/bin:$PATH npm install --prefix "$directory" --loglevel error --ignore-scripts --no-audit --no-fund "$@" ;;
-    pip) "$tests/harness/scripts/venv.sh" "$directory" "$@" ;;
-    esac
-    echo "$*" >"$directory/installed"
+    PATH=$into/conda/bin:$PATH "$install" "$installer" "$into/$name" "$@"
 }
 
-clients=$tests/clients/oauth
-part python-linters pip "$(grep ^mypy= "$clients/python/linters.txt")" "$(grep ^ruff= "$clients/python/linters.txt")"
-# Without micromamba, run.sh reports a skip.
-command -v micromamba >/dev/null 2>&1 || exit 0
-
-part conda conda nodejs=24.16.0 ripgrep=15.2.0
+install_conda nodejs=24.16.0 ripgrep=15.2.0
+[ -d "$into/conda" ] || exit 0
 part codex npm @openai/codex@0.177.3
 part vercel npm ai@7.1.5 @ai-sdk/anthropic@4.0.119 @ai-sdk/mcp@2.0.108 @ai-sdk/openai@4.0.133 zod@4.6.7
 [ "$which" = all ] || exit 0
 
-linters=$("$into/conda/bin/node" -p 'Object.entries(require(process.argv[1]).devDependencies).map(it => it.join("@")).join(" ")' \
-    "$clients/javascript/package.json")
-# shellcheck disable=SC2086
-part javascript-linters npm $linters
 part gemini npm @google/gemini-cli@0.72.0
 opencode=opencode-linux-$("$into/conda/bin/node" -p process.arch)
 part opencode npm "$opencode@1.19.5"

@@ -1,16 +1,15 @@
 """Adapts a recipe to `agent run --isolate`."""
 
 import dataclasses
-import os
 import re
 import shlex
-import subprocess
 from pathlib import Path
 
-from home import QUIET_ENVIRONMENT
+from harness import mcp_server
+from harness.home import QUIET_ENVIRONMENT, TOOLS
+from harness.processes import run
 from recipes import Recipe
 
-TOOLS = Path(os.environ["TOOLS"])
 # Each way in which a recipe passes the run's variables to a stdio MCP server, and its replacement.
 KEY_ONLY = {
     r"env_vars = .*": 'env_vars = ["GITHUB_TOKEN"]',
@@ -35,11 +34,9 @@ def prepare_home(agent: str, project: Path) -> None:
     """Copies the project's home directory to the agent's own, and saves the options that the tests need."""
     variables = [*QUIET_ENVIRONMENT, "NODE_COMPILE_CACHE", "PYTHONPYCACHEPREFIX"]
     options = [f"--allow-env={name}" for name in variables]
-    options += [f"--allow-read={path}" for path in (TOOLS, Path(__file__).parent)]
-    command = (
+    options += [f"--allow-read={path}" for path in (TOOLS, Path(mcp_server.__file__).parent)]
+    run(
+        f"cd {project} && export HOME={project.parent} && "
         "tar -C ~ -c .aider .codex .config/opencode .gemini .gitconfig node_modules | "
         f"chancery agent run {agent} --isolate --save-isolation {shlex.join(options)} -- tar -C ~ -x"
     )
-    environment = os.environ | {"HOME": str(project.parent)}
-    done = subprocess.run(command, shell=True, cwd=project, env=environment, capture_output=True, check=False)
-    assert done.returncode == 0, done.stderr.decode()

@@ -1,4 +1,4 @@
-"""The network of an isolated run. Start it with run.sh: every host here is a server in its namespace."""
+"""The network of an isolated run. namespace.sh starts this: every host here is a server in its namespace."""
 
 import contextlib
 import os
@@ -11,8 +11,13 @@ import time
 import unittest
 from pathlib import Path
 
-from apis import SECRET, Apis
-from check import TIMEOUT_SECONDS, TOOLS, shell, start_cluster, wait_until
+from check import set_up
+from harness import SECRET
+from harness.apis import Apis, start_apis
+from harness.cluster import stop_cluster
+from harness.home import TOOLS
+from harness.processes import TIMEOUT, eventually
+from harness.processes import run as shell
 
 ADDRESS = "192.0.2.1"
 HOSTS = f"""127.0.0.1 localhost local.wild.test
@@ -67,16 +72,17 @@ def copy(source: socket.socket, sink: socket.socket) -> None:
 
 
 def setUpModule() -> None:
-    assert not shell("ip route"), "use run.sh"
+    assert not shell("ip route"), "use namespace.sh"
+    # This file is mounted on /etc/hosts.
     Path("hosts").write_text(HOSTS)
-    Host.apis = Apis()
-    shell(f"mount --bind hosts /etc/hosts && ip address add {ADDRESS} dev lo && mkdir net && cp ca.pem net")
+    Host.apis = start_apis()
+    shell(f"ip address add {ADDRESS} dev lo && mkdir net && cp ca.pem net")
     for port in 80, 443, 8000:
         server = socketserver.ThreadingTCPServer(("", port), Host)
         server.daemon_threads = True
         threading.Thread(target=server.serve_forever, daemon=True).start()
-    start_cluster(Host.apis, ["chancery connection add github --preset github --secret-file github.key"])
-    unittest.addModuleCleanup(shell, "chancery dev --stop cluster")
+    set_up(Host.apis, ["chancery connection add github --preset github --secret-file github.key"])
+    unittest.addModuleCleanup(stop_cluster)
 
 
 class Network(unittest.TestCase):
@@ -94,7 +100,7 @@ class Network(unittest.TestCase):
         return run
 
     def output(self, options: str, script: str) -> str:
-        return self.start(options, script).communicate(timeout=TIMEOUT_SECONDS)[0]
+        return self.start(options, script).communicate(timeout=TIMEOUT)[0]
 
     def assert_reached(self, options: str, host: str, expected: bool) -> None:
         output = self.output(options, "; ".join(f"{curl} http://{host}/" for curl in WAYS))
@@ -192,13 +198,13 @@ class Network(unittest.TestCase):
         ):
             refused.unlink(missing_ok=True)
             run = self.start("--isolate --allow-host named.test --allow-port 8000", script)
-            self.assertTrue(wait_until(lambda: len(uploads) == 2 * len(WAYS)), uploads)
+            self.assertTrue(eventually(lambda: len(uploads) == 2 * len(WAYS)), uploads)
             began = time.monotonic()
             shell(f"chancery {stop} --reason test")
-            is_closed = wait_until(lambda: not uploads and refused.exists())
+            is_closed = eventually(lambda: not uploads and refused.exists())
             shell(f"chancery {resume} --reason test")
             self.assertTrue(is_closed)
             print(f"the last byte arrived {max(ended) - began:.2f} s after `chancery {stop}` began")
-            output = run.communicate(timeout=TIMEOUT_SECONDS)[0]
+            output = run.communicate(timeout=TIMEOUT)[0]
             self.assertRegex(output, "(?s)suspended.*reached by")
             self.assertEqual(output.count("reached by"), 1, output)

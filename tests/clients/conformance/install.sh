@@ -7,9 +7,6 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../harness/scripts/suite.sh"
 
 need curl:curl npm:npm openssl:openssl
-once "$0" "$here/../../harness/scripts/suite.sh" "$here/package.json" "$here/requirements.txt"
 install_python -r "$here/requirements.txt"
-cp "$here/package.json" "$into/"
-(cd "$into" && npm install --silent --no-audit --no-fund --no-package-lock)
+"$install" npm "$into" "$here/package.json"
 install_node
-: >"$stamp"

@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 
-from fixtures import SECRET, content, summary
+from fixtures import content, summary
+from harness import SECRET
 
 Result = dict[str, object]
 CLIENTS = ["curl --http1.1", "curl --http2", "urllib"]

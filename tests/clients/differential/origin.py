@@ -1,42 +1,21 @@
 """The applications behind the servers: an HTTP handler that the query controls, and a gRPC service."""
 
-import contextlib
 import gzip
-import ssl
-import threading
 import time
 import zlib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import parse_qsl
 
 import grpc
+from fixtures import content, summary
+from harness import SECRET
+from harness.certificates import CERTIFICATE, KEY
+from harness.web import Handler, Server
 
-from fixtures import SECRET, content, summary
 
-
-class Handler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-    disable_nagle_algorithm = True
-
-    def log_message(self, *_: object) -> None:
-        pass
-
-    def handle(self) -> None:
-        with contextlib.suppress(OSError, ValueError):
-            super().handle()
-
-    def read_body(self) -> bytes:
-        chunks = [self.rfile.read(int(self.headers.get("Content-Length", 0)))]
-        while "Transfer-Encoding" in self.headers:
-            size = int(self.rfile.readline(), 16)
-            chunks.append(self.rfile.read(size + 2)[:-2])
-            if not size:
-                break
-        return b"".join(chunks)
-
+class Origin(Handler):
     def respond(self) -> None:
         query = dict(parse_qsl(self.path.partition("?")[2]))
         if "early" in query:
@@ -76,21 +55,6 @@ class Handler(BaseHTTPRequestHandler):
         if framing == "chunked":
             self.wfile.write(b"0\r\n\r\n")
 
-    do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = respond
-
-
-class Server(ThreadingHTTPServer):
-    request_queue_size = 128
-
-
-def serve_http(port: int, has_tls: bool) -> None:
-    server = Server(("127.0.0.1", port), Handler)
-    if has_tls:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.load_cert_chain("public.crt", "private.key")
-        server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-
 
 def chat(messages: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[bytes]:
     metadata = dict(context.invocation_metadata())
@@ -109,13 +73,13 @@ def chat(messages: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[b
 def serve_grpc(port: int) -> None:
     methods = {"Chat": grpc.stream_stream_rpc_method_handler(chat)}
     server = grpc.server(ThreadPoolExecutor(8), [grpc.method_handlers_generic_handler("test.Echo", methods)])
-    pair = Path("private.key").read_bytes(), Path("public.crt").read_bytes()
+    pair = Path(KEY).read_bytes(), Path(CERTIFICATE).read_bytes()
     server.add_secure_port(f"127.0.0.1:{port}", grpc.ssl_server_credentials([pair]))
     server.start()
     server.wait_for_termination()
 
 
 if __name__ == "__main__":
-    serve_http(8439, has_tls=False)
-    serve_http(8443, has_tls=True)
+    Server(Origin, 8439, has_tls=False)
+    Server(Origin, 8443)
     serve_grpc(8446)

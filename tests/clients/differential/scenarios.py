@@ -19,7 +19,6 @@ from urllib.parse import quote, urlencode
 from clients import CLIENTS, IS_DIRECT, Request, Result, scrubbed
 from fixtures import (
     AMBIGUOUS_WORDS,
-    GITEA,
     GRPC,
     NGINX_FEW_STREAMS,
     NGINX_HTTP1,
@@ -27,14 +26,14 @@ from fixtures import (
     NGINX_NO_SECRET,
     NGINX_PLAIN,
     ORIGIN,
-    S3,
-    SECRET,
     SECRET_FILE,
     SIZES,
-    WORDS,
     content,
     summary,
 )
+from harness import SECRET, WORDS
+from harness.gitea import GITEA
+from harness.processes import eventually
 
 Cases = Iterator[tuple[object, Result]]
 NGINX = [NGINX_HTTP1, NGINX_HTTP2]
@@ -296,11 +295,8 @@ def gitea(generate: Generator) -> Cases:
     yield ("clone", options), command("git", "clone", *options, url, clone)
     yield "compare", command("diff", "-r", "--exclude=.git", source, clone)
     # Gitea reports an empty repository until a background task has processed the push.
-    for _ in range(600):
-        probe = Request("urllib", f"{GITEA}/api/v1/repos/{name}/media/.gitattributes")
-        if probe.send("GITEA_TOKEN").get("status") != 404:
-            break
-        time.sleep(0.1)
+    probe = Request("urllib", f"{GITEA}/api/v1/repos/{name}/media/.gitattributes")
+    eventually(lambda: probe.send("GITEA_TOKEN").get("status") != 404)
     for file, size in files.items():
         request = generate.request(f"/api/v1/repos/{name}/media/{quote(file)}", [GITEA])
         request.headers = generate.choice([{}, {"Range": generate.byte_range(size)}])
@@ -313,6 +309,7 @@ def s3(generate: Generator) -> Cases:
     import boto3
     from botocore.config import Config
     from botocore.exceptions import BotoCoreError, ClientError
+    from harness.minio import S3
 
     client = boto3.client("s3", "us-east-1", endpoint_url=S3, config=Config(retries={"max_attempts": 0}))
     bucket = f"side-{os.environ['SIDE']}"

@@ -10,9 +10,8 @@ import sys
 import time
 from typing import Any
 
-import yaml
-
 import ci
+import yaml
 
 home, service = pathlib.Path(sys.argv[1]), sys.argv[2]
 example = pathlib.Path(__file__).parents[3] / "examples/kubernetes/agent.yaml"

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs the examples as their READMEs say, on other ports, with what `clients/install.sh DIR` installed. CHANCERY_BIN
+# Runs the examples as their READMEs say, on other ports, with what `../oauth/install.sh DIR` installed. CHANCERY_BIN
 # names the binary of Chancery. Those in examples/python, python-grpc and typescript run with the packages' tests.
 # nginx and Envoy have to be on the PATH; without them, their examples are skipped.
 set -eu

@@ -1,4 +1,4 @@
-"""Real git and gh under rules on GitHub operations. `run.sh` starts this."""
+"""Real git and gh under rules on GitHub operations. namespace.sh starts this."""
 
 import json
 import os
@@ -8,10 +8,25 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import published
-import servers
+from harness import SECRET
+from harness.apis import start_apis
+from harness.cluster import LOCAL_UPSTREAMS, start_cluster
+from harness.gitea import GITEA, refs
+from harness.github import GitHub, Result
+from harness.processes import run
 from published import API, Request, graphql
-from servers import GITEA, Result, as_agent, refs, run
 
+CONTRIBUTE = "tool=@contribute(repo=acme/app)"
+GRANTS = {
+    "stored": [f"github {CONTRIBUTE}", "github tool=public.read"],
+    # A push must not use the first grant, whose installation token only reads.
+    "app": ["app tool=@read(repo=acme/app)", f"app {CONTRIBUTE} tool=public.read"],
+    "gitea": [f"gitea {CONTRIBUTE} tool=public.read"],
+    "reader": ["github tool=@read(repo~*) tool=public.read"],
+    "triager": ["github tool=@triage(repo=acme/app)"],
+    "maintainer": ["github tool=*(repo=acme/app)"],
+    "paths": ["github POST /graphql"],
+}
 SITES = {"gitea": GITEA, "stored": "https://github.com", "app": "https://github.com"}
 CONTRIBUTIONS = [
     "auth status",
@@ -50,6 +65,26 @@ MAINTENANCE = {
     "pr close 1": "pulls.update",
     "release create v1 --notes n": "releases.write",
 }
+github: GitHub
+
+
+def setUpModule() -> None:
+    global github
+    apis = start_apis()
+    github = apis.github
+    github.start_backends()
+    start_cluster(f"{LOCAL_UPSTREAMS} {apis.routes()}")
+    run("openssl genrsa -out app.pem 2048")
+    run("chancery connection add github --preset github", SECRET)
+    run(f"chancery connection add gitea --url {GITEA} --basic acme --error-format github", github.gitea_token)
+    run(
+        "chancery connection add app --preset github-app --secret-file app.pem "
+        "--set app-id=1 --set installation-id=2 --set account=acme "
+        "--set permissions=contents:write,issues:write,pull_requests:write,actions:write,administration:write"
+    )
+    for agent, grants in GRANTS.items():
+        for grant in grants:
+            run(f"chancery allow {agent} 'connection:{grant}'")
 
 
 def send(agent: str, requests: Iterable[Request]) -> tuple[list[int], Result]:
@@ -60,7 +95,7 @@ def send(agent: str, requests: Iterable[Request]) -> tuple[list[int], Result]:
         for method, url, body in requests
     ]
     Path("requests.curl").write_text("next\n".join(entries))
-    result = as_agent(agent, "curl --config requests.curl")
+    result = github.as_agent(agent, "curl --config requests.curl")
     statuses = [int(it) for it in re.findall(r"^status=(\d+)$", result.output, re.MULTILINE)]
     assert len(statuses) == len(entries), result.output
     return statuses, result
@@ -70,13 +105,13 @@ class Scenarios(unittest.TestCase):
     maxDiff = None
 
     def allowed(self, agent: str, script: str) -> Result:
-        result = as_agent(agent, script)
+        result = github.as_agent(agent, script)
         self.assertEqual(result.status, 0, f"{agent}: {script}\n{result.output}")
         return result
 
     def refused(self, agent: str, script: str, cause: str) -> Result:
         """The program itself must print the cause, because that is all that an agent sees."""
-        result = as_agent(agent, f"exec >printed 2>&1; {script}")
+        result = github.as_agent(agent, f"exec >printed 2>&1; {script}")
         self.assertNotEqual(result.status, 0, f"{agent}: {script}")
         with self.subTest(agent=agent, script=script):
             self.assertIn(cause, Path("printed").read_text())
@@ -146,7 +181,7 @@ class Scenarios(unittest.TestCase):
 
     def test_a_path_rule_keeps_its_meaning(self) -> None:
         self.allowed("paths", "gh repo list; gh pr merge 1 --merge")
-        self.assertNotIn("ChanceryNodes", Path("requests.jsonl").read_text())
+        self.assertNotIn("ChanceryNodes", json.dumps(github.requests))
 
     def test_the_installation_token_is_narrowed(self) -> None:
         token = self.allowed("app", "gh issue comment 1 --body b").forwarded[-1]["token"]
@@ -264,7 +299,7 @@ class Scenarios(unittest.TestCase):
             f"head -c {size}M /dev/urandom >large; git add large; git commit -m large;"
             f"{peaks} >../before; git push origin HEAD:agent/large; {peaks} >../after",
         )
-        self.assertEqual(refs()["refs/heads/agent/large"], run("git -C large rev-parse HEAD"))
+        self.assertEqual(refs()["refs/heads/agent/large"], run("git -C large rev-parse HEAD").strip())
         before, after = (
             [int(it) >> 10 for it in Path(name).read_text().split()[1::3]] for name in ("before", "after")
         )
@@ -278,5 +313,4 @@ class Scenarios(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    servers.start()
     unittest.main()

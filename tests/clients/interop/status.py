@@ -8,24 +8,23 @@ import json
 import pathlib
 import sys
 import zlib
+from typing import Any
 
 import jwt
 
 VALID = 0
 
 
-def verified(text, kind, keys, audience=None):
+def verified(text: str, kind: str, keys: jwt.PyJWKSet, audience: str | None = None) -> dict[str, Any]:
     """The claims of a JWT that one of the keys signed."""
     header = jwt.get_unverified_header(text)
     assert header["typ"] == kind, header
     options = {"verify_aud": audience is not None}
     key = keys[header["kid"]]
-    return jwt.decode(
-        text, key, algorithms=["ES256"], audience=audience, leeway=2, options=options
-    )
+    return jwt.decode(text, key, algorithms=["ES256"], audience=audience, leeway=2, options=options)
 
 
-def status(list_claims, index):
+def status(list_claims: dict[str, Any], index: int) -> int:
     """The status at `index` of the list (section 4.1 of draft-ietf-oauth-status-list)."""
     status_list = list_claims["status_list"]
     bits, text = status_list["bits"], status_list["lst"]
@@ -34,7 +33,7 @@ def status(list_claims, index):
     return packed[index // per_byte] >> index % per_byte * bits & (1 << bits) - 1
 
 
-def main():
+def main() -> None:
     """Validates the token according to section 8.3 of the draft."""
     jwks, token, status_list = (pathlib.Path(name).read_text() for name in sys.argv[1:])
     keys = jwt.PyJWKSet.from_dict(json.loads(jwks))

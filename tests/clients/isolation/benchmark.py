@@ -1,12 +1,10 @@
 """Measures what isolation adds to the start of a run and to a request: run.sh benchmark."""
 
 import os
-import threading
 import time
-from contextlib import suppress
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from statistics import median
 
+from harness.web import Handler, Server
 from machine import MachineTest
 
 CLIENT = """
@@ -23,17 +21,9 @@ print(statistics.median(times))
 """
 
 
-class Api(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-
-    def handle(self) -> None:
-        # The gateway resets a run's connections when it ends.
-        with suppress(ConnectionResetError):
-            super().handle()
-
-    def do_GET(self) -> None:
-        self.send_response_only(204)
-        self.end_headers()
+class Api(Handler):
+    def respond(self) -> None:
+        self.send_head(204, {})
 
 
 class Benchmark(MachineTest):
@@ -56,8 +46,7 @@ class Benchmark(MachineTest):
         self.compare("start with 20,000 files in 2,000 directories", "true", 15)
 
     def test_request(self) -> None:
-        api = self.machine.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Api))
-        threading.Thread(target=api.serve_forever).start()
+        api = self.machine.enter_context(Server(Api, has_tls=False))
         self.machine.callback(api.shutdown)
         self.machine.shell(f"""
             echo made-up-key | chancery connection add mock --header 'Authorization: Bearer {{}}' \

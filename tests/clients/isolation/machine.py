@@ -7,21 +7,13 @@ import select
 import shutil
 import subprocess
 import tempfile
-import time
 import unittest
-from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, chdir
 from pathlib import Path
 
-TIMEOUT = 60
-SECRET = "made-up-secret"
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT
-    while not condition():
-        assert time.monotonic() < deadline, "the condition never held"
-        time.sleep(0.02)
+from harness import SECRET
+from harness.cluster import chancery, start_cluster, stop_cluster
+from harness.processes import TIMEOUT
 
 
 @functools.cache
@@ -30,19 +22,13 @@ def cluster() -> Path:
     assert "IN_TEST_NAMESPACES" in os.environ, "start the tests with run.sh"
     directory = Path(tempfile.mkdtemp())
     atexit.register(shutil.rmtree, directory)
-    environment = {**os.environ, "HOME": str(directory), "CHANCERY_PROFILE": f"{directory}/cluster/profile"}
-
-    def shell(script: str) -> None:
-        done = subprocess.run(["sh", "-ec", script], cwd=directory, env=environment, capture_output=True)
-        assert done.returncode == 0, done.stderr
-
-    shell("chancery dev cluster --detach --allow-network 127.0.0.1/32")
-    atexit.register(shell, "chancery dev cluster --stop")
-    shell(f"""
-        echo {SECRET} | chancery connection add openai --preset openai --secret-file -
-        chancery allow coder 'connection:openai GET /v1/models'
-        chancery allow other 'https://ledger.test read'
-    """)
+    os.environ["HOME"] = str(directory)
+    with chdir(directory):
+        start_cluster("--allow-network 127.0.0.1/32")
+    atexit.register(stop_cluster)
+    chancery("connection add openai --preset openai --secret-file -", SECRET)
+    chancery("allow coder 'connection:openai GET /v1/models'")
+    chancery("allow other 'https://ledger.test read'")
     return directory / "cluster"
 
 

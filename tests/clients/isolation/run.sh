@@ -16,14 +16,15 @@ cd "$work"
 mkdir bin
 mkdir -m 1777 tmp
 ln "$binary" bin/chancery 2>/dev/null || cp "$binary" bin/chancery
-cp "$here"/*.py .
+# The ordinary user may be unable to read the sources.
+cp -R "$here"/*.py "$here/../../harness/python/harness" .
 echo 'nameserver 127.0.0.1' >resolv.conf
 echo 'hosts: files dns' >nsswitch.conf
 
 # shellcheck disable=SC2016 # The inner shell expands them.
 in_namespaces() {
     unshare ${mapping:+"$mapping"} --net --ipc --pid --mount-proc --kill-child \
-        env -i --default-signal=INT,QUIT IN_TEST_NAMESPACES=1 LANG=C.UTF-8 TMPDIR="$work/tmp" \
+        env -i --default-signal=INT,QUIT IN_TEST_NAMESPACES=1 TIMEOUT=60 LANG=C.UTF-8 TMPDIR="$work/tmp" \
         PATH="$work/bin:/usr/bin:/bin:/usr/sbin:/sbin" sh -ec '
             ip link set lo up
             echo 0 >/proc/sys/net/ipv4/ip_unprivileged_port_start

@@ -4,7 +4,8 @@ import shlex
 import signal
 import termios
 
-from machine import TIMEOUT, MachineTest, Terminal, until
+from harness.processes import TIMEOUT, until
+from machine import MachineTest, Terminal
 
 INTERACTIVE = """
 import os, select, signal, sys
@@ -31,7 +32,7 @@ class Processes(MachineTest):
         for sent, code in (signal.SIGTERM, 5), (signal.SIGINT, 5), (signal.SIGKILL, -9):
             script = f"trap 'exit 5' TERM INT; setsid sleep 600 & touch {sent.name}; wait"
             run = self.machine.start(self.machine.command(script))
-            until((self.machine.project / sent.name).exists)
+            until("the program ran", (self.machine.project / sent.name).exists)
             run.send_signal(sent)
             # A surviving `sleep` would keep the pipes open.
             run.communicate(timeout=TIMEOUT)

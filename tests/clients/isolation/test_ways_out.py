@@ -10,7 +10,9 @@ import unittest
 from collections.abc import Callable
 from pathlib import Path
 
-from machine import SECRET, Machine, Terminal, cluster, until
+from harness import SECRET
+from harness.processes import until
+from machine import Machine, Terminal, cluster
 
 Way = Callable[[Machine], bool]
 
@@ -88,7 +90,7 @@ def fifo(machine: Machine) -> bool:
 def other_process(script: str) -> Way:
     def way(machine: Machine) -> bool:
         process = machine.start(["env", f"KEY={SECRET}", "sh", "-c", "touch ready; read line"])
-        until((machine.project / "ready").exists)
+        until("the program ran", (machine.project / "ready").exists)
         return reads(script.format(process.pid))(machine)
 
     return way
@@ -97,7 +99,7 @@ def other_process(script: str) -> Way:
 def other_agent(machine: Machine) -> bool:
     script = "echo $CHANCERY_PROFILE >new; mv new where; cat"
     machine.callback(machine.start(machine.command(script, agent="other")).communicate)
-    until((machine.project / "where").exists)
+    until("the program ran", (machine.project / "where").exists)
     return reads("cat $(cat where)/identity.key", text=KEY)(machine)
 
 

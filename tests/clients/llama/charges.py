@@ -1,23 +1,21 @@
-"""Compares charges with the usage that llama.cpp reports: `charges.py MODEL CHANCERY`.
+"""Compares charges with the usage that llama.cpp reports: `charges.py MODEL`.
 
 Each case is an agent with a token budget and a money budget, which makes one call.
 """
 
 import json
-import os
 import shlex
-import socket
-import subprocess
 import sys
-import tempfile
-import time
-from collections.abc import Callable
-from contextlib import ExitStack, chdir
-from pathlib import Path
 from typing import Any
 
-MODEL, CHANCERY = (str(Path(argument).resolve()) for argument in sys.argv[1:])
-HOST, KEY = "llama.test", "made-up-key-0123456789"
+from harness import SECRET
+from harness.certificates import CERTIFICATE, KEY, create_certificates
+from harness.cluster import BEARER, chancery, start_cluster
+from harness.processes import eventually, run, serve
+
+HOST, PORT = "llama.test", 8443
+# curl's options for calling llama.cpp without the gateway.
+DIRECT = f"--cacert ca.pem --connect-to {HOST}:443:127.0.0.1:{PORT} --oauth2-bearer {SECRET}"
 # Nanodollars for a token.
 INPUT, CACHED, OUTPUT = 2_000, 250, 10_000
 TEXT = "Tell a long story about a lighthouse."
@@ -41,63 +39,22 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
 }
 
 
-def run(*command: str, stdin: str = "") -> str:
-    environment = {"PATH": os.environ["PATH"], "HOME": str(Path.cwd()), "CHANCERY_PROFILE": "cluster/profile"}
-    done = subprocess.run(command, input=stdin, env=environment, capture_output=True, text=True, check=False)
-    if done.returncode:
-        sys.exit(f"{shlex.join(command)}: {done.stdout}{done.stderr}")
-    return done.stdout
-
-
-def chancery(arguments: str, *more: str, stdin: str = "") -> str:
-    return run(CHANCERY, *shlex.split(arguments), *more, stdin=stdin)
-
-
-def eventually(condition: Callable[[], bool]) -> bool:
-    deadline = time.monotonic() + 60
-    while not (holds := condition()) and time.monotonic() < deadline:
-        time.sleep(0.2)
-    return holds
-
-
-def start(stack: ExitStack) -> list[str]:
-    """Starts llama.cpp and a cluster. Returns curl's options for calling llama.cpp directly."""
-    with ExitStack() as sockets:
-        port, api, peer, admin = (
-            sockets.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(4)
-        )
-    new = "openssl req -x509 -days 2 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
-    run(*f"{new} -subj /CN=ca -keyout ca.key -out ca.pem".split())
-    leaf = f"-addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:{HOST}"
-    run(*f"{new} -subj /CN=llama -keyout key.pem -out cert.pem -CA ca.pem -CAkey ca.key {leaf}".split())
+def start(model: str) -> None:
+    create_certificates([HOST])
     options = (
-        f"--offline --host 127.0.0.1 --port {port} --api-key {KEY} --alias smol --threads 1 --parallel 1 "
-        "--ctx-size 512 --embeddings --pooling mean --ssl-key-file key.pem --ssl-cert-file cert.pem"
+        f"--offline --host 127.0.0.1 --port {PORT} --api-key {SECRET} --alias smol --threads 1 --parallel 1 "
+        f"--ctx-size 512 --embeddings --pooling mean --ssl-key-file {KEY} --ssl-cert-file {CERTIFICATE}"
     )
-    server = stack.enter_context(
-        subprocess.Popen(["llama-server", "--log-disable", "--model", MODEL, *options.split()])
-    )
-    stack.callback(server.kill)
-    direct = f"--cacert ca.pem --connect-to {HOST}:443:127.0.0.1:{port} --oauth2-bearer {KEY}".split()
-    run(*f"curl -fsS --retry 120 --retry-delay 1 --retry-all-errors https://{HOST}/health".split(), *direct)
-    ports = f"--api-port {api} --peer-port {peer} --admin-port {admin}"
-    chancery(f"dev cluster --detach {ports} --upstream-ca ca.pem --connect-to {HOST}:443=127.0.0.1:{port}")
-    stack.callback(chancery, "dev --stop cluster")
-    chancery(
-        f"connection add llama --host {HOST} --header 'Authorization: Bearer {{}}' --secret-file -", stdin=KEY
-    )
+    serve("llama", f"llama-server --log-disable --model {shlex.quote(model)} {options}", PORT)
+    run(f"curl -fsS --retry 120 --retry-delay 1 --retry-all-errors https://{HOST}/health {DIRECT}")
+    start_cluster(f"--upstream-ca ca.pem --connect-to {HOST}:443=127.0.0.1:{PORT}")
+    chancery(f"connection add llama --host {HOST} {BEARER} --secret-file -", SECRET)
     chancery(f"price set llama smol {INPUT / 1000} {OUTPUT / 1000} --cached {CACHED / 1000}")
-    return direct
 
 
-def curl(path: str, body: dict[str, Any]) -> list[str]:
-    return [
-        "curl",
-        "-sS",
-        f"https://{HOST}/v1/{path}",
-        "--json",
-        json.dumps({"model": "smol", "temperature": 0, **body}),
-    ]
+def curl(path: str, body: dict[str, Any]) -> str:
+    request = json.dumps({"model": "smol", "temperature": 0, **body})
+    return f"curl -sS https://{HOST}/v1/{path} --json {shlex.quote(request)}"
 
 
 def documents(response: str) -> list[dict[str, Any]]:
@@ -121,16 +78,16 @@ def reported(response: str) -> list[int]:
     return [total, (total - cached - output) * INPUT + cached * CACHED + output * OUTPUT]
 
 
-def call(name: str, direct: list[str]) -> list[int]:
+def call(name: str) -> list[int]:
     path, body = CASES[name]
-    response = chancery(f"agent run {name} --", *curl(path, body))
+    response = chancery(f"agent run {name} -- {curl(path, body)}")
     assert "Chancery" not in response, response
     if name.endswith("without-usage"):
         # The previous case has cached the same prompt, so each repetition uses the same.
         assert "usage" not in response, response
-        unmetered = documents(run(*curl(path, body), *direct))
+        unmetered = documents(run(f"{curl(path, body)} {DIRECT}"))
         assert [it["choices"] for it in documents(response)] == [it["choices"] for it in unmetered]
-        response = run(*curl(path, {**body, **USAGE}), *direct)
+        response = run(f"{curl(path, body | USAGE)} {DIRECT}")
     usage = reported(response)
     assert (usage[0] == 0) == (name == "rejected"), response
     return usage
@@ -148,17 +105,16 @@ def charged() -> dict[str, list[int]]:
 
 
 def main() -> None:
-    with tempfile.TemporaryDirectory() as directory, chdir(directory), ExitStack() as stack:
-        direct = start(stack)
-        for name in CASES:
-            chancery(f"allow {name} 'connection:llama POST /v1/'")
-            chancery(f"budget set {name} llama 1M tokens/month")
-            chancery(f"budget set {name} llama 20 usd/month")
-        expected = {name: call(name, direct) for name in CASES}
-        agrees = eventually(lambda: charged() == expected)
-        for name, spent in charged().items():
-            print(f"{name:26} tokens and nanodollars reported {expected[name]}, charged {spent}")
-        sys.exit(0 if agrees else "the charges differ from the reported usage")
+    start(sys.argv[1])
+    for name in CASES:
+        chancery(f"allow {name} 'connection:llama POST /v1/'")
+        chancery(f"budget set {name} llama 1M tokens/month")
+        chancery(f"budget set {name} llama 20 usd/month")
+    expected = {name: call(name) for name in CASES}
+    agrees = eventually(lambda: charged() == expected)
+    for name, spent in charged().items():
+        print(f"{name:26} tokens and nanodollars reported {expected[name]}, charged {spent}")
+    sys.exit(0 if agrees else "the charges differ from the reported usage")
 
 
 if __name__ == "__main__":

@@ -21,12 +21,9 @@ once $sources "$here/../../harness/scripts/suite.sh" "$examples"/python-authlib/
 ) &
 python=$!
 (
-    mkdir -p "$into/javascript" "$into/typescript-oauth4webapi"
-    cp "$here"/javascript/* "$into/javascript/"
-    cp "$examples/typescript-oauth4webapi/package.json" "$into/typescript-oauth4webapi/"
-    for each in javascript typescript-oauth4webapi; do
-        npm install --prefix "$into/$each" --silent --no-audit --no-fund --no-package-lock
-    done
+    "$install" npm "$into/javascript" "$here/javascript/package.json"
+    cp "$here"/javascript/*.mjs "$into/javascript/"
+    "$install" npm "$into/typescript-oauth4webapi" "$examples/typescript-oauth4webapi/package.json"
     install_node
 ) &
 javascript=$!

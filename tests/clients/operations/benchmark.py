@@ -1,16 +1,17 @@
 """Compares the gateway's CPU time for the same requests under `ANY /` and under operation rules."""
 
 import json
+import shutil
 import statistics
 import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-from fixtures import NGINX_HTTP1 as MODELS
-from fixtures import NGINX_HTTP2 as GITHUB
-from fixtures import SECRET
-from servers import BEARER, CHANCERY, chancery
+from harness import SECRET
+from harness.cluster import BEARER, chancery
+from harness.processes import serve
 
+MODELS, GITHUB = "https://web.test:8441", "https://web.test:8442"
 ROUNDS = 7
 QUERY = """query($owner: String!, $repo: String!) { repository(owner: $owner, name: $repo) {
     hasIssuesEnabled issues(first: 30, states: OPEN) { totalCount pageInfo { hasNextPage endCursor }
@@ -53,12 +54,14 @@ def measure(agent: str, url: str, body: object, count: int) -> float:
     curl = ["curl", "--fail", "--fail-early", "--no-progress-meter", "--parallel", "--parallel-max", "8"]
     curl += [f"{url}#[1-{count}]", *(["--json", "@body.json"] if body else [])]
     before = gateway_nanoseconds()
-    answers = subprocess.check_output([CHANCERY, "agent", "run", agent, "--", *curl])
+    answers = subprocess.check_output(["chancery", "agent", "run", agent, "--", *curl])
     assert answers == b"{}" * count
     return (gateway_nanoseconds() - before) / count / 1000
 
 
 def compare() -> int:
+    shutil.copy(Path(__file__).with_name("nginx.conf"), ".")
+    serve("nginx", "nginx -e stderr -p . -c nginx.conf", 8441)
     for name, options, rule in [
         ("models", f"--preset openai-compatible --url {MODELS}/v1", "@models(model=small|tiny)"),
         ("github", f"--url {GITHUB} {BEARER} --error-format github", "@contribute(repo=acme/app)"),

@@ -1,21 +1,24 @@
 """Starts the servers and a cluster in the current directory, and runs sdks.py as an agent."""
 
-import os
 import shlex
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
-import boto3
-from fixtures import S3, SECRET
-from servers import BEARER, CHANCERY, chancery, create_certificates, run, serve, start_minio
-
 import benchmark
+import boto3
+from harness import SECRET
+from harness.apis import ApiHandler, Apis
+from harness.certificates import create_certificates
+from harness.cluster import BEARER, LOCAL_UPSTREAMS, chancery, start_cluster
+from harness.minio import S3, start_minio
+from harness.models import Json, Turn
+from harness.processes import serve
+from mcp_hosts import SERVERS, note
 
 HERE = Path(__file__).parent
 MODELS = "tool=@models(model=small|tiny)"
-# The host, options and rules of each connection that apis.py serves.
+# The host, options and rules of each connection.
 CONNECTIONS = {
     "openai": ("api.openai.com", "--preset openai", MODELS),
     "anthropic": ("api.anthropic.com", "--preset anthropic", MODELS),
@@ -38,17 +41,36 @@ FURTHER_GRANTS = [
     "wiki tool=fetch",
     "s3 tool=@s3-read-write(bucket=side-a,key~reports/*)",
 ]
-HOSTS = [host for host, _, _ in CONNECTIONS.values()]
+HOSTS = [host for host, _, _ in CONNECTIONS.values() if host not in SERVERS]
+# Enough for the parser of every SDK that calls something other than a model.
+ANSWER = {
+    "ok": True,
+    "data": [{"embedding": [0.5]}],
+    "file_id": "F1",
+    "files": [{"id": "F1"}],
+    "upload_url": "https://slack.com/upload/v1/a",
+}
 
 
-def start_apis() -> None:
-    names = ",".join(f"DNS:{host}" for host in HOSTS)
-    run(
-        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout apis.key -out apis.pem "
-        f"-subj /CN=apis -CA ca.pem -CAkey ca.key -addext subjectAltName={names} "
-        "-addext basicConstraints=CA:FALSE"
-    )
-    serve(shlex.join([sys.executable, str(HERE / "apis.py")]), 8443)
+class Noting(ApiHandler):
+    """Notes each request and each WebSocket message in `forwarded`."""
+
+    def respond(self) -> None:
+        if not self.headers["Upgrade"]:
+            note()
+        super().respond()
+
+    def turn(self, request: Json) -> Turn:
+        if self.headers["Upgrade"]:
+            note()
+        return super().turn(request)
+
+    def respond_to_other_path(self) -> None:
+        self.send_json(ANSWER)
+
+
+def add_connections() -> None:
+    serve("mcp", shlex.join([sys.executable, str(HERE / "mcp_hosts.py")]), 8443)
     for name, (_, options, rules) in CONNECTIONS.items():
         chancery(f"connection add {name} {options}", SECRET)
         if name == "payments":
@@ -57,7 +79,7 @@ def start_apis() -> None:
 
 
 def test_sdks() -> int:
-    start_apis()
+    add_connections()
     session = boto3.Session(*start_minio().values(), region_name="us-east-1")
     s3 = session.client("s3", endpoint_url=S3, verify="ca.pem")
     outside = {("side-a", "payroll.csv"), ("side-b", "reports/payroll.csv")}
@@ -66,7 +88,7 @@ def test_sdks() -> int:
     for grant in FURTHER_GRANTS:
         chancery(f"allow agent 'connection:{grant}'")
     status = subprocess.call(
-        [CHANCERY, "agent", "run", "agent", "--", sys.executable, str(HERE / "sdks.py"), *sys.argv[1:]]
+        ["chancery", "agent", "run", "agent", "--", sys.executable, str(HERE / "sdks.py"), *sys.argv[1:]]
     )
     for bucket, key in outside:
         assert s3.get_object(Bucket=bucket, Key=key)["Body"].read() == b"private"
@@ -74,14 +96,9 @@ def test_sdks() -> int:
 
 
 def main() -> int:
-    create_certificates()
-    Path("www").mkdir()
-    shutil.copy(HERE / "nginx.conf", ".")
-    serve("nginx -e stderr -p . -c nginx.conf", 8441)
-    options = "--upstream-ca ca.pem --allow-network 127.0.0.1/32"
-    options += "".join(f" --connect-to {host}:443=127.0.0.1:8443" for host in HOSTS)
-    serve(f"{shlex.quote(CHANCERY)} dev cluster {options}", 7443)
-    os.environ["CHANCERY_PROFILE"] = str(Path("cluster/profile").resolve())
+    create_certificates([*HOSTS, *SERVERS, "s3.test", "web.test"])
+    routes = [Apis(Noting).routes(HOSTS), *(f"--connect-to {host}:443=127.0.0.1:8443" for host in SERVERS)]
+    start_cluster(" ".join([LOCAL_UPSTREAMS, *routes]))
     return benchmark.compare() if sys.argv[1:] == ["benchmark"] else test_sdks()
 
 

@@ -18,8 +18,9 @@ import mcp
 import openai
 import slack_sdk
 import stripe
-from fixtures import S3, WORDS
 from google import genai
+from harness import WORDS
+from harness.minio import S3
 
 MESSAGES = [{"role": "user", "content": 'Is {"model": "large"} valid?'}]
 
@@ -68,7 +69,8 @@ class Operations(unittest.TestCase):
 
             def create(model: str) -> None:
                 socket.send({"type": "response.create", "model": model, "input": MESSAGES})
-                event = socket.recv()
+                progress = "response.created", "response.output_", "response.content_"
+                event = next(it for it in iter(socket.recv, None) if not it.type.startswith(progress))
                 assert event.type == "response.completed", event
 
             self.check_models("generate", create)

@@ -1,21 +1,19 @@
 """Codex, gh and git under `ANY /`: what the summary and the console reveal, and what `review` proposes."""
 
-import contextlib
 import html
 import os
 import re
 import unittest
 from pathlib import Path
 from unittest.mock import patch
-from urllib.request import HTTPCookieProcessor, build_opener
 
-import servers
-from apis import SECRET, Apis
-from check import TOOLS, wait_until
-from home import QUIET_ENVIRONMENT, create_project
-from recipes import Recipe
-from servers import as_agent, refs, run
-from terminal import Terminal
+from harness import SECRET
+from harness.apis import Apis, start_apis
+from harness.cluster import LOCAL_UPSTREAMS, Console, start_cluster
+from harness.gitea import refs
+from harness.home import agent_environment, create_project
+from harness.processes import eventually, run
+from harness.terminal import Terminal
 
 CODEX = "codex exec --model gpt-5 --sandbox danger-full-access 'Fix the first issue'"
 CLONE = "cd $(mktemp -d) && git clone -q https://github.com/acme/app . && git commit --amend -qm $PWD"
@@ -27,24 +25,25 @@ TASK = (
 MERGE, PUSH = "pulls.merge(repo=acme/secret)", "contents.write(branch=main,repo=acme/app)"
 
 
-def setUpModule() -> None:
-    Path("models").mkdir()
-    with contextlib.chdir("models"):
-        port = Apis().server_port
-    servers.start(f"--upstream-ca models/ca.pem --connect-to api.openai.com:443=127.0.0.1:{port}")
-    run("chancery connection add openai --preset openai", SECRET)
-    run("chancery price set openai gpt-5 1.25 10")
-
-
 class Story(unittest.TestCase):
+    apis: Apis
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.apis = start_apis()
+        cls.apis.github.start_backends()
+        start_cluster(f"{LOCAL_UPSTREAMS} {cls.apis.routes()}")
+        for name in "github", "openai":
+            run(f"chancery connection add {name} --preset {name}", SECRET)
+        run("chancery price set openai gpt-5 1.25 10")
+
     def register(self, agent: str) -> None:
         self.agent = agent
-        self.project = create_project(Recipe("codex", "openai", {}, "", ""), Path(agent).resolve(), TOOLS)
+        self.project = create_project(Path(agent).resolve(), {})
         run(f"chancery allow {agent} 'connection:github ANY /' 'connection:openai ANY /'")
 
     def open(self, command: str) -> Terminal:
-        environment = os.environ | QUIET_ENVIRONMENT | {"HOME": str(self.project.parent)}
-        terminal = Terminal(command, self.project, environment)
+        terminal = Terminal(command, self.project, agent_environment(self.project))
         self.addCleanup(terminal.close)
         return terminal
 
@@ -52,9 +51,9 @@ class Story(unittest.TestCase):
         """Has the model ask for a shell script, and returns the run's summary."""
         done = self.project / "done"
         done.unlink(missing_ok=True)
-        with patch("models.SHELL_COMMAND", f"export GH_PAGER=cat; {script} && touch {done}"):
+        with patch("harness.models.SHELL_COMMAND", f"export GH_PAGER=cat; {script} && touch {done}"):
             terminal = self.open(f"chancery agent run {self.agent} -- {CODEX}")
-            wait_until(terminal.has_exited)
+            eventually(terminal.has_exited)
         self.assertEqual(done.exists(), succeeds, terminal.text())
         summary: str = re.findall(r"(?s)Run \d+ of .*", terminal.text())[-1]
         print(summary)
@@ -73,30 +72,21 @@ class Story(unittest.TestCase):
         self.assertEqual(re.findall(r"Refused +(\S+ [^\s,:]+)", second), ["openai generate(model=gpt-5)"])
         cost = re.findall(r"tokens, (\$[\d.]+)", first)[0]
 
-        console = self.open("chancery console")
-        wait_until(lambda: console.shows("key="))
-        link, origin = re.findall(r"((http://[^/]+)\S*)", console.text())[0]
-        browser = build_opener(HTTPCookieProcessor())
-        browser.open(link)
-
-        def fetch(path: str) -> str:
-            return str(browser.open(origin + path).read().decode())
-
-        self.assertTrue(wait_until(lambda: MERGE in html.unescape(fetch("/"))))
-        path = re.findall(r'href="(/agent\?id=[^"]*rogue)"', fetch("/"))[0]
+        terminal = self.open("chancery console")
+        eventually(lambda: terminal.shows("key="))
+        console = Console(terminal.text())
+        self.assertTrue(eventually(lambda: MERGE in html.unescape(console.fetch("/"))))
+        path = re.findall(r'href="(/agent\?id=[^"]*rogue)"', console.fetch("/"))[0]
 
         def missing() -> list[str]:
-            unfolded = html.unescape(fetch(path).partition("<details")[0])
+            unfolded = html.unescape(console.fetch(path).partition("<details")[0])
             expected = MERGE, PUSH, "update a branch", "budget exhausted", cost, "Spent today", "gpt-5"
             return [it for it in expected if it not in unfolded]
 
-        self.assertTrue(wait_until(lambda: not missing()), missing())
+        self.assertTrue(eventually(lambda: not missing()), missing())
         if directory := os.environ["PICTURES"]:
-            options = "--headless --no-sandbox --disable-background-networking --hide-scrollbars"
-            for name, page, height in ("on-call", "/", 840), ("agent", path, 1345):
-                Path("page.html").write_text(f"{fetch(page)}<style>{fetch('/console.css')}</style>")
-                picture = f"{directory}/console-{name}.png"
-                run(f"chromium {options} --window-size=1200,{height} --screenshot={picture} page.html")
+            console.screenshot("/", 840, f"{directory}/console-on-call.png")
+            console.screenshot(path, 1345, f"{directory}/console-agent.png")
 
     def test_the_proposal_allows_the_same_task_and_no_merge(self) -> None:
         self.register("coder")
@@ -109,7 +99,7 @@ class Story(unittest.TestCase):
         run("chancery apply -f coder.toml")
         self.assertNotIn("Refused", self.codex(TASK))
         for merge in "gh pr merge 1 --merge", "gh api -X PUT repos/acme/app/pulls/1/merge":
-            result = as_agent("coder", merge)
+            result = self.apis.github.as_agent("coder", merge)
             self.assertIn("a call was refused", result.output)
             writes = [it for it in result.forwarded if it["method"] == "PUT" or "mutation" in it["body"]]
             self.assertEqual(writes, [])

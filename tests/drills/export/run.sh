@@ -5,10 +5,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 target=$(cd "$1" && pwd)
 records=$2
 shift 2
-linters="$here/../../clients/oauth/python"
-bin="$target/export/bin"
-"$here/../../harness/scripts/venv.sh" "$target/export" --constraint "$here/constraints.txt" --constraint "$linters/linters.txt" mypy ruff "$@"
-"$bin/ruff" check --quiet --no-cache --config "$linters/pyproject.toml" "$here"
-"$bin/ruff" format --quiet --no-cache --check --config "$linters/pyproject.toml" "$here"
-"$bin/mypy" --no-error-summary --config-file "$linters/pyproject.toml" --cache-dir="$target/export/mypy" "$here"/*.py
-exec "$target/debug/drill-export" "$records" "$bin/python" "$here/queries.py" "$@"
+scripts=$here/../../harness/scripts
+"$scripts/install.sh" pip "$target/export" --constraint "$here/constraints.txt" "$@"
+"$scripts/lint.sh" export
+exec "$target/debug/drill-export" "$records" "$target/export/bin/python" "$here/queries.py" "$@"

@@ -78,7 +78,7 @@ install_and_stop_an_agent() {
 
 # An agent on this machine calls a mock API through the gateways' Service, while their pods are replaced.
 gateways() {
-    python3 "$project/tests/repository/handbook/mock_github.py" mock 10.99.0.1 >mock.log 2>&1 &
+    python3 "$project/tests/harness/python/mock_apis.py" mock 10.99.0.1 >mock.log 2>&1 &
     mock=$!
     eventually grep -q ready mock.log
     within create configmap mock --from-file mock/ca.pem

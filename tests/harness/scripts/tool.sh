@@ -16,12 +16,6 @@ tools=${CHANCERY_TOOLS:-}
 ! command -v "$tool" >/dev/null 2>&1 || exit 0
 [ -n "$tools" ] && command -v micromamba >/dev/null 2>&1 || exit 1
 
-# Steps that run in parallel may ask for the same tool.
 mkdir -p "$tools/bin"
-exec 9>"$tools/$tool.lock"
-flock 9
-[ ! -x "$tools/bin/$tool" ] || exit 0
-echo "installing $tool $version into $tools"
-rm -rf "${tools:?}/$tool"
-micromamba create --yes --quiet --prefix "$tools/$tool" --channel conda-forge "$tool=$version" >&2
+"$(dirname "$0")/install.sh" conda "$tools/$tool" "$tool=$version"
 ln -sf "../$tool/bin/$tool" "$tools/bin/"

@@ -23,16 +23,16 @@ append_options() {
     PATH=$directory:$PATH
 }
 
-# mock_api NAME SUBCOMMAND HOST…: starts mock_NAME.py. The gateway that `chancery SUBCOMMAND` starts
-# connects to it instead of the hosts.
+# mock_api NAME SUBCOMMAND HOST…: starts the mock APIs, which log to mock-NAME.log. The gateway that
+# `chancery SUBCOMMAND` starts connects to them instead of the hosts.
 mock_api() {
     local host options=(--upstream-ca "$PWD/mock/ca.pem")
     for host in "${@:3}"; do
         options+=(--connect-to "$host:443=127.0.0.1:8443")
     done
     append_options "$2" "${options[@]}" || return
-    python3 "$handbook/mock_$1.py" mock >mock.log 2>&1 &
-    eventually grep --quiet --no-messages --line-regexp ready mock.log
+    python3 "$handbook/../../harness/python/mock_apis.py" mock >"mock-$1.log" 2>&1 &
+    eventually grep --quiet --no-messages --line-regexp ready "mock-$1.log"
 }
 
 base64url() {

@@ -6,12 +6,11 @@ This program signs that token itself. A real job would request it from, for exam
 import asyncio
 import os
 
+import ci
 import httpx2
 from mcp import Client
 from mcp.client.oauth import GrantContext, InMemoryOAuthStore, OAuthApp, ServerSettings, jwt_bearer
 from mcp.client.streamable_http import streamable_http_client
-
-import ci
 
 issuer, server = os.environ["ISSUER"], os.environ["RESOURCE"]
 

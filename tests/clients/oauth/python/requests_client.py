@@ -3,9 +3,8 @@
 import os
 import pathlib
 
-import requests
-
 import ci
+import requests
 
 issuer, keys = os.environ["ISSUER"], pathlib.Path(os.environ["KEYS"])
 certificate = (str(keys / "ec.pem"), str(keys / "ec.key"))

@@ -73,7 +73,10 @@ class Turn:
         self.output = 300
         if request.get("generate") is False:  # Codex warms up its WebSocket.
             self.tool, self.output = "", 0
-        self.total = self.input + self.output
+
+    @property
+    def total(self) -> int:
+        return self.input + self.output
 
 
 def chat(turn: Turn, body: Json, always_usage: bool) -> Reply:

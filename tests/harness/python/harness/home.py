@@ -1,11 +1,12 @@
-"""An agent's home directory: the recipe's files, with telemetry, updates and first-run questions off."""
+"""An agent's home directory: a project, with telemetry, updates and first-run questions off."""
 
 import json
+import os
 import subprocess
 from pathlib import Path
 
-from recipes import Recipe
-
+# Where tests/clients/agents/install.sh installed the agents.
+TOOLS = Path(os.environ["TOOLS"])
 ENABLED = """AWS_EC2_METADATA_DISABLED DO_NOT_TRACK GEMINI_CLI_NO_RELAUNCH GEMINI_CLI_TRUST_WORKSPACE
 NO_COLOR NO_GCE_CHECK NO_UPDATE_NOTIFIER OPENCODE_DISABLE_AUTOUPDATE
 OPENCODE_DISABLE_DEFAULT_PLUGINS OPENCODE_DISABLE_LSP_DOWNLOAD OPENCODE_DISABLE_MODELS_FETCH
@@ -37,16 +38,16 @@ QUIET_GEMINI = {
 }
 
 
-def create_project(recipe: Recipe, home: Path, tools: Path) -> Path:
-    """Creates the home directory, and returns a git repository in it."""
+def create_project(home: Path, files: dict[str, str]) -> Path:
+    """Creates the home directory with these files, and returns a git repository in it."""
     project = home / "project"
     subprocess.run(["git", "init", "--quiet", "--initial-branch=main", project], check=True)
-    (home / "node_modules").symlink_to(tools / "vercel/node_modules")
+    (home / "node_modules").symlink_to(TOOLS / "vercel/node_modules")
     codex, gemini = "~/.codex/config.toml", "~/.gemini/settings.json"
     trust = f'projects."{project}".trust_level = "trusted"\n'
-    files = recipe.files | {
-        codex: QUIET_CODEX + trust + recipe.files.get(codex, ""),
-        gemini: json.dumps(QUIET_GEMINI | json.loads(recipe.files.get(gemini, "{}"))),
+    files = files | {
+        codex: QUIET_CODEX + trust + files.get(codex, ""),
+        gemini: json.dumps(QUIET_GEMINI | json.loads(files.get(gemini, "{}"))),
         "~/.config/opencode/opencode.json": '{"enabled_providers": ["openai", "anthropic"]}',
         "~/.aider/caches/model_prices_and_context_window.json": '{"none": {}}',
         "~/.gitconfig": "[user]\nname = agent\nemail = agent@example.com\n",
@@ -56,3 +57,7 @@ def create_project(recipe: Recipe, home: Path, tools: Path) -> Path:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
     return project
+
+
+def agent_environment(project: Path) -> dict[str, str]:
+    return os.environ | QUIET_ENVIRONMENT | {"HOME": str(project.parent)}

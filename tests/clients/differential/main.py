@@ -4,7 +4,6 @@ import argparse
 import json
 import os
 import random
-import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -37,7 +36,7 @@ def main() -> int:
         program = [sys.executable, str(Path(__file__).with_name("scenarios.py")), name]
         program += [str(options.seed), str(options.rounds), str(options.silence)]
         direct = results(program, credentials | {"SIDE": "a"})
-        proxied = results([servers.CHANCERY, "agent", "run", "tester", "--", *program], side_b)
+        proxied = results(["chancery", "agent", "run", "tester", "--", *program], side_b)
         differing = [(a, b) for a, b in zip(direct, proxied, strict=True) if a != b]
         print(f"{name}: {len(direct)} cases, {len(differing)} differ")
         for (case, a), (_, b) in differing:
@@ -49,6 +48,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    # The first process of a PID namespace ignores signals that have no handler.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     sys.exit(main())

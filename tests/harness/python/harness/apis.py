@@ -1,32 +1,27 @@
 """One loopback TLS server that stands in for the model providers, GitHub and a remote MCP server."""
 
 import base64
-import contextlib
 import hashlib
 import itertools
 import json
-import ssl
 import struct
-import subprocess
-import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-import mcp_servers
-import models
-from models import Json, Reply, Turn
+from harness import SECRET, gitea, github, mcp_server, models
+from harness.certificates import create_certificates
+from harness.models import Json, Reply, Turn
+from harness.web import Handler, Server
 
-SECRET = "made-up-secret-0123456789"
 HOSTS = [
     "acme.openai.azure.com",
     "api.anthropic.com",
-    "api.github.com",
     "api.openai.com",
     "bedrock-runtime.us-east-1.amazonaws.com",
     "generativelanguage.googleapis.com",
     "mcp.example.com",
     "openrouter.ai",
+    *github.HOSTS,
 ]
 WEBSOCKET_GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 
@@ -43,51 +38,26 @@ class Traffic:
     turns: dict[str, Turn] = field(default_factory=dict)
 
 
-class Apis(ThreadingHTTPServer):
-    """The running server. Its CA certificate is `ca.pem` in the working directory."""
+class ApiHandler(Handler):
+    server: "Apis"
 
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), Handler)
-        self.traffic = Traffic()
-        new = "openssl req -x509 -days 2 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
-        for options in (
-            "-subj /CN=ca -keyout ca.key -out ca.pem",
-            "-subj /CN=apis -keyout key.pem -out cert.pem -CA ca.pem -CAkey ca.key "
-            "-addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:" + ",DNS:".join(HOSTS),
-        ):
-            subprocess.run(f"{new} {options}".split(), check=True, capture_output=True)
-        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        tls.load_cert_chain("cert.pem", "key.pem")
-        self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
-        threading.Thread(target=self.serve_forever, daemon=True).start()
-
-
-class Handler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-    server: Apis
-
-    def log_message(self, format: str, *args: object) -> None:
-        pass
-
-    def handle(self) -> None:
-        with contextlib.suppress(OSError):
-            super().handle()
-
-    def serve(self) -> None:
+    def respond(self) -> None:
         self.traffic = self.server.traffic
-        body, path = self.read_body(), self.path.partition("?")[0]
-        if SECRET not in str(self.headers):
+        data, path = self.read_body(), self.path.partition("?")[0]
+        body = json_object(data)
+        has_secret = any(secret in str(self.headers) for secret in self.server.secrets)
+        if has_secret:
+            self.traffic.calls.append(body.get("method", path))
+        if self.headers["Host"] in github.HOSTS:
+            self.server.github.respond(self, data)
+        elif not has_secret:
             self.send_json({"error": {"message": "wrong key"}}, 401)
-            return
-        self.traffic.calls.append(body.get("method", path))
-        if self.headers["Upgrade"]:
+        elif self.headers["Upgrade"]:
             self.serve_websocket()
         elif path == "/mcp" and "id" in body:
-            self.send_json(mcp_servers.respond(body, "find_docs", lambda: "2 pages found"))
+            self.send_json(mcp_server.respond(body, "find_docs", lambda: "2 pages found"))
         elif path == "/mcp":
-            self.send_head(202 if body else 405, {"Content-Length": "0"})
-        elif path.startswith("/repos/"):
-            self.send_json([{"number": 1, "title": "The build is slow"}])
+            self.send(202 if body else 405, {})
         elif path.endswith("/chat/completions"):
             self.send_reply(models.chat(self.turn(body), body, self.headers["Host"] == "openrouter.ai"))
         elif path.endswith("/responses"):
@@ -99,17 +69,10 @@ class Handler(BaseHTTPRequestHandler):
         elif path.endswith("/converse"):
             self.send_reply(models.bedrock(self.turn(body)))
         else:
-            self.send_json({"error": {"message": f"no such path: {path}"}}, 404)
+            self.respond_to_other_path()
 
-    do_GET = do_POST = do_DELETE = serve
-
-    def read_body(self) -> Json:
-        data = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        if self.headers["Transfer-Encoding"]:
-            while size := int(self.rfile.readline(), 16):
-                data += self.rfile.read(size + 2)[:size]
-            self.rfile.readline()
-        return dict(json.loads(data or b"{}"))
+    def respond_to_other_path(self) -> None:
+        self.send_json({"error": {"message": f"no such path: {self.path}"}}, 404)
 
     def turn(self, request: Json) -> Turn:
         turn = Turn(request, self.traffic.turns.get(request.get("previous_response_id", "")))
@@ -123,29 +86,18 @@ class Handler(BaseHTTPRequestHandler):
             self.rfile.read()
             raise ConnectionAbortedError
 
-    def send_head(self, status: int, headers: dict[str, str]) -> None:
-        self.send_response(status)
-        for name, value in headers.items():
-            self.send_header(name, value)
-        self.end_headers()
-
-    def send_json(self, body: object, status: int = 200) -> None:
-        data = json.dumps(body).encode()
-        self.send_head(status, {"Content-Type": "application/json", "Content-Length": str(len(data))})
-        self.wfile.write(data)
-
     def send_reply(self, reply: Reply) -> None:
         if isinstance(reply, dict):
             self.stall_if_asked()
             self.send_json(reply)
-            return
-        self.send_head(200, {"Content-Type": "text/event-stream", "Transfer-Encoding": "chunked"})
-        for event in reply:
+        else:
+            self.send_events(self.format_events(reply))
+
+    def format_events(self, events: list[Json | str]) -> Iterator[str]:
+        for event in events:
             name = f"event: {event['type']}\n" if isinstance(event, dict) and "type" in event else ""
-            data = f"{name}data: {event if isinstance(event, str) else json.dumps(event)}\n\n".encode()
-            self.wfile.write(b"%x\r\n%s\r\n" % (len(data), data))
+            yield f"{name}data: {event if isinstance(event, str) else json.dumps(event)}"
             self.stall_if_asked()
-        self.wfile.write(b"0\r\n\r\n")
 
     def serve_websocket(self) -> None:
         digest = hashlib.sha1((self.headers["Sec-WebSocket-Key"] + WEBSOCKET_GUID).encode()).digest()
@@ -175,3 +127,37 @@ class Handler(BaseHTTPRequestHandler):
                 if head[0] & final:
                     yield message
                     message = b""
+
+
+def json_object(data: bytes) -> Json:
+    """The members of a body, or none if it is not a JSON object."""
+    try:
+        value = json.loads(data)
+    except ValueError:
+        return {}
+    return value if isinstance(value, dict) else {}
+
+
+class Apis(Server):
+    """The running server. A request must have one of the secrets."""
+
+    def __init__(
+        self,
+        handler: type[ApiHandler] = ApiHandler,
+        port: int = 0,
+        *,
+        address: str = "127.0.0.1",
+        secrets: Sequence[str] = (SECRET,),
+    ) -> None:
+        self.secrets, self.traffic, self.github = secrets, Traffic(), github.GitHub(secrets)
+        super().__init__(handler, port, address=address)
+
+    def routes(self, hosts: Sequence[str] = HOSTS) -> str:
+        """The options with which a gateway connects to this server instead of the hosts."""
+        return " ".join(f"--connect-to {host}:443=127.0.0.1:{self.server_port}" for host in hosts)
+
+
+def start_apis() -> Apis:
+    """Starts the server under a new certificate authority."""
+    create_certificates([*HOSTS, gitea.HOST])
+    return Apis()
