@@ -1,4 +1,4 @@
-# Runs the same make targets as a contributor does: see CONTRIBUTING.md.
+# Runs the same make targets as a contributor does: see CONTRIBUTING.md and tests/README.md.
 name: CI
 
 on:
@@ -17,15 +17,64 @@ concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
+env:
+  # The workspace's crates are not cached, so their incremental state would never be used.
+  CARGO_INCREMENTAL: "0"
+
 jobs:
-  make:
-    name: make ${{ matrix.target }}
+  build:
+    name: Build
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 60
+    container:
+      image: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The upgrade tests need earlier releases, which are built from the history.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+        with:
+          cargo-cache: build
+      - run: make binary released
+      # An artifact does not keep the permissions of its files.
+      - run: tar -cf binary.tar target/debug/chancery
+      - uses: actions/upload-artifact@v4
+        with:
+          name: binary
+          path: binary.tar
+          retention-days: 1
+
+  sources:
+    name: ${{ matrix.name }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
-        target: [ci, check-sdk-rust, deny]
+        include:
+          - { name: Lints, targets: check, cargo-cache: lints }
+          - { name: Simulation, targets: sim-smoke, cargo-cache: simulation }
+          - { name: Oldest Rust, targets: check-sdk-rust }
+          - { name: Advisories and licences, targets: deny }
+    container:
+      image: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+        with:
+          cargo-cache: ${{ matrix.cargo-cache }}
+      - run: make ${{ matrix.targets }}
+
+  rust:
+    name: Rust tests
+    # That job caches RocksDB and the released binaries.
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
     container:
       image: rust:1.95-bookworm
       # The tests create network namespaces and mount file systems.
@@ -33,32 +82,34 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The upgrade tests build earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-node@v5
+      - uses: ./.github/actions/prepare
         with:
-          node-version: "20"
-      - uses: actions/setup-go@v6
+          cargo-cache: tests
+      - run: make ci-rust
+
+  binary:
+    name: ${{ matrix.name }}
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { name: Client suites, targets: ci-clients conformance }
+          - { name: Packages, targets: package-quick deploy-files }
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
         with:
-          go-version: "1.26"
-          cache: false
-      - uses: mamba-org/setup-micromamba@v2
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - uses: actions/download-artifact@v5
         with:
-          micromamba-binary-path: /usr/local/bin/micromamba
-          init-shell: none
-      - name: Prepare the container
-        run: |
-          git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          rustup component add clippy rustfmt
-          tests/harness/scripts/need.sh venv:python3-venv jq:jq systemd-analyze:systemd
-      - name: Cache RocksDB and the released binaries
-        if: matrix.target == 'ci'
-        uses: actions/cache@v4
-        with:
-          path: |
-            target-rocksdb
-            target-released
-          key: prebuilt-${{ hashFiles('Cargo.lock', 'Makefile', 'deploy/rocksdb.sh') }}
-          restore-keys: prebuilt-
-      - run: make ${{ matrix.target }}
+          name: binary
+      - run: tar -xf binary.tar
+      - run: CHANCERY_BIN="$PWD/target/debug/chancery" make ${{ matrix.targets }}
