@@ -37,9 +37,10 @@ type BudgetServiceClient interface {
 	PutBudget(ctx context.Context, in *PutBudgetRequest, opts ...grpc.CallOption) (*PutBudgetResponse, error)
 	// Removes a budget.
 	RemoveBudget(ctx context.Context, in *RemoveBudgetRequest, opts ...grpc.CallOption) (*RemoveBudgetResponse, error)
-	// Lists the budgets of calls and tokens, with what is spent and what is left.
+	// **Prefer `ListBudgetStatuses`.** Lists only the budgets of calls and tokens.
 	ListBudgets(ctx context.Context, in *ListBudgetsRequest, opts ...grpc.CallOption) (*ListBudgetsResponse, error)
-	// Lists the budgets in every unit, including money, and says whether they block calls.
+	// Lists the budgets in every unit, including money, with what is spent, what is left, and whether
+	// they block calls.
 	ListBudgetStatuses(ctx context.Context, in *ListBudgetStatusesRequest, opts ...grpc.CallOption) (*ListBudgetStatusesResponse, error)
 	// Reports what a gateway has spent, and leases or returns slices of budgets. Only gateways may
 	// call it. Repeating or reordering requests is safe.
@@ -115,9 +116,10 @@ type BudgetServiceServer interface {
 	PutBudget(context.Context, *PutBudgetRequest) (*PutBudgetResponse, error)
 	// Removes a budget.
 	RemoveBudget(context.Context, *RemoveBudgetRequest) (*RemoveBudgetResponse, error)
-	// Lists the budgets of calls and tokens, with what is spent and what is left.
+	// **Prefer `ListBudgetStatuses`.** Lists only the budgets of calls and tokens.
 	ListBudgets(context.Context, *ListBudgetsRequest) (*ListBudgetsResponse, error)
-	// Lists the budgets in every unit, including money, and says whether they block calls.
+	// Lists the budgets in every unit, including money, with what is spent, what is left, and whether
+	// they block calls.
 	ListBudgetStatuses(context.Context, *ListBudgetStatusesRequest) (*ListBudgetStatusesResponse, error)
 	// Reports what a gateway has spent, and leases or returns slices of budgets. Only gateways may
 	// call it. Repeating or reordering requests is safe.

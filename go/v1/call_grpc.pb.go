@@ -35,19 +35,19 @@ const (
 // Records the calls that agents make to services, and tells services which agents to throttle. An
 // enforcement point is the process that verifies a call's token.
 type CallServiceClient interface {
-	// Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
-	// idempotent, at any node. A service may report calls to its own audiences, and an admin may
-	// report any call.
+	// **Prefer `RecordCalls`.** Does the same without details, at any cluster version.
 	ReportCalls(ctx context.Context, in *ReportCallsRequest, opts ...grpc.CallOption) (*ReportCallsResponse, error)
-	// Lists calls from the call logs of all nodes. Any operator may call it.
+	// **Prefer `SearchCalls`.** Does the same for operators, without details and with fewer filters.
 	ListCalls(ctx context.Context, in *ListCallsRequest, opts ...grpc.CallOption) (*ListCallsResponse, error)
 	// Streams the call policy: once at the start, and again whenever it changes. Services and
 	// operators may call it.
 	WatchCallPolicy(ctx context.Context, in *WatchCallPolicyRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchCallPolicyResponse], error)
-	// As `ReportCalls`, with details. Needs cluster version 16.
+	// Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
+	// idempotent, at any node. A service may report calls to its own audiences, and an admin may
+	// report any call. Needs cluster version 16.
 	RecordCalls(ctx context.Context, in *RecordCallsRequest, opts ...grpc.CallOption) (*RecordCallsResponse, error)
-	// As `ListCalls`, with details and further filters. An instance may list its own calls to
-	// connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+	// Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
+	// calls to connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
 	SearchCalls(ctx context.Context, in *SearchCallsRequest, opts ...grpc.CallOption) (*SearchCallsResponse, error)
 	// Reads all nodes' call logs in the order in which they were written, from saved positions. Any
 	// operator may call it. Needs cluster version 16.
@@ -151,19 +151,19 @@ func (c *callServiceClient) ListSpending(ctx context.Context, in *ListSpendingRe
 // Records the calls that agents make to services, and tells services which agents to throttle. An
 // enforcement point is the process that verifies a call's token.
 type CallServiceServer interface {
-	// Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
-	// idempotent, at any node. A service may report calls to its own audiences, and an admin may
-	// report any call.
+	// **Prefer `RecordCalls`.** Does the same without details, at any cluster version.
 	ReportCalls(context.Context, *ReportCallsRequest) (*ReportCallsResponse, error)
-	// Lists calls from the call logs of all nodes. Any operator may call it.
+	// **Prefer `SearchCalls`.** Does the same for operators, without details and with fewer filters.
 	ListCalls(context.Context, *ListCallsRequest) (*ListCallsResponse, error)
 	// Streams the call policy: once at the start, and again whenever it changes. Services and
 	// operators may call it.
 	WatchCallPolicy(*WatchCallPolicyRequest, grpc.ServerStreamingServer[WatchCallPolicyResponse]) error
-	// As `ReportCalls`, with details. Needs cluster version 16.
+	// Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
+	// idempotent, at any node. A service may report calls to its own audiences, and an admin may
+	// report any call. Needs cluster version 16.
 	RecordCalls(context.Context, *RecordCallsRequest) (*RecordCallsResponse, error)
-	// As `ListCalls`, with details and further filters. An instance may list its own calls to
-	// connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+	// Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
+	// calls to connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
 	SearchCalls(context.Context, *SearchCallsRequest) (*SearchCallsResponse, error)
 	// Reads all nodes' call logs in the order in which they were written, from saved positions. Any
 	// operator may call it. Needs cluster version 16.

@@ -61,11 +61,11 @@ type ClusterServiceClient interface {
 	// version can no longer join. Every member's build must support the version. The call is
 	// idempotent. Needs the admin role.
 	Upgrade(ctx context.Context, in *UpgradeRequest, opts ...grpc.CallOption) (*UpgradeResponse, error)
-	// Replaces the TLS server certificate of the responding node. The node starts using the new
-	// certificate within 30 seconds. Needs the admin role.
+	// **Prefer `RenewMemberCertificate`.** Does the same for the responding node only.
 	RenewCertificate(ctx context.Context, in *RenewCertificateRequest, opts ...grpc.CallOption) (*RenewCertificateResponse, error)
 	// Replaces the TLS server certificate of any member. The responding node forwards the request, so
-	// this works even if the member's certificate has expired. Needs the admin role.
+	// this works even if the member's certificate has expired. The member starts using the new
+	// certificate within 30 seconds. Needs the admin role.
 	RenewMemberCertificate(ctx context.Context, in *RenewMemberCertificateRequest, opts ...grpc.CallOption) (*RenewMemberCertificateResponse, error)
 	// Returns the status and metrics of any member. The responding node forwards the request, so the
 	// caller does not need to reach that member. Any operator may call it.
@@ -231,11 +231,11 @@ type ClusterServiceServer interface {
 	// version can no longer join. Every member's build must support the version. The call is
 	// idempotent. Needs the admin role.
 	Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error)
-	// Replaces the TLS server certificate of the responding node. The node starts using the new
-	// certificate within 30 seconds. Needs the admin role.
+	// **Prefer `RenewMemberCertificate`.** Does the same for the responding node only.
 	RenewCertificate(context.Context, *RenewCertificateRequest) (*RenewCertificateResponse, error)
 	// Replaces the TLS server certificate of any member. The responding node forwards the request, so
-	// this works even if the member's certificate has expired. Needs the admin role.
+	// this works even if the member's certificate has expired. The member starts using the new
+	// certificate within 30 seconds. Needs the admin role.
 	RenewMemberCertificate(context.Context, *RenewMemberCertificateRequest) (*RenewMemberCertificateResponse, error)
 	// Returns the status and metrics of any member. The responding node forwards the request, so the
 	// caller does not need to reach that member. Any operator may call it.

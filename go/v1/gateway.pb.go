@@ -253,7 +253,12 @@ type ConnectionSpec struct {
 	// The path that the base URL ends in, such as `/v1`. May be empty.
 	BaseUrlPath string `protobuf:"bytes,8,opt,name=base_url_path,json=baseUrlPath,proto3" json:"base_url_path,omitempty"`
 	// Where gateways get short-lived credentials. If unset, they attach the sealed secret itself.
-	Provider      *Provider `protobuf:"bytes,9,opt,name=provider,proto3" json:"provider,omitempty"`
+	Provider *Provider `protobuf:"bytes,9,opt,name=provider,proto3" json:"provider,omitempty"`
+	// The kind of API, which decides its built-in operations and whether budgets treat it as a model
+	// API: `openai`, `anthropic`, `gemini`, `bedrock`, `model`, `aws`, `github`, `slack` or `http`. If
+	// unset, the other fields imply it. Set it only if they imply another kind, because it needs cluster
+	// version 17 and gateways of 0.4.0 or later.
+	ApiKind       *string `protobuf:"bytes,10,opt,name=api_kind,json=apiKind,proto3,oneof" json:"api_kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -349,6 +354,13 @@ func (x *ConnectionSpec) GetProvider() *Provider {
 		return x.Provider
 	}
 	return nil
+}
+
+func (x *ConnectionSpec) GetApiKind() string {
+	if x != nil && x.ApiKind != nil {
+		return *x.ApiKind
+	}
+	return ""
 }
 
 // A source of short-lived credentials.
@@ -1015,8 +1027,11 @@ type PutConnectionRequest struct {
 	// The `changed_revision` of the connection to replace, or 0 to create one. Refused with
 	// `CONNECTION_CHANGED` if it does not match.
 	ReplacesRevision uint64 `protobuf:"varint,4,opt,name=replaces_revision,json=replacesRevision,proto3" json:"replaces_revision,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Allows a `spec` without `api_kind` to replace one that has it. Otherwise that is refused, because
+	// an older client drops the field without knowing.
+	MayUnsetApiKind *bool `protobuf:"varint,5,opt,name=may_unset_api_kind,json=mayUnsetApiKind,proto3,oneof" json:"may_unset_api_kind,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *PutConnectionRequest) Reset() {
@@ -1075,6 +1090,13 @@ func (x *PutConnectionRequest) GetReplacesRevision() uint64 {
 		return x.ReplacesRevision
 	}
 	return 0
+}
+
+func (x *PutConnectionRequest) GetMayUnsetApiKind() bool {
+	if x != nil && x.MayUnsetApiKind != nil {
+		return *x.MayUnsetApiKind
+	}
+	return false
 }
 
 // The response of `GatewayService.PutConnection`.
@@ -1280,9 +1302,11 @@ type ListConnectionsResponse struct {
 	// The gateways, in order of their names.
 	Gateways []*Gateway `protobuf:"bytes,3,rep,name=gateways,proto3" json:"gateways,omitempty"`
 	// The cluster's trust domain, for which secrets are sealed.
-	TrustDomain   string `protobuf:"bytes,4,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TrustDomain string `protobuf:"bytes,4,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"`
+	// Whether a connection may have an `api_kind`. An older node would ignore that field.
+	SupportsApiKind *bool `protobuf:"varint,5,opt,name=supports_api_kind,json=supportsApiKind,proto3,oneof" json:"supports_api_kind,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ListConnectionsResponse) Reset() {
@@ -1341,6 +1365,13 @@ func (x *ListConnectionsResponse) GetTrustDomain() string {
 		return x.TrustDomain
 	}
 	return ""
+}
+
+func (x *ListConnectionsResponse) GetSupportsApiKind() bool {
+	if x != nil && x.SupportsApiKind != nil {
+		return *x.SupportsApiKind
+	}
+	return false
 }
 
 // The request of `GatewayService.WatchConnections`.
@@ -2933,7 +2964,7 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12'\n" +
 	"\x0fkey_thumbprints\x18\x02 \x03(\tR\x0ekeyThumbprints\x12\x1c\n" +
-	"\taddresses\x18\x03 \x03(\tR\taddresses\"\xee\x02\n" +
+	"\taddresses\x18\x03 \x03(\tR\taddresses\"\x9b\x03\n" +
 	"\x0eConnectionSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\tupstreams\x18\x02 \x03(\v2\x15.chancery.v1.UpstreamR\tupstreams\x12\x19\n" +
@@ -2943,7 +2974,10 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\x12placeholder_prefix\x18\x06 \x01(\tR\x11placeholderPrefix\x12*\n" +
 	"\x11base_url_variable\x18\a \x01(\tR\x0fbaseUrlVariable\x12\"\n" +
 	"\rbase_url_path\x18\b \x01(\tR\vbaseUrlPath\x121\n" +
-	"\bprovider\x18\t \x01(\v2\x15.chancery.v1.ProviderR\bprovider\"X\n" +
+	"\bprovider\x18\t \x01(\v2\x15.chancery.v1.ProviderR\bprovider\x12\x1e\n" +
+	"\bapi_kind\x18\n" +
+	" \x01(\tH\x00R\aapiKind\x88\x01\x01B\v\n" +
+	"\t_api_kind\"X\n" +
 	"\bProvider\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x128\n" +
 	"\bsettings\x18\x02 \x03(\v2\x1c.chancery.v1.ProviderSettingR\bsettings\";\n" +
@@ -2986,12 +3020,14 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"M\n" +
 	"\x15RemoveGatewayResponse\x124\n" +
-	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"\xd5\x01\n" +
+	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"\x9e\x02\n" +
 	"\x14PutConnectionRequest\x12,\n" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12/\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1b.chancery.v1.ConnectionSpecR\x04spec\x121\n" +
 	"\x06secret\x18\x03 \x01(\v2\x19.chancery.v1.SealedSecretR\x06secret\x12+\n" +
-	"\x11replaces_revision\x18\x04 \x01(\x04R\x10replacesRevision\"M\n" +
+	"\x11replaces_revision\x18\x04 \x01(\x04R\x10replacesRevision\x120\n" +
+	"\x12may_unset_api_kind\x18\x05 \x01(\bH\x00R\x0fmayUnsetApiKind\x88\x01\x01B\x15\n" +
+	"\x13_may_unset_api_kind\"M\n" +
 	"\x15PutConnectionResponse\x124\n" +
 	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"[\n" +
 	"\x17RemoveConnectionRequest\x12,\n" +
@@ -3000,12 +3036,14 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\x18RemoveConnectionResponse\x124\n" +
 	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\";\n" +
 	"\x16ListConnectionsRequest\x12!\n" +
-	"\fmin_revision\x18\x01 \x01(\tR\vminRevision\"\xd6\x01\n" +
+	"\fmin_revision\x18\x01 \x01(\tR\vminRevision\"\x9d\x02\n" +
 	"\x17ListConnectionsResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x129\n" +
 	"\vconnections\x18\x02 \x03(\v2\x17.chancery.v1.ConnectionR\vconnections\x120\n" +
 	"\bgateways\x18\x03 \x03(\v2\x14.chancery.v1.GatewayR\bgateways\x12!\n" +
-	"\ftrust_domain\x18\x04 \x01(\tR\vtrustDomain\"\x19\n" +
+	"\ftrust_domain\x18\x04 \x01(\tR\vtrustDomain\x12/\n" +
+	"\x11supports_api_kind\x18\x05 \x01(\bH\x00R\x0fsupportsApiKind\x88\x01\x01B\x14\n" +
+	"\x12_supports_api_kind\"\x19\n" +
 	"\x17WatchConnectionsRequest\"\xd4\x01\n" +
 	"\x18WatchConnectionsResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x129\n" +
@@ -3316,11 +3354,14 @@ func file_chancery_v1_gateway_proto_init() {
 	file_chancery_v1_budget_proto_init()
 	file_chancery_v1_consistency_proto_init()
 	file_chancery_v1_price_proto_init()
+	file_chancery_v1_gateway_proto_msgTypes[1].OneofWrappers = []any{}
 	file_chancery_v1_gateway_proto_msgTypes[4].OneofWrappers = []any{
 		(*Upstream_Header)(nil),
 		(*Upstream_BasicUser)(nil),
 		(*Upstream_QueryParameter)(nil),
 	}
+	file_chancery_v1_gateway_proto_msgTypes[12].OneofWrappers = []any{}
+	file_chancery_v1_gateway_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

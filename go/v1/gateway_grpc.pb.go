@@ -61,10 +61,11 @@ type GatewayServiceClient interface {
 	// Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
 	// agent those that its grants name.
 	ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (*ListConnectionsResponse, error)
-	// Streams all connections with their sealed secrets, and all budgets: once at the start, and again
-	// whenever one changes. Only gateways may call it. Connections that need a capability are withheld.
+	// **Prefer `WatchConfiguration`.** Streams only its connections and budgets, without the connections
+	// that need a capability.
 	WatchConnections(ctx context.Context, in *WatchConnectionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchConnectionsResponse], error)
-	// As `WatchConnections`, with prices, for a gateway that declares its capabilities.
+	// Streams all connections with their sealed secrets, budgets, prices and accounts: once at the start,
+	// and again whenever one changes. Only gateways may call it, and they declare their capabilities.
 	WatchConfiguration(ctx context.Context, in *WatchConfigurationRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchConfigurationResponse], error)
 	// Lists the capabilities that gateways need for each connection.
 	ListRequirements(ctx context.Context, in *ListRequirementsRequest, opts ...grpc.CallOption) (*ListRequirementsResponse, error)
@@ -284,10 +285,11 @@ type GatewayServiceServer interface {
 	// Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
 	// agent those that its grants name.
 	ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error)
-	// Streams all connections with their sealed secrets, and all budgets: once at the start, and again
-	// whenever one changes. Only gateways may call it. Connections that need a capability are withheld.
+	// **Prefer `WatchConfiguration`.** Streams only its connections and budgets, without the connections
+	// that need a capability.
 	WatchConnections(*WatchConnectionsRequest, grpc.ServerStreamingServer[WatchConnectionsResponse]) error
-	// As `WatchConnections`, with prices, for a gateway that declares its capabilities.
+	// Streams all connections with their sealed secrets, budgets, prices and accounts: once at the start,
+	// and again whenever one changes. Only gateways may call it, and they declare their capabilities.
 	WatchConfiguration(*WatchConfigurationRequest, grpc.ServerStreamingServer[WatchConfigurationResponse]) error
 	// Lists the capabilities that gateways need for each connection.
 	ListRequirements(context.Context, *ListRequirementsRequest) (*ListRequirementsResponse, error)

@@ -54,8 +54,11 @@ def commands(binary: Path, words: tuple[str, ...] = ()) -> list[str]:
         options.discard("--version")
     arguments = ARGUMENT.findall(section(text, "Arguments"))
     lines = [f"{' '.join(words) or '(top)'}: {' '.join([*sorted(options), *arguments])}"]
-    # The top-level help groups its commands under several headings.
-    listed = section(text, "Commands") if words else text.partition("\nOptions:\n")[0]
+    listed = section(text, "Commands")
+    if not words:
+        # Before 0.4.0, the top-level help had all commands, under several headings.
+        everything = subprocess.run([binary, "commands"], check=False, capture_output=True, text=True)
+        listed = everything.stdout or text.partition("\nOptions:\n")[0]
     for command in COMMAND.findall(listed):
         if command != "help":
             lines += commands(binary, (*words, command))

@@ -1,6 +1,14 @@
 //! Compiles the protocol with protox, so that no `protoc` is needed.
 
-use std::{error::Error, path::PathBuf};
+use std::{
+    error::Error,
+    fmt::Write,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use prost::Message;
+use prost_types::FileDescriptorSet;
 
 const ROOT: &str = "../../../proto";
 
@@ -26,104 +34,109 @@ const SECRET: [&str; 17] = [
     ".chancery.peer.v1.ProposeRequest",
 ];
 
-/// Types of `v1` that can gain fields or values without breaking Rust programs.
-const EXTENSIBLE: &[&str] = &[
-    "Account",
-    "AccountState",
-    "AccountStep",
-    "BudgetStatus",
-    "CallDetails",
-    "CallFilter",
-    "CallLogPosition",
-    "CallOperation",
-    "CallResource",
-    "CallUsage",
-    "ConnectionRequirements",
-    "ExporterStatus",
-    "ExtendedBudgetUnit",
-    "GetPricesRequest",
-    "GetPricesResponse",
-    "ListAccountsRequest",
-    "ListAccountsResponse",
-    "ListBudgetStatusesRequest",
-    "ListBudgetStatusesResponse",
-    "ListExportersRequest",
-    "ListExportersResponse",
-    "ListLogSegmentsRequest",
-    "ListLogSegmentsResponse",
-    "ListLogWritersRequest",
-    "ListLogWritersResponse",
-    "ListRequirementsRequest",
-    "ListRequirementsResponse",
-    "ListSpendingRequest",
-    "ListSpendingResponse",
-    "LogSegment",
-    "LogState",
-    "ModelPrice",
-    "PriceList",
-    "PriceRate",
-    "PutPricesRequest",
-    "PutPricesResponse",
-    "PutRecordingRequest",
-    "PutRecordingResponse",
-    "PutRoutesRequest",
-    "PutRoutesResponse",
-    "ReadAuditLogRequest",
-    "ReadAuditLogResponse",
-    "ReadCallLogsRequest",
-    "ReadCallLogsResponse",
-    "ReadLogSegmentRequest",
-    "ReadLogSegmentResponse",
-    "RecordCallsRequest",
-    "RecordCallsResponse",
-    "RecordingSettings",
-    "ReportExporterRequest",
-    "ReportExporterResponse",
-    "SearchCallsRequest",
-    "Spending",
-    "StoredReport",
-    "UpdateAccountRequest",
-    "UpdateAccountResponse",
-    "WatchConfigurationRequest",
-    "WatchConfigurationResponse",
-];
+/// The descriptors of the public API of 0.3.0, from which `v1` is generated. Never replace them.
+const RELEASED: &[u8] = include_bytes!("released.binpb");
+
+/// The types of `v1` that were released as `#[non_exhaustive]`.
+const RELEASED_NON_EXHAUSTIVE: &str = "
+    Account AccountState AccountStep BudgetStatus CallDetails CallFilter CallLogPosition
+    CallOperation CallResource CallUsage ConnectionRequirements ExporterStatus ExtendedBudgetUnit
+    GetPricesRequest GetPricesResponse ListAccountsRequest ListAccountsResponse
+    ListBudgetStatusesRequest ListBudgetStatusesResponse ListExportersRequest ListExportersResponse
+    ListLogSegmentsRequest ListLogSegmentsResponse ListLogWritersRequest ListLogWritersResponse
+    ListRequirementsRequest ListRequirementsResponse ListSpendingRequest ListSpendingResponse
+    LogSegment LogState ModelPrice PriceList PriceRate PutPricesRequest PutPricesResponse
+    PutRecordingRequest PutRecordingResponse PutRoutesRequest PutRoutesResponse ReadAuditLogRequest
+    ReadAuditLogResponse ReadCallLogsRequest ReadCallLogsResponse ReadLogSegmentRequest
+    ReadLogSegmentResponse RecordCallsRequest RecordCallsResponse RecordingSettings
+    ReportExporterRequest ReportExporterResponse SearchCallsRequest Spending StoredReport
+    UpdateAccountRequest UpdateAccountResponse WatchConfigurationRequest WatchConfigurationResponse";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed={ROOT}");
-    let mut files = Vec::new();
-    for folder in ["chancery/v1", "chancery/peer/v1", "chancery/log/v1"] {
-        for entry in std::fs::read_dir(PathBuf::from(ROOT).join(folder))? {
-            let path = entry?.path();
-            if path
-                .extension()
-                .is_some_and(|extension| extension == "proto")
-            {
-                files.push(path);
-            }
-        }
-    }
-    files.sort();
-    let descriptors = protox::compile(&files, [ROOT])?;
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    let public = protos("chancery/v1")?;
+    let peer = protos("chancery/peer/v1")?;
+    let log = protos("chancery/log/v1")?;
 
     // One descriptor set for each package, since reflection serves only the public API.
-    for package in ["chancery/v1", "chancery/peer/v1"] {
-        let folder = format!("{ROOT}/{package}");
-        let of_package = files.iter().filter(|file| file.starts_with(&folder));
-        let set = protox::compile(of_package, [ROOT])?;
-        let file = format!("{}.bin", package.replace('/', "."));
-        let out = PathBuf::from(std::env::var("OUT_DIR")?).join(file);
-        std::fs::write(out, prost::Message::encode_to_vec(&set))?;
-    }
+    let api = protox::compile(&public, [ROOT])?;
+    fs::write(out.join("chancery.v1.bin"), api.encode_to_vec())?;
+    let between_nodes = protox::compile(&peer, [ROOT])?.encode_to_vec();
+    fs::write(out.join("chancery.peer.v1.bin"), between_nodes)?;
 
-    let mut builder = tonic_prost_build::configure();
-    for name in EXTENSIBLE {
-        builder = builder.type_attribute(format!(".chancery.v1.{name}"), "#[non_exhaustive]");
-    }
-    builder
+    tonic_prost_build::configure()
         .bytes(".chancery.peer.v1")
         .bytes(".chancery.log.v1")
         .boxed(".chancery.log.v1.Connection.account")
         .skip_debug(SECRET)
-        .compile_fds(descriptors)?;
-    Ok(())
+        .compile_fds(protox::compile([log, peer, public].concat(), [ROOT])?)?;
+    fs::write(out.join("rpcs.rs"), rpc_table(&api)?)?;
+    generate_released(&out.join("released"))
+}
+
+/// The files of one package, sorted.
+fn protos(folder: &str) -> Result<Vec<PathBuf>, Box<dyn Error>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(Path::new(ROOT).join(folder))? {
+        files.push(entry?.path());
+    }
+    files.retain(|file| file.extension().is_some_and(|end| end == "proto"));
+    files.sort();
+    Ok(files)
+}
+
+/// Generates `v1`, and the conversions between its types and the current ones.
+fn generate_released(out: &Path) -> Result<(), Box<dyn Error>> {
+    fs::create_dir_all(out)?;
+    let descriptors = FileDescriptorSet::decode(RELEASED)?;
+    let mut conversions = String::new();
+    let files = descriptors.file.iter();
+    for file in files.filter(|file| file.package() == "chancery.v1") {
+        for message in &file.message_type {
+            writeln!(conversions, "message!({});", message.name())?;
+        }
+        for enumeration in &file.enum_type {
+            writeln!(conversions, "enumeration!({});", enumeration.name())?;
+        }
+    }
+    fs::write(out.join("conversions.rs"), conversions)?;
+
+    let mut builder = tonic_prost_build::configure().out_dir(out);
+    for name in RELEASED_NON_EXHAUSTIVE.split_whitespace() {
+        builder = builder.type_attribute(format!(".chancery.v1.{name}"), "#[non_exhaustive]");
+    }
+    Ok(builder.skip_debug(SECRET).compile_fds(descriptors)?)
+}
+
+/// Writes the macro `for_each_rpc`.
+fn rpc_table(api: &FileDescriptorSet) -> Result<String, Box<dyn Error>> {
+    let messages = api.file.iter().flat_map(|file| &file.message_type);
+    let commands: Vec<&str> = messages
+        .filter(|message| {
+            let mut types = message.field.iter().map(|field| field.type_name());
+            types.any(|name| name == ".chancery.v1.CommandMeta")
+        })
+        .map(|message| message.name())
+        .collect();
+    let mut rows = String::new();
+    for service in api.file.iter().flat_map(|file| &file.service) {
+        for method in service.method.iter().filter(|rpc| !rpc.client_streaming()) {
+            let [request, response] = [method.input_type(), method.output_type()]
+                .map(|name| name.trim_start_matches(".chancery.v1."));
+            let kind = match (method.server_streaming(), commands.contains(&request)) {
+                (true, _) => "Stream",
+                (false, true) => "Command",
+                (false, false) => "Call",
+            };
+            let path = format!("/chancery.v1.{}/{}", service.name(), method.name());
+            writeln!(rows, "$each!({kind}, {request}, {response}, {path:?});")?;
+        }
+    }
+    Ok(format!(
+        "/// Calls `$each!(Call | Command | Stream, request, response, path)` for every current RPC\n\
+         /// that takes one request.\n\
+         #[doc(hidden)] #[macro_export]\n\
+         macro_rules! for_each_rpc {{ ($each:ident) => {{\n{rows}}}; }}\n"
+    ))
 }

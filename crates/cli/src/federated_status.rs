@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, time::DurationArg};
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use futures::future::join_all;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -113,10 +113,10 @@ async fn last_polls(clients: &[(String, Client)], agent: &str) -> BTreeMap<Strin
 /// The polls that each node has received from federated clusters: trust domain, age and agents.
 async fn received_polls(
     clients: &[(String, Client)],
-) -> Vec<(String, Duration, Vec<v1::AgentElsewhere>)> {
+) -> Vec<(String, Duration, Vec<api::AgentElsewhere>)> {
     let listing = clients.iter().map(|(_, client)| {
         client
-            .list_trust_domains(v1::ListTrustDomainsRequest::default())
+            .send(api::ListTrustDomainsRequest::default())
             .into_future()
     });
     let answers = join_all(listing).await;

@@ -1,6 +1,38 @@
-//! The top-level help, which lists the commands under headings.
+//! The top-level help, which lists the common commands, and the list of all commands.
 
-use clap::{Command, builder::StyledStr};
+use chancery_admin::Failure;
+use clap::{
+    Command, CommandFactory as _,
+    builder::{StyledStr, Styles},
+};
+use serde_json::json;
+
+use crate::{
+    Chancery,
+    output::{Output, print},
+};
+
+/// The commands that most people need.
+const COMMON: [(&str, &[&str]); 3] = [
+    (
+        "Give agents access",
+        &["dev", "agent", "allow", "connection", "budget", "token"],
+    ),
+    (
+        "Watch and stop agents",
+        &["calls", "spending", "console", "stop", "resume", "revoke"],
+    ),
+    (
+        "Run a cluster",
+        &["init", "join", "node", "gateway", "apply", "doctor"],
+    ),
+];
+
+/// Follows the common commands.
+const MORE: &str = "
+`chancery commands` lists all commands, and `chancery COMMAND --help` explains one.
+Resources take the same verbs, as in `chancery agent list`: add, list, show, update and remove.
+";
 
 /// Every visible command, under one heading. The most common ones come first.
 pub const GROUPS: [(&str, &[&str]); 7] = [
@@ -82,26 +114,60 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
             "key",
             "bench",
             "probe",
+            "commands",
             "completions",
             "version",
         ],
     ),
 ];
 
-/// Replaces clap's single list of subcommands with [`GROUPS`].
-pub fn grouped(chancery: Command) -> Command {
-    let styles = chancery.get_styles();
+/// Lists commands under their headings, with their descriptions.
+fn listing(chancery: &Command, groups: &[(&str, &[&str])], styles: &Styles) -> String {
     let (header, literal) = (styles.get_header(), styles.get_literal());
-    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-    for (heading, names) in GROUPS {
-        template += &format!("\n{header}{heading}:{header:#}\n");
-        for command in names.iter().filter_map(|it| chancery.find_subcommand(it)) {
+    let mut text = String::new();
+    for (heading, names) in groups {
+        text += &format!("\n{header}{heading}:{header:#}\n");
+        for command in names
+            .iter()
+            .filter_map(|name| chancery.find_subcommand(name))
+        {
             let about = command.get_about().cloned().unwrap_or_default();
-            template += &format!("  {literal}{:15}{literal:#}{about}\n", command.get_name());
+            text += &format!("  {literal}{:15}{literal:#}{about}\n", command.get_name());
         }
     }
-    template += &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}");
+    text
+}
+
+/// Replaces clap's list of all subcommands with the common ones.
+pub fn with_common_commands(chancery: Command) -> Command {
+    let styles = chancery.get_styles();
+    let (header, common) = (styles.get_header(), listing(&chancery, &COMMON, styles));
+    let template = format!(
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n{common}{MORE}\n\
+         {header}Options:{header:#}\n{{options}}{{after-help}}"
+    );
     chancery.help_template(StyledStr::from(template))
+}
+
+/// Prints every command, for `chancery commands`.
+pub fn print_all_commands(output: Output) -> Result<(), Failure> {
+    let chancery = Chancery::command();
+    if !output.is_json() {
+        return print(listing(&chancery, &GROUPS, &Styles::plain()).trim());
+    }
+    let mut rows = Vec::new();
+    for (group, names) in GROUPS {
+        for command in names
+            .iter()
+            .filter_map(|name| chancery.find_subcommand(name))
+        {
+            let description = command.get_about().map(ToString::to_string);
+            rows.push(
+                json!({ "name": command.get_name(), "group": group, "description": description }),
+            );
+        }
+    }
+    output.list(&rows, &[])
 }
 
 /// Adds `show` and `get` as aliases of the read command in each command group that lacks them.
@@ -110,24 +176,24 @@ pub fn with_read_aliases(chancery: Command) -> Command {
         let has = |name: &&str| group.find_subcommand(name).is_some();
         match ["show", "status", "list"].into_iter().find(has) {
             None | Some("show") => group,
-            Some(name) => group.mut_subcommand(name, |it| it.aliases(["show", "get"])),
+            Some(name) => group.mut_subcommand(name, |it| it.visible_alias("show").alias("get")),
         }
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
-    use crate::Chancery;
 
     #[test]
     fn show_and_get_are_accepted_wherever_something_is_listed() {
         let chancery = with_read_aliases(Chancery::command());
         let groups = chancery.get_subcommands();
         for group in groups.filter(|it| it.find_subcommand("list").is_some()) {
-            for name in ["show", "get"] {
+            // An owner has nothing to update, and a node is replaced.
+            let is_fixed = ["owner", "node"].contains(&group.get_name());
+            let verbs = ["add", "show", "get", "remove"].into_iter();
+            for name in verbs.chain((!is_fixed).then_some("update")) {
                 assert!(group.find_subcommand(name).is_some(), "{group} {name}");
             }
         }
@@ -142,16 +208,12 @@ mod tests {
         expected.sort_unstable();
         listed.sort_unstable();
         assert_eq!(listed, expected);
+        let all = listing(&chancery, &GROUPS, &Styles::plain());
+        assert!(all.lines().all(|line| line.len() <= 100), "{all}");
 
-        let help = grouped(chancery.clone()).render_help().to_string();
-        for name in listed {
-            let lines = help
-                .lines()
-                .filter(|it| it.starts_with(&format!("  {name} ")));
-            assert!(
-                matches!(lines.collect::<Vec<_>>()[..], [line] if line.len() <= 100),
-                "{name}"
-            );
-        }
+        let help = with_common_commands(chancery).render_help().to_string();
+        listed.retain(|name| help.contains(&format!("\n  {name} ")));
+        assert_eq!(listed.len(), COMMON.map(|(_, names)| names).concat().len());
+        assert!((15..=20).contains(&listed.len()), "{help}");
     }
 }

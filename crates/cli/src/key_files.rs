@@ -8,8 +8,8 @@ use chancery_admin::{
     key_file::public_key,
     profile::{self, IDENTITY_FILE, certificate_beside, public_key_beside, write_identity},
 };
-use chancery_admission::read;
 use chancery_client::Identity;
+use chancery_files::managed::read;
 use clap::Args;
 use serde::Serialize;
 

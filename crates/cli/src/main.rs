@@ -89,7 +89,7 @@ struct Chancery {
 fn main() -> ExitCode {
     chancery_server::set_build_commit(COMMIT);
     // A valid command line shows no help, so the examples are added only after an error.
-    let with_help = |command| help::grouped(examples::with_examples(command));
+    let with_help = |command| help::with_common_commands(examples::with_examples(command));
     let chancery = match parse(|command| command).or_else(|_| parse(with_help)) {
         Ok(chancery) => chancery,
         Err(error) => return report_usage(&error),
@@ -148,8 +148,9 @@ fn report_usage(error: &clap::Error) -> ExitCode {
     let text = error.render().to_string();
     let safe = redaction::redacted(&text);
     if error.use_stderr() && asks_for_json(std::env::args().skip(1)) {
-        let failure = Failure::usage(text.trim_start_matches("error: ").trim_end())
-            .next("`chancery --help` lists the commands, and `--help` after a command its options");
+        let failure = Failure::usage(text.trim_start_matches("error: ").trim_end()).next(
+            "`chancery commands` lists the commands, and `--help` after a command its options",
+        );
         eprintln!(
             "{}",
             plain::plain_json(&exit::to_json(&failure).to_string())

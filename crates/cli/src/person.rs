@@ -4,26 +4,26 @@
 use std::collections::BTreeSet;
 
 use chancery_admin::Failure;
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_credential::SpiffeId;
 
 /// The IDs that a rule gives to people: `spiffe://example.org/staff/{tid}/{sub}`.
 struct Pattern<'a> {
-    rule: &'a v1::PlatformRule,
+    rule: &'a api::PlatformRule,
     /// The names of the claims in the ID pattern, in order.
     claims: Vec<&'a str>,
     /// The ID with `{}` for each claim, whose name may contain a slash.
     shape: String,
 }
 
-fn patterns(platforms: &v1::ListPlatformsResponse) -> impl Iterator<Item = Pattern<'_>> {
+fn patterns(platforms: &api::ListPlatformsResponse) -> impl Iterator<Item = Pattern<'_>> {
     let platforms = platforms.platforms.iter();
     let rules = platforms.flat_map(|it| it.platform.iter().flat_map(|platform| &platform.rules));
     rules.filter(|rule| rule.people.is_some()).map(Pattern::of)
 }
 
 impl<'a> Pattern<'a> {
-    fn of(rule: &'a v1::PlatformRule) -> Self {
+    fn of(rule: &'a api::PlatformRule) -> Self {
         let (mut claims, mut shape, mut rest) = (Vec::new(), String::new(), rule.agent.as_str());
         while let Some((before, (claim, after))) =
             (rest.split_once('{')).and_then(|(before, it)| Some((before, it.split_once('}')?)))
@@ -89,13 +89,13 @@ impl<'a> Pattern<'a> {
 }
 
 /// Respells `id` for each rule that matches it when the case of the rule's literal text is ignored.
-pub fn spellings(platforms: &v1::ListPlatformsResponse, id: &str) -> BTreeSet<String> {
+pub fn spellings(platforms: &api::ListPlatformsResponse, id: &str) -> BTreeSet<String> {
     let spelt = patterns(platforms).filter_map(|pattern| pattern.respell(id));
     spelt.collect()
 }
 
 /// Resolves a person's SPIFFE ID from a full ID, its path, or their name at the identity provider.
-pub fn person_id(platforms: &v1::ListPlatformsResponse, name: &str) -> Result<String, Failure> {
+pub fn person_id(platforms: &api::ListPlatformsResponse, name: &str) -> Result<String, Failure> {
     if name.starts_with("spiffe://") {
         return Ok(name.to_owned());
     }
@@ -135,30 +135,30 @@ mod tests {
     const DOMAIN: &str = "spiffe://example.org/";
 
     /// Builds an identity provider from rules of the form `PATH` or `PATH claim=value`.
-    fn platforms(rules: &[&str]) -> v1::ListPlatformsResponse {
+    fn platforms(rules: &[&str]) -> api::ListPlatformsResponse {
         let rule = |text: &&str| {
             let (path, claim) = text.split_once(' ').unwrap_or((text, ""));
             let claim = claim.split_once('=');
-            v1::PlatformRule {
+            api::PlatformRule {
                 agent: format!("{DOMAIN}{path}"),
                 claims: claim
                     .map(|(a, b)| (a.into(), b.into()))
                     .into_iter()
                     .collect(),
-                people: Some(v1::People::default()),
-                ..v1::PlatformRule::default()
+                people: Some(api::People::default()),
+                ..api::PlatformRule::default()
             }
         };
-        let platform = Some(v1::Platform {
+        let platform = Some(api::Platform {
             rules: rules.iter().map(rule).collect(),
-            ..v1::Platform::default()
+            ..api::Platform::default()
         });
-        v1::ListPlatformsResponse {
-            platforms: vec![v1::PlatformStatus {
+        api::ListPlatformsResponse {
+            platforms: vec![api::PlatformStatus {
                 platform,
-                ..v1::PlatformStatus::default()
+                ..api::PlatformStatus::default()
             }],
-            ..v1::ListPlatformsResponse::default()
+            ..api::ListPlatformsResponse::default()
         }
     }
 

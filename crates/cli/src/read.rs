@@ -1,6 +1,10 @@
 //! Options that all read commands share.
 
+use chancery_admin::Failure;
 use clap::Args;
+use serde::Serialize;
+
+use crate::output::{Column, Output};
 
 /// The options of commands that read.
 #[derive(Debug, Clone, Args)]
@@ -14,5 +18,36 @@ pub struct ReadArgs {
 impl ReadArgs {
     pub fn min_revision(&self) -> String {
         self.at_least_as_fresh.clone().unwrap_or_default()
+    }
+}
+
+/// The optional name with which `list` becomes `show`.
+#[derive(Debug, Clone, Args)]
+pub struct Selection {
+    /// Show only the one with this name
+    name: Option<String>,
+}
+
+impl Selection {
+    /// Prints all rows, or those that have the name in their first column.
+    pub fn print<T: Serialize>(
+        &self,
+        output: Output,
+        rows: &[T],
+        columns: &[Column],
+    ) -> Result<(), Failure> {
+        let Some((name, (_, pointer))) = self.name.as_ref().zip(columns.first()) else {
+            return output.list(rows, columns);
+        };
+        let is_named = |row: &&T| {
+            serde_json::to_value(row)
+                .is_ok_and(|row| row.pointer(pointer).is_some_and(|found| found == name))
+        };
+        match rows.iter().filter(is_named).collect::<Vec<_>>().as_slice() {
+            [] => Err(Failure::refused(format_args!("`{name}` was not found"))
+                .next("omit the name to see the whole list")),
+            [row] => output.record(row, columns),
+            several => output.list(several, columns),
+        }
     }
 }

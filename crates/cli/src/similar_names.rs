@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use chancery_admin::Failure;
 use chancery_client::{
-    Client, reasons,
-    v1::{self, subject::Subject},
+    Client,
+    api::{self, subject::Subject},
+    reasons,
 };
 
 use crate::person;
@@ -34,22 +35,22 @@ pub async fn look_up(client: &Client, subject: &Subject) -> Result<Unregistered,
             Subject::Everything(_) => return Ok(found),
             Subject::Agent(id) => return look_up_id(client, id).await,
             Subject::Owner(name) => {
-                let request = v1::ListOwnersRequest {
+                let request = api::ListOwnersRequest {
                     page_size: PAGE,
                     page_token,
-                    ..v1::ListOwnersRequest::default()
+                    ..api::ListOwnersRequest::default()
                 };
-                let page = client.list_owners(request).await?;
+                let page = client.send(request).await?;
                 let names = page.owners.into_iter().map(|owner| owner.name);
                 (name, names.collect(), page.next_page_token)
             }
             Subject::GrantSet(name) => {
-                let request = v1::ListGrantSetsRequest {
+                let request = api::ListGrantSetsRequest {
                     page_size: PAGE,
                     page_token,
-                    ..v1::ListGrantSetsRequest::default()
+                    ..api::ListGrantSetsRequest::default()
                 };
-                let page = client.list_grant_sets(request).await?;
+                let page = client.send(request).await?;
                 let names = page.grant_sets.into_iter().map(|set| set.name);
                 (name, names.collect(), page.next_page_token)
             }
@@ -68,7 +69,7 @@ fn is_similar(one: &str, other: &str) -> bool {
 }
 
 async fn look_up_id(client: &Client, id: &str) -> Result<Unregistered, Failure> {
-    let platforms = client.list_platforms(v1::ListPlatformsRequest::default());
+    let platforms = client.send(api::ListPlatformsRequest::default());
     let people = match platforms.await {
         Ok(platforms) => person::spellings(&platforms, id),
         // The first release has no identity providers.
@@ -104,21 +105,21 @@ async fn similar_agents(client: &Client, id: &str) -> Result<Vec<String>, Failur
     let mut next = next_spelling(path, "");
     while let Some(spelling) = next.take() {
         let spelling = format!("{prefix}{spelling}");
-        let request = v1::GetRequest {
+        let request = api::GetRequest {
             id: spelling.clone(),
-            ..v1::GetRequest::default()
+            ..api::GetRequest::default()
         };
-        match client.get_agent(request).await {
+        match client.send(request).await {
             Ok(_) => found.push(spelling.clone()),
             Err(error) if error.reason() == Some(reasons::AGENT_UNKNOWN) => {}
             Err(error) => return Err(error.into()),
         }
-        let request = v1::ListRequest {
+        let request = api::ListRequest {
             page_size: 100,
             page_token: spelling,
-            ..v1::ListRequest::default()
+            ..api::ListRequest::default()
         };
-        let page = client.list_agents(request).await?;
+        let page = client.send(request).await?;
         let ids = page.agents.into_iter().filter_map(|agent| agent.spec);
         found.extend(ids.map(|spec| spec.id).filter(|it| is_similar(it, id)));
         let last = page.next_page_token.strip_prefix(&prefix);

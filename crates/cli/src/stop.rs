@@ -9,7 +9,7 @@ use chancery_admin::{
     caller::in_domain,
     write::{CommittedView, GatewayWait, WriteRequest, present_state},
 };
-use chancery_client::{Call, Client, Error, reasons, v1};
+use chancery_client::{Call, Client, Error, api, reasons};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
@@ -79,7 +79,7 @@ impl Stop {
     }
 
     /// The metadata for the request message.
-    pub fn meta(&self) -> Option<v1::CommandMeta> {
+    pub fn meta(&self) -> Option<api::CommandMeta> {
         self.write.meta()
     }
 
@@ -101,7 +101,7 @@ impl Stop {
     }
 
     /// Converts the response for display without waiting. Warns if the audit reason was truncated.
-    pub fn view(&self, committed: Option<v1::Committed>) -> Result<CommittedView, Failure> {
+    pub fn view(&self, committed: Option<api::Committed>) -> Result<CommittedView, Failure> {
         if committed
             .as_ref()
             .is_some_and(|committed| committed.reason_cut)
@@ -116,7 +116,7 @@ impl Stop {
     /// nodes or verifiers returns the stage reached.
     pub async fn committed(
         &self,
-        committed: Option<v1::Committed>,
+        committed: Option<api::Committed>,
     ) -> Result<CommittedView, Failure> {
         let answered = self.view(committed.clone())?;
         let committed = committed.unwrap_or_default();
@@ -227,7 +227,7 @@ impl Stop {
 async fn retry_removal<T>(
     client: &Client,
     begin: impl Fn() -> Result<Stop, Failure>,
-    send: impl AsyncFn(&Stop) -> Result<(Option<v1::Committed>, T), Failure>,
+    send: impl AsyncFn(&Stop) -> Result<(Option<api::Committed>, T), Failure>,
     is_gone: impl AsyncFn() -> Result<bool, Failure>,
 ) -> Result<(CommittedView, Option<T>), Failure> {
     loop {
@@ -282,19 +282,21 @@ pub async fn agent_id_to_stop(
     if name.starts_with("spiffe://") {
         return Ok(name.to_owned());
     }
-    let who = write.send(client.who_am_i(v1::WhoAmIRequest {})).await?;
+    let who = write
+        .send(client.send(api::WhoAmIRequest::default()))
+        .await?;
     in_domain(&who.trust_domain, name)
 }
 
 /// The response of an RPC that removes an object.
 pub trait Removal: Default + Send + 'static {
-    fn committed(&self) -> Option<v1::Committed>;
+    fn committed(&self) -> Option<api::Committed>;
 }
 
 macro_rules! removals {
     ($($response:ident),*) => {$(
-        impl Removal for v1::$response {
-            fn committed(&self) -> Option<v1::Committed> {
+        impl Removal for api::$response {
+            fn committed(&self) -> Option<api::Committed> {
                 self.committed.clone()
             }
         }
@@ -314,7 +316,7 @@ removals!(
 pub async fn remove<T: Removal, C: Into<Call<T>>>(
     client: &Client,
     begin: impl Fn() -> Result<Stop, Failure>,
-    call: impl Fn(Option<v1::CommandMeta>) -> C,
+    call: impl Fn(Option<api::CommandMeta>) -> C,
     is_gone: impl AsyncFn() -> Result<bool, Failure>,
 ) -> Result<(CommittedView, Option<T>), Failure> {
     let send = async |stop: &Stop| {
@@ -367,7 +369,7 @@ mod tests {
         let send = async |stop: &Stop| {
             sent.set(sent.get() + 1);
             if sent.get() > 1 {
-                return Ok((Some(v1::Committed::default()), ()));
+                return Ok((Some(api::Committed::default()), ()));
             }
             assert!(stop.report_retry(&error).is_continue());
             let mut too_old = Failure::refused("the request id is too old");

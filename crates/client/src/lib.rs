@@ -85,6 +85,8 @@ mod trace;
 mod until_answered;
 mod verifier;
 
+#[doc(hidden)]
+pub use admin::Rpc;
 pub use admin::{Call, Command};
 pub use attempt::Attempt;
 pub use call::Idempotence;
@@ -110,6 +112,8 @@ pub use retry::RetryPolicy;
 pub use samples::Metrics;
 pub use statistics::Statistics;
 pub use token_source::{TokenPolicy, TokenSource};
+#[doc(hidden)]
+pub use tool_limit::{RuleText, current_rule_message};
 pub use tool_limit::{ToolLimit, rule_message};
 pub use verifier::{
     Accepted, CertifiedAgent, Ended, Expectations, Hold, IncomingCall, InvalidRoots, KeyProof,
@@ -121,5 +125,8 @@ pub use chancery_credential::{DpopError, ToolCall, ToolCallRefusal, Transaction}
 
 pub use chancery_revocation::{BootTime, Clock, Now, Proof, Reason, Standing};
 
+/// Today's types of the API, for Chancery's own tools. They are not part of the SDK.
+#[doc(hidden)]
+pub use chancery_wire::api;
 pub use chancery_wire::{headers, reasons, v1};
 pub use tonic::transport::Channel;

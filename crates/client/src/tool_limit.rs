@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use chancery_credential::{Alternatives, ArgumentLimit, ArgumentValues, ToolCalls};
-use chancery_wire::v1;
+use chancery_wire::{api, v1};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 /// The characters that would end a value, a grant's word or a quoted shell argument.
@@ -24,6 +24,31 @@ impl FromStr for ToolLimit {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        Ok(Self(text.parse::<RuleText>()?.0.to_released()))
+    }
+}
+
+impl fmt::Display for ToolLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        RuleText(self.0.clone().into()).fmt(f)
+    }
+}
+
+/// Converts a rule, such as one of a verified token, to its API message.
+#[must_use]
+pub fn rule_message(rule: &ToolCalls) -> v1::ToolCalls {
+    current_rule_message(rule).to_released()
+}
+
+/// [`ToolLimit`] with today's type.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq)]
+pub struct RuleText(pub api::ToolCalls);
+
+impl FromStr for RuleText {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
         let (tool, limits) = match text.split_once('(') {
             None => (text, ""),
             Some((tool, rest)) => {
@@ -39,9 +64,9 @@ impl FromStr for ToolLimit {
                 "the tool name must come first, as in `payments.send(amount<=100)`".to_owned(),
             );
         }
-        let mut calls = v1::ToolCalls {
+        let mut calls = api::ToolCalls {
             tool: tool.to_owned(),
-            ..v1::ToolCalls::default()
+            ..api::ToolCalls::default()
         };
         for limit in limits.split(',').filter(|limit| !limit.is_empty()) {
             take(&mut calls, limit)?;
@@ -50,7 +75,7 @@ impl FromStr for ToolLimit {
     }
 }
 
-fn take(calls: &mut v1::ToolCalls, limit: &str) -> Result<(), String> {
+fn take(calls: &mut api::ToolCalls, limit: &str) -> Result<(), String> {
     let values = |text: &str| text.split('|').map(str::to_owned).collect::<Vec<_>>();
     let number = |text: &str| {
         let number = text.parse::<u64>();
@@ -70,10 +95,10 @@ fn take(calls: &mut v1::ToolCalls, limit: &str) -> Result<(), String> {
              pattern, `*` can only come last or before `/`, and no segment is `.` or `..`"
             )
         };
-        calls.arguments.push(v1::ArgumentLimit {
+        calls.arguments.push(api::ArgumentLimit {
             name: name.to_owned(),
             one_of: all.encode().ok_or_else(invalid)?,
-            ..v1::ArgumentLimit::default()
+            ..api::ArgumentLimit::default()
         });
     } else if let Some((name, most)) = limit.split_once("<=") {
         let most = number(most)?;
@@ -127,9 +152,9 @@ fn alternatives(limit: &str) -> Result<Option<(&str, Alternatives)>, String> {
     Ok(Some((name.strip_suffix('?').unwrap_or(name), all)))
 }
 
-impl fmt::Display for ToolLimit {
+impl fmt::Display for RuleText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let v1::ToolCalls {
+        let api::ToolCalls {
             tool,
             actions,
             locations,
@@ -139,7 +164,7 @@ impl fmt::Display for ToolLimit {
         for (name, values) in [("action", actions), ("location", locations)] {
             limits.extend((!values.is_empty()).then(|| format!("{name}:{}", values.join("|"))));
         }
-        for v1::ArgumentLimit {
+        for api::ArgumentLimit {
             name,
             one_of,
             minimum,
@@ -184,22 +209,23 @@ fn list_text(name: &str, all: &Alternatives) -> String {
     format!("{name}{optional}~{}", values.join("|"))
 }
 
-/// Converts a rule, such as one of a verified token, to its API message.
+/// [`rule_message`] with today's type.
+#[doc(hidden)]
 #[must_use]
-pub fn rule_message(rule: &ToolCalls) -> v1::ToolCalls {
+pub fn current_rule_message(rule: &ToolCalls) -> api::ToolCalls {
     let limit = |limit: &ArgumentLimit| {
         let (one_of, minimum, maximum) = match &limit.values {
             ArgumentValues::OneOf(values) => (values.clone(), 0, 0),
             ArgumentValues::Between(least, most) => (Vec::new(), *least, *most),
         };
-        v1::ArgumentLimit {
+        api::ArgumentLimit {
             name: limit.name.clone(),
             one_of,
             minimum,
             maximum,
         }
     };
-    v1::ToolCalls {
+    api::ToolCalls {
         tool: rule.tool.to_string(),
         actions: rule.actions.iter().map(ToString::to_string).collect(),
         locations: rule.locations.iter().map(ToString::to_string).collect(),
@@ -209,9 +235,9 @@ pub fn rule_message(rule: &ToolCalls) -> v1::ToolCalls {
 
 /// Finds or adds the numeric range for the argument `name`. Fails if it has a list of values.
 fn numeric<'a>(
-    arguments: &'a mut Vec<v1::ArgumentLimit>,
+    arguments: &'a mut Vec<api::ArgumentLimit>,
     name: &str,
-) -> Result<&'a mut v1::ArgumentLimit, String> {
+) -> Result<&'a mut api::ArgumentLimit, String> {
     if name.ends_with('?') {
         return Err(format!(
             "`{name}`: a range cannot be optional, so add a second rule with `!NAME`"
@@ -219,10 +245,10 @@ fn numeric<'a>(
     }
     let known = arguments.iter().position(|known| known.name == name);
     let place = known.unwrap_or_else(|| {
-        arguments.push(v1::ArgumentLimit {
+        arguments.push(api::ArgumentLimit {
             name: name.to_owned(),
             maximum: u64::MAX,
-            ..v1::ArgumentLimit::default()
+            ..api::ArgumentLimit::default()
         });
         arguments.len() - 1
     });
@@ -254,7 +280,7 @@ mod tests {
             ("send(a~%2A/*)", "literal `*`"),
             ("send(a?<=5)", "range"),
         ] {
-            let error = typed.parse::<ToolLimit>().unwrap_err();
+            let error = typed.parse::<RuleText>().unwrap_err();
             assert!(error.contains(why), "{typed}: {error}");
         }
     }

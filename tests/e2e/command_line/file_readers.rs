@@ -42,7 +42,13 @@ const READERS: [&str; 33] = [
     "whoami --root --identity",
 ];
 /// Options that share their file-reading code with an entry of [`READERS`].
-const ALIKE: [&str; 36] = [
+const ALIKE: [&str; 42] = [
+    "connection update --roots",
+    "connection update --secret-file",
+    "platform add --key-set",
+    "platform add --roots",
+    "trust-domain add --bundle",
+    "trust-domain add --roots",
     "agent public-key FILE",
     "connection add --roots",
     "connection login --roots",
@@ -83,14 +89,15 @@ const ALIKE: [&str; 36] = [
 /// Options whose files are written, only referenced, or read as raw bytes.
 const NOT_READ: [&str; 4] = ["--admission", "--body", "--out", "--token-file"];
 
-fn is_heading(section: &str) -> bool {
-    section.ends_with(':') && !["Options:", "Exit codes:"].contains(&section)
-}
-
 /// Collects every option and argument whose value is a file, from the help texts of a command and
 /// its subcommands.
 fn find_readers(home: &Path, command: &[&str], found: &mut BTreeSet<String>) {
-    let help = run(home, &[command, &["--help"]].concat());
+    let listing = if command.is_empty() {
+        "commands"
+    } else {
+        "--help"
+    };
+    let help = run(home, &[command, &[listing]].concat());
     let help = String::from_utf8(help.stdout).unwrap();
     let (mut section, mut of_the_cluster) = ("", Vec::new());
     for line in help.lines().filter(|line| !line.is_empty()) {
@@ -100,8 +107,8 @@ fn find_readers(home: &Path, command: &[&str], found: &mut BTreeSet<String>) {
         }
         let words: Vec<&str> = line.split_whitespace().collect();
         let Some(first) = words.first() else { continue };
-        // The top-level help has its commands under several headings.
-        if section == "Commands:" || command.is_empty() && is_heading(section) {
+        // `chancery commands` has several headings.
+        if section == "Commands:" || command.is_empty() {
             let is_command = line.starts_with("  ") && !line.starts_with("   ");
             if is_command && *first != "help" {
                 find_readers(home, &[command, &[*first]].concat(), found);

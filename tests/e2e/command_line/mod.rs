@@ -27,6 +27,7 @@ mod revoked_credentials;
 mod saved_files;
 mod shell;
 mod signals;
+mod verbs;
 mod watching;
 mod workload;
 mod wrapped_program;

@@ -146,7 +146,7 @@ async fn start_with(gateways: usize, sign_in: &Value) -> (Deployment, Arc<Provid
         .unwrap();
     let binding = Binding {
         trust_domain: &listed.trust_domain,
-        spec: notes.spec.as_ref().unwrap(),
+        spec: &notes.spec.clone().unwrap().into(),
         sign_in: notes.changed_revision,
         generation: 0,
     };
@@ -157,7 +157,7 @@ async fn start_with(gateways: usize, sign_in: &Value) -> (Deployment, Arc<Provid
     );
     let request = v1::PutConnectionRequest {
         meta: None,
-        secret: Some(binding.seal(&key, tokens.unwrap()).unwrap()),
+        secret: Some(binding.seal(&key, tokens.unwrap()).unwrap().to_released()),
         spec: notes.spec.clone(),
         replaces_revision: notes.changed_revision,
     };

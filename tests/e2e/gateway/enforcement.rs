@@ -1,6 +1,6 @@
 //! Once a budget or a throttle is reported as enforced, gateways obey it, even under faults.
 
-use std::time::Duration;
+use std::{cell::Cell, time::Duration};
 
 use chancery_client::v1;
 use chancery_tests::{
@@ -19,6 +19,19 @@ async fn forwarded_of_ten(caller: &Caller) -> usize {
         forwarded += usize::from(caller.get("/small").await.status.is_success());
     }
     forwarded
+}
+
+/// Calls until the gateway refuses for `reason`. It may be unavailable for a moment in between.
+async fn forwarded_until_refused(caller: &Caller, reason: &str) -> usize {
+    let forwarded = Cell::new(0);
+    let is_refused = || async {
+        let answer = caller.get("/small").await;
+        forwarded.set(forwarded.get() + usize::from(answer.status.is_success()));
+        // Ten calls are more than any limit here allows.
+        (answer.reason() == Some(reason) || forwarded.get() == 10).then_some(())
+    };
+    until("the gateway reached the limit", is_refused).await;
+    forwarded.get()
 }
 
 /// Sets a call budget and waits until the cluster reports it as enforced at the gateways. Avoids
@@ -67,7 +80,8 @@ async fn an_enforced_budget_holds_whichever_node_is_paused() {
         enforce_budget(&deployment, (silent + 1) % 3, agent, 2).await;
         deployment.gateways[0].ready().await;
         // The monthly budget may reset during the test, so allow twice the limit.
-        assert!(forwarded_of_ten(caller).await <= 4, "node {silent}");
+        let forwarded = forwarded_until_refused(caller, "BUDGET_EXHAUSTED").await;
+        assert!((2..=4).contains(&forwarded), "node {silent}: {forwarded}");
         node.signal(Signal::CONT);
         deployment.cluster.serving(silent).await;
     }
@@ -80,11 +94,12 @@ async fn a_throttle_reported_as_enforced_holds_even_at_a_partitioned_gateway() {
     // Wait out the verifier leases that a newly started node must assume to exist.
     deployment.succeed(&["revoke", "a", "--reason=test"]);
     let caller = deployment.caller(0, &agent, "api").await;
+    assert_eq!(forwarded_of_ten(&caller).await, 10);
     deployment.gateways[0].cut_off();
     let shown = deployment.json(&["slow", "a", "--to=1", "--until=gateways", "--at-most=60"]);
     assert_eq!(shown["committed"]["gateways"], true);
     assert!(forwarded_of_ten(&caller).await <= 1);
     deployment.gateways[0].heal();
     deployment.gateways[0].ready().await;
-    assert!(forwarded_of_ten(&caller).await <= 1);
+    assert_eq!(forwarded_until_refused(&caller, "AGENT_THROTTLED").await, 1);
 }

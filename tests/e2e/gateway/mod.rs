@@ -1,6 +1,7 @@
 //! The gateway, and the proxy of `agent run`.
 
 mod accounts;
+mod api_kinds;
 mod assertions;
 mod budget_api;
 mod budgets;

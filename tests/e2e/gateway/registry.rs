@@ -46,7 +46,12 @@ pub(super) fn spec(name: &str) -> v1::ConnectionSpec {
 
 pub(super) fn sealed(key: &SealingKey, spec: v1::ConnectionSpec) -> v1::PutConnectionRequest {
     v1::PutConnectionRequest {
-        secret: Some(key.public().seal(TRUST_DOMAIN, &spec, SECRET).unwrap()),
+        secret: Some(
+            key.public()
+                .seal(TRUST_DOMAIN, &spec.clone().into(), SECRET)
+                .unwrap()
+                .to_released(),
+        ),
         spec: Some(spec),
         ..Default::default()
     }
@@ -133,8 +138,11 @@ fn assert_usable(message: &v1::WatchConnectionsResponse, key: &SealingKey, token
     let [connection] = &message.connections[..] else {
         panic!("{message:?}");
     };
-    let (spec, secret) = (connection.spec.as_ref(), connection.secret.as_ref());
-    let opened = key.open(&message.trust_domain, spec.unwrap(), secret.unwrap());
+    let (spec, secret) = (
+        connection.spec.clone().unwrap(),
+        connection.secret.clone().unwrap(),
+    );
+    let opened = key.open(&message.trust_domain, &spec.into(), &secret.into());
     assert_eq!(*opened.unwrap(), SECRET);
     let revision = UnverifiedToken::parse(token).unwrap().claims().rev;
     assert!(revision.0 >= connection.created_revision);
@@ -287,8 +295,8 @@ async fn only_admins_edit_connections_only_gateways_get_secrets_and_only_exact_g
     {
         let mut spec = spec(&format!("c{number}"));
         host.clone_into(&mut spec.upstreams[0].host);
-        let is_canonical =
-            Authority::of(&spec.upstreams[0]).is_ok_and(|authority| authority.host() == host);
+        let is_canonical = Authority::of(&spec.upstreams[0].clone().into())
+            .is_ok_and(|authority| authority.host() == host);
         let outcome = admin.put_connection(sealed(&key, spec)).await;
         assert_eq!(outcome.is_ok(), is_canonical, "{host}: {outcome:?}");
     }

@@ -58,3 +58,51 @@ async fn a_released_gateway_or_cli_cannot_bypass_a_money_budget() {
     d.succeed(&["budget", "remove", "--owner", OWNER, "usd/day"]);
     old.get("/probe").await.assert_ok();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
+async fn a_released_gateway_or_cli_cannot_ignore_a_stated_api_kind() {
+    let Some(released) = Release::LATEST.build() else {
+        return;
+    };
+    let mut d = Deployment::on(Cluster::of(1).await, 2, &[]).await;
+    let flags = d.flags();
+    assert_eq!(d.gateways[0].stop().await, Some(0));
+    let preset = ["--preset=openai-compatible", "--host=api.test"];
+    d.add_connection("usual", "secret", &preset).await;
+    d.add_connection(
+        "plain",
+        "secret",
+        &[&preset[..], &["--error-format=plain"]].concat(),
+    )
+    .await;
+    d.gateways[0].build = released.clone();
+    d.gateways[0].start(&flags).await;
+    let agent = d
+        .agent("a", &["connection:usual ANY /", "connection:plain ANY /"])
+        .await;
+    for (gateway, connection, status) in [(0, "usual", 200), (0, "plain", 404), (1, "plain", 200)] {
+        let answer = d
+            .caller(gateway, &agent, connection)
+            .await
+            .get("/probe")
+            .await;
+        assert_eq!(answer.status, status, "{connection} at {gateway}");
+    }
+
+    d.cluster.build = released;
+    chancery_tests::chancery::write_secret(&d.cluster.path().join("new.secret"), "new");
+    let replace = [
+        "connection",
+        "add",
+        "plain",
+        "--replace",
+        "--secret-file=new.secret",
+        "--error-format=plain",
+    ];
+    let refused = d.run(&[&replace[..], &preset].concat());
+    assert!(
+        String::from_utf8_lossy(&refused.stderr).contains("has the API kind `openai`"),
+        "{refused:?}"
+    );
+}

@@ -6,7 +6,6 @@ use std::{
 };
 
 use axum::{Router, serve::Listener};
-use rcgen::{CertificateParams, KeyPair};
 use tokio::{
     net::{TcpListener, TcpStream},
     task::JoinHandle,
@@ -29,11 +28,7 @@ impl HttpsServer {
     /// Binds a free loopback port, and generates a certificate for it.
     pub async fn bind() -> Self {
         let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let key = KeyPair::generate().unwrap();
-        let certificate = CertificateParams::new(vec!["127.0.0.1".to_owned()])
-            .unwrap()
-            .self_signed(&key)
-            .unwrap();
+        let (certificate, key) = crate::tls::loopback_certificate();
         let config = server_config(&certificate, &key, &[HTTP1, HTTP2]);
         Self {
             url: format!("https://{}", tcp.local_addr().unwrap()),

@@ -194,9 +194,7 @@ impl Issuer {
 }
 
 fn write_certificate(home: &Path) {
-    let key = rcgen::KeyPair::generate().unwrap();
-    let certificate = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]);
-    let certificate = certificate.unwrap().self_signed(&key).unwrap();
+    let (certificate, key) = crate::tls::loopback_certificate();
     fs::write(home.join("issuer.key"), key.serialize_pem()).unwrap();
     fs::write(home.join("issuer.pem"), certificate.pem()).unwrap();
 }

@@ -46,14 +46,13 @@ impl KubeApiServer {
             chancery_testing::skip("no kube-apiserver: `make interop-tools` needs micromamba");
             return None;
         }
-        let names = ["127.0.0.1", "localhost"].map(str::to_owned);
-        let tls = rcgen::generate_simple_self_signed(names).unwrap();
+        let (certificate, tls_key) = crate::tls::loopback_certificate();
         let port = free_port();
         let [etcd_url, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", free_port()));
         let mut server = Self {
             url: format!("https://127.0.0.1:{port}"),
             issuer: format!("https://localhost:{port}"),
-            root: tls.cert.pem(),
+            root: certificate.pem(),
             port,
             etcd_url: etcd_url.clone(),
             public_keys: String::new(),
@@ -61,7 +60,7 @@ impl KubeApiServer {
             home: tempfile::tempdir().unwrap(),
         };
         server.write("tls.pem", &server.root);
-        server.write("tls.key", &tls.signing_key.serialize_pem());
+        server.write("tls.key", &tls_key.serialize_pem());
         server.write(
             "users.csv",
             &format!("{ADMIN_TOKEN},admin,1,system:masters\n"),

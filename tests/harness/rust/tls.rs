@@ -9,6 +9,14 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
 };
 
+/// A self-signed certificate for a server on this machine, and its key.
+#[must_use]
+pub fn loopback_certificate() -> (Certificate, KeyPair) {
+    let names = ["127.0.0.1", "localhost"].map(str::to_owned);
+    let made = rcgen::generate_simple_self_signed(names).unwrap();
+    (made.cert, made.signing_key)
+}
+
 /// A client configuration that trusts `root`, presents `identity` and offers `protocols` (ALPN).
 pub fn config(root: &str, identity: Option<&Identity>, protocols: &[&[u8]]) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();

@@ -108,7 +108,7 @@ def generated_messages() -> Path:
     command = ["cargo", "check", "--workspace", "--bin", "chancery", "--message-format", "json"]
     events = map(json.loads, subprocess.check_output(command, cwd=ROOT).splitlines())
     wire = next(event for event in events if "out_dir" in event and "chancery-wire" in event["package_id"])
-    return Path(wire["out_dir"], "chancery.v1.rs")
+    return Path(wire["out_dir"], "released/chancery.v1.rs")
 
 
 def record(messages: Path) -> None:

@@ -27,6 +27,7 @@
 #![deny(unsafe_code)]
 
 mod algorithm;
+mod api_kind;
 mod audience;
 mod base64url;
 mod certificate_statement;
@@ -83,6 +84,8 @@ mod verified;
 mod wiped_stack;
 
 pub use algorithm::{Algorithm, AlgorithmError};
+#[doc(hidden)]
+pub use api_kind::{ApiKind, UnknownApiKind};
 pub use audience::{Audience, AudienceError, AudiencePattern};
 pub use base64url::EncodingError;
 pub use certificate_statement::{CERTIFICATE_STATEMENT, CertificateStatement};
@@ -121,3 +124,7 @@ pub use tool_call::{
 };
 pub use transaction::Transaction;
 pub use verified::Verified;
+
+/// How every join token begins.
+#[doc(hidden)]
+pub const JOIN_TOKEN_PREFIX: &str = "chancery-join-";

@@ -33,6 +33,24 @@ pub enum FileError {
         /// The error of the system.
         source: io::Error,
     },
+    /// The system refused to write the file.
+    #[error("`{}` cannot be written ({why}): check the directory, its owner and the disk", path.display())]
+    Write {
+        /// The file.
+        path: PathBuf,
+        /// The error of the system.
+        why: String,
+    },
+    /// The file was not created, because its path exists.
+    #[error(
+        "`{}` exists already and is never overwritten, because it may be in use: choose another path, \
+         or move the file away if you are sure that nothing depends on it",
+        path.display()
+    )]
+    Exists {
+        /// The file.
+        path: PathBuf,
+    },
     /// Other users may read the private key.
     #[error(
         "other users can read the private key `{0}` (mode {mode:03o}): run `chmod 600 {0}`, and \
@@ -62,6 +80,24 @@ pub enum FileError {
         /// The line, and what is wrong with it.
         why: NotText,
     },
+}
+
+impl FileError {
+    /// The error for a failed write to `path`.
+    #[must_use]
+    pub fn of_write(path: &Path, error: &io::Error) -> Self {
+        let (path, text) = (path.to_owned(), error.to_string());
+        // Omit the temporary file's path, which differs on every attempt.
+        let why = text
+            .split(" at path ")
+            .next()
+            .unwrap_or_default()
+            .to_owned();
+        match error.kind() {
+            io::ErrorKind::AlreadyExists => Self::Exists { path },
+            _ => Self::Write { path, why },
+        }
+    }
 }
 
 /// Whether a file's permissions must be checked before it is read.

@@ -10,6 +10,7 @@
 //! - [`PrivateKey`]: any form of private key, as PKCS#8.
 //! - [`certificates`]: the certificates in a PEM text.
 //! - [`certificate_paths`]: the paths at which the certificate of a key is looked for.
+//! - [`managed`]: writing and reading Chancery's own files.
 //! - [`durable`]: atomic file replacement, for every crate that writes files.
 
 #![forbid(unsafe_code)]
@@ -29,11 +30,14 @@ mod file;
 )]
 pub mod fuzz_targets;
 mod identity_files;
+pub mod managed;
 mod private_key;
+mod public_key;
 mod text;
 
 pub use certificate::{InvalidCertificate, certificate_paths, certificates};
 pub use file::{FileError, MAX_KEY_FILE, read, read_secret, read_text_from};
 pub use identity_files::IdentityFiles;
 pub use private_key::{InvalidKey, PrivateKey, is_encrypted};
+pub use public_key::{spki_from_pem, spki_pem};
 pub use text::{NotText, decode, pem_lines};

@@ -3,173 +3,66 @@
 
 use std::fmt;
 
-use crate::{log, peer, v1};
+use crate::{api, log, peer, v1};
 
-impl fmt::Debug for v1::MintResponse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MintResponse")
-            .field("token_id", &self.token_id)
-            .field("expires_at", &self.expires_at)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::MintAssertionRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MintAssertionRequest")
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::MintAssertionResponse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MintAssertionResponse")
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::OpenStream {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OpenStream").finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::EnrolRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EnrolRequest")
-            .field("meta", &self.meta)
-            .field("description", &self.description)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::EnrolByPlatformRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EnrolByPlatformRequest")
-            .field("meta", &self.meta)
-            .field("description", &self.description)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::SignInRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SignInRequest")
-            .field("meta", &self.meta)
-            .field("lasts", &self.lasts)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::ExchangeRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ExchangeRequest")
-            .field("request", &self.request)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::RedeemRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RedeemRequest")
-            .field("audience", &self.audience)
-            .field("transaction", &self.transaction)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::KeyProof {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KeyProof")
-            .field("method", &self.method)
-            .field("url", &self.url)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::VerifyRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("VerifyRequest")
-            .field("audience", &self.audience)
-            .field("min_revision", &self.min_revision)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::RevokeRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RevokeRequest")
-            .field("meta", &self.meta)
-            .field("credential", &self.credential)
-            .finish()
-    }
-}
-
-impl fmt::Debug for v1::CheckRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CheckRequest")
-            .field("credential", &self.credential)
-            .field("min_revision", &self.min_revision)
-            .finish()
-    }
-}
-
-impl fmt::Debug for v1::revoke_request::Credential {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Token(_) => f.write_str("Token(..)"),
-            Self::TokenId(id) => f.debug_tuple("TokenId").field(id).finish(),
+/// Implements `Debug` for each message of a module, with only the listed fields.
+macro_rules! show_only {
+    ($module:ident: $($message:ident { $($field:ident),* })+) => {$(
+        impl fmt::Debug for $module::$message {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_struct(stringify!($message))
+                    $(.field(stringify!($field), &self.$field))*
+                    .finish_non_exhaustive()
+            }
         }
-    }
+    )+};
 }
 
-impl fmt::Debug for v1::check_request::Credential {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Token(_) => f.write_str("Token(..)"),
-            Self::Facts(facts) => f.debug_tuple("Facts").field(facts).finish(),
+/// Implements `Debug` for a `oneof` of a token and one harmless case.
+macro_rules! hide_token {
+    ($oneof:ty, $harmless:ident) => {
+        impl fmt::Debug for $oneof {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                match self {
+                    Self::Token(_) => f.write_str("Token(..)"),
+                    Self::$harmless(value) => {
+                        f.debug_tuple(stringify!($harmless)).field(value).finish()
+                    }
+                }
+            }
         }
-    }
+    };
 }
 
-impl fmt::Debug for v1::Credential {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Credential").field(&self.credential).finish()
-    }
-}
-
-impl fmt::Debug for v1::credential::Credential {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Token(_) => f.write_str("Token(..)"),
-            Self::Facts(facts) => f.debug_tuple("Facts").field(facts).finish(),
+macro_rules! redact_public_api {
+    ($module:ident) => {
+        show_only! { $module:
+            CheckRequest { credential, min_revision }
+            Credential { credential }
+            EnrolByPlatformRequest { meta, description }
+            EnrolRequest { meta, description }
+            ExchangeRequest { request }
+            KeyProof { method, url }
+            MintAssertionRequest {}
+            MintAssertionResponse {}
+            MintResponse { token_id, expires_at }
+            OpenStream {}
+            RedeemRequest { audience, transaction }
+            RevokeRequest { meta, credential }
+            SealedSecret { key_id }
+            SignInRequest { meta, lasts }
+            VerifyRequest { audience, min_revision }
         }
-    }
+        hide_token!($module::check_request::Credential, Facts);
+        hide_token!($module::credential::Credential, Facts);
+        hide_token!($module::revoke_request::Credential, TokenId);
+    };
 }
 
-impl fmt::Debug for v1::SealedSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SealedSecret")
-            .field("key_id", &self.key_id)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for log::SealedSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SealedSecret")
-            .field("key_id", &self.key_id)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for peer::ProposeRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ProposeRequest")
-            .field("from", &self.from)
-            .finish_non_exhaustive()
-    }
-}
+redact_public_api!(api);
+redact_public_api!(v1);
+show_only! { log: SealedSecret { key_id } }
+show_only! { peer: ProposeRequest { from } }
 
 #[cfg(test)]
 mod tests {

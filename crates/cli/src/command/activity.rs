@@ -7,7 +7,7 @@ use chancery_admin::{
     caller::agent_id,
     time::{DurationArg, instant},
 };
-use chancery_client::v1;
+use chancery_client::api;
 use clap::Args;
 use serde::Serialize;
 
@@ -125,17 +125,18 @@ pub async fn run(args: &ActivityArgs, output: Output) -> Result<(), Failure> {
         Some(agent) => agent_id(&client, agent).await?,
         None => String::new(),
     };
-    let mut request = v1::ListActivityRequest {
+    let mut request = api::ListActivityRequest {
         min_revision: args.read.min_revision(),
         agent,
         owner: args.owner.clone().unwrap_or_default(),
         unused_for: args.unused.and_then(|duration| duration.0.try_into().ok()),
         page_size: PAGE,
         page_token: String::new(),
+        ..Default::default()
     };
     let mut agents: Vec<AgentView> = Vec::new();
     let (nodes, known_since) = loop {
-        let page = client.list_activity(request.clone()).await?;
+        let page = client.send(request.clone()).await?;
         agents.extend(page.agents.into_iter().map(AgentView::of));
         if page.next_page_token.is_empty() {
             break (page.nodes, page.known_since);
@@ -156,7 +157,7 @@ pub async fn run(args: &ActivityArgs, output: Output) -> Result<(), Failure> {
             ));
         }
     }
-    let late = |node: &&v1::ReportingNode| node.reported_ms.is_none_or(|ms| ms > LATE_MS);
+    let late = |node: &&api::ReportingNode| node.reported_ms.is_none_or(|ms| ms > LATE_MS);
     let late: Vec<_> = nodes
         .iter()
         .filter(late)
@@ -197,7 +198,7 @@ fn show(args: &ActivityArgs, agents: &[AgentView], output: Output) -> Result<(),
 }
 
 impl AgentView {
-    fn of(agent: v1::AgentActivity) -> Self {
+    fn of(agent: api::AgentActivity) -> Self {
         Self {
             agent: agent.agent,
             owners: agent.owners,
@@ -225,7 +226,7 @@ impl AgentView {
 }
 
 impl UseView {
-    fn of(used: v1::AgentUse) -> Self {
+    fn of(used: api::AgentUse) -> Self {
         let is_called = matches!(used.kind.as_str(), "audience" | "grant");
         Self {
             kind: used.kind,
@@ -249,20 +250,20 @@ mod tests {
 
     #[test]
     fn zero_calls_are_distinguished_from_unreported_calls() {
-        let entry = |kind: &str, calls_reported| v1::AgentUse {
+        let entry = |kind: &str, calls_reported| api::AgentUse {
             kind: kind.to_owned(),
             calls_reported,
-            ..v1::AgentUse::default()
+            ..api::AgentUse::default()
         };
-        let shown = json!(AgentView::of(v1::AgentActivity {
-            calls: Some(v1::CallActivity::default()),
+        let shown = json!(AgentView::of(api::AgentActivity {
+            calls: Some(api::CallActivity::default()),
             uses: vec![
                 entry("grant", true),
                 entry("grant", false),
                 entry("key", false),
                 entry("reporting", true),
             ],
-            ..v1::AgentActivity::default()
+            ..api::AgentActivity::default()
         }));
         for (_, pointer) in COLUMNS.iter().chain(&CALL_COLUMNS) {
             assert!(shown.pointer(pointer).is_some(), "{pointer}");

@@ -7,7 +7,7 @@ use chancery_admin::{
     connection::grants::{self, connection_of},
     grant::{Grant, GrantView, audience},
 };
-use chancery_client::{Client, reasons, v1};
+use chancery_client::{Client, api, reasons};
 use chancery_connection::rule_from_message;
 use chancery_credential::ToolCalls;
 use clap::Args;
@@ -61,7 +61,7 @@ struct AllowView {
 pub async fn run(args: &AllowArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let id = agent_id(&client, &args.agent).await?;
-    let mut grants: Vec<v1::Grant> = args.grants.iter().map(granted).collect();
+    let mut grants: Vec<api::Grant> = args.grants.iter().map(granted).collect();
     grants::resolve(&client, &mut grants, output.notes()).await?;
     let (agent, new) = match get_agent(&client, &id, String::new()).await {
         Ok(former) => (extend(args, &client, former, &grants).await?, false),
@@ -116,7 +116,7 @@ pub async fn run(args: &AllowArgs, output: Output) -> Result<(), Failure> {
 
 /// Adds `bearer` to a grant for an `http://` audience, because a service without TLS cannot check
 /// certificate-bound tokens.
-fn granted(grant: &Grant) -> v1::Grant {
+fn granted(grant: &Grant) -> api::Grant {
     let mut grant = grant.0.clone();
     grant.bearer |= audience(&grant).starts_with("http://");
     grant
@@ -126,9 +126,9 @@ async fn register(
     args: &AllowArgs,
     client: &Client,
     id: &str,
-    grants: Vec<v1::Grant>,
+    grants: Vec<api::Grant>,
     output: Output,
-) -> Result<v1::Agent, Failure> {
+) -> Result<api::Agent, Failure> {
     let owner = match &args.owner {
         Some(owner) => owner.clone(),
         None => own_name(client).await?,
@@ -141,16 +141,16 @@ async fn register(
         ));
     }
     let write = args.write.request()?;
-    let request = v1::RegisterRequest {
+    let request = api::RegisterRequest {
         meta: write.meta(),
-        agent: Some(v1::AgentSpec {
+        agent: Some(api::AgentSpec {
             id: id.to_owned(),
             owners: vec![owner],
             grants,
-            ..v1::AgentSpec::default()
+            ..api::AgentSpec::default()
         }),
     };
-    let registered = write.send(client.register(request)).await?;
+    let registered = write.send(client.send(request)).await?;
     registered.agent.ok_or_else(|| Failure::unexpected("agent"))
 }
 
@@ -158,9 +158,9 @@ async fn register(
 async fn extend(
     args: &AllowArgs,
     client: &Client,
-    former: v1::Agent,
-    grants: &[v1::Grant],
-) -> Result<v1::Agent, Failure> {
+    former: api::Agent,
+    grants: &[api::Grant],
+) -> Result<api::Agent, Failure> {
     let mut spec = former.spec.clone().unwrap_or_default();
     if let Some(wider) = grants.iter().find_map(|new| wider(&spec.grants, new)) {
         return Err(Failure::usage(format_args!(
@@ -179,26 +179,27 @@ async fn extend(
         return Ok(former);
     }
     let write = args.write.request()?;
-    let request = v1::UpdateRequest {
+    let request = api::UpdateRequest {
         meta: write.meta(),
         agent: Some(spec),
         keep_held: false,
         changed_at: former.changed_at,
+        ..Default::default()
     };
-    let updated = write.send(client.update_agent(request)).await?;
+    let updated = write.send(client.send(request)).await?;
     updated.agent.ok_or_else(|| Failure::unexpected("agent"))
 }
 
 /// Finds an existing grant that covers `new` with fewer conditions, which would make the new
 /// conditions ineffective.
-fn wider<'a>(grants: &'a [v1::Grant], new: &v1::Grant) -> Option<&'a v1::Grant> {
+fn wider<'a>(grants: &'a [api::Grant], new: &api::Grant) -> Option<&'a api::Grant> {
     let end = |until: u64| if until == 0 { u64::MAX } else { until };
-    let depth = |grant: &v1::Grant| grant.depth.unwrap_or(u32::MAX);
+    let depth = |grant: &api::Grant| grant.depth.unwrap_or(u32::MAX);
     // A grant without rules allows nothing at a connection.
-    let allows_all = |grant: &v1::Grant| {
+    let allows_all = |grant: &api::Grant| {
         grant.tool_calls.is_empty() && (connection_of(new).is_none() || !new.scopes.is_empty())
     };
-    let covers = |grant: &&v1::Grant| {
+    let covers = |grant: &&api::Grant| {
         audience(grant) == audience(new)
             && new.scopes.iter().all(|scope| grant.scopes.contains(scope))
             && grant.from <= new.from
@@ -206,7 +207,7 @@ fn wider<'a>(grants: &'a [v1::Grant], new: &v1::Grant) -> Option<&'a v1::Grant> 
             && depth(grant) >= depth(new)
             && (allows_all(grant) || grant.tool_calls == new.tool_calls)
     };
-    let has_fewer = |grant: &&v1::Grant| {
+    let has_fewer = |grant: &&api::Grant| {
         (
             grant.from,
             end(grant.until),
@@ -221,7 +222,7 @@ fn wider<'a>(grants: &'a [v1::Grant], new: &v1::Grant) -> Option<&'a v1::Grant> 
 
 /// Whether `broad` has a path rule, or a wider rule, beside which the argument limits of `limited`
 /// may have no effect.
-fn may_bypass_limits(broad: &v1::Grant, limited: &v1::Grant) -> bool {
+fn may_bypass_limits(broad: &api::Grant, limited: &api::Grant) -> bool {
     let [wide, narrow] = [broad, limited]
         .map(|it| Vec::from_iter(it.tool_calls.iter().filter_map(rule_from_message)));
     let is_bypassed = |narrow: &ToolCalls| {
@@ -238,11 +239,11 @@ fn may_bypass_limits(broad: &v1::Grant, limited: &v1::Grant) -> bool {
 
 /// Adds a grant, merging its scopes into a grant with the same audience and conditions, so that one
 /// token can carry them all. A grant that differs only by a later expiry extends the existing one.
-fn add(grants: &mut Vec<v1::Grant>, new: &v1::Grant) {
+fn add(grants: &mut Vec<api::Grant>, new: &api::Grant) {
     let prolonged = grants.iter_mut().find(|grant| {
         let until = grant.until;
         **grant
-            == v1::Grant {
+            == api::Grant {
                 until,
                 ..new.clone()
             }
@@ -254,10 +255,10 @@ fn add(grants: &mut Vec<v1::Grant>, new: &v1::Grant) {
         };
         return;
     }
-    let of_same = |grant: &&mut v1::Grant| {
+    let of_same = |grant: &&mut api::Grant| {
         let scopes = grant.scopes.clone();
         **grant
-            == v1::Grant {
+            == api::Grant {
                 scopes,
                 ..new.clone()
             }
@@ -286,12 +287,13 @@ async fn own_name(client: &Client) -> Result<String, Failure> {
 /// Registers the owner if it is missing. Returns true if it was created.
 async fn add_owner(args: &AllowArgs, client: &Client, name: &str) -> Result<bool, Failure> {
     let write = args.write.request()?;
-    let request = v1::AddOwnerRequest {
+    let request = api::AddOwnerRequest {
         meta: write.meta(),
         name: name.to_owned(),
         description: String::new(),
+        ..Default::default()
     };
-    let added = write.send(client.add_owner(request)).await;
+    let added = write.send(client.send(request)).await;
     match added {
         Err(failure) if failure.reason != OWNER_EXISTS => Err(failure),
         added => Ok(added.is_ok()),

@@ -5,7 +5,7 @@ use chancery_admin::{
     grant::GrantView,
     time::{Moment, instant},
 };
-use chancery_client::v1;
+use chancery_client::api;
 use clap::Args;
 use serde::Serialize;
 
@@ -137,12 +137,20 @@ pub async fn run(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
     let meta = write.meta();
     let client = args.cluster.client()?;
     let (committed, done) = if args.decline {
-        let request = v1::DeclineRequest { meta, number };
-        let declined = write.send(client.decline(request)).await?;
+        let request = api::DeclineRequest {
+            meta,
+            number,
+            ..Default::default()
+        };
+        let declined = write.send(client.send(request)).await?;
         (declined.committed, "declined")
     } else {
-        let request = v1::ApproveRequest { meta, number };
-        let approved = write.send(client.approve(request)).await?;
+        let request = api::ApproveRequest {
+            meta,
+            number,
+            ..Default::default()
+        };
+        let approved = write.send(client.send(request)).await?;
         (approved.committed, "approved")
     };
     let committed = write.committed(committed).await?;
@@ -151,9 +159,7 @@ pub async fn run(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
 
 async fn list(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let listed = client
-        .list_pending(v1::ListPendingRequest::default())
-        .await?;
+    let listed = client.send(api::ListPendingRequest::default()).await?;
     let views: Vec<_> = listed.commands.into_iter().map(PendingView::of).collect();
     if output.is_json() {
         return output.list(&views, &COLUMNS);
@@ -182,7 +188,7 @@ async fn list(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
 }
 
 impl PendingView {
-    fn of(pending: v1::PendingCommand) -> Self {
+    fn of(pending: api::PendingCommand) -> Self {
         Self {
             number: pending.number,
             sent: Moment::format(pending.sent_ms),
@@ -198,7 +204,7 @@ impl PendingView {
 }
 
 impl GainView {
-    fn of(gain: v1::Gain) -> Self {
+    fn of(gain: api::Gain) -> Self {
         Self {
             subject: gain.subject,
             kind: gain.kind,

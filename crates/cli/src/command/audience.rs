@@ -1,14 +1,14 @@
 //! `chancery audience`: sets the signing algorithm and status list option for each audience.
 
 use chancery_admin::Failure;
-use chancery_client::v1;
+use chancery_client::api;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    read::ReadArgs,
+    read::{ReadArgs, Selection},
     write_args::WriteArgs,
 };
 
@@ -25,6 +25,7 @@ pub enum AudienceCommand {
     /// revoked. The service needs a library that supports status lists, but no Chancery-specific
     /// code. Tokens that refer to a status list are signed with ES256 unless you choose another
     /// algorithm.
+    #[command(visible_aliases = ["add", "update"])]
     Put(PutArgs),
     /// List the audiences that have non-default settings
     List(ListArgs),
@@ -66,6 +67,8 @@ enum Algorithm {
 /// Arguments of `audience list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
+    #[command(flatten)]
+    selection: Selection,
     #[command(flatten)]
     read: ReadArgs,
     #[command(flatten)]
@@ -113,55 +116,53 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         Some(Algorithm::EdDsa) => "EdDSA",
         None => "",
     };
-    let mut request = v1::PutAudienceRequest {
+    let mut request = api::PutAudienceRequest {
         meta: write.meta(),
-        ..v1::PutAudienceRequest::default()
+        ..api::PutAudienceRequest::default()
     };
     let (audience, algorithm) = (args.audience.clone(), algorithm.to_owned());
     if args.status_list || args.no_status_list {
-        request.change = Some(v1::AudienceChange {
+        request.change = Some(api::AudienceChange {
             audience,
             algorithm,
             status_list: Some(args.status_list),
         });
     } else {
         // Use the `settings` field, which nodes of older releases understand too.
-        request.settings = Some(v1::AudienceSettings {
+        request.settings = Some(api::AudienceSettings {
             audience,
             algorithm,
-            ..v1::AudienceSettings::default()
+            ..api::AudienceSettings::default()
         });
     }
-    let put = write
-        .send(args.cluster.client()?.put_audience(request))
-        .await?;
+    let put = write.send(args.cluster.client()?.send(request)).await?;
     let committed = write.committed(put.committed).await?;
     output.committed(&args.audience, committed)
 }
 
 async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
-    let request = v1::ListAudiencesRequest {
+    let request = api::ListAudiencesRequest {
         min_revision: args.read.min_revision(),
+        ..Default::default()
     };
-    let listed = args.cluster.client()?.list_audiences(request).await?;
-    let view = |settings: v1::AudienceSettings| AudienceView {
+    let listed = args.cluster.client()?.send(request).await?;
+    let view = |settings: api::AudienceSettings| AudienceView {
         audience: settings.audience,
         algorithm: settings.algorithm,
         status_list: settings.status_list,
     };
     let views: Vec<_> = listed.audiences.into_iter().map(view).collect();
-    output.list(&views, &COLUMNS)
+    args.selection.print(output, &views, &COLUMNS)
 }
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = v1::RemoveAudienceRequest {
+    let request = api::RemoveAudienceRequest {
         meta: write.meta(),
         audience: args.audience.clone(),
+        ..Default::default()
     };
-    let removed = write
-        .send(args.cluster.client()?.remove_audience(request))
-        .await?;
+    let removed = write.send(args.cluster.client()?.send(request)).await?;
     let committed = write.committed(removed.committed).await?;
     output.committed(&args.audience, committed)
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use chancery_admin::{Failure, time::instant};
-use chancery_admission::create_private_directory;
+use chancery_files::managed::create_private_directory;
 use chancery_supervisor::svid::{SVID_FILE, certify, check, write};
 use clap::{Args, Subcommand};
 use serde::Serialize;

@@ -9,8 +9,8 @@ use std::{
 };
 
 use chancery_admin::{Failure, time::DurationArg};
-use chancery_admission::{create_private_directory, write_new_private};
 use chancery_console::{Console, own_address};
+use chancery_files::managed::{create_private_directory, write_new_private};
 use clap::Args;
 use serde::Serialize;
 use tokio::{net::TcpListener, process::Command};

@@ -6,7 +6,7 @@ use chancery_admin::{
     connection::{Registry, grants::connection_of, operations::Catalog},
     grant::{Grant, GrantView, audience},
 };
-use chancery_client::v1;
+use chancery_client::api;
 use clap::Args;
 
 use super::agent::change::replace;
@@ -71,11 +71,12 @@ pub async fn run(args: &DisallowArgs, output: Output) -> Result<(), Failure> {
             spec.grant_sets.join(", ")
         ));
     }
-    let request = v1::UpdateRequest {
+    let request = api::UpdateRequest {
         meta: write.meta(),
         agent: Some(spec),
         keep_held: args.keep_tokens,
         changed_at: agent.changed_at,
+        ..Default::default()
     };
     replace(&client, &write, request, output).await?;
     notes.iter().for_each(|note| output.note_always(note));
@@ -83,17 +84,17 @@ pub async fn run(args: &DisallowArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// A grant, or an audience alone.
-fn selector(text: &str) -> Result<v1::Grant, Failure> {
+fn selector(text: &str) -> Result<api::Grant, Failure> {
     match text.split_ascii_whitespace().count() {
-        1 => Ok(v1::Grant {
+        1 => Ok(api::Grant {
             audience: text.trim().to_owned(),
-            ..v1::Grant::default()
+            ..api::Grant::default()
         }),
         _ => text.parse::<Grant>().map(|it| it.0).map_err(Failure::usage),
     }
 }
 
-fn listed<'a>(grants: impl Iterator<Item = &'a v1::Grant>) -> String {
+fn listed<'a>(grants: impl Iterator<Item = &'a api::Grant>) -> String {
     let texts = Vec::from_iter(grants.map(|it| format!("'{}'", GrantView::from(it.clone()))));
     if texts.is_empty() {
         "none".to_owned()
@@ -103,10 +104,10 @@ fn listed<'a>(grants: impl Iterator<Item = &'a v1::Grant>) -> String {
 }
 
 /// Removes what `named` names, and returns whether all of it was found.
-fn remove(grants: &mut Vec<v1::Grant>, mut named: v1::Grant) -> bool {
+fn remove(grants: &mut Vec<api::Grant>, mut named: api::Grant) -> bool {
     named.tool_calls = named.tool_calls.iter().map(sorted).collect();
-    let options = |it: &v1::Grant| (it.max_ttl_seconds, it.from, it.until, it.depth);
-    let has_options = options(&named) != options(&v1::Grant::default());
+    let options = |it: &api::Grant| (it.max_ttl_seconds, it.from, it.until, it.depth);
+    let has_options = options(&named) != options(&api::Grant::default());
     // At a service, rules are conditions on the scopes, and a grant without any allows more.
     let removes_rules = connection_of(&named).is_some() && named.scopes.is_empty();
     let (mut missing, mut is_found) = (named.clone(), false);
@@ -145,7 +146,7 @@ fn take<T>(items: &mut Vec<T>, matches: impl Fn(&T) -> bool) -> bool {
     had_items && items.is_empty()
 }
 
-fn sorted(rule: &v1::ToolCalls) -> v1::ToolCalls {
+fn sorted(rule: &api::ToolCalls) -> api::ToolCalls {
     let mut rule = rule.clone();
     rule.actions.sort();
     rule.locations.sort();

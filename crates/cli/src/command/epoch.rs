@@ -1,7 +1,7 @@
 //! `chancery epoch`: signing keys and their epochs.
 
 use chancery_admin::{Failure, write::CommittedView};
-use chancery_client::v1::{self, issuer::State, revoke_key_request::Keys};
+use chancery_client::api::{self, issuer::State, revoke_key_request::Keys};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -155,12 +155,13 @@ impl EpochCommand {
 }
 
 async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
-    let request = v1::ListKeysRequest {
+    let request = api::ListKeysRequest {
         min_revision: args.read.min_revision(),
+        ..Default::default()
     };
-    let keys = args.cluster.client()?.list_keys(request).await?;
+    let keys = args.cluster.client()?.send(request).await?;
     let newest = keys.epoch;
-    let view = |issuer: v1::Issuer| IssuerView {
+    let view = |issuer: api::Issuer| IssuerView {
         newest_epoch: issuer.epoch == newest,
         state: match State::try_from(issuer.state) {
             Ok(State::Open) => "open",
@@ -187,13 +188,12 @@ async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
 
 async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = v1::RotateRequest {
+    let request = api::RotateRequest {
         meta: write.meta(),
         emergency: args.emergency,
+        ..Default::default()
     };
-    let rotated = write
-        .send(args.cluster.client()?.rotate_keys(request))
-        .await?;
+    let rotated = write.send(args.cluster.client()?.send(request)).await?;
     let view = RotateView {
         epoch: rotated.epoch,
         lead: rotated.lead.map(|lead| lead.to_string()),
@@ -217,12 +217,13 @@ const JWKS_CACHE_WARNING: &str = "Verifiers that cache the JWKS beyond its max-a
 
 async fn revoke(args: &RevokeArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.stop(&args.cluster, output)?;
-    let request = v1::RevokeKeyRequest {
+    let request = api::RevokeKeyRequest {
         meta: write.meta(),
         keys: args.keys.keys(),
+        ..Default::default()
     };
     let revoked = write
-        .send(args.cluster.client()?.revoke_keys(request.clone()))
+        .send(args.cluster.client()?.send(request.clone()))
         .await?;
     let view = RevokeView {
         issuers: revoked.issuers,

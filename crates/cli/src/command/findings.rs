@@ -11,7 +11,7 @@ use chancery_admin::{
     time::{DurationArg, Moment},
     write::CommittedView,
 };
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -159,7 +159,7 @@ const SLOW_COLUMNS: [Column; 5] = [
 ];
 
 impl FindingView {
-    fn of(finding: &v1::Finding) -> Self {
+    fn of(finding: &api::Finding) -> Self {
         Self {
             number: finding.number,
             raised: Moment::format(finding.raised_ms),
@@ -177,12 +177,13 @@ impl FindingView {
     }
 }
 
-async fn list(args: &FindingsArgs, client: &Client) -> Result<Vec<v1::Finding>, Failure> {
-    let request = v1::ListFindingsRequest {
+async fn list(args: &FindingsArgs, client: &Client) -> Result<Vec<api::Finding>, Failure> {
+    let request = api::ListFindingsRequest {
         min_revision: args.read.min_revision(),
         closed: args.all,
+        ..Default::default()
     };
-    let listed = client.list_findings(request).await?;
+    let listed = client.send(request).await?;
     Ok(listed.findings)
 }
 
@@ -243,23 +244,22 @@ pub async fn run(args: &FindingsArgs, output: Output) -> Result<(), Failure> {
 
 async fn close_finding(args: &CloseArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = v1::CloseFindingRequest {
+    let request = api::CloseFindingRequest {
         meta: write.meta(),
         number: args.number,
         safe: args.safe,
+        ..Default::default()
     };
-    let closed = write
-        .send(args.cluster.client()?.close_finding(request))
-        .await?;
+    let closed = write.send(args.cluster.client()?.send(request)).await?;
     let committed = write.committed(closed.committed).await?;
     output.committed(&format!("finding {}", args.number), committed)
 }
 
 /// Whether an agent is throttled. `false` if that cannot be read.
 pub async fn is_throttled(client: &Client, agent: &str) -> bool {
-    let listed = client.list_findings(v1::ListFindingsRequest::default());
+    let listed = client.send(api::ListFindingsRequest::default());
     let now_ms = Moment::Ago(Duration::ZERO).milliseconds(SystemTime::now());
-    let throttles = |finding: &v1::Finding| {
+    let throttles = |finding: &api::Finding| {
         finding.agent == agent && finding.slowed_until_ms.is_some_and(|until| until > now_ms)
     };
     (listed.await).is_ok_and(|listed| listed.findings.iter().any(throttles))
@@ -268,13 +268,14 @@ pub async fn is_throttled(client: &Client, agent: &str) -> bool {
 pub async fn slow(args: &SlowArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let write = args.write.request()?;
-    let request = v1::SlowAgentRequest {
+    let request = api::SlowAgentRequest {
         meta: write.meta(),
         agent: agent_id(&client, &args.agent).await?,
         tokens: args.to.unwrap_or(0),
         lasts: args.lasts.0.try_into().ok(),
+        ..Default::default()
     };
-    let slowed = write.send(client.slow_agent(request.clone())).await?;
+    let slowed = write.send(client.send(request.clone())).await?;
     let view = SlowView {
         agent: request.agent,
         tokens: slowed.tokens,

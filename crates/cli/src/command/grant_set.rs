@@ -7,7 +7,7 @@ use chancery_admin::{
     pages,
     write::CommittedView,
 };
-use chancery_client::{Client, reasons, v1};
+use chancery_client::{Client, api, reasons};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -23,7 +23,10 @@ use crate::{
 /// set, and refuses new ones until `chancery resume grant-set NAME`.
 #[derive(Debug, Subcommand)]
 pub enum GrantSetCommand {
+    /// Create a grant set
+    Add(PutArgs),
     /// Create a grant set, or replace all of its grants
+    #[command(visible_aliases = ["update"])]
     Put(PutArgs),
     /// Choose which owners' teams may give a grant set to their agents
     ///
@@ -150,8 +153,8 @@ const PUT_COLUMNS: [Column; 5] = [
     ("consistency token", "/committed/consistency_token"),
 ];
 
-impl From<v1::GrantSet> for GrantSetView {
-    fn from(set: v1::GrantSet) -> Self {
+impl From<api::GrantSet> for GrantSetView {
+    fn from(set: api::GrantSet) -> Self {
         Self {
             name: set.name,
             suspended: set.suspended,
@@ -166,6 +169,7 @@ impl From<v1::GrantSet> for GrantSetView {
 impl GrantSetCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
+            Self::Add(args) => add(args, output).await,
             Self::Put(args) => put(args, output).await,
             Self::Share(args) => share(args, output).await,
             Self::Get(args) => get(args, output).await,
@@ -175,17 +179,31 @@ impl GrantSetCommand {
     }
 }
 
+async fn add(args: &PutArgs, output: Output) -> Result<(), Failure> {
+    let request = api::GetGrantSetRequest {
+        name: args.name.clone(),
+        ..Default::default()
+    };
+    let exists = match args.cluster.client()?.send(request).await {
+        Err(error) if error.reason() == Some("GRANT_SET_UNKNOWN") => false,
+        found => found?.grant_set.is_some(),
+    };
+    args.write.check_new("grant-set", &args.name, exists)?;
+    put(args, output).await
+}
+
 async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let mut request = v1::PutGrantSetRequest {
+    let mut request = api::PutGrantSetRequest {
         meta: write.meta(),
         name: args.name.clone(),
         grants: args.grants.iter().map(|grant| grant.0.clone()).collect(),
         keep_held: args.keep_tokens,
+        ..Default::default()
     };
     let client = args.cluster.client()?;
     grants::resolve(&client, &mut request.grants, output.notes()).await?;
-    let put = write.send(client.put_grant_set(request)).await?;
+    let put = write.send(client.send(request)).await?;
     let view = PutView {
         grant_set: put.grant_set.map(GrantSetView::from),
         held_killed: put.held_killed,
@@ -196,14 +214,13 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
 
 async fn share(args: &ShareArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = v1::ShareGrantSetRequest {
+    let request = api::ShareGrantSetRequest {
         meta: write.meta(),
         name: args.name.clone(),
         owners: args.owners.clone(),
+        ..Default::default()
     };
-    let shared = write
-        .send(args.cluster.client()?.share_grant_set(request))
-        .await?;
+    let shared = write.send(args.cluster.client()?.send(request)).await?;
     let committed = write.committed(shared.committed).await?;
     output.committed(&format!("grant set {}", args.name), committed)
 }
@@ -218,12 +235,13 @@ async fn grant_set(
     client: &Client,
     name: &str,
     min_revision: String,
-) -> Result<v1::GrantSet, Failure> {
-    let request = v1::GetGrantSetRequest {
+) -> Result<api::GrantSet, Failure> {
+    let request = api::GetGrantSetRequest {
         name: name.to_owned(),
         min_revision,
+        ..Default::default()
     };
-    let answer = client.get_grant_set(request).await?;
+    let answer = client.send(request).await?;
     answer
         .grant_set
         .ok_or_else(|| Failure::unexpected("grant set"))
@@ -232,7 +250,7 @@ async fn grant_set(
 async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let mut views = Vec::new();
-    let request = v1::ListGrantSetsRequest {
+    let request = api::ListGrantSetsRequest {
         min_revision: args.read.min_revision(),
         ..Default::default()
     };
@@ -244,9 +262,10 @@ async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.write.stop(&args.cluster, output);
     let call = |meta| {
-        client.remove_grant_set(v1::RemoveGrantSetRequest {
+        client.send(api::RemoveGrantSetRequest {
             meta,
             name: args.name.clone(),
+            ..Default::default()
         })
     };
     let is_gone = async || match grant_set(&client, &args.name, String::new()).await {

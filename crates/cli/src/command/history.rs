@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use chancery_admin::{Failure, caller::agent_id, time::Moment};
-use chancery_client::v1;
+use chancery_client::api;
 use clap::Args;
 use serde::Serialize;
 
@@ -98,7 +98,7 @@ const COLUMNS: [Column; 9] = [
 ];
 
 impl EntryView {
-    fn of(entry: v1::HistoryEntry) -> Self {
+    fn of(entry: api::HistoryEntry) -> Self {
         let request_id = entry.request_id.unwrap_or_default();
         Self {
             revision: entry.revision,
@@ -134,7 +134,7 @@ pub async fn run(args: &HistoryArgs, output: Output) -> Result<(), Failure> {
     let mut views: Vec<EntryView> = Vec::new();
     let mut cut = false;
     loop {
-        let page = client.list_history(request.clone()).await?;
+        let page = client.send(request.clone()).await?;
         views.extend(page.entries.into_iter().map(EntryView::of));
         let enough = args.limit != 0 && views.len() >= args.limit;
         if page.next_page_token.is_empty() || enough {
@@ -178,13 +178,13 @@ fn brief(details: &str) -> String {
 }
 
 impl HistoryArgs {
-    fn request(&self, now: SystemTime) -> v1::ListHistoryRequest {
+    fn request(&self, now: SystemTime) -> api::ListHistoryRequest {
         let moment = |when: Option<Moment>| when.map_or(0, |when| when.milliseconds(now));
         let page = match u32::try_from(self.limit) {
             Ok(0) | Err(_) => PAGE,
             Ok(limit) => limit.min(PAGE),
         };
-        v1::ListHistoryRequest {
+        api::ListHistoryRequest {
             min_revision: self.read.min_revision(),
             actor: self.actor.clone().unwrap_or_default(),
             about: self.about.as_deref().map(subject).unwrap_or_default(),
@@ -197,6 +197,7 @@ impl HistoryArgs {
                 .before
                 .map(|before| before.to_string())
                 .unwrap_or_default(),
+            ..Default::default()
         }
     }
 }

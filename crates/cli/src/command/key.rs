@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use chancery_admin::Failure;
-use chancery_admission::replace_private;
+use chancery_files::managed::replace_private;
 use chancery_keystore::{KeyStorage, StoredKey};
 use clap::{Args, Subcommand};
 use serde::Serialize;

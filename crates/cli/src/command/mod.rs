@@ -256,6 +256,8 @@ pub enum Command {
     ///
     /// The exit code is 0 if it is ready, and 1 if not. The check needs no profile.
     Probe(probe::ProbeArgs),
+    /// List all commands
+    Commands,
     /// Print the version
     Version,
     /// Write the manual pages
@@ -336,6 +338,7 @@ impl Command {
             Self::Status(args) => node::status::run(args, output).await,
             Self::Show(args) => agent::read::get(args, output).await,
             Self::Probe(args) => probe::run(args).await,
+            Self::Commands => crate::help::print_all_commands(output),
             Self::Version => version(output),
             Self::Manual(args) => manual::run(args),
         }

@@ -3,7 +3,7 @@
 use chancery_admin::{Failure, pages, write::SECOND_PERSON_NEEDED};
 use chancery_client::{
     Client,
-    v1::{self, subject::Subject},
+    api::{self, subject::Subject},
 };
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -12,7 +12,7 @@ use super::review::of_owner;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    read::ReadArgs,
+    read::{ReadArgs, Selection},
     write_args::{ReasonArgs, WriteArgs},
 };
 
@@ -30,6 +30,7 @@ pub enum OwnerCommand {
     ///
     /// If the command is interrupted, run it again to transfer the remaining agents. The previous
     /// owner stays registered, with no agents.
+    #[command(visible_aliases = ["remove"])]
     Leave(LeaveArgs),
 }
 
@@ -55,6 +56,8 @@ pub struct AddArgs {
 /// Arguments of `owner list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
+    #[command(flatten)]
+    selection: Selection,
     #[command(flatten)]
     read: ReadArgs,
     #[command(flatten)]
@@ -109,14 +112,13 @@ impl OwnerCommand {
 
 async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = v1::AddOwnerRequest {
+    let request = api::AddOwnerRequest {
         meta: write.meta(),
         name: args.name.clone(),
         description: args.description.clone(),
+        ..Default::default()
     };
-    let added = write
-        .send(args.cluster.client()?.add_owner(request))
-        .await?;
+    let added = write.send(args.cluster.client()?.send(request)).await?;
     output.committed(&args.name, write.committed(added.committed).await?)
 }
 
@@ -134,8 +136,8 @@ pub async fn check_is_known(client: &Client, name: &str) -> Result<(), Failure> 
 }
 
 /// Fetches all owners, reading every page of the list.
-async fn owners(client: &Client, min_revision: String) -> Result<Vec<v1::Owner>, Failure> {
-    let request = v1::ListOwnersRequest {
+async fn owners(client: &Client, min_revision: String) -> Result<Vec<api::Owner>, Failure> {
+    let request = api::ListOwnersRequest {
         min_revision,
         ..Default::default()
     };
@@ -150,7 +152,8 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
         suspended: owner.suspended,
         description: owner.description,
     });
-    output.list(&views.collect::<Vec<_>>(), &COLUMNS)
+    args.selection
+        .print(output, &views.collect::<Vec<_>>(), &COLUMNS)
 }
 
 async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
@@ -162,7 +165,7 @@ async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     check_is_known(&client, &args.name).await?;
     let agents = of_owner(&client, &args.name).await?;
-    let is_suspended = |agent: &v1::Agent| {
+    let is_suspended = |agent: &api::Agent| {
         let mut causes = agent
             .suspensions
             .iter()
@@ -192,13 +195,14 @@ async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
             owners: spec.owners.clone(),
         };
         let write = args.reason.request()?;
-        let request = v1::UpdateRequest {
+        let request = api::UpdateRequest {
             meta: write.meta(),
             agent: Some(spec),
             keep_held: true,
             changed_at: agent.changed_at,
+            ..Default::default()
         };
-        match write.send(client.update_agent(request)).await {
+        match write.send(client.send(request)).await {
             Ok(_) => passed.push(view),
             Err(waits) if waits.reason == SECOND_PERSON_NEEDED => pending = Some(waits),
             Err(failure) => return Err(failure),

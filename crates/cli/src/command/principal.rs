@@ -3,17 +3,23 @@
 use chancery_admin::{Failure, pages};
 use chancery_client::{
     Client,
-    v1::{self, principal::Kind, remove_principal_request::Principal as Removed},
+    api::{self, principal::Kind, remove_principal_request::Principal as Removed},
 };
 use clap::Args;
 
 use crate::{
-    cluster_args::ClusterArgs, output::Output, read::ReadArgs, stop, write_args::StopWriteArgs,
+    cluster_args::ClusterArgs,
+    output::Output,
+    read::{ReadArgs, Selection},
+    stop,
+    write_args::StopWriteArgs,
 };
 
 /// Arguments of `operator list` and `service list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
+    #[command(flatten)]
+    pub(super) selection: Selection,
     #[command(flatten)]
     read: ReadArgs,
     #[command(flatten)]
@@ -32,12 +38,12 @@ pub struct RemoveArgs {
 }
 
 /// Reads all operators and services, page by page.
-pub async fn principals(args: &ListArgs) -> Result<Vec<v1::Principal>, Failure> {
+pub async fn principals(args: &ListArgs) -> Result<Vec<api::Principal>, Failure> {
     all(&args.cluster.client()?, args.read.min_revision()).await
 }
 
-async fn all(client: &Client, min_revision: String) -> Result<Vec<v1::Principal>, Failure> {
-    let request = v1::ListPrincipalsRequest {
+async fn all(client: &Client, min_revision: String) -> Result<Vec<api::Principal>, Failure> {
+    let request = api::ListPrincipalsRequest {
         min_revision,
         ..Default::default()
     };
@@ -54,13 +60,14 @@ pub async fn remove(
     let client = args.cluster.client()?;
     let begin = || args.write.stop(&args.cluster, output);
     let call = |meta| {
-        client.remove_principal(v1::RemovePrincipalRequest {
+        client.send(api::RemovePrincipalRequest {
             meta,
             principal: Some(removed.clone()),
             leave_no_responder,
+            ..Default::default()
         })
     };
-    let is_removed = |principal: &v1::Principal| match (&principal.kind, &removed) {
+    let is_removed = |principal: &api::Principal| match (&principal.kind, &removed) {
         (Some(Kind::Operator(operator)), Removed::Operator(name)) => operator.name == *name,
         (Some(Kind::Service(service)), Removed::Service(name)) => service.name == *name,
         _ => false,

@@ -8,9 +8,9 @@ use chancery_admin::{
     new_file::check_is_new,
     time::{DurationArg, instant},
 };
-use chancery_admission::write_new_public;
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_credential::TokenId;
+use chancery_files::managed::write_new_public;
 use chancery_transparency::{Head, Mint, MintProof, TlogProof};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -158,10 +158,10 @@ async fn find(
     nodes: &[(String, Client)],
     patient: &[(String, Client)],
     token: TokenId,
-) -> Result<v1::ProveMintResponse, Failure> {
+) -> Result<api::ProveMintResponse, Failure> {
     let (mut unknown, mut failed) = (None, None);
     for ((node, quick), (_, client)) in nodes.iter().zip(patient) {
-        if let Err(away) = ask(quick, &v1::GetCheckpointRequest::default()).await
+        if let Err(away) = ask(quick, &api::GetCheckpointRequest::default()).await
             && away.kind == Kind::Outage
         {
             let message = format!(
@@ -173,7 +173,10 @@ async fn find(
         }
         let token_id = token.to_string();
         match client
-            .prove_mint(v1::ProveMintRequest { token_id })
+            .send(api::ProveMintRequest {
+                token_id,
+                ..Default::default()
+            })
             .await
             .map_err(Failure::from)
         {
@@ -199,7 +202,7 @@ async fn find(
 fn check(args: &CheckArgs, output: Output) -> Result<(), Failure> {
     let keys = read_keys(&args.keys)?;
     let file = args.file.display();
-    let text = as_printed(&chancery_admission::read(&args.file)?);
+    let text = as_printed(&chancery_files::managed::read(&args.file)?);
     let invalid = |error: &dyn std::fmt::Display| {
         Failure {
             reason: "NOT_PROVED".to_owned(),

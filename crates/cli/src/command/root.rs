@@ -6,8 +6,9 @@ use std::{
 };
 
 use chancery_admin::{Failure, time::DurationArg};
-use chancery_admission::{FORMER_FILE, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root, replace_public};
-use chancery_client::{Error, v1};
+use chancery_admission::{FORMER_FILE, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root};
+use chancery_client::{Error, api};
+use chancery_files::managed::replace_public;
 use chancery_keystore::{KeyStorage, StoredKey};
 use clap::{Args, Subcommand};
 
@@ -109,7 +110,7 @@ async fn check_nodes(args: &RetireArgs) -> Result<(), Failure> {
         .trusting(present)
         .client_per_node(TIMEOUT)?
     {
-        let answer = client.status(v1::StatusRequest::default()).await;
+        let answer = client.send(api::StatusRequest::default()).await;
         if let Err(error @ (Error::Unavailable { .. } | Error::Unknown { .. })) = answer {
             return Err(Failure::refused(format_args!(
                 "`{node}` did not present a certificate from the new root CA, so the previous \

@@ -219,10 +219,10 @@ mod tests {
             path: "/var/lib/chancery/data".to_owned(),
             node: 1,
         };
-        let exposed = AdmissionError::Exposed {
-            path: "/var/lib/chancery/peer.key".to_owned(),
+        let exposed = AdmissionError::File(chancery_files::FileError::Exposed {
+            path: "/var/lib/chancery/peer.key".into(),
             mode: 0o644,
-        };
+        });
         for refused in [gone, exposed] {
             assert_eq!(failure(refused.into()).kind, Kind::Refused);
         }

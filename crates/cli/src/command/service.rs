@@ -1,7 +1,7 @@
 //! `chancery service`: the services that verify tokens, and their audiences.
 
 use chancery_admin::Failure;
-use chancery_client::v1::{self, principal::Kind, remove_principal_request::Principal as Removed};
+use chancery_client::api::{self, principal::Kind, remove_principal_request::Principal as Removed};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -102,15 +102,14 @@ impl ServiceCommand {
 
 async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = v1::AddServiceRequest {
+    let request = api::AddServiceRequest {
         meta: write.meta(),
         name: args.name.clone(),
         audiences: args.audiences.clone(),
         public_keys: args.keys.read()?,
+        ..Default::default()
     };
-    let added = write
-        .send(args.cluster.client()?.add_service(request))
-        .await?;
+    let added = write.send(args.cluster.client()?.send(request)).await?;
     output.committed(&args.name, write.committed(added.committed).await?)?;
     output.note(
         "\nnext: using its own profile, the service can verify tokens (`chancery token \
@@ -127,16 +126,15 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
             .next("give at least one of --audience, --add-key or --remove-key"));
     }
     let write = args.write.request()?;
-    let request = v1::UpdateServiceRequest {
+    let request = api::UpdateServiceRequest {
         meta: write.meta(),
         name: args.name.clone(),
         audiences: args.audiences.clone(),
         added_public_keys: args.keys.added()?,
         removed_key_thumbprints: args.keys.removed(),
+        ..Default::default()
     };
-    let updated = write
-        .send(args.cluster.client()?.update_service(request))
-        .await?;
+    let updated = write.send(args.cluster.client()?.send(request)).await?;
     output.committed(&args.name, write.committed(updated.committed).await?)
 }
 
@@ -151,5 +149,5 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
             });
         }
     }
-    output.list(&views, &COLUMNS)
+    args.selection.print(output, &views, &COLUMNS)
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use chancery_admin::{Failure, caller::agent_id, time::Moment};
 use chancery_budget::Unit;
-use chancery_client::v1;
+use chancery_client::api;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -75,7 +75,7 @@ pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
             .into_iter()
             .filter(|it| args.by.iter().any(|by| by == it.0)),
     );
-    let mut request = v1::ListSpendingRequest::default();
+    let mut request = api::ListSpendingRequest::default();
     (request.since_ms, request.until_ms) = (since_ms, until_ms.unwrap_or(0));
     request.owner = args.owner.clone().unwrap_or_default();
     request.connection = args
@@ -88,7 +88,7 @@ pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
     if let Some(agent) = &args.agent {
         request.agent = agent_id(&client, agent).await?;
     }
-    let sums = client.list_spending(request).await.map_err(|error| {
+    let sums = client.send(request).await.map_err(|error| {
         match error.reason() == Some("METHOD_NOT_IN_TABLE") {
             true => Failure::refused("the node runs an older release, which keeps no totals")
                 .next("upgrade the nodes, and raise the cluster version"),
@@ -155,7 +155,7 @@ pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-fn view(sum: &v1::Spending) -> Value {
+fn view(sum: &api::Spending) -> Value {
     let is_priced = sum.calls == 0 || sum.unpriced_calls < sum.calls;
     json!({
         "day": (sum.day_ms != 0).then(|| date(sum.day_ms)),

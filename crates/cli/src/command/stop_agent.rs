@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use chancery_admin::{Failure, agent::get_agent};
 use chancery_client::{
-    Client, reasons,
-    v1::{self, subject::Subject},
+    Client,
+    api::{self, subject::Subject},
+    reasons,
 };
 use clap::Args;
 
@@ -61,14 +62,14 @@ async fn look_up(client: &Client, id: &str) -> Result<(), Failure> {
         return Ok(());
     };
     // Unlike `Get`, `Can` recognizes a recently expired agent, for any audience.
-    let request = v1::CanRequest {
+    let request = api::CanRequest {
         agent: id.to_owned(),
-        request: Some(v1::MintRequest {
+        request: Some(api::MintRequest {
             audience: "any".to_owned(),
-            ..v1::MintRequest::default()
+            ..api::MintRequest::default()
         }),
     };
-    client.can_mint(request).await.map(drop).or(Err(failure))
+    client.send(request).await.map(drop).or(Err(failure))
 }
 
 pub async fn run(args: &StopArgs, output: Output) -> Result<(), Failure> {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use chancery_admin::{ClusterAccess, Failure, time::instant};
-use chancery_client::v1;
+use chancery_client::api;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -19,11 +19,14 @@ use crate::{
 /// these domains. Such a workload is never treated as an agent of this cluster.
 #[derive(Debug, Subcommand)]
 pub enum TrustDomainCommand {
+    /// Federate with a new trust domain; the same as `put`, but never replaces one
+    Add(PutArgs),
     /// Federate with another SPIFFE trust domain
     ///
     /// The cluster fetches the other domain's trust bundle and keeps it up to date. For mutual
     /// trust, the other domain must fetch this cluster's bundle, which every node serves at
     /// `https://HOST:7411/v1/bundle.json`.
+    #[command(visible_aliases = ["update"])]
     Put(PutArgs),
     /// List federated trust domains, and show whether their bundles can be fetched
     ///
@@ -143,6 +146,7 @@ const LINES: [Column; 10] = [
 impl TrustDomainCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
+            Self::Add(args) => add(args, output).await,
             Self::Put(args) => put(args, output).await,
             Self::List(args) => output.list(&views(&args.read, &args.cluster).await?, &COLUMNS),
             Self::Show(args) => show(args, output).await,
@@ -151,22 +155,43 @@ impl TrustDomainCommand {
     }
 }
 
+async fn add(args: &PutArgs, output: Output) -> Result<(), Failure> {
+    let listed = args
+        .cluster
+        .client()?
+        .send(api::ListTrustDomainsRequest::default())
+        .await?;
+    let mut known = listed
+        .trust_domains
+        .iter()
+        .flat_map(|status| &status.trust_domain);
+    args.write.check_new(
+        "trust-domain",
+        &args.name,
+        known.any(|domain| domain.name == args.name),
+    )?;
+    put(args, output).await
+}
+
 async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let read = |file: &Option<PathBuf>| file.as_deref().map(chancery_admission::read).transpose();
-    let request = v1::PutTrustDomainRequest {
+    let read = |file: &Option<PathBuf>| {
+        file.as_deref()
+            .map(chancery_files::managed::read)
+            .transpose()
+    };
+    let request = api::PutTrustDomainRequest {
         meta: write.meta(),
-        trust_domain: Some(v1::TrustDomain {
+        trust_domain: Some(api::TrustDomain {
             name: args.name.clone(),
             bundle_url: args.bundle_url.clone(),
             endpoint_id: args.endpoint_id.clone().unwrap_or_default(),
             roots: read(&args.roots)?.unwrap_or_default(),
         }),
         bundle: read(&args.bundle)?.unwrap_or_default(),
+        ..Default::default()
     };
-    let put = write
-        .send(args.cluster.client()?.put_trust_domain(request))
-        .await?;
+    let put = write.send(args.cluster.client()?.send(request)).await?;
     let committed = write.committed(put.committed).await?;
     output.committed(&format!("trust domain {}", args.name), committed)?;
     output.note(&format!(
@@ -177,10 +202,11 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn views(read: &ReadArgs, cluster: &ClusterAccess) -> Result<Vec<TrustDomainView>, Failure> {
-    let request = v1::ListTrustDomainsRequest {
+    let request = api::ListTrustDomainsRequest {
         min_revision: read.min_revision(),
+        ..Default::default()
     };
-    let listed = cluster.client()?.list_trust_domains(request).await?;
+    let listed = cluster.client()?.send(request).await?;
     let asking = asking(&cluster.client_per_node(TIMEOUT)?).await;
     let mut views: Vec<_> = listed.trust_domains.into_iter().map(view).collect();
     for view in &mut views {
@@ -189,7 +215,7 @@ async fn views(read: &ReadArgs, cluster: &ClusterAccess) -> Result<Vec<TrustDoma
     Ok(views)
 }
 
-fn view(status: v1::TrustDomainStatus) -> TrustDomainView {
+fn view(status: api::TrustDomainStatus) -> TrustDomainView {
     let domain = status.trust_domain.unwrap_or_default();
     TrustDomainView {
         name: domain.name,
@@ -220,13 +246,12 @@ async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = v1::RemoveTrustDomainRequest {
+    let request = api::RemoveTrustDomainRequest {
         meta: write.meta(),
         name: args.name.clone(),
+        ..Default::default()
     };
-    let removed = write
-        .send(args.cluster.client()?.remove_trust_domain(request))
-        .await?;
+    let removed = write.send(args.cluster.client()?.send(request)).await?;
     let committed = write.committed(removed.committed).await?;
     output.committed(&format!("trust domain {}", args.name), committed)
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chancery_admin::{Failure, time::DurationArg, write::CommittedView};
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 use serde::Serialize;
@@ -72,13 +72,12 @@ async fn upgrade(args: &UpgradeArgs, output: Output) -> Result<(), Failure> {
         .filter(|it| is_member(it));
     // Without a version, a node of the previous release would confirm that release's version.
     let newest = members.filter_map(|it| it.knows_version).max();
-    let request = v1::UpgradeRequest {
+    let request = api::UpgradeRequest {
         meta: write.meta(),
         version: args.version.or(newest).unwrap_or(0),
+        ..Default::default()
     };
-    let upgraded = write
-        .send(args.cluster.client()?.upgrade_cluster(request))
-        .await?;
+    let upgraded = write.send(args.cluster.client()?.send(request)).await?;
     let mut committed = CommittedView::of(upgraded.committed)?;
     let changed = (statuses.iter()).all(|it| it.cluster_version < upgraded.version);
     if !changed {
@@ -93,9 +92,9 @@ async fn upgrade(args: &UpgradeArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// The statuses of the nodes that answer.
-async fn statuses(cluster: &ClusterArgs) -> Result<Vec<v1::StatusResponse>, Failure> {
+async fn statuses(cluster: &ClusterArgs) -> Result<Vec<api::StatusResponse>, Failure> {
     let clients = cluster.refreshed().await?.client_per_node(TIMEOUT)?;
-    let ask = |client: &Client| client.status(v1::StatusRequest::default()).into_future();
+    let ask = |client: &Client| client.send(api::StatusRequest::default()).into_future();
     let answers = join_all(clients.iter().map(|(_, client)| ask(client))).await;
     Ok(answers.into_iter().flatten().collect())
 }

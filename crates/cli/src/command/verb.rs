@@ -2,8 +2,9 @@
 
 use chancery_admin::{ClusterAccess, Failure, caller::agent_id, write::CommittedView};
 use chancery_client::{
-    Client, ClusterId, reasons,
-    v1::{self, subject::Subject},
+    Client, ClusterId,
+    api::{self, subject::Subject},
+    reasons,
 };
 use clap::Args;
 use serde::Serialize;
@@ -157,7 +158,7 @@ async fn subject_to_stop(
     if let Subject::Agent(name) = &mut subject {
         if args.subject.is_person() {
             let platforms = write
-                .send(client.list_platforms(v1::ListPlatformsRequest::default()))
+                .send(client.send(api::ListPlatformsRequest::default()))
                 .await?;
             *name = person_id(&platforms, name)?;
             shown = format!("person {name}");
@@ -172,8 +173,8 @@ async fn subject_to_stop(
     Ok((subject, shown))
 }
 
-fn message(subject: &Subject) -> Option<v1::Subject> {
-    Some(v1::Subject {
+fn message(subject: &Subject) -> Option<api::Subject> {
+    Some(api::Subject {
         subject: Some(subject.clone()),
     })
 }
@@ -188,11 +189,12 @@ pub async fn suspend_subject(
     name: String,
     output: Output,
 ) -> Result<bool, Failure> {
-    let request = v1::SuspendRequest {
+    let request = api::SuspendRequest {
         meta: write.meta(),
         subject: message(&subject),
+        ..Default::default()
     };
-    let answer = match write.send(client.suspend(request)).await {
+    let answer = match write.send(client.send(request)).await {
         Ok(answer) => answer,
         Err(failure) => return Err(with_hint(client, &subject, failure).await),
     };
@@ -265,9 +267,7 @@ async fn resume_subject(
     let mut subject = named.subject()?;
     if let Some(Subject::Agent(name)) = &mut subject.subject {
         *name = if named.is_person() {
-            let platforms = client
-                .list_platforms(v1::ListPlatformsRequest::default())
-                .await?;
+            let platforms = client.send(api::ListPlatformsRequest::default()).await?;
             person_id(&platforms, name)?
         } else {
             agent_id(&client, name).await?
@@ -281,12 +281,13 @@ async fn resume_subject(
         Some(agent) => is_throttled(&client, agent).await,
         None => false,
     };
-    let request = v1::ResumeRequest {
+    let request = api::ResumeRequest {
         meta: write.meta(),
         subject: Some(subject),
         guarded: !args.force,
+        ..Default::default()
     };
-    let answer = write.send(client.resume(request)).await?;
+    let answer = write.send(client.send(request)).await?;
     let committed = write.committed(answer.committed).await?;
     let elsewhere = match &agent {
         Some(agent) => FederatedStatus::now(&args.cluster, agent).await,
@@ -309,7 +310,7 @@ async fn resume_subject(
     }
     let lifted = answer.lifted.into_iter();
     view.lifted =
-        (lifted.map(|v1::SuspendedBy { actor, reason }| LiftedView { actor, reason })).collect();
+        (lifted.map(|api::SuspendedBy { actor, reason }| LiftedView { actor, reason })).collect();
     view.show(output)?;
     if !view.lifted.is_empty() {
         let each = view
@@ -343,11 +344,12 @@ pub async fn revoke_tokens(args: &VerbArgs, output: Output) -> Result<(), Failur
     let write = args.write.stop(&args.cluster, output)?;
     let client = args.cluster.client()?;
     let (subject, name) = subject_to_stop(args, &client, &write).await?;
-    let request = v1::RevokeHeldRequest {
+    let request = api::RevokeHeldRequest {
         meta: write.meta(),
         subject: message(&subject),
+        ..Default::default()
     };
-    let answer = match write.send(client.revoke_held(request)).await {
+    let answer = match write.send(client.send(request)).await {
         Ok(answer) => answer,
         Err(failure) => return Err(with_hint(&client, &subject, or_suspend(failure)).await),
     };
@@ -377,12 +379,12 @@ fn or_suspend(failure: Failure) -> Failure {
 
 /// Warns that resuming an agent reactivates its instances, whose keys may have been stolen.
 async fn note_instances(client: &Client, agent: &str, output: Output) {
-    let request = v1::ListInstancesRequest {
+    let request = api::ListInstancesRequest {
         agent: agent.to_owned(),
         page_size: 1,
-        ..v1::ListInstancesRequest::default()
+        ..api::ListInstancesRequest::default()
     };
-    let listed = client.list_instances(request).await;
+    let listed = client.send(request).await;
     if listed.is_ok_and(|listed| !listed.instances.is_empty()) {
         output.note(
             "\nthe agent's instances can also mint again: `chancery agent instances` lists \

@@ -7,7 +7,11 @@ use chancery_admin::{
     plain::plain,
     time::{DurationArg, instant},
 };
-use chancery_client::v1::{self, view_change::Change, watch_response::Event};
+use chancery_client::{
+    Idempotence,
+    api::revocation_service_client::RevocationServiceClient,
+    api::{self, view_change::Change, watch_response::Event},
+};
 use chancery_credential::{ConsistencyToken, TokenId};
 use clap::Args;
 use serde::Serialize;
@@ -65,12 +69,17 @@ pub async fn run(args: &WatchArgs, output: Output) -> Result<(), Failure> {
         output,
     };
     loop {
-        let request = v1::WatchRequest {
+        let request = api::WatchRequest {
             max_age_ms: max_age.unwrap_or(0),
             since: state.since.clone(),
             ping: None,
+            ..Default::default()
         };
-        let mut feed = client.watch_revocations(request).await?;
+        let open = |attempt| {
+            let requests = futures::stream::iter([request.clone()]);
+            async move { RevocationServiceClient::new(attempt).watch(requests).await }
+        };
+        let mut feed = client.call(Idempotence::Repeatable, open).await?;
         let why = state.follow(&mut feed).await?;
         output.note(&format!("(the stream ended: {why}; reconnecting)"));
         tokio::time::sleep(PAUSE).await;
@@ -83,13 +92,16 @@ struct WatchState {
     /// The consistency token of the last change that was shown; empty at first.
     since: String,
     /// The parts of a snapshot that have arrived.
-    snapshot: Vec<v1::ViewChange>,
+    snapshot: Vec<api::ViewChange>,
     output: Output,
 }
 
 impl WatchState {
     /// Shows a feed until it ends, and returns why it ended.
-    async fn follow(&mut self, feed: &mut Streaming<v1::WatchResponse>) -> Result<String, Failure> {
+    async fn follow(
+        &mut self,
+        feed: &mut Streaming<api::WatchResponse>,
+    ) -> Result<String, Failure> {
         self.snapshot.clear();
         loop {
             match feed.message().await {
@@ -104,12 +116,12 @@ impl WatchState {
     }
 
     /// Whether a delta follows directly on the last change that was shown.
-    fn continues(&self, delta: &v1::ViewDelta) -> bool {
+    fn continues(&self, delta: &api::ViewDelta) -> bool {
         let reached: Option<ConsistencyToken> = self.since.parse().ok();
         reached.is_none_or(|reached| reached.revision.0 == delta.previous)
     }
 
-    fn show(&mut self, response: v1::WatchResponse) -> Result<(), Failure> {
+    fn show(&mut self, response: api::WatchResponse) -> Result<(), Failure> {
         match response.event {
             Some(Event::Snapshot(part)) => {
                 self.snapshot.extend(part.changes);
@@ -156,7 +168,7 @@ fn ended(status: &Status) -> Failure {
     }
 }
 
-fn show(revision: u64, changes: Vec<v1::ViewChange>, output: Output) -> Result<(), Failure> {
+fn show(revision: u64, changes: Vec<api::ViewChange>, output: Output) -> Result<(), Failure> {
     for change in changes {
         // Log time changes each second, and is of no use in a table.
         if !output.is_json() && matches!(change.change, Some(Change::Time(_))) {

@@ -1,7 +1,7 @@
 //! `chancery whoami`: shows the caller's identity, roles and grants.
 
 use chancery_admin::{Failure, caller::who_am_i, grant::GrantView, time::instant};
-use chancery_client::{OTHER_CLUSTER, v1};
+use chancery_client::{OTHER_CLUSTER, api};
 use clap::Args;
 use serde::Serialize;
 
@@ -77,7 +77,7 @@ pub async fn run(args: &WhoAmIArgs, output: Output) -> Result<(), Failure> {
     let is_gateway = who.principal.starts_with("service:")
         && (cluster
             .client()?
-            .watch_connections(v1::WatchConnectionsRequest {}))
+            .send(api::WatchConnectionsRequest::default()))
         .await
         .is_ok();
     let operator = who.operator.unwrap_or_default();

@@ -222,7 +222,7 @@ async fn follow_profile(
                 if !std::mem::replace(&mut is_agent, true) {
                     checking.record_agent_profile();
                 }
-                Agent::publish(&agent, &client, Ok(&who));
+                Agent::publish(&agent, &client, Ok(&who.to_released()));
                 POLL_INTERVAL
             }
             Ok(_) => {

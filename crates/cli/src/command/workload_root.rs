@@ -13,7 +13,7 @@ use chancery_admission::{
     ISSUING_CA_DAYS, IssuingCa, WORKLOAD_ROOT_CERTIFICATE_FILE, WORKLOAD_ROOT_KEY_FILE,
     WorkloadRoot, is_renewal_due,
 };
-use chancery_client::{Client, SystemClock, v1};
+use chancery_client::{Client, SystemClock, api};
 use chancery_credential::{NodeNumber, PeerPublicKey, TrustDomain};
 use clap::{Args, Subcommand};
 
@@ -136,7 +136,7 @@ pub async fn certify_nodes(
     ca: &Path,
     replaces: bool,
     write: &WriteRequest,
-) -> Result<(usize, Option<v1::Committed>), Failure> {
+) -> Result<(usize, Option<api::Committed>), Failure> {
     let known = offered(client).await?;
     let domain: TrustDomain = known.trust_domain.parse().map_err(Failure::local)?;
     let now = SystemTime::now();
@@ -168,26 +168,27 @@ pub async fn certify_nodes(
         ca.map_or_else(Vec::new, |ca| ca.key.spki().to_vec())
     };
     let certificates = certification.certificates.iter();
-    let request = v1::CertifyRequest {
+    let request = api::CertifyRequest {
         meta: write.meta(),
         root: certification.root.to_vec(),
         root_crl: certification.crl.to_vec(),
         certified: certificates
-            .map(|it| v1::CertifiedAuthority {
+            .map(|it| api::CertifiedAuthority {
                 node: it.node.0,
                 public_key: key_of(it.node),
                 serial: it.serial.to_vec(),
                 certificate: it.certificate.to_vec(),
             })
             .collect(),
+        ..Default::default()
     };
-    let done = write.send(client.publish_authorities(request)).await?;
+    let done = write.send(client.send(request)).await?;
     Ok((certification.certificates.len(), done.committed))
 }
 
 /// Lists the issuing CAs once every node has submitted its own, which it does at start-up. The wait
 /// is bounded, because a node may be down.
-async fn offered(client: &Client) -> Result<v1::AuthoritiesResponse, Failure> {
+async fn offered(client: &Client) -> Result<api::AuthoritiesResponse, Failure> {
     let begun = SystemClock::boot();
     let expected = members(client).await?;
     loop {
@@ -201,12 +202,12 @@ async fn offered(client: &Client) -> Result<v1::AuthoritiesResponse, Failure> {
     }
 }
 
-async fn authorities(client: &Client) -> Result<v1::AuthoritiesResponse, Failure> {
-    let request = v1::AuthoritiesRequest::default();
-    Ok(client.authorities(request).await?)
+async fn authorities(client: &Client) -> Result<api::AuthoritiesResponse, Failure> {
+    let request = api::AuthoritiesRequest::default();
+    Ok(client.send(request).await?)
 }
 
-fn issuing_ca(authority: v1::IssuingAuthority) -> Result<IssuingCa, Failure> {
+fn issuing_ca(authority: api::IssuingAuthority) -> Result<IssuingCa, Failure> {
     let serials = |serials: &[Vec<u8>]| {
         let serials = serials.iter().map(|serial| serial.as_slice().try_into());
         let serials: Result<Vec<[u8; 16]>, _> = serials.collect();

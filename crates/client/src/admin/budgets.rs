@@ -1,6 +1,6 @@
 //! Budgets, which limit the calls, model tokens or spending of an agent or an owner, and prices.
 
-use crate::{Client, Error, v1};
+use crate::{Client, Error, api, v1};
 
 methods! {
     /// Creates a budget, or changes its limit.
@@ -37,21 +37,31 @@ impl Client {
         &self,
         query: v1::ListBudgetsRequest,
     ) -> Result<v1::ListBudgetStatusesResponse, Error> {
-        let mut request = v1::ListBudgetStatusesRequest::default();
-        request.query = Some(query.clone());
-        let listed = match self.list_budget_statuses(request).await {
-            Err(error) if error.is_unknown_method() => self.list_budgets(query).await?,
+        Ok(self.current_budget_page(query.into()).await?.to_released())
+    }
+
+    /// [`Self::budget_page`] with today's types.
+    #[doc(hidden)]
+    pub async fn current_budget_page(
+        &self,
+        query: api::ListBudgetsRequest,
+    ) -> Result<api::ListBudgetStatusesResponse, Error> {
+        let request = api::ListBudgetStatusesRequest {
+            query: Some(query.clone()),
+            ..Default::default()
+        };
+        let listed = match self.send(request).await {
+            Err(error) if error.is_unknown_method() => self.send(query).await?,
             response => return response,
         };
-        let status = |budget| {
-            let mut status = v1::BudgetStatus::default();
-            status.budget = Some(budget);
-            status
+        let status = |budget| api::BudgetStatus {
+            budget: Some(budget),
+            ..Default::default()
         };
-        let mut page = v1::ListBudgetStatusesResponse::default();
-        page.consistency_token = listed.consistency_token;
-        page.statuses = listed.budgets.into_iter().map(status).collect();
-        page.next_page_token = listed.next_page_token;
-        Ok(page)
+        Ok(api::ListBudgetStatusesResponse {
+            consistency_token: listed.consistency_token,
+            statuses: listed.budgets.into_iter().map(status).collect(),
+            next_page_token: listed.next_page_token,
+        })
     }
 }

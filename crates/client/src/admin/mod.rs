@@ -1,4 +1,5 @@
-//! Typed calls for administrators and readers: one method of [`Client`](crate::Client) for each RPC.
+//! Typed calls for administrators and readers. [`Client`](crate::Client) has one method for each RPC
+//! of `v1`. Tools send today's requests with `Client::send` instead, so a new RPC needs no method.
 
 /// Generates a `Client` method for each listed RPC. It returns a `Call` for an idempotent RPC, and
 /// a `Command` for a request with `meta`. Tests check the list against the protobuf descriptors.
@@ -25,9 +26,9 @@ macro_rules! methods {
     };
     (@Command $client:ident, $path:expr, $request:ident) => {{
         let mut request = $request;
-        let meta = request.meta.take().unwrap_or_default();
-        let encode = Box::new(move |meta| {
-            request.meta = Some(meta);
+        let meta = request.meta.take().map(Into::into).unwrap_or_default();
+        let encode = Box::new(move |meta: crate::api::CommandMeta| {
+            request.meta = Some(meta.to_released());
             prost::Message::encode_to_vec(&request)
         });
         crate::Command::new($client.clone(), $path, meta, encode, prost::Message::decode)
@@ -43,6 +44,7 @@ mod command;
 mod export;
 mod gateways;
 mod principals;
+mod rpc;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -51,3 +53,4 @@ mod unary;
 
 pub use call::Call;
 pub use command::Command;
+pub use rpc::Rpc;

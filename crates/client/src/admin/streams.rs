@@ -1,22 +1,39 @@
 //! RPCs whose response is a stream. Only opening the stream is retried.
 
-use chancery_wire::v1::{
-    self, backup_service_client::BackupServiceClient, gateway_service_client::GatewayServiceClient,
-    revocation_service_client::RevocationServiceClient,
-};
-use tonic::Streaming;
+use chancery_wire::v1::{self, revocation_service_client::RevocationServiceClient};
+use http::uri::PathAndQuery;
+use prost::Message;
+use tonic::{Request, Status, Streaming, client::Grpc};
+use tonic_prost::ProstCodec;
 
 use crate::{call::Idempotence, client::Client, error::Error};
 
-/// The largest part of a backup that a node sends.
-const BACKUP_PART_BYTES: usize = 32 << 20;
-/// The largest message of `WatchConnections`: 256 connections of the largest size, and 50,000 budgets
-/// of agents with the longest SPIFFE IDs.
-const CONNECTIONS_BYTES: usize = 128 << 20;
-/// The same with all prices and all accounts.
-const CONFIGURATION_BYTES: usize = CONNECTIONS_BYTES + ((17 + 16) << 20);
+/// The largest message of any stream, which is one of `WatchConfiguration`: 128 MiB for 256
+/// connections of the largest size and 50,000 budgets, 17 MiB of prices and 16 MiB of accounts.
+const MESSAGE_BYTES: usize = (128 + 17 + 16) << 20;
 
 impl Client {
+    /// Opens the stream of the RPC at `path`.
+    pub(super) async fn open_stream<T: Message + Default + 'static>(
+        &self,
+        path: &'static str,
+        request: impl Message + Clone + 'static,
+    ) -> Result<Streaming<T>, Error> {
+        self.call(Idempotence::Repeatable, |attempt| {
+            let request = Request::new(request.clone());
+            async move {
+                let mut grpc = Grpc::new(attempt).max_decoding_message_size(MESSAGE_BYTES);
+                let ready = grpc.ready().await;
+                ready
+                    .map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
+                let path = PathAndQuery::from_static(path);
+                grpc.server_streaming(request, path, ProstCodec::default())
+                    .await
+            }
+        })
+        .await
+    }
+
     /// Streams a backup of one revision, which has every change that was acknowledged before.
     ///
     /// RPC: `BackupService/Create`.
@@ -27,13 +44,8 @@ impl Client {
         &self,
         request: v1::CreateBackupRequest,
     ) -> Result<Streaming<v1::BackupPart>, Error> {
-        self.call(Idempotence::Repeatable, |attempt| async move {
-            BackupServiceClient::new(attempt)
-                .max_decoding_message_size(BACKUP_PART_BYTES)
-                .create(request)
-                .await
-        })
-        .await
+        self.open_stream("/chancery.v1.BackupService/Create", request)
+            .await
     }
 
     /// Streams all connections with their sealed secrets, and all budgets: once at the start, and
@@ -47,13 +59,8 @@ impl Client {
         &self,
         request: v1::WatchConnectionsRequest,
     ) -> Result<Streaming<v1::WatchConnectionsResponse>, Error> {
-        self.call(Idempotence::Repeatable, |attempt| async move {
-            GatewayServiceClient::new(attempt)
-                .max_decoding_message_size(CONNECTIONS_BYTES)
-                .watch_connections(request)
-                .await
-        })
-        .await
+        self.open_stream("/chancery.v1.GatewayService/WatchConnections", request)
+            .await
     }
 
     /// As [`Self::watch_connections`], with prices, for a gateway that declares its capabilities.
@@ -66,16 +73,8 @@ impl Client {
         &self,
         request: v1::WatchConfigurationRequest,
     ) -> Result<Streaming<v1::WatchConfigurationResponse>, Error> {
-        self.call(Idempotence::Repeatable, |attempt| {
-            let request = request.clone();
-            async move {
-                GatewayServiceClient::new(attempt)
-                    .max_decoding_message_size(CONFIGURATION_BYTES)
-                    .watch_configuration(request)
-                    .await
-            }
-        })
-        .await
+        self.open_stream("/chancery.v1.GatewayService/WatchConfiguration", request)
+            .await
     }
 
     /// Streams a snapshot of the revocations, then every change in order. It sends no pings, so it

@@ -1,7 +1,7 @@
 use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc, time::Duration};
 
 use chancery_wire::{
-    FILE_DESCRIPTOR_SET, headers,
+    RELEASED_FILE_DESCRIPTOR_SET, headers,
     v1::{
         self,
         audience_service_server::{AudienceService, AudienceServiceServer},
@@ -50,7 +50,9 @@ const CALLED_ELSEWHERE: [(&str, &str); 17] = [
 
 #[test]
 fn every_public_rpc_has_a_typed_method_with_matching_message_types() {
-    let files = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).unwrap().file;
+    let files = FileDescriptorSet::decode(RELEASED_FILE_DESCRIPTOR_SET)
+        .unwrap()
+        .file;
     let short = |name: &str| name.rsplit('.').next().unwrap().to_owned();
     let commands: BTreeSet<_> = (files.iter().flat_map(|file| &file.message_type))
         .filter(|message| (message.field.iter()).any(|it| short(it.type_name()) == "CommandMeta"))

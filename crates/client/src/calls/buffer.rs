@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_credential::{Audience, Claims, InstanceNumber, TokenId};
-use chancery_wire::v1;
+use chancery_wire::api;
 use prost::Message as _;
 
 use super::Entry;
@@ -39,7 +39,7 @@ pub(super) struct Buffer {
     index: foldhash::HashMap<Key, usize>,
     anonymous: usize,
     /// Reused for encoding.
-    scratch: (v1::CallToken, v1::CallCount),
+    scratch: (api::CallToken, api::CallCount),
 }
 
 /// The contents of the buffer. Its texts are already encoded, so a call needs no allocation.
@@ -230,7 +230,7 @@ impl BufferedCalls {
     }
 }
 
-fn encode_attributes(entry: Entry<'_>, scratch: &mut v1::CallCount, out: &mut Vec<u8>) {
+fn encode_attributes(entry: Entry<'_>, scratch: &mut api::CallCount, out: &mut Vec<u8>) {
     label(entry.method, 64)
         .as_ref()
         .clone_into(&mut scratch.method);
@@ -250,7 +250,7 @@ fn encode_attributes(entry: Entry<'_>, scratch: &mut v1::CallCount, out: &mut Ve
 fn encode_token(
     audience: &Audience,
     token: Option<&Claims>,
-    scratch: &mut v1::CallToken,
+    scratch: &mut api::CallToken,
     out: &mut Vec<u8>,
 ) {
     scratch.clear();
@@ -293,7 +293,7 @@ mod tests {
         Entry::at(time_ms, "POST", tool)
     }
 
-    fn records(taken: &BufferedCalls) -> impl Iterator<Item = v1::CallCount> {
+    fn records(taken: &BufferedCalls) -> impl Iterator<Item = api::CallCount> {
         taken.decoded().into_iter().flat_map(|token| token.calls)
     }
 

@@ -22,7 +22,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use chancery_credential::{Audience, AudiencePattern, Claims};
-use chancery_wire::v1::{CallDetails, CallOutcome};
+use chancery_wire::api::{CallDetails, CallOutcome};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -205,7 +205,7 @@ impl Calls {
 
     /// Drains the buffer, and returns its calls decoded.
     #[cfg(test)]
-    pub(crate) fn take(&self) -> Vec<chancery_wire::v1::TokenCalls> {
+    pub(crate) fn take(&self) -> Vec<chancery_wire::api::TokenCalls> {
         self.buffer.lock().take().decoded()
     }
 }

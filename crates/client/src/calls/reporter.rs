@@ -11,7 +11,7 @@ use std::{
 };
 
 use chancery_revocation::BootTime;
-use chancery_wire::v1;
+use chancery_wire::api;
 use parking_lot::Mutex;
 use prost::Message;
 use tonic::Code;
@@ -179,7 +179,7 @@ impl Reporter<'_> {
     pub(super) fn encode(&self, mut tokens: Vec<u8>, dropped: u64, unconfirmed: u64) -> Vec<u8> {
         let mut sequence = self.sequence.lock();
         *sequence += 1;
-        let mut head = v1::RecordCallsRequest::default();
+        let mut head = api::RecordCallsRequest::default();
         (head.process, head.sequence, head.time_ms) = (self.process, *sequence, now_ms());
         (head.dropped, head.unconfirmed) = (dropped, unconfirmed);
         head.is_open = self.calls.is_open.load(Ordering::SeqCst);
@@ -213,7 +213,7 @@ impl Reporter<'_> {
         Ok(())
     }
 
-    pub(super) async fn record(&self, batch: &[u8]) -> Result<v1::RecordCallsResponse, Refusal> {
+    pub(super) async fn record(&self, batch: &[u8]) -> Result<api::RecordCallsResponse, Refusal> {
         let answer = self
             .call("/chancery.v1.CallService/RecordCalls", batch)
             .await;
@@ -230,13 +230,13 @@ impl Reporter<'_> {
         &self,
         path: &'static str,
         batch: &[u8],
-    ) -> Result<v1::RecordCallsResponse, Refusal> {
+    ) -> Result<api::RecordCallsResponse, Refusal> {
         loop {
             let answer = Call::new(
                 self.client.clone(),
                 path,
                 Ok(batch.to_vec()),
-                v1::RecordCallsResponse::decode,
+                api::RecordCallsResponse::decode,
             );
             match answer.await {
                 Ok(stored) => return Ok(stored),

@@ -8,7 +8,7 @@ use std::{
 
 use chancery_credential::{Claims, GrantSetName, SpiffeId};
 use chancery_revocation::Now;
-use chancery_wire::v1;
+use chancery_wire::api;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -40,7 +40,7 @@ struct Throttle {
 
 impl Throttles {
     /// Replaces all throttles. An agent whose throttles are unchanged keeps its bucket.
-    pub(super) fn replace(&self, throttles: &[v1::CallThrottle]) {
+    pub(super) fn replace(&self, throttles: &[api::CallThrottle]) {
         let mut next = HashMap::<SpiffeId, Throttle>::new();
         for throttle in throttles {
             if let Ok(agent) = throttle.agent.parse() {
@@ -174,8 +174,8 @@ mod tests {
 
     use super::*;
 
-    fn throttle(agent: &str, calls: u64, until_s: u64) -> v1::CallThrottle {
-        v1::CallThrottle {
+    fn throttle(agent: &str, calls: u64, until_s: u64) -> api::CallThrottle {
+        api::CallThrottle {
             agent: format!("spiffe://a.b/{agent}"),
             calls,
             until_ms: until_s * 1_000,

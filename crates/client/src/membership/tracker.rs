@@ -9,7 +9,7 @@ use std::{
 };
 
 use chancery_revocation::BootTime;
-use chancery_wire::v1::{self, membership_service_client::MembershipServiceClient};
+use chancery_wire::api::{self, membership_service_client::MembershipServiceClient};
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::{
     sync::Notify,
@@ -44,7 +44,7 @@ const LATENCY_WINDOW: Duration = Duration::from_millis(15);
 /// The outcome of `ListMembers` at one node.
 enum Reply {
     /// The member list, and the round-trip time of the request.
-    Members(v1::ListMembersResponse, Duration),
+    Members(api::ListMembersResponse, Duration),
     OlderRelease,
     /// The node did not reply in time. It may be overloaded or unreachable.
     TimedOut,
@@ -288,12 +288,13 @@ impl Tracker {
         }
     }
 
-    fn report(&self) -> v1::ListMembersRequest {
+    fn report(&self) -> api::ListMembersRequest {
         let addresses = self.contacts.keys().cloned();
         let (reachable, unreachable) = addresses.partition(|address| self.is_reachable(address));
-        v1::ListMembersRequest {
+        api::ListMembersRequest {
             reachable,
             unreachable,
+            ..Default::default()
         }
     }
 
@@ -321,7 +322,7 @@ impl Tracker {
 
 /// Requests the members from a node, twice if it is serving, because the first round-trip time
 /// includes the handshake.
-async fn probe(node: Option<Arc<Node>>, report: v1::ListMembersRequest) -> Reply {
+async fn probe(node: Option<Arc<Node>>, report: api::ListMembersRequest) -> Reply {
     let Some(node) = node else {
         return Reply::Failed;
     };
@@ -331,7 +332,7 @@ async fn probe(node: Option<Arc<Node>>, report: v1::ListMembersRequest) -> Reply
     }
 }
 
-async fn ask(node: &Node, report: v1::ListMembersRequest) -> Reply {
+async fn ask(node: &Node, report: api::ListMembersRequest) -> Reply {
     let mut service = MembershipServiceClient::new(node.channel.clone());
     let began = SystemClock::boot();
     match timeout(POLL_TIMEOUT, service.list_members(report)).await {

@@ -7,7 +7,10 @@ use std::sync::{
 
 use chancery_credential::{Audience, Claims, SpiffeId, ToolCall, UnverifiedToken};
 use chancery_revocation::{ExpectationsRef, Reason, SignedToken};
-use chancery_wire::v1::{self, CallOutcome};
+use chancery_wire::{
+    api::{self, CallOutcome},
+    v1,
+};
 use serde_json::{Map, Value};
 
 use super::{Accepted, Expectations, Presented, Rejected, Verifier};
@@ -253,7 +256,7 @@ impl Verifier {
 
     /// For gateways: like [`record`](Self::record), with details that a node accepts.
     #[doc(hidden)]
-    pub fn record_detailed(&self, token: &Accepted, call: &v1::DetailedCall) {
+    pub fn record_detailed(&self, token: &Accepted, call: &api::DetailedCall) {
         self.calls()
             .record(&token.aud, Some(&**token), detailed(call));
     }
@@ -264,7 +267,7 @@ impl Verifier {
     pub async fn record_in_advance(
         &self,
         token: &Accepted,
-        call: &v1::DetailedCall,
+        call: &api::DetailedCall,
         is_required: bool,
     ) -> bool {
         self.calls()
@@ -295,7 +298,7 @@ impl Verifier {
                 count: calls.count,
                 method: &calls.method,
                 tool: &calls.tool,
-                outcome: match calls.outcome() {
+                outcome: match calls.outcome().into() {
                     CallOutcome::Unspecified => CallOutcome::Accepted,
                     outcome => outcome,
                 },
@@ -360,7 +363,7 @@ impl Verifier {
     }
 }
 
-fn detailed(call: &v1::DetailedCall) -> Entry<'_> {
+fn detailed(call: &api::DetailedCall) -> Entry<'_> {
     Entry {
         outcome: call.outcome(),
         reason: &call.reason,

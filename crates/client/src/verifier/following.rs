@@ -12,7 +12,7 @@ use std::{
 use arc_swap::ArcSwapOption;
 use chancery_credential::Revision;
 use chancery_revocation::{BootTime, Clock, Limits, View};
-use chancery_wire::v1::{self, revocation_service_client::RevocationServiceClient};
+use chancery_wire::api::{self, revocation_service_client::RevocationServiceClient};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -115,7 +115,7 @@ impl Shared {
     }
 
     /// Waits for the policies that a message requires, and returns whether they arrived in time.
-    async fn has_policies(&self, required: Option<v1::PolicyRevisions>) -> bool {
+    async fn has_policies(&self, required: Option<api::PolicyRevisions>) -> bool {
         let Some((required, view)) = required.zip(self.view()) else {
             return true;
         };
@@ -224,9 +224,9 @@ async fn stream(
         follower.report_soon(shared.policy_revision());
         if let Some(ping) = follower.ping(now, wanted) {
             is_goodbye = ping.revision == GOODBYE;
-            let request = v1::WatchRequest {
+            let request = api::WatchRequest {
                 ping: Some(ping),
-                ..v1::WatchRequest::default()
+                ..api::WatchRequest::default()
             };
             if sender.try_send(request).is_err() {
                 return "a ping could not be sent to the node".to_owned();
@@ -235,7 +235,7 @@ async fn stream(
         let idle = follower.next_action_in(now, wanted).min(MAX_SLEEP);
         tokio::select! {
             message = feed.message() => {
-                let v1::WatchResponse { event, policy } = match message {
+                let api::WatchResponse { event, policy } = match message {
                     Ok(Some(message)) => message,
                     Ok(None) => return "the node closed the revocation stream".to_owned(),
                     Err(status) => return Refusal::of(&status).to_string(),
@@ -277,10 +277,13 @@ async fn stream(
     }
 }
 
-type OpenFeed = (mpsc::Sender<v1::WatchRequest>, Streaming<v1::WatchResponse>);
+type OpenFeed = (
+    mpsc::Sender<api::WatchRequest>,
+    Streaming<api::WatchResponse>,
+);
 
 async fn open(
-    first: v1::WatchRequest,
+    first: api::WatchRequest,
     node: &Node,
     retry: RetryPolicy,
 ) -> Result<OpenFeed, String> {

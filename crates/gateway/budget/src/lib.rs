@@ -18,7 +18,7 @@ mod usage;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use chancery_wire::v1::{SliceLease, SliceReport};
+use chancery_wire::api::{SliceLease, SliceReport};
 
 pub use self::{
     sizing::Urgency,

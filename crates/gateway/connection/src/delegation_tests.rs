@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use chancery_client::{ToolLimit, v1};
+use chancery_client::{RuleText, api};
 use chancery_credential::{RuleKind, ToolCalls};
 use proptest::{collection::vec, prelude::*, sample::select};
 use serde_json::json;
@@ -27,11 +27,11 @@ static API: LazyLock<Arc<Api>> = LazyLock::new(|| {
     let routes = OPERATIONS.map(|name| {
         format!("[operations.'{name}']\nroutes = ['GET /{name}']\narguments.key = {{}}\narguments.n = {{ type = 'number' }}\n")
     });
-    Api::of(&v1::ConnectionSpec::default(), &routes.concat()).unwrap()
+    Api::of(&api::ConnectionSpec::default(), &routes.concat()).unwrap()
 });
 
 fn rule(text: &str) -> ToolCalls {
-    rule_from_message(&text.parse::<ToolLimit>().unwrap().0).unwrap()
+    rule_from_message(&text.parse::<RuleText>().unwrap().0).unwrap()
 }
 
 fn path_rule() -> impl Strategy<Value = ToolCalls> {

@@ -3,7 +3,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use chancery_client::{Client, Error, v1};
+use chancery_client::{Client, Error, api};
 
 /// Reads one page of the call log. A node of an earlier release returns no details, and ignores
 /// the filter.
@@ -12,23 +12,23 @@ use chancery_client::{Client, Error, v1};
 /// As [`Client::search_calls`].
 pub async fn search(
     client: &Client,
-    query: v1::ListCallsRequest,
-    filter: v1::CallFilter,
-) -> Result<v1::SearchCallsResponse, Error> {
-    let mut request = v1::SearchCallsRequest::default();
+    query: api::ListCallsRequest,
+    filter: api::CallFilter,
+) -> Result<api::SearchCallsResponse, Error> {
+    let mut request = api::SearchCallsRequest::default();
     (request.query, request.filter) = (Some(query.clone()), Some(filter));
-    let page = match client.search_calls(request).await {
-        Err(error) if error.is_unknown_method() => client.list_calls(query).await?,
+    let page = match client.send(request).await {
+        Err(error) if error.is_unknown_method() => client.send(query).await?,
         answer => return answer,
     };
-    let widen = |it: v1::CallRecord| v1::DetailedRecord {
+    let widen = |it: api::CallRecord| api::DetailedRecord {
         id: it.id,
         token: it.token,
         calls: it.calls,
         reporter: it.reporter,
         details: None,
     };
-    Ok(v1::SearchCallsResponse {
+    Ok(api::SearchCallsResponse {
         records: page.records.into_iter().map(widen).collect(),
         next_page_token: page.next_page_token,
         gaps: page.gaps,
@@ -104,13 +104,13 @@ pub struct Digest {
 
 impl Digest {
     /// Adds a record. The order does not matter.
-    pub fn add(&mut self, record: &v1::DetailedRecord) {
+    pub fn add(&mut self, record: &api::DetailedRecord) {
         let (Some(token), Some(calls)) = (&record.token, &record.calls) else {
             return;
         };
         let details = record.details.as_ref();
         let effect = match details {
-            _ if calls.outcome() != v1::CallOutcome::Accepted => Effect::Refusal,
+            _ if calls.outcome() != api::CallOutcome::Accepted => Effect::Refusal,
             Some(details) if details.is_change => Effect::Change,
             Some(_) => Effect::Read,
             None => Effect::Unknown,
@@ -119,7 +119,7 @@ impl Digest {
             Some(details) if !details.error.is_empty() => details.error.clone(),
             Some(details) if details.status == 0 => "result unknown".to_owned(),
             Some(details) => format!("HTTP {}", details.status),
-            None if calls.reason.is_empty() && calls.outcome() == v1::CallOutcome::Throttled => {
+            None if calls.reason.is_empty() && calls.outcome() == api::CallOutcome::Throttled => {
                 "throttled".to_owned()
             }
             None => calls.reason.clone(),
@@ -147,7 +147,12 @@ impl Digest {
 }
 
 impl Totals {
-    fn count(&mut self, effect: Effect, calls: &v1::CallCount, details: Option<&v1::CallDetails>) {
+    fn count(
+        &mut self,
+        effect: Effect,
+        calls: &api::CallCount,
+        details: Option<&api::CallDetails>,
+    ) {
         if self.calls == 0 || calls.time_ms < self.first_ms {
             self.first_ms = calls.time_ms;
         }
@@ -182,7 +187,7 @@ impl Totals {
 
 /// A call's operations, or else its method and host, or its tool. An agent chooses parts of this text.
 #[must_use]
-pub fn action(call: &v1::CallCount, details: Option<&v1::CallDetails>) -> String {
+pub fn action(call: &api::CallCount, details: Option<&api::CallDetails>) -> String {
     let (method, tool) = (&call.method, &call.tool);
     match details {
         Some(details) if !details.operations.is_empty() => {
@@ -202,7 +207,7 @@ pub fn action(call: &v1::CallCount, details: Option<&v1::CallDetails>) -> String
 
 /// `pulls.merge(repo=acme/app)`. A `?` follows a value that is not exact.
 #[must_use]
-pub fn describe(operation: &v1::CallOperation) -> String {
+pub fn describe(operation: &api::CallOperation) -> String {
     let resources = Vec::from_iter(operation.resources.iter().map(|it| {
         let (name, value, mark) = (&it.name, &it.value, if it.is_inexact { "?" } else { "" });
         match value.contains([' ', ',', '(', ')', '?', '"']) {

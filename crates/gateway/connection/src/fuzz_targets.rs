@@ -1,6 +1,6 @@
 //! A fuzz target for each parser of this crate (see `chancery-fuzzing`).
 
-use chancery_client::v1;
+use chancery_client::api;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
@@ -74,13 +74,13 @@ pub fn sealing_key(input: &[u8]) -> bool {
 /// Every operation of an accepted file can be named in a grant.
 pub fn route_file(input: &[u8]) -> bool {
     let Ok(api) = Api::of(
-        &v1::ConnectionSpec::default(),
+        &api::ConnectionSpec::default(),
         &String::from_utf8_lossy(input),
     ) else {
         return false;
     };
     for definition in api.definitions() {
-        let rule: chancery_client::ToolLimit = definition.name.parse().unwrap();
+        let rule: chancery_client::RuleText = definition.name.parse().unwrap();
         api.expand(&crate::rule_from_message(&rule.0).unwrap())
             .unwrap();
     }
@@ -112,13 +112,13 @@ fn check_classification(input: &[u8]) -> Option<()> {
         ))
     };
     let headers: http::HeaderMap = words.filter_map(header).collect();
-    let spec = v1::ConnectionSpec {
+    let spec = api::ConnectionSpec {
         error_format: format.to_owned(),
-        provider: Some(v1::Provider {
+        provider: Some(api::Provider {
             kind: format.to_owned(),
             settings: Vec::new(),
         }),
-        ..v1::ConnectionSpec::default()
+        ..api::ConnectionSpec::default()
     };
     let (api, upstream) = (Api::of(&spec, "").unwrap(), "api.test".parse().unwrap());
     let http = HttpCall {

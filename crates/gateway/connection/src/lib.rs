@@ -12,13 +12,14 @@ mod delegation_tests;
 pub mod digest;
 pub mod mcp;
 pub mod operations;
-mod protocol;
+pub mod pkt_line;
 pub mod provider;
 mod refusal;
 mod replay;
 mod rule;
 mod seal;
 mod spec;
+pub mod sse;
 mod status;
 mod suggestion;
 mod target;
@@ -30,12 +31,15 @@ mod transport;
 #[allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
 pub mod fuzz_targets;
 
-pub use protocol::Protocol;
+pub use chancery_credential::ApiKind;
 pub use refusal::{REASON_HEADER, Refusal};
 pub use replay::{Attempt, MAX_REPLAY_BYTES, Replay};
 pub use rule::{Call, Decision, Denial, HttpCall, WEBSOCKET, decide, rule_from_message};
 pub use seal::{MAX_SECRET_BYTES, PublicSealingKey, SealError, SealingKey};
-pub use spec::{PLAIN_HTTP_PREFIX, has_credential, is_plain_http, secret_count, secret_indexes};
+pub use spec::{
+    PLAIN_HTTP_PREFIX, api_kind, has_credential, is_plain_http, secret_count, secret_indexes,
+    set_api_kind,
+};
 pub use status::{ConnectionTest, GatewayStatus};
 pub use suggestion::advice;
 pub use target::{Authority, InvalidTarget, MAX_TARGET_BYTES, Route, Target};

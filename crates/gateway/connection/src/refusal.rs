@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_client::v1;
+use chancery_client::api;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use serde_json::{Value, json};
 
-use crate::Protocol;
+use crate::{ApiKind, api_kind};
 
 /// The header with the reason code of a refusal. A response from an upstream server never has it.
 pub const REASON_HEADER: HeaderName = HeaderName::from_static("chancery-reason");
@@ -55,7 +55,7 @@ impl Refusal {
     /// A JSON-RPC request that is not allowed gets status 200 with a JSON-RPC error, because MCP
     /// clients end their session at other statuses.
     #[must_use]
-    pub fn response(&self, spec: Option<&v1::ConnectionSpec>) -> Response<Bytes> {
+    pub fn response(&self, spec: Option<&api::ConnectionSpec>) -> Response<Bytes> {
         let mut response = Response::new(Bytes::from(self.body(spec).to_string()));
         if self.request_id.is_none() || self.status != StatusCode::FORBIDDEN {
             *response.status_mut() = self.status;
@@ -79,7 +79,7 @@ impl Refusal {
         response
     }
 
-    fn body(&self, spec: Option<&v1::ConnectionSpec>) -> Value {
+    fn body(&self, spec: Option<&api::ConnectionSpec>) -> Value {
         let message = format!("Chancery: {}", self.message);
         let (reason, code) = (&self.reason, self.reason.to_ascii_lowercase());
         let kind = match self.status.as_u16() {
@@ -91,7 +91,7 @@ impl Refusal {
             500.. => "api_error",
             _ => "invalid_request_error",
         };
-        if let Some(Protocol::Mcp { .. }) = spec.map(Protocol::of) {
+        if spec.map(api_kind) == Some(ApiKind::Mcp) {
             let data = json!({ "reason": reason });
             let (code, message) = match self.hides_method {
                 true => (
@@ -155,10 +155,10 @@ mod tests {
             ("", "/mcp", "/error/message"),
             ("unknown", "", "/message"),
         ] {
-            let response = refusal.response(Some(&v1::ConnectionSpec {
+            let response = refusal.response(Some(&api::ConnectionSpec {
                 error_format: format.to_owned(),
                 mcp_path: mcp_path.to_owned(),
-                ..v1::ConnectionSpec::default()
+                ..api::ConnectionSpec::default()
             }));
             let body: Value = serde_json::from_slice(response.body()).unwrap();
             assert_eq!(body.pointer(pointer).unwrap(), "Chancery: no \"grant\"");

@@ -3,7 +3,7 @@
 //! A rule is a tool limit ([`ToolCalls`]). In a path rule, the tool is a path or a path prefix, the
 //! actions are methods, and the locations are origins. In an operation rule, the tool is an operation.
 
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_credential::{
     ArgumentLimit, ArgumentValues, ToolCall, ToolCallRefusal, ToolCalls, check_tool_call,
 };
@@ -235,8 +235,8 @@ impl HttpCall<'_> {
 
 /// Converts a grant's rule from its protobuf message. Returns `None` if the rule is malformed.
 #[must_use]
-pub fn rule_from_message(limit: &v1::ToolCalls) -> Option<ToolCalls> {
-    let argument = |it: &v1::ArgumentLimit| ArgumentLimit {
+pub fn rule_from_message(limit: &api::ToolCalls) -> Option<ToolCalls> {
+    let argument = |it: &api::ArgumentLimit| ArgumentLimit {
         name: it.name.clone(),
         values: match it.one_of.is_empty() {
             true => ArgumentValues::Between(it.minimum, it.maximum),
@@ -255,12 +255,12 @@ pub fn rule_from_message(limit: &v1::ToolCalls) -> Option<ToolCalls> {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::ToolLimit;
+    use chancery_client::RuleText;
 
     use super::*;
 
     fn rules(text: &str) -> Vec<ToolCalls> {
-        let rule = |text: &str| rule_from_message(&text.parse::<ToolLimit>().unwrap().0).unwrap();
+        let rule = |text: &str| rule_from_message(&text.parse::<RuleText>().unwrap().0).unwrap();
         text.split(' ').map(rule).collect()
     }
 

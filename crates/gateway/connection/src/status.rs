@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_client::{Identity, v1};
+use chancery_client::{Identity, api};
 use http::{Request, Response, header, request};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper_util::rt::TokioIo;
@@ -52,7 +52,7 @@ impl GatewayStatus {
     ///
     /// # Errors
     /// Why it did not answer.
-    pub async fn fetch(gateway: &v1::Gateway, address: &str) -> Result<Self, String> {
+    pub async fn fetch(gateway: &api::Gateway, address: &str) -> Result<Self, String> {
         let request = Request::get("/");
         let response = get(gateway, address, None, request, TIMEOUT).await?;
         serde_json::from_slice(response.body()).map_err(|error| error.to_string())
@@ -66,7 +66,7 @@ impl ConnectionTest {
     /// # Errors
     /// Why it did not answer, or the message and the reason code of its refusal.
     pub async fn fetch(
-        gateway: &v1::Gateway,
+        gateway: &api::Gateway,
         address: &str,
         identity: &Identity,
         connection: &str,
@@ -99,7 +99,7 @@ impl ConnectionTest {
 }
 
 async fn get(
-    gateway: &v1::Gateway,
+    gateway: &api::Gateway,
     address: &str,
     identity: Option<&Identity>,
     request: request::Builder,

@@ -154,7 +154,8 @@ pub fn model_usage(input: &[u8]) -> bool {
 /// the model that is found in it.
 pub fn model_request(input: &[u8]) -> bool {
     type Members = serde_json::Map<String, serde_json::Value>;
-    if let Some(model) = crate::metering::form::model("boundary=b", input) {
+    if let Ok(model) = chancery_connection::operations::multipart_text("boundary=b", input, "model")
+    {
         assert!(String::from_utf8_lossy(input).contains(&model));
         return true;
     }

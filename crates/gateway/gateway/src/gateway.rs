@@ -106,7 +106,7 @@ impl Gateway {
             follower.connections.follow(&follower.client, gate).await;
         });
         background.spawn(sweep(shared.clone()));
-        background.spawn(accounts::maintain(shared.clone()));
+        background.spawn(maintain_accounts(shared.clone()));
         let leasing = AbortOnDropHandle::new(tokio::spawn(lease(shared.clone())));
         if let Some((listener, _)) = self.health {
             background.spawn(health::serve(listener, shared.clone()));
@@ -164,6 +164,16 @@ async fn lease(shared: Arc<Shared>) {
         shared.telemetry.budget_leases(),
     );
     budgets.lease(&shared.client, leases).await;
+}
+
+async fn maintain_accounts(shared: Arc<Shared>) {
+    let context = accounts::Context {
+        client: shared.client.clone(),
+        verifier: shared.verifier.clone(),
+        dialer: shared.dialer.clone(),
+        draining: shared.draining.clone(),
+    };
+    accounts::maintain(&shared.connections.accounts, Arc::new(context)).await;
 }
 
 async fn sweep(shared: Arc<Shared>) {

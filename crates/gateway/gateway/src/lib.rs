@@ -3,7 +3,7 @@
 //! ```text
 //! listener ─► request: admit, inspect, permit, reserve, attach the credential ─► upstream ─► dial
 //!                                                                                   │
-//! agent ◄── response, websocket ◄── scrub: remove the secret ◄──────────────────────┘
+//! agent ◄── response, request::relay ◄── scrub: remove the secret ◄─────────────────┘
 //! ```
 //!
 //! For a connection with a provider, `providers` fetches a short-lived credential instead.
@@ -34,6 +34,7 @@ mod gateway;
 mod github;
 mod health;
 mod hygiene;
+mod issued;
 mod listener;
 mod mcp;
 mod metering;

@@ -11,6 +11,7 @@ use chancery_authority::NodeSpec;
 use chancery_credential::{
     Lineage, NodeNumber, PeerPublicKey, PrincipalName, Revision, TrustDomain,
 };
+use chancery_files::managed;
 use rustls::{
     RootCertStore,
     client::{WebPkiServerVerifier, danger::ServerCertVerifier},
@@ -22,7 +23,6 @@ use super::{
     bootstrap::Bootstrap,
     document::{self, Document},
     error::AdmissionError,
-    files,
     node_keys::NodeKeys,
     public_key::public_key_from_pem,
     server_names::host_of,
@@ -83,7 +83,7 @@ impl Admission {
     /// # Errors
     /// The file cannot be read, or is not a join bundle.
     pub fn read(path: &Path) -> Result<Self, AdmissionError> {
-        Self::parse(&path.display().to_string(), &files::read(path)?)
+        Self::parse(&path.display().to_string(), &managed::read(path)?)
     }
 
     pub(super) fn parse(origin: &str, text: &str) -> Result<Self, AdmissionError> {
@@ -95,13 +95,13 @@ impl Admission {
     /// Writes a new join bundle file.
     ///
     /// # Errors
-    /// [`AdmissionError::Exists`] and [`AdmissionError::Write`].
+    /// [`AdmissionError::File`].
     pub fn write_new(&self, path: &Path) -> Result<(), AdmissionError> {
-        files::write_new_public(path, self.text()?.as_bytes())
+        Ok(managed::write_new_public(path, self.text()?.as_bytes())?)
     }
 
     pub(super) fn replace(&self, path: &Path) -> Result<(), AdmissionError> {
-        files::replace_public(path, self.text()?.as_bytes())
+        Ok(managed::replace_public(path, self.text()?.as_bytes())?)
     }
 
     pub(super) fn text(&self) -> Result<String, AdmissionError> {

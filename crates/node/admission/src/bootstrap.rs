@@ -5,12 +5,10 @@ use std::{fmt::Display, str::FromStr};
 
 use chancery_authority::{FormerSpans, OperatorSpec, Role, Roles, Settings};
 use chancery_credential::{KeyThumbprint, PrincipalName};
+use chancery_files::{spki_from_pem, spki_pem};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    error::AdmissionError,
-    public_key::{spki_from_pem, spki_pem},
-};
+use super::error::AdmissionError;
 
 /// The settings and the operators with which a cluster is created, beside its first node.
 #[derive(Debug, Clone, PartialEq, Eq)]

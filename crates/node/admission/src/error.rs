@@ -12,49 +12,9 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum AdmissionError {
-    /// A file cannot be read.
-    #[error(
-        "`{path}` cannot be read ({why}): check that it exists and that you have permission to \
-         read it"
-    )]
-    Read {
-        /// The file.
-        path: String,
-        /// The error of the system.
-        why: String,
-    },
-    /// A file cannot be written.
-    #[error("`{path}` cannot be written ({why}): check the directory, its owner and the disk")]
-    Write {
-        /// The file.
-        path: String,
-        /// The error of the system.
-        why: String,
-    },
-    /// A file was not created, because its path already exists.
-    #[error(
-        "`{path}` exists already and is never overwritten, because it may be in use: choose \
-         another path, or move the file away if you are sure that nothing depends on it"
-    )]
-    Exists {
-        /// The file.
-        path: String,
-    },
-    /// Other users can read the private key.
-    #[error(
-        "other users can read the private key `{path}` (mode {mode:03o}): run `chmod 600 {path}`, \
-         and generate a new key if anybody else uses this machine; in Kubernetes, mount the secret \
-         with `defaultMode: 0440` and an `fsGroup`"
-    )]
-    Exposed {
-        /// The file.
-        path: String,
-        /// The permission bits of the file.
-        mode: u32,
-    },
-    /// The file does not hold text, or is too long.
+    /// A file cannot be read or written.
     #[error(transparent)]
-    Unusable(FileError),
+    File(#[from] FileError),
     /// The file cannot be parsed as the expected key, certificate, request or join bundle.
     #[error(
         "`{path}` is not a usable {expected} ({why}): create the file again, or get a new copy"
@@ -201,19 +161,6 @@ pub enum AdmissionError {
     Storage(#[from] StartError),
 }
 
-impl From<FileError> for AdmissionError {
-    fn from(error: FileError) -> Self {
-        match error {
-            FileError::Read { path, source } => Self::read(&path, &source),
-            FileError::Exposed { path, mode } => Self::Exposed {
-                path: path.display().to_string(),
-                mode,
-            },
-            error => Self::Unusable(error),
-        }
-    }
-}
-
 impl From<KeyError> for AdmissionError {
     fn from(error: KeyError) -> Self {
         match error {
@@ -226,26 +173,8 @@ impl From<KeyError> for AdmissionError {
 }
 
 impl AdmissionError {
-    pub(crate) fn read(path: &Path, error: &io::Error) -> Self {
-        Self::Read {
-            path: path.display().to_string(),
-            why: error.to_string(),
-        }
-    }
-
     pub(crate) fn write(path: &Path, error: &io::Error) -> Self {
-        let path = path.display().to_string();
-        match error.kind() {
-            io::ErrorKind::AlreadyExists => Self::Exists { path },
-            _ => Self::Write {
-                path,
-                // Omit the temporary file's path, which differs on every attempt.
-                why: (error.to_string().split(" at path "))
-                    .next()
-                    .unwrap_or_default()
-                    .to_owned(),
-            },
-        }
+        FileError::of_write(path, error).into()
     }
 
     pub(crate) fn malformed(path: &str, expected: &'static str, why: impl ToString) -> Self {

@@ -1,7 +1,8 @@
 //! Fuzz targets for the request file and the join bundle file (`chancery-fuzzing` defines what a
 //! target is).
 
-use super::{Admission, JoinToken, NodeRequest, SubjectName, host_of, spki_from_pem, spki_pem};
+use super::{Admission, JoinToken, NodeRequest, SubjectName, host_of};
+use chancery_files::{spki_from_pem, spki_pem};
 
 /// Fuzzes the node request parser: an accepted request must round-trip, and have different peer and
 /// server keys.

@@ -17,11 +17,11 @@ use std::{
 use chancery_consensus::DirectoryIdentity;
 use chancery_credential::{Lineage, PeerSigningKey, Revision};
 use chancery_files::IdentityFiles;
+use chancery_files::managed::replace_public;
 
 use super::{
     admitted::Admission,
     error::AdmissionError,
-    files::replace_public,
     node_keys::{NodeKeys, SERVER_KEY_FILE},
 };
 
@@ -198,7 +198,10 @@ fn exists(path: &Path) -> Result<bool, AdmissionError> {
     match path.symlink_metadata() {
         Ok(_) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(AdmissionError::read(path, &error)),
+        Err(error) => Err(AdmissionError::File(chancery_files::FileError::Read {
+            path: path.to_owned(),
+            source: error,
+        })),
     }
 }
 

@@ -22,7 +22,6 @@ mod admitted;
 mod bootstrap;
 mod document;
 mod error;
-mod files;
 #[cfg(any(test, fuzzing))]
 #[allow(
     missing_docs,
@@ -49,10 +48,6 @@ mod workload_root;
 pub use admitted::{Admission, AdmittedPeer};
 pub use bootstrap::{Bootstrap, BootstrapSettings, FirstOperator};
 pub use error::AdmissionError;
-pub use files::{
-    create_private_directory, read, read_private, rename_durably, replace_private, replace_public,
-    write_new_private, write_new_public,
-};
 pub use installed::{
     ADMISSION_FILE, Installation, InstalledNode, SERVER_CERTIFICATE_FILE, data_directory,
 };
@@ -62,7 +57,6 @@ pub use join::{
 };
 pub use node_keys::{NodeKeys, PEER_KEY_FILE, SERVER_KEY_FILE};
 pub use previous_root::FORMER_FILE;
-pub use public_key::{spki_from_pem, spki_pem};
 pub use request::NodeRequest;
 pub use root::{NewRoot, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root, SERVER_CERTIFICATE_DAYS};
 pub use server_names::{SubjectName, host_of};

@@ -7,13 +7,11 @@
 use std::{fmt, path::Path, sync::Arc};
 
 use chancery_credential::{KeyError, PeerPublicKey, PeerSigningKey};
+use chancery_files::{managed::create_private_directory, managed::write_new_private};
 use chancery_keystore::{KeyStorage, StoredKey};
 use rustls::sign::SigningKey;
 
-use super::{
-    error::AdmissionError,
-    files::{create_private_directory, write_new_private},
-};
+use super::error::AdmissionError;
 
 /// The file of the key that authenticates the node to its peers.
 pub const PEER_KEY_FILE: &str = "peer.key";
@@ -30,7 +28,7 @@ impl NodeKeys {
     /// Makes both keys in a directory, which is created when it is missing.
     ///
     /// # Errors
-    /// [`AdmissionError::Exists`] when the directory has a key already.
+    /// [`AdmissionError::File`] when the directory has a key already.
     pub fn generate_in(directory: &Path) -> Result<Self, AdmissionError> {
         Self::generate_with_storage(directory, &KeyStorage::Plain)
     }
@@ -188,7 +186,12 @@ mod tests {
         let first = NodeKeys::generate_in(directory.path()).unwrap();
         let again = NodeKeys::generate_in(directory.path());
         assert!(
-            matches!(again, Err(AdmissionError::Exists { .. })),
+            matches!(
+                again,
+                Err(AdmissionError::File(
+                    chancery_files::FileError::Exists { .. }
+                ))
+            ),
             "{again:?}"
         );
         let kept = NodeKeys::load(directory.path()).unwrap();

@@ -17,6 +17,10 @@ use std::{
     time::SystemTime,
 };
 
+use chancery_files::{
+    durable::rename, managed::read, managed::replace_private, managed::replace_public,
+    spki_from_pem,
+};
 use chancery_keystore::{CertificateKey, KeyStorage};
 use rcgen::{BasicConstraints, IsCa, KeyUsagePurpose, PublicKeyData, SubjectPublicKeyInfo};
 use x509_parser::parse_x509_certificate;
@@ -24,8 +28,6 @@ use x509_parser::parse_x509_certificate;
 use super::{
     admitted::Admission,
     error::AdmissionError,
-    files::{read, rename_durably, replace_private, replace_public},
-    public_key::spki_from_pem,
     root::{
         BACKDATED, NewRoot, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root, crypto, der_of, params_for,
     },
@@ -89,7 +91,7 @@ pub(super) fn certificate_file(
     let is_next = next.exists()
         && spki_from_pem(&read(&next)?).is_ok_and(|spki| spki == key.subject_public_key_info());
     if is_next {
-        rename_durably(&next, &present).map_err(|error| AdmissionError::write(&present, &error))?;
+        rename(&next, &present).map_err(|error| AdmissionError::write(&present, &error))?;
     }
     Ok(present)
 }
@@ -138,7 +140,7 @@ impl Root {
     /// that have this one. Returns whether there was one.
     ///
     /// # Errors
-    /// [`AdmissionError::Write`].
+    /// [`AdmissionError::File`].
     pub fn retire_previous(directory: &Path) -> Result<bool, AdmissionError> {
         let path = directory.join(FORMER_FILE);
         if !path.exists() {

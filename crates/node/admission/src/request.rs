@@ -7,12 +7,12 @@
 use std::path::Path;
 
 use chancery_credential::{PeerPublicKey, PeerSigningKey, PrincipalName};
+use chancery_files::managed;
 use serde::{Deserialize, Serialize};
 
 use super::{
     document::{self, Document},
     error::AdmissionError,
-    files,
     node_keys::NodeKeys,
     public_key::{public_key_from_pem, public_key_pem},
     server_names::host_of,
@@ -77,7 +77,7 @@ impl NodeRequest {
     /// # Errors
     /// [`AdmissionError::BadProof`], or the file is not a node request.
     pub fn read(path: &Path) -> Result<Self, AdmissionError> {
-        Self::parse(&path.display().to_string(), &files::read(path)?)
+        Self::parse(&path.display().to_string(), &managed::read(path)?)
     }
 
     /// Parses the text of a request file, which errors call `origin`, and checks its proof.
@@ -118,9 +118,9 @@ impl NodeRequest {
     /// Writes a new request file.
     ///
     /// # Errors
-    /// [`AdmissionError::Exists`] and [`AdmissionError::Write`].
+    /// [`AdmissionError::File`].
     pub fn write_new(&self, path: &Path) -> Result<(), AdmissionError> {
-        files::write_new_public(path, self.text()?.as_bytes())
+        Ok(managed::write_new_public(path, self.text()?.as_bytes())?)
     }
 
     pub(super) fn text(&self) -> Result<String, AdmissionError> {
@@ -225,7 +225,7 @@ mod tests {
         let path = directory.join("request.json");
         request.write_new(&path).unwrap();
         NodeRequest::read(&path).unwrap();
-        files::read(&path).unwrap()
+        managed::read(&path).unwrap()
     }
 
     #[test]

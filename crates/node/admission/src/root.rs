@@ -11,6 +11,10 @@ use std::{
 };
 
 use chancery_credential::{PeerPublicKey, PrincipalName, TrustDomain};
+use chancery_files::{
+    managed::create_private_directory, managed::read, managed::write_new_private,
+    managed::write_new_public,
+};
 use chancery_keystore::{CertificateKey, KeyStorage, KeyWithFile, StoredKey};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -23,7 +27,6 @@ use zeroize::Zeroizing;
 use super::{
     admitted::Admission,
     error::AdmissionError,
-    files::{create_private_directory, read, write_new_private, write_new_public},
     previous_root::{PreviousRoot, certificate_file},
     request::NodeRequest,
     server_names::{SubjectName, host_of, names_of},
@@ -101,14 +104,14 @@ impl NewRoot {
     /// enter.
     ///
     /// # Errors
-    /// [`AdmissionError::Exists`] when the directory has a root already.
+    /// [`AdmissionError::File`] when the directory has a root already.
     pub fn store(&self, directory: &Path) -> Result<(), AdmissionError> {
         create_private_directory(directory)?;
         write_new_private(&directory.join(ROOT_KEY_FILE), self.key_file.as_bytes())?;
-        write_new_public(
+        Ok(write_new_public(
             &directory.join(ROOT_CERTIFICATE_FILE),
             self.root.certificate.as_bytes(),
-        )
+        )?)
     }
 }
 
@@ -117,7 +120,7 @@ impl Root {
     /// does.
     ///
     /// # Errors
-    /// [`AdmissionError::Exists`] when the directory has a root already.
+    /// [`AdmissionError::File`] when the directory has a root already.
     pub fn create(
         directory: &Path,
         trust_domain: &TrustDomain,
@@ -139,7 +142,7 @@ impl Root {
             |what, why: String| AdmissionError::malformed(&path.display().to_string(), what, why);
         let key = StoredKey::open(&path)?.for_certificates()?;
         let certificate = read(&certificate_file(directory, &key)?)?;
-        let certified = super::public_key::spki_from_pem(&certificate)
+        let certified = chancery_files::spki_from_pem(&certificate)
             .map_err(|why| malformed("root certificate", why))?;
         if certified != rcgen::PublicKeyData::subject_public_key_info(&key) {
             let why = "the root certificate in the same directory does not match this private key"
@@ -354,7 +357,12 @@ mod tests {
         let made = Root::create(&ca, &domain, now).unwrap();
         let again = Root::create(&ca, &domain, now);
         assert!(
-            matches!(again, Err(AdmissionError::Exists { .. })),
+            matches!(
+                again,
+                Err(AdmissionError::File(
+                    chancery_files::FileError::Exists { .. }
+                ))
+            ),
             "{again:?}"
         );
 
@@ -371,7 +379,7 @@ mod tests {
         let chain = read
             .sign(&request, &["127.0.0.1".parse().unwrap()], now)
             .unwrap();
-        let certified = crate::spki_from_pem(&chain).unwrap();
+        let certified = chancery_files::spki_from_pem(&chain).unwrap();
         assert_eq!(certified, keys.server_public().spki());
 
         let unnamed = read.sign(&request, &["localhost".parse().unwrap()], now);

@@ -8,6 +8,7 @@ use std::{
 
 use chancery_consensus::DirectoryIdentity;
 use chancery_credential::{Lineage, NodeNumber, Revision};
+use chancery_files::spki_pem;
 
 use super::*;
 

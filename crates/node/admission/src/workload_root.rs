@@ -8,6 +8,10 @@ use std::{fmt, path::Path, time::SystemTime};
 
 use chancery_authority::{IssuingCaCertificate, WorkloadCertification};
 use chancery_credential::{NodeNumber, PeerPublicKey, TrustDomain};
+use chancery_files::{
+    managed::create_private_directory, managed::read, managed::replace_public,
+    managed::write_new_private,
+};
 use chancery_keystore::{CertificateKey, KeyStorage, KeyWithFile, StoredKey};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, DnValue, IsCa,
@@ -18,7 +22,6 @@ use time::OffsetDateTime;
 
 use super::{
     error::AdmissionError,
-    files::{create_private_directory, read, replace_public, write_new_private},
     root::{BACKDATED, DAY, ROOT_KEY_FILE, crypto, der_of, params_for, random_serial},
 };
 
@@ -97,7 +100,7 @@ impl WorkloadRoot {
             |why: String| AdmissionError::malformed(&path.display().to_string(), "root key", why);
         let key = StoredKey::open(&path)?.for_certificates()?;
         let certificate = read(&directory.join(WORKLOAD_ROOT_CERTIFICATE_FILE))?;
-        let certified = super::public_key::spki_from_pem(&certificate).map_err(malformed)?;
+        let certified = chancery_files::spki_from_pem(&certificate).map_err(malformed)?;
         if certified != rcgen::PublicKeyData::subject_public_key_info(&key) {
             let why = "the workload root's certificate in the same directory does not match this \
                  private key"

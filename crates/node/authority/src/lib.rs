@@ -114,9 +114,9 @@ pub use connection::gateway::{
 };
 pub use connection::recording::{RECORDING_SINCE, Recording};
 pub use connection::{
-    Connection, ConnectionRecord, ConnectionSpec, MAX_CIPHERTEXT_BYTES, MAX_CONNECTION_NAMES,
-    MAX_CONNECTIONS, MAX_UPSTREAMS, Provider, ProviderSetting, SealedSecret, Upstream,
-    UpstreamCredential,
+    API_KINDS_SINCE, Connection, ConnectionRecord, ConnectionSpec, MAX_CIPHERTEXT_BYTES,
+    MAX_CONNECTION_NAMES, MAX_CONNECTIONS, MAX_UPSTREAMS, Provider, ProviderSetting, SealedSecret,
+    Upstream, UpstreamCredential,
 };
 pub use directory::{Connections, Directory, TokenForm};
 pub use finding::{

@@ -3,6 +3,7 @@
 use std::{io, path::PathBuf};
 
 use chancery_consensus::StartError;
+use chancery_s3::LocationError;
 
 /// Why a backup cannot be written or read.
 #[derive(Debug, thiserror::Error)]
@@ -65,5 +66,11 @@ impl From<io::Error> for BackupError {
             io::ErrorKind::UnexpectedEof => Self::CutOff,
             _ => Self::Io(error),
         }
+    }
+}
+
+impl From<LocationError> for BackupError {
+    fn from(LocationError { place, why }: LocationError) -> Self {
+        Self::BackupLocation { place, why }
     }
 }

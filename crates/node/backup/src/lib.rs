@@ -26,7 +26,6 @@ mod error;
 pub mod fuzz_targets;
 mod location;
 mod restore;
-mod s3;
 
 pub use chancery_consensus::{FirstNode, Restored, Survivor, first_node_after};
 
@@ -35,4 +34,3 @@ pub use encryption::{KeyPair, Keys, Recipients};
 pub use error::BackupError;
 pub use location::{BackupLocation, Sink};
 pub use restore::{Progress, Summary, complete_recovery, recover, restore, verify};
-pub use s3::Object as S3Location;

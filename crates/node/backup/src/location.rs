@@ -9,13 +9,11 @@ use std::{
 };
 
 use chancery_files::durable;
+use chancery_s3::{Object, Reader, Uploader};
 use jiff::Timestamp;
 use tokio::runtime::Handle;
 
-use crate::{
-    error::BackupError,
-    s3::{Object, Reader, Uploader},
-};
+use crate::error::BackupError;
 
 /// Where a backup is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,7 +131,7 @@ impl Sink {
                 Ok("-".to_owned())
             }
             Self::File(file) => file.finish(),
-            Self::Bucket(uploader) => uploader.finish(),
+            Self::Bucket(uploader) => Ok(uploader.finish()?),
         }
     }
 }

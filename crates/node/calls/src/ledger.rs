@@ -12,7 +12,7 @@ use std::{
 };
 
 use chancery_files::durable;
-use chancery_wire::v1;
+use chancery_wire::api;
 use parking_lot::RwLock;
 use prost::Message;
 
@@ -131,14 +131,14 @@ impl Ledger {
 
     /// The next read of the logs.
     #[must_use]
-    pub fn request(&self) -> v1::ReadCallLogsRequest {
+    pub fn request(&self) -> api::ReadCallLogsRequest {
         let mut request = self.state.read().cursor.request();
         request.only_usage = true;
         request
     }
 
     /// Counts the response to [`request`](Self::request).
-    pub fn advance(&self, mut response: v1::ReadCallLogsResponse) {
+    pub fn advance(&self, mut response: api::ReadCallLogsResponse) {
         let mut state = self.state.write();
         let previous_ms = state.cursor.read_until_ms.max(state.cursor.since_ms);
         state.cursor.advance(&mut response);
@@ -153,7 +153,7 @@ impl Ledger {
                 state.day(report.received_ms).has_gaps = true;
             }
             for encoded in &report.tokens {
-                let entry = v1::DetailedCalls::decode(encoded.as_slice()).unwrap_or_default();
+                let entry = api::DetailedCalls::decode(encoded.as_slice()).unwrap_or_default();
                 let token = entry.token.unwrap_or_default();
                 for call in entry.calls {
                     if let Some(details) = call.details.filter(|it| !it.is_pending)
@@ -262,9 +262,9 @@ impl Ledger {
 
     /// The gaps of the reporters that fell silent in a query's period.
     #[must_use]
-    pub fn silent_reporters(&self, query: &Query) -> Vec<v1::CallGap> {
+    pub fn silent_reporters(&self, query: &Query) -> Vec<api::CallGap> {
         let state = self.state.read();
-        let overlaps = |gap: &v1::CallGap| {
+        let overlaps = |gap: &api::CallGap| {
             let start_ms = gap
                 .time_ms
                 .saturating_sub(SILENCE_MS)
@@ -276,7 +276,7 @@ impl Ledger {
 
     /// Adds up the days that overlap a request's period. A damaged day counts as a gap.
     #[must_use]
-    pub fn spending(&self, request: &v1::ListSpendingRequest) -> v1::ListSpendingResponse {
+    pub fn spending(&self, request: &api::ListSpendingRequest) -> api::ListSpendingResponse {
         let days = request.since_ms / DAY_MS..=request.until_ms.wrapping_sub(1) / DAY_MS;
         let mut sums = Sums::default();
         let state = self.state.read();

@@ -5,7 +5,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use chancery_wire::v1;
+use chancery_wire::api;
 use prost::Message as _;
 
 use crate::{Query, record::is_pending};
@@ -62,10 +62,10 @@ impl Key {
 /// Builds a page from `records`, newest first. Stops when it is full, or at keys below `end`.
 pub(crate) fn fill(
     query: &Query,
-    records: impl Iterator<Item = (Key, v1::DetailedRecord)>,
+    records: impl Iterator<Item = (Key, api::DetailedRecord)>,
     mut end: Option<Key>,
-) -> v1::SearchCallsResponse {
-    let mut page = v1::SearchCallsResponse::default();
+) -> api::SearchCallsResponse {
+    let mut page = api::SearchCallsResponse::default();
     let (mut bytes, mut last) = (0, None);
     for (key, record) in records {
         if end.is_some_and(|end| key < end) {
@@ -88,7 +88,7 @@ pub(crate) fn fill(
 /// Merges the pages that several nodes returned for `query`, without duplicates. After the last
 /// merge, keep only the records that [`Query::matches`].
 #[must_use]
-pub fn merge(query: &Query, pages: Vec<v1::SearchCallsResponse>) -> v1::SearchCallsResponse {
+pub fn merge(query: &Query, pages: Vec<api::SearchCallsResponse>) -> api::SearchCallsResponse {
     let (mut records, mut gaps, mut unanswered) = (BTreeMap::new(), Vec::new(), Vec::new());
     let mut end = None;
     for page in pages {
@@ -114,7 +114,7 @@ pub fn merge(query: &Query, pages: Vec<v1::SearchCallsResponse>) -> v1::SearchCa
     gaps.truncate(MAX_GAPS);
     unanswered.sort();
     unanswered.dedup();
-    v1::SearchCallsResponse {
+    api::SearchCallsResponse {
         gaps,
         unanswered_nodes: unanswered,
         ..fill(query, records.into_iter().rev(), end)

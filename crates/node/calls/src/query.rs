@@ -1,6 +1,6 @@
 //! A validated `ListCallsRequest`.
 
-use chancery_wire::v1::{self, CallOutcome};
+use chancery_wire::api::{self, CallOutcome};
 use thiserror::Error;
 
 use crate::{
@@ -25,8 +25,8 @@ pub struct InvalidQuery {
 /// A validated search of the call log: its filters, page size and starting position.
 #[derive(Debug, Clone)]
 pub struct Query {
-    pub(crate) request: v1::ListCallsRequest,
-    filter: v1::CallFilter,
+    pub(crate) request: api::ListCallsRequest,
+    filter: api::CallFilter,
     pub(crate) page_size: usize,
     /// Only records with a lower key are listed.
     pub(crate) before: Key,
@@ -37,7 +37,7 @@ impl Query {
     ///
     /// # Errors
     /// The first invalid field.
-    pub fn new(mut request: v1::ListCallsRequest, now_ms: u64) -> Result<Self, InvalidQuery> {
+    pub fn new(mut request: api::ListCallsRequest, now_ms: u64) -> Result<Self, InvalidQuery> {
         let invalid = |field, why| Err(InvalidQuery { field, why });
         let page_size = match request.page_size as usize {
             0 => DEFAULT_PAGE,
@@ -69,7 +69,7 @@ impl Query {
         }
         Ok(Self {
             request,
-            filter: v1::CallFilter::default(),
+            filter: api::CallFilter::default(),
             page_size,
             before,
         })
@@ -77,14 +77,14 @@ impl Query {
 
     /// Adds filters on the details.
     #[must_use]
-    pub fn with_filter(mut self, filter: v1::CallFilter) -> Self {
+    pub fn with_filter(mut self, filter: api::CallFilter) -> Self {
         self.filter = filter;
         self
     }
 
     /// The filters on the details.
     #[must_use]
-    pub const fn filter(&self) -> &v1::CallFilter {
+    pub const fn filter(&self) -> &api::CallFilter {
         &self.filter
     }
 
@@ -96,7 +96,7 @@ impl Query {
 
     /// Whether a record is in the period, and passes every filter.
     #[must_use]
-    pub fn matches(&self, record: &v1::DetailedRecord) -> bool {
+    pub fn matches(&self, record: &api::DetailedRecord) -> bool {
         let Some(token) = &record.token else {
             return false;
         };
@@ -110,7 +110,7 @@ impl Query {
 
     /// The validated request with `since_ms` filled in, to be forwarded to other nodes.
     #[must_use]
-    pub const fn request(&self) -> &v1::ListCallsRequest {
+    pub const fn request(&self) -> &api::ListCallsRequest {
         &self.request
     }
 
@@ -148,7 +148,7 @@ impl Query {
         Some((Term::new(field, value.as_bytes()), value))
     }
 
-    pub(crate) fn matches_token(&self, token: &v1::CallToken) -> bool {
+    pub(crate) fn matches_token(&self, token: &api::CallToken) -> bool {
         let request = &self.request;
         (is_unset_or(&request.principal, &token.subject)
             || token.actors.contains(&request.principal))
@@ -160,9 +160,9 @@ impl Query {
     /// can still be refused.
     pub(crate) fn is_candidate(
         &self,
-        token: &v1::CallToken,
-        call: &v1::CallCount,
-        details: Option<&v1::CallDetails>,
+        token: &api::CallToken,
+        call: &api::CallCount,
+        details: Option<&api::CallDetails>,
     ) -> bool {
         let was_pending = details.is_some_and(|it| it.number != 0);
         call.time_ms >= self.request.since_ms
@@ -178,9 +178,9 @@ impl Query {
         self.request.outcomes.is_empty() || self.request.outcomes.contains(&outcome)
     }
 
-    fn matches_details(&self, details: Option<&v1::CallDetails>) -> bool {
+    fn matches_details(&self, details: Option<&api::CallDetails>) -> bool {
         let filter = &self.filter;
-        let is_match = |operation: &v1::CallOperation| {
+        let is_match = |operation: &api::CallOperation| {
             (filter.operation.is_empty() || matches_pattern(&filter.operation, &operation.name))
                 && filter.resources.iter().all(|wanted| {
                     operation.resources.iter().any(|it| {
@@ -195,7 +195,7 @@ impl Query {
 }
 
 /// Judges a call without details, such as an older gateway's, by its method.
-fn may_be_change(token: &v1::CallToken, call: &v1::CallCount) -> bool {
+fn may_be_change(token: &api::CallToken, call: &api::CallCount) -> bool {
     let is_read = match call.method.as_str() {
         "GET" | "HEAD" | "OPTIONS" | "initialize" | "ping" => true,
         method => method.contains('/') && method != "tools/call",

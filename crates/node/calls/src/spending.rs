@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use chancery_wire::v1;
+use chancery_wire::api;
 use prost::Message;
 
 /// Beyond this many rows in a day, further calls are counted without their agent and model.
@@ -15,7 +15,7 @@ pub(crate) struct Day {
     /// The key is the agent, the connection, the model and each owner, on separate lines. Nodes accept
     /// no line break in any of them. Only the amounts of a value are set.
     #[prost(btree_map = "string, message", tag = "1")]
-    rows: BTreeMap<String, v1::Spending>,
+    rows: BTreeMap<String, api::Spending>,
     #[prost(bool, tag = "2")]
     pub has_gaps: bool,
 }
@@ -28,7 +28,12 @@ impl Day {
         }
     }
 
-    pub(crate) fn add(&mut self, token: &v1::CallToken, owners: &[String], usage: &v1::CallUsage) {
+    pub(crate) fn add(
+        &mut self,
+        token: &api::CallToken,
+        owners: &[String],
+        usage: &api::CallUsage,
+    ) {
         let Some(connection) = token.audience.strip_prefix("connection:") else {
             return;
         };
@@ -41,7 +46,7 @@ impl Day {
             key = format!("\n{connection}\n\n{owners}");
             self.has_gaps = true;
         }
-        let mut call = v1::Spending::default();
+        let mut call = api::Spending::default();
         (call.input_tokens, call.output_tokens) = (usage.input_tokens, usage.output_tokens);
         (call.cached_tokens, call.cache_write_tokens) =
             (usage.cached_tokens, usage.cache_write_tokens);
@@ -53,7 +58,7 @@ impl Day {
     }
 }
 
-fn add_amounts(sum: &mut v1::Spending, more: &v1::Spending) {
+fn add_amounts(sum: &mut api::Spending, more: &api::Spending) {
     for (sum, more) in [
         (&mut sum.calls, more.calls),
         (&mut sum.input_tokens, more.input_tokens),
@@ -70,12 +75,12 @@ fn add_amounts(sum: &mut v1::Spending, more: &v1::Spending) {
 
 #[derive(Default)]
 pub(crate) struct Sums {
-    groups: BTreeMap<(u64, [String; 4]), v1::Spending>,
-    pub response: v1::ListSpendingResponse,
+    groups: BTreeMap<(u64, [String; 4]), api::Spending>,
+    pub response: api::ListSpendingResponse,
 }
 
 impl Sums {
-    pub(crate) fn add(&mut self, request: &v1::ListSpendingRequest, day_ms: u64, day: &Day) {
+    pub(crate) fn add(&mut self, request: &api::ListSpendingRequest, day_ms: u64, day: &Day) {
         let is_grouped = |by: &str| request.group_by.iter().any(|it| it == by);
         let passes = |filter: &str, value: &str| filter.is_empty() || filter == value;
         self.response.has_gaps |= day.has_gaps;
@@ -116,7 +121,7 @@ impl Sums {
         }
     }
 
-    pub(crate) fn finish(self) -> v1::ListSpendingResponse {
+    pub(crate) fn finish(self) -> api::ListSpendingResponse {
         let mut response = self.response;
         for ((day_ms, names), mut group) in self.groups {
             group.day_ms = day_ms;

@@ -9,7 +9,7 @@ use chancery_server_replica::{
     feed::{polling::Since, watch},
     parse,
 };
-use chancery_wire::v1;
+use chancery_wire::api;
 use prost::Message;
 use tonic::Status;
 use tonic_types::StatusExt;
@@ -108,8 +108,8 @@ pub fn subject_message(input: &[u8]) -> bool {
 
 /// Fuzzes the parser of `TokenFacts` messages, and checks that it preserves their IDs and owners.
 pub fn token_facts(input: &[u8]) -> bool {
-    let mut message = v1::TokenFacts::default();
-    let facts = read(input, |read: v1::TokenFacts| {
+    let mut message = api::TokenFacts::default();
+    let facts = read(input, |read: api::TokenFacts| {
         message = read;
         StatedFacts::parse(&message)
     });
@@ -135,7 +135,7 @@ pub fn token_facts(input: &[u8]) -> bool {
 
 /// Fuzzes the parsing of a `CommandMeta` message's request ID and timeout.
 pub fn command_meta(input: &[u8]) -> bool {
-    let read = read(input, |meta: v1::CommandMeta| {
+    let read = read(input, |meta: api::CommandMeta| {
         let wait = command::wait_at_most(&meta)?;
         let wire = parse::required("meta.request_id", meta.request_id.clone())?;
         let request = command::request_id(&wire, u64::MAX)?;
@@ -152,7 +152,7 @@ pub fn command_meta(input: &[u8]) -> bool {
 
 /// Fuzzes the parser of operator roles, and checks that accepted roles round-trip.
 pub fn roles(input: &[u8]) -> bool {
-    let roles = read(input, |message: v1::Operator| {
+    let roles = read(input, |message: api::Operator| {
         principals::roles(&message.roles)
     });
     let Some(roles) = roles else {
@@ -229,32 +229,32 @@ mod corpus {
         rcgen::PublicKeyData::subject_public_key_info(&key)
     }
 
-    fn agent() -> v1::AgentSpec {
-        v1::AgentSpec {
+    fn agent() -> api::AgentSpec {
+        api::AgentSpec {
             id: AGENT.to_owned(),
             owners: vec!["payments".to_owned()],
             public_keys: vec![spki()],
-            grants: vec![v1::Grant {
+            grants: vec![api::Grant {
                 audience: "https://ledger.example/*".to_owned(),
                 scopes: vec!["ledger:*".to_owned(), "health".to_owned()],
                 max_ttl_seconds: 60,
                 bearer: true,
-                ..v1::Grant::default()
+                ..api::Grant::default()
             }],
             grant_sets: vec!["readers".to_owned()],
-            limits: Some(v1::Limits { rate: 7 }),
+            limits: Some(api::Limits { rate: 7 }),
             expires_at: 2_000_000_000,
             description: "Pays bills".to_owned(),
-            ..v1::AgentSpec::default()
+            ..api::AgentSpec::default()
         }
     }
 
     #[test]
     fn every_message_is_in_the_corpus() {
-        use v1::subject::Subject;
+        use api::subject::Subject;
         let message = |target: &str, name: &str, bytes: Vec<u8>| keep(target, name, &bytes);
         message("agent_spec", "ok-whole", agent().encode_to_vec());
-        let nobody = v1::AgentSpec {
+        let nobody = api::AgentSpec {
             id: "billing".to_owned(),
             ..agent()
         };
@@ -266,12 +266,12 @@ mod corpus {
             ("ok-everything", Subject::Everything(true)),
             ("bad-nothing", Subject::Everything(false)),
         ] {
-            let subject = v1::Subject {
+            let subject = api::Subject {
                 subject: Some(subject),
             };
             message("subject_message", name, subject.encode_to_vec());
         }
-        let facts = v1::TokenFacts {
+        let facts = api::TokenFacts {
             token_id: TOKEN.to_owned(),
             revision: 7,
             agents: vec![AGENT.to_owned(), format!("{AGENT}/helper")],
@@ -283,13 +283,13 @@ mod corpus {
             key_id: KEY.to_owned(),
         };
         message("token_facts", "ok-whole", facts.encode_to_vec());
-        let of_nobody = v1::TokenFacts {
+        let of_nobody = api::TokenFacts {
             agents: Vec::new(),
             ..facts
         };
         message("token_facts", "bad-of-nobody", of_nobody.encode_to_vec());
-        let meta = v1::CommandMeta {
-            request_id: Some(v1::RequestId {
+        let meta = api::CommandMeta {
+            request_id: Some(api::RequestId {
                 time_ms: 1,
                 random: vec![9; 16],
             }),
@@ -298,10 +298,10 @@ mod corpus {
                 seconds: 5,
                 nanos: 1,
             }),
-            ..v1::CommandMeta::default()
+            ..api::CommandMeta::default()
         };
         message("command_meta", "ok-whole", meta.encode_to_vec());
-        let backwards = v1::CommandMeta {
+        let backwards = api::CommandMeta {
             wait_at_most: Some(prost_types::Duration {
                 seconds: -5,
                 nanos: 1,
@@ -309,9 +309,9 @@ mod corpus {
             ..meta
         };
         message("command_meta", "bad-wait", backwards.encode_to_vec());
-        let operator = v1::Operator {
-            roles: vec![v1::Role::Keeper.into(), v1::Role::Auditor.into()],
-            ..v1::Operator::default()
+        let operator = api::Operator {
+            roles: vec![api::Role::Keeper.into(), api::Role::Auditor.into()],
+            ..api::Operator::default()
         };
         message("roles", "ok-two", operator.encode_to_vec());
         keep("spki", "ok-p256", &spki());

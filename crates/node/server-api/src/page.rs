@@ -86,13 +86,13 @@ impl<R> Found<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chancery_wire::v1;
+    use chancery_wire::api;
 
-    fn owner(name: &&str) -> v1::Owner {
-        v1::Owner {
+    fn owner(name: &&str) -> api::Owner {
+        api::Owner {
             name: (*name).to_owned(),
             suspended: true,
-            ..v1::Owner::default()
+            ..api::Owner::default()
         }
     }
 

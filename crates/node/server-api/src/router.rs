@@ -6,7 +6,7 @@ use axum::Router;
 use chancery_revocation::SignedTokens;
 use chancery_server_listener::listener::Limits;
 use chancery_server_replica::feed::RevocationFeed;
-use chancery_wire::v1::{
+use chancery_wire::api::{
     activity_service_server::ActivityServiceServer, agent_service_server::AgentServiceServer,
     approval_service_server::ApprovalServiceServer, audience_service_server::AudienceServiceServer,
     backup_service_server::BackupServiceServer, budget_service_server::BudgetServiceServer,

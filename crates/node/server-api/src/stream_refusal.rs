@@ -1,13 +1,13 @@
 //! Converts an error into a stream message, so that one request fails and the stream continues.
 
-use chancery_wire::v1;
+use chancery_wire::api;
 use tonic::Status;
 use tonic_types::StatusExt;
 
 /// Converts a gRPC status and its error details into a `Refusal` message.
-pub(crate) fn refusal(status: &Status) -> v1::Refusal {
+pub(crate) fn refusal(status: &Status) -> api::Refusal {
     let details = status.get_error_details();
-    v1::Refusal {
+    api::Refusal {
         code: status.code().into(),
         reason: details
             .error_info()

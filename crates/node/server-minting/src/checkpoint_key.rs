@@ -3,8 +3,8 @@
 
 use std::{io, path::Path};
 
-use chancery_admission::{AdmissionError, read_private, write_new_private};
 use chancery_credential::SigningKey;
+use chancery_files::{FileError, managed::write_new_private, read_secret};
 use chancery_transparency::{Checkpoint, Note, VerifierKey, sign};
 use pem::Pem;
 use thiserror::Error;
@@ -25,7 +25,7 @@ const PKCS8: [u8; 16] = [
 pub enum CheckpointKeyError {
     /// The file cannot be read or written.
     #[error(transparent)]
-    File(#[from] AdmissionError),
+    File(#[from] FileError),
     /// The file at this path is not a valid Ed25519 checkpoint key.
     #[error(
         "`{0}` is not the Ed25519 checkpoint key that this node created: restore the file, or \
@@ -56,7 +56,7 @@ impl CheckpointKey {
         if !path.exists() {
             write_new_private(&path, new_key()?.as_bytes())?;
         }
-        let text = read_private(&path)?;
+        let text = read_secret(&path)?;
         let broken = || CheckpointKeyError::Invalid(path.display().to_string());
         let seed = seed_of(&text).ok_or_else(broken)?;
         let page = key_page().map_err(|source| CheckpointKeyError::System {

@@ -1,6 +1,6 @@
 //! Reads and compares agents' registrations.
 
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_credential::KeyThumbprint;
 use prost::Message;
 
@@ -12,7 +12,7 @@ pub const MAX_AGENTS: usize = 256;
 pub const MAX_BYTES: usize = 64 << 10;
 
 /// Normalizes a registration for comparison: sorts its lists, and replaces keys with thumbprints.
-pub fn normalized(mut spec: v1::AgentSpec) -> v1::AgentSpec {
+pub fn normalized(mut spec: api::AgentSpec) -> api::AgentSpec {
     let sort = |words: &mut Vec<String>| {
         words.sort_unstable();
         words.dedup();
@@ -40,11 +40,12 @@ pub async fn get_agent(
     client: &Client,
     id: &str,
     min_revision: String,
-) -> Result<v1::Agent, Failure> {
-    let request = v1::GetRequest {
+) -> Result<api::Agent, Failure> {
+    let request = api::GetRequest {
         id: agent_id(client, id).await?,
         min_revision,
+        ..Default::default()
     };
-    let answer = client.get_agent(request).await?;
+    let answer = client.send(request).await?;
     answer.agent.ok_or_else(|| Failure::unexpected("agent"))
 }

@@ -243,7 +243,10 @@ impl ClusterAccess {
     /// created.
     pub fn endpoints_and_root(&self) -> Result<(Vec<String>, String), Failure> {
         let profile = self.effective()?;
-        Ok((profile.endpoints, chancery_admission::read(&profile.root)?))
+        Ok((
+            profile.endpoints,
+            chancery_files::managed::read(&profile.root)?,
+        ))
     }
 
     /// The file of the cluster's root certificate.
@@ -341,7 +344,7 @@ impl ClusterAccess {
     ) -> Result<Client, Failure> {
         let config = Config {
             endpoints,
-            root: chancery_admission::read(&profile.root)?,
+            root: chancery_files::managed::read(&profile.root)?,
             identity,
             retry,
         };

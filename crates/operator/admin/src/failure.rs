@@ -2,10 +2,8 @@
 
 use std::fmt::{self, Write as _};
 
-use chancery_admission::AdmissionError;
-use chancery_backup::BackupError;
 use chancery_client::{Error, reasons};
-use chancery_keystore::KeyError;
+use chancery_files::FileError;
 use serde::{Deserialize, Serialize};
 
 use crate::{plain::plain, redaction::redacted};
@@ -85,7 +83,7 @@ impl Failure {
         )
     }
 
-    fn new(kind: Kind, message: impl fmt::Display) -> Self {
+    pub(crate) fn new(kind: Kind, message: impl fmt::Display) -> Self {
         Self {
             kind,
             reason: String::new(),
@@ -235,55 +233,16 @@ fn no_answer(last: &str) -> Failure {
     Failure::new(kind, message).next(next)
 }
 
-impl From<KeyError> for Failure {
-    fn from(error: KeyError) -> Self {
-        AdmissionError::from(error).into()
-    }
-}
-
-impl From<AdmissionError> for Failure {
+impl From<FileError> for Failure {
     /// Converts the error without adding a remedy, because its message already includes one.
-    fn from(error: AdmissionError) -> Self {
-        let kind = match &error {
-            AdmissionError::Name(_)
-            | AdmissionError::Address(_)
-            | AdmissionError::AddressNotNamed(_)
-            | AdmissionError::Key(KeyError::Uri { .. })
-            | AdmissionError::Settings(_) => Kind::Usage,
-            AdmissionError::BadProof(_)
-            | AdmissionError::OtherKeys(_)
-            | AdmissionError::OtherRoot(_)
-            | AdmissionError::NotJoined(_)
-            | AdmissionError::AlreadyJoined { .. }
-            | AdmissionError::DataGone { .. }
-            | AdmissionError::OtherData { .. }
-            | AdmissionError::Version { .. }
-            | AdmissionError::Untrusted(_) => Kind::Refused,
-            _ => Kind::Local,
-        };
-        Self::new(kind, error)
+    fn from(error: FileError) -> Self {
+        Self::new(Kind::Local, error)
     }
 }
 
 /// Whether the node runs a release without the method that was called.
 pub fn is_unsupported(error: &Error) -> bool {
     error.is_unknown_method()
-}
-
-impl From<BackupError> for Failure {
-    fn from(error: BackupError) -> Self {
-        let failure = Self::local(&error);
-        match error {
-            BackupError::CutOff | BackupError::Damaged(_) => failure.next(
-                "use another backup; `chancery backup verify` checks whether a backup is \
-                     intact",
-            ),
-            BackupError::KeyMissing | BackupError::WrongKey => {
-                failure.next("set --key to the private key that `chancery backup key` created")
-            }
-            _ => failure,
-        }
-    }
 }
 
 #[cfg(test)]

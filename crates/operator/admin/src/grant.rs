@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr, time::SystemTime};
 
-use chancery_client::{ToolLimit, v1};
+use chancery_client::{RuleText, api};
 use chancery_connection::AUDIENCE_PREFIX;
 use chancery_credential::MAX_TOOL_CALLS;
 use serde::Serialize;
@@ -19,7 +19,7 @@ const MAX_TYPOS: usize = 1;
 /// A grant parsed from one argument, `AUDIENCE SCOPE... [OPTION...]`. A scope that looks like an
 /// option needs the prefix `scope=`. A grant for a connection has rules in place of scopes.
 #[derive(Debug, Clone)]
-pub struct Grant(pub v1::Grant);
+pub struct Grant(pub api::Grant);
 
 impl FromStr for Grant {
     type Err = String;
@@ -37,10 +37,10 @@ impl FromStr for Grant {
             false => Vec::new(),
         };
         let has_http_rules = !tool_calls.is_empty();
-        let mut grant = v1::Grant {
+        let mut grant = api::Grant {
             audience,
             tool_calls,
-            ..v1::Grant::default()
+            ..api::Grant::default()
         };
         for word in words {
             match word.split_once('=') {
@@ -67,7 +67,7 @@ impl FromStr for Grant {
                         "`{word}` must end with `)`: write its limits without spaces"
                     ));
                 }
-                Some(("tool", calls)) => grant.tool_calls.push(calls.parse::<ToolLimit>()?.0),
+                Some(("tool", calls)) => grant.tool_calls.push(calls.parse::<RuleText>()?.0),
                 _ if is_connection && is_like_limit(word) => {
                     return Err(format!(
                         "`{word}` is not a grant option. A limit belongs inside a rule, without \
@@ -105,7 +105,7 @@ impl FromStr for Grant {
     }
 }
 
-fn check_rules(grant: &v1::Grant, has_http_rules: bool) -> Result<(), String> {
+fn check_rules(grant: &api::Grant, has_http_rules: bool) -> Result<(), String> {
     if grant.tool_calls.is_empty() && grant.scopes.is_empty() {
         Err(
             "a grant for a connection needs at least one rule: `connection:NAME GET /PATH/`, or \
@@ -129,24 +129,24 @@ pub(crate) fn is_like_limit(word: &str) -> bool {
 }
 
 /// Puts each rule's arguments in the order in which nodes store them.
-pub(crate) fn sort_arguments(grant: &mut v1::Grant) {
+pub(crate) fn sort_arguments(grant: &mut api::Grant) {
     for rule in &mut grant.tool_calls {
         rule.arguments.sort_by(|a, b| a.name.cmp(&b.name));
     }
 }
 
-fn without_conditions(grant: &v1::Grant) -> v1::Grant {
-    v1::Grant {
+fn without_conditions(grant: &api::Grant) -> api::Grant {
+    api::Grant {
         audience: grant.audience.clone(),
         scopes: grant.scopes.clone(),
         max_ttl_seconds: grant.max_ttl_seconds,
         bearer: grant.bearer,
-        ..v1::Grant::default()
+        ..api::Grant::default()
     }
 }
 
 /// The audience of a grant, with or without conditions.
-pub fn audience(grant: &v1::Grant) -> &str {
+pub fn audience(grant: &api::Grant) -> &str {
     match grant.audience.as_str() {
         "" => &grant.limited_audience,
         audience => audience,
@@ -235,8 +235,8 @@ impl fmt::Display for GrantView {
     }
 }
 
-impl From<v1::Grant> for GrantView {
-    fn from(grant: v1::Grant) -> Self {
+impl From<api::Grant> for GrantView {
+    fn from(grant: api::Grant) -> Self {
         let rules = grant.tool_calls.iter().map(http_rule::text);
         let rules = rules.collect::<Option<Vec<_>>>();
         let rules = rules.filter(|_| audience(&grant).starts_with(AUDIENCE_PREFIX));

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use chancery_admission::{read, spki_from_pem};
 use chancery_connection::PublicSealingKey;
+use chancery_files::{managed::read, spki_from_pem};
 
 use crate::Failure;
 

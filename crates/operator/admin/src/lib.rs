@@ -17,6 +17,8 @@ pub mod grant;
 pub mod http_rule;
 pub mod key_file;
 pub mod new_file;
+#[cfg(feature = "node")]
+mod node_failures;
 mod notes;
 pub mod pages;
 pub mod plain;

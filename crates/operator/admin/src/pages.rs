@@ -1,6 +1,6 @@
 //! Reads every page of a paginated list.
 
-use chancery_client::{Client, Error, v1};
+use chancery_client::{Client, Error, api};
 
 /// The request of a paginated RPC.
 pub trait ListRequest: Clone {
@@ -16,8 +16,8 @@ pub type Page<R> = (Vec<<R as ListRequest>::Item>, Option<R>);
 
 macro_rules! list_request {
     ($request:ident, $method:ident, $items:ident: $item:ident) => {
-        impl ListRequest for v1::$request {
-            type Item = v1::$item;
+        impl ListRequest for api::$request {
+            type Item = api::$item;
 
             async fn page(mut self, client: &Client) -> Result<Page<Self>, Error> {
                 let page = client.$method(self.clone()).await?;
@@ -28,13 +28,13 @@ macro_rules! list_request {
     };
 }
 
-list_request!(ListRequest, list_agents, agents: Agent);
-list_request!(ListBudgetsRequest, budget_page, statuses: BudgetStatus);
-list_request!(ListGrantSetsRequest, list_grant_sets, grant_sets: GrantSet);
-list_request!(ListHistoryRequest, list_history, entries: HistoryEntry);
-list_request!(ListInstancesRequest, list_instances, instances: Instance);
-list_request!(ListOwnersRequest, list_owners, owners: Owner);
-list_request!(ListPrincipalsRequest, list_principals, principals: Principal);
+list_request!(ListRequest, send, agents: Agent);
+list_request!(ListBudgetsRequest, current_budget_page, statuses: BudgetStatus);
+list_request!(ListGrantSetsRequest, send, grant_sets: GrantSet);
+list_request!(ListHistoryRequest, send, entries: HistoryEntry);
+list_request!(ListInstancesRequest, send, instances: Instance);
+list_request!(ListOwnersRequest, send, owners: Owner);
+list_request!(ListPrincipalsRequest, send, principals: Principal);
 
 /// Calls `visit` for each item of the list, holding one page in memory at a time.
 pub async fn for_each<R: ListRequest>(

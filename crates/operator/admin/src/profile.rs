@@ -3,12 +3,15 @@
 
 use std::path::{Path, PathBuf};
 
-use chancery_admission::{
-    create_private_directory, read, replace_public, spki_pem, write_new_private, write_new_public,
-};
 use chancery_client::{
     CLIENT_FILE, ClusterId, ClusterPin, Identity, InvalidIdentity, InvalidProfile, PIN_FILE,
     Profile,
+};
+use chancery_files::{
+    managed::{
+        create_private_directory, read, replace_public, write_new_private, write_new_public,
+    },
+    spki_pem,
 };
 
 use crate::Failure;
@@ -121,10 +124,7 @@ fn load_failure(directory: &Path, error: InvalidProfile) -> Failure {
     match error {
         InvalidProfile::Malformed { .. } => Failure::local(error)
             .next("correct the file, or create another profile with `chancery init`"),
-        InvalidProfile::File(error) => {
-            let error = chancery_admission::AdmissionError::from(error);
-            missing_profile(&directory.join(CLIENT_FILE), error.into())
-        }
+        InvalidProfile::File(error) => missing_profile(&directory.join(CLIENT_FILE), error.into()),
         error => Failure::local(error),
     }
 }

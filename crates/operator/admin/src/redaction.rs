@@ -7,7 +7,7 @@ const SECRETS: [(&str, &str); 4] = [
     ("eyJ", "[a token]"),
     ("AGE-SECRET-KEY-", "[a secret key]"),
     ("CHANCERY-SECRET-SEALING-KEY-", "[a secret key]"),
-    (chancery_admission::JOIN_TOKEN_PREFIX, "[a join token]"),
+    (chancery_credential::JOIN_TOKEN_PREFIX, "[a join token]"),
 ];
 /// The minimum length of a secret. Shorter words are not redacted.
 const SHORTEST: usize = 40;

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{Call, Client, Error, Idempotence, draw_request_id, v1};
+use chancery_client::{Call, Client, Error, Idempotence, api, draw_request_id};
 use serde::Serialize;
 
 use crate::{Failure, Kind};
@@ -39,12 +39,12 @@ pub enum Stage {
 }
 
 impl Stage {
-    pub const fn wire(self) -> v1::Wait {
+    pub const fn wire(self) -> api::Wait {
         match self {
-            Self::Committed => v1::Wait::Committed,
+            Self::Committed => api::Wait::Committed,
             // Waiting for gateways uses a separate RPC, `AwaitGateways`.
-            Self::Nodes | Self::Gateways => v1::Wait::Nodes,
-            Self::Verifiers => v1::Wait::Verifiers,
+            Self::Nodes | Self::Gateways => api::Wait::Nodes,
+            Self::Verifiers => api::Wait::Verifiers,
         }
     }
 }
@@ -52,7 +52,7 @@ impl Stage {
 /// The request ID, audit reason and wait options of one write to the cluster.
 #[derive(Debug, Clone)]
 pub struct WriteRequest {
-    meta: v1::CommandMeta,
+    meta: api::CommandMeta,
     id: RequestId,
     idempotence: Idempotence,
     until: Option<Stage>,
@@ -93,14 +93,17 @@ impl WriteRequest {
         // With `--request-id`, an earlier copy of the command may still be on its way.
         let (id, idempotence) = match repeated {
             Some(id) => (id.clone(), Idempotence::Repeated),
-            None => (RequestId(draw_request_id()?), Idempotence::Repeatable),
+            None => (
+                RequestId(draw_request_id()?.into()),
+                Idempotence::Repeatable,
+            ),
         };
-        let meta = v1::CommandMeta {
+        let meta = api::CommandMeta {
             request_id: Some(id.0.clone()),
             reason: reason.to_owned(),
             wait: waits
                 .until
-                .map_or(v1::Wait::Unspecified, Stage::wire)
+                .map_or(api::Wait::Unspecified, Stage::wire)
                 .into(),
             wait_at_most: within.try_into().ok(),
         };
@@ -137,7 +140,7 @@ impl WriteRequest {
     }
 
     /// The request ID, audit reason and wait options to put in the request message.
-    pub fn meta(&self) -> Option<v1::CommandMeta> {
+    pub fn meta(&self) -> Option<api::CommandMeta> {
         Some(self.meta.clone())
     }
 
@@ -154,7 +157,7 @@ impl WriteRequest {
     /// gateway may not enforce the change by then.
     pub async fn committed(
         &self,
-        committed: Option<v1::Committed>,
+        committed: Option<api::Committed>,
     ) -> Result<CommittedView, Failure> {
         let committed = committed.ok_or_else(|| Failure::unexpected("commitment"))?;
         let mut gateways = self.gateway_wait(&committed).may_remove_caller();
@@ -164,14 +167,14 @@ impl WriteRequest {
 
     /// Creates the tracker for gateway enforcement. It is already complete if this command need not
     /// wait for gateways.
-    pub fn gateway_wait(&self, committed: &v1::Committed) -> GatewayWait<'_> {
+    pub fn gateway_wait(&self, committed: &api::Committed) -> GatewayWait<'_> {
         let reported = committed.enforcement.clone().unwrap_or_default();
         let is_wanted = match self.until {
             Some(stage) => matches!(stage, Stage::Gateways | Stage::Verifiers),
             // The cluster waits for the nodes if the command changes something that exists.
             None => {
                 self.is_stop
-                    || reported.state() == v1::EnforcementState::Enforced
+                    || reported.state() == api::EnforcementState::Enforced
                     || !reported.waiting_for.is_empty()
             }
         };
@@ -188,25 +191,25 @@ impl WriteRequest {
     /// the stage reached. Call it after waiting for gateways.
     pub async fn stage_reached(
         &self,
-        mut committed: v1::Committed,
+        mut committed: api::Committed,
         gateways: &GatewayWait<'_>,
     ) -> Result<CommittedView, Failure> {
         let reported = committed.enforcement.clone().unwrap_or_default();
         let wait = match self.meta.wait() {
             // Without `--until` the cluster chooses. It waits for the nodes when it lists any.
-            v1::Wait::Unspecified if !reported.waiting_for.is_empty() => v1::Wait::Nodes,
+            api::Wait::Unspecified if !reported.waiting_for.is_empty() => api::Wait::Nodes,
             wait => wait,
         };
         let is_settled = match wait {
-            v1::Wait::Unspecified | v1::Wait::Committed => true,
-            v1::Wait::Nodes => reported.state() == v1::EnforcementState::Enforced,
-            v1::Wait::Verifiers => reported.verifiers,
+            api::Wait::Unspecified | api::Wait::Committed => true,
+            api::Wait::Nodes => reported.state() == api::EnforcementState::Enforced,
+            api::Wait::Verifiers => reported.verifiers,
         };
         let left = self.time_left();
         if let (false, false, Some(client)) = (is_settled, left.is_zero(), self.client.get()) {
             let token = &committed.consistency_token;
-            match client.await_enforced(token, wait, left).await {
-                Ok(enforcement) => committed.enforcement = Some(enforcement),
+            match client.await_enforced(token, wait.to_released(), left).await {
+                Ok(enforcement) => committed.enforcement = Some(enforcement.into()),
                 // The change is committed, although its present stage is unknown.
                 Err(Error::Unavailable { .. } | Error::Unknown { .. }) => {}
                 Err(error) => return Err(error.into()),
@@ -214,9 +217,9 @@ impl WriteRequest {
         }
         let view = CommittedView::of(Some(committed))?.with_gateways(gateways);
         Ok(match wait {
-            v1::Wait::Verifiers => view.with_verifiers(),
-            v1::Wait::Nodes => view.with_nodes(),
-            v1::Wait::Unspecified | v1::Wait::Committed => view,
+            api::Wait::Verifiers => view.with_verifiers(),
+            api::Wait::Nodes => view.with_nodes(),
+            api::Wait::Unspecified | api::Wait::Committed => view,
         })
     }
 
@@ -252,7 +255,7 @@ impl WriteRequest {
 
 /// A request id: `<milliseconds since 1970>-<32 hex digits>`.
 #[derive(Debug, Clone)]
-pub struct RequestId(v1::RequestId);
+pub struct RequestId(api::RequestId);
 
 impl RequestId {
     pub fn text(&self) -> String {
@@ -271,7 +274,7 @@ impl FromStr for RequestId {
         let (time_ms, random) = text.split_once('-').ok_or_else(form)?;
         let time_ms = time_ms.parse().map_err(|_| form())?;
         let random = hex::decode(random).ok().filter(|random| random.len() == 16);
-        Ok(Self(v1::RequestId {
+        Ok(Self(api::RequestId {
             time_ms,
             random: random.ok_or_else(form)?,
         }))
@@ -306,13 +309,13 @@ pub struct CommittedView {
 }
 
 impl CommittedView {
-    pub fn of(committed: Option<v1::Committed>) -> Result<Self, Failure> {
+    pub fn of(committed: Option<api::Committed>) -> Result<Self, Failure> {
         let committed = committed.ok_or_else(|| Failure::unexpected("commitment"))?;
         let enforcement = committed.enforcement.unwrap_or_default();
         let state = match enforcement.state() {
-            v1::EnforcementState::Enforced => "enforced",
-            v1::EnforcementState::Committed => "committed",
-            v1::EnforcementState::Unknown => "unknown",
+            api::EnforcementState::Enforced => "enforced",
+            api::EnforcementState::Committed => "committed",
+            api::EnforcementState::Unknown => "unknown",
         };
         Ok(Self {
             state,
@@ -383,14 +386,14 @@ mod tests {
 
     #[tokio::test]
     async fn the_result_reports_when_a_node_does_not_enforce_the_change_yet() {
-        let committed = v1::Committed {
-            enforcement: Some(v1::Enforcement {
-                state: v1::EnforcementState::Committed.into(),
+        let committed = api::Committed {
+            enforcement: Some(api::Enforcement {
+                state: api::EnforcementState::Committed.into(),
                 waiting_for: vec![3],
                 at_most: Duration::from_millis(1_250).try_into().ok(),
-                ..v1::Enforcement::default()
+                ..api::Enforcement::default()
             }),
-            ..v1::Committed::default()
+            ..api::Committed::default()
         };
         let write = WriteRequest::new("", None, WAITS).unwrap();
         let view = write.committed(Some(committed)).await.unwrap();
@@ -414,13 +417,13 @@ mod tests {
         });
         write.client.set(unused.unwrap()).unwrap();
         for may_have_gateways in [false, true] {
-            let committed = v1::Committed {
-                enforcement: Some(v1::Enforcement {
-                    state: v1::EnforcementState::Enforced.into(),
+            let committed = api::Committed {
+                enforcement: Some(api::Enforcement {
+                    state: api::EnforcementState::Enforced.into(),
                     may_have_gateways,
-                    ..v1::Enforcement::default()
+                    ..api::Enforcement::default()
                 }),
-                ..v1::Committed::default()
+                ..api::Committed::default()
             };
             assert_eq!(write.gateway_wait(&committed).is_over(), !may_have_gateways);
         }

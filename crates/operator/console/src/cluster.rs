@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_client::{Client, Error, RetryPolicy, reasons, v1};
+use chancery_client::{Client, Error, RetryPolicy, api, reasons};
 use chancery_connection::digest;
 
 use crate::{problem::Problem, text::grouped};
@@ -44,30 +44,30 @@ impl Cluster {
         }
     }
 
-    pub(crate) async fn who_am_i(&self) -> Result<v1::WhoAmIResponse, Problem> {
-        Ok(self.reads.who_am_i(v1::WhoAmIRequest {}).await?)
+    pub(crate) async fn who_am_i(&self) -> Result<api::WhoAmIResponse, Problem> {
+        Ok(self.reads.send(api::WhoAmIRequest::default()).await?)
     }
 
-    pub(crate) async fn findings(&self, closed: bool) -> Result<Vec<v1::Finding>, Problem> {
-        let request = v1::ListFindingsRequest {
+    pub(crate) async fn findings(&self, closed: bool) -> Result<Vec<api::Finding>, Problem> {
+        let request = api::ListFindingsRequest {
             closed,
-            ..v1::ListFindingsRequest::default()
+            ..api::ListFindingsRequest::default()
         };
-        Ok(self.reads.list_findings(request).await?.findings)
+        Ok(self.reads.send(request).await?.findings)
     }
 
     pub(crate) async fn activity(
         &self,
-        request: v1::ListActivityRequest,
-    ) -> Result<v1::ListActivityResponse, Problem> {
-        Ok(self.reads.list_activity(request).await?)
+        request: api::ListActivityRequest,
+    ) -> Result<api::ListActivityResponse, Problem> {
+        Ok(self.reads.send(request).await?)
     }
 
     /// Fetches one agent's activity, including the audiences, grants, keys and networks it used.
-    pub(crate) async fn activity_of(&self, agent: &str) -> Result<v1::AgentActivity, Problem> {
-        let request = v1::ListActivityRequest {
+    pub(crate) async fn activity_of(&self, agent: &str) -> Result<api::AgentActivity, Problem> {
+        let request = api::ListActivityRequest {
             agent: agent.to_owned(),
-            ..v1::ListActivityRequest::default()
+            ..api::ListActivityRequest::default()
         };
         let found = self.activity(request).await?.agents.into_iter().next();
         found.ok_or_else(|| Problem {
@@ -78,53 +78,53 @@ impl Cluster {
 
     pub(crate) async fn agents(
         &self,
-        request: v1::ListRequest,
-    ) -> Result<v1::ListResponse, Problem> {
-        Ok(self.reads.list_agents(request).await?)
+        request: api::ListRequest,
+    ) -> Result<api::ListResponse, Problem> {
+        Ok(self.reads.send(request).await?)
     }
 
-    pub(crate) async fn agent(&self, id: &str) -> Result<v1::Agent, Problem> {
-        let request = v1::GetRequest {
+    pub(crate) async fn agent(&self, id: &str) -> Result<api::Agent, Problem> {
+        let request = api::GetRequest {
             id: id.to_owned(),
-            ..v1::GetRequest::default()
+            ..api::GetRequest::default()
         };
-        let found = self.reads.get_agent(request).await?;
+        let found = self.reads.send(request).await?;
         Ok(found.agent.unwrap_or_default())
     }
 
     pub(crate) async fn instances(
         &self,
         agent: &str,
-    ) -> Result<v1::ListInstancesResponse, Problem> {
-        let request = v1::ListInstancesRequest {
+    ) -> Result<api::ListInstancesResponse, Problem> {
+        let request = api::ListInstancesRequest {
             agent: agent.to_owned(),
             page_size: 20,
-            ..v1::ListInstancesRequest::default()
+            ..api::ListInstancesRequest::default()
         };
-        Ok(self.reads.list_instances(request).await?)
+        Ok(self.reads.send(request).await?)
     }
 
-    pub(crate) async fn owners(&self, after: &str) -> Result<v1::ListOwnersResponse, Problem> {
-        let request = v1::ListOwnersRequest {
+    pub(crate) async fn owners(&self, after: &str) -> Result<api::ListOwnersResponse, Problem> {
+        let request = api::ListOwnersRequest {
             page_size: PAGE_SIZE,
             page_token: after.to_owned(),
-            ..v1::ListOwnersRequest::default()
+            ..api::ListOwnersRequest::default()
         };
-        Ok(self.reads.list_owners(request).await?)
+        Ok(self.reads.send(request).await?)
     }
 
     pub(crate) async fn history(
         &self,
-        request: v1::ListHistoryRequest,
-    ) -> Result<v1::ListHistoryResponse, Problem> {
-        Ok(self.reads.list_history(request).await?)
+        request: api::ListHistoryRequest,
+    ) -> Result<api::ListHistoryResponse, Problem> {
+        Ok(self.reads.send(request).await?)
     }
 
     pub(crate) async fn calls(
         &self,
-        request: v1::ListCallsRequest,
-        filter: v1::CallFilter,
-    ) -> Result<v1::SearchCallsResponse, Problem> {
+        request: api::ListCallsRequest,
+        filter: api::CallFilter,
+    ) -> Result<api::SearchCallsResponse, Problem> {
         let client = self.reads.with_retry(RetryPolicy {
             try_timeout: CALL_LOG_TIMEOUT,
             ..RetryPolicy::default()
@@ -141,33 +141,31 @@ impl Cluster {
     /// Spending totals. A cluster that is too old to keep any returns none.
     pub(crate) async fn spending(
         &self,
-        request: v1::ListSpendingRequest,
-    ) -> Result<v1::ListSpendingResponse, Problem> {
-        match self.reads.list_spending(request).await {
+        request: api::ListSpendingRequest,
+    ) -> Result<api::ListSpendingResponse, Problem> {
+        match self.reads.send(request).await {
             Err(error)
                 if is_unknown_method(&error) || error.reason() == Some("VERSION_TOO_LOW") =>
             {
-                Ok(v1::ListSpendingResponse::default())
+                Ok(api::ListSpendingResponse::default())
             }
             answer => Ok(answer?),
         }
     }
 
     /// The connections and gateways. `None` if the node runs a release without them.
-    pub(crate) async fn connections(&self) -> Result<Option<v1::ListConnectionsResponse>, Problem> {
-        let request = v1::ListConnectionsRequest::default();
-        match self.reads.list_connections(request).await {
+    pub(crate) async fn connections(
+        &self,
+    ) -> Result<Option<api::ListConnectionsResponse>, Problem> {
+        let request = api::ListConnectionsRequest::default();
+        match self.reads.send(request).await {
             Err(error) if is_unknown_method(&error) => Ok(None),
             answer => Ok(Some(answer?)),
         }
     }
 
-    pub(crate) async fn accounts(&self) -> Result<Vec<v1::Account>, Problem> {
-        match self
-            .reads
-            .list_accounts(v1::ListAccountsRequest::default())
-            .await
-        {
+    pub(crate) async fn accounts(&self) -> Result<Vec<api::Account>, Problem> {
+        match self.reads.send(api::ListAccountsRequest::default()).await {
             Err(error) if is_unknown_method(&error) => Ok(Vec::new()),
             answer => Ok(answer?.accounts),
         }
@@ -175,9 +173,9 @@ impl Cluster {
 
     pub(crate) async fn budgets(
         &self,
-        request: v1::ListBudgetsRequest,
-    ) -> Result<v1::ListBudgetStatusesResponse, Problem> {
-        match self.reads.budget_page(request).await {
+        request: api::ListBudgetsRequest,
+    ) -> Result<api::ListBudgetStatusesResponse, Problem> {
+        match self.reads.current_budget_page(request).await {
             Err(error) if is_unknown_method(&error) => Err(Problem::new(
                 "The node that answered runs a release without budgets.",
                 "Upgrade all nodes to use them.",
@@ -186,34 +184,36 @@ impl Cluster {
         }
     }
 
-    pub(crate) async fn grant_set(&self, name: &str) -> Result<v1::GrantSet, Problem> {
-        let request = v1::GetGrantSetRequest {
+    pub(crate) async fn grant_set(&self, name: &str) -> Result<api::GrantSet, Problem> {
+        let request = api::GetGrantSetRequest {
             name: name.to_owned(),
-            ..v1::GetGrantSetRequest::default()
+            ..api::GetGrantSetRequest::default()
         };
-        let found = self.reads.get_grant_set(request).await?;
+        let found = self.reads.send(request).await?;
         Ok(found.grant_set.unwrap_or_default())
     }
 
-    pub(crate) async fn pending(&self) -> Result<Vec<v1::PendingCommand>, Problem> {
-        let request = v1::ListPendingRequest::default();
-        Ok(self.reads.list_pending(request).await?.commands)
+    pub(crate) async fn pending(&self) -> Result<Vec<api::PendingCommand>, Problem> {
+        let request = api::ListPendingRequest::default();
+        Ok(self.reads.send(request).await?.commands)
     }
 
-    pub(crate) async fn identity_providers(&self) -> Result<Vec<v1::PlatformStatus>, Problem> {
-        let request = v1::ListPlatformsRequest::default();
-        Ok(self.reads.list_platforms(request).await?.platforms)
+    pub(crate) async fn identity_providers(&self) -> Result<Vec<api::PlatformStatus>, Problem> {
+        let request = api::ListPlatformsRequest::default();
+        Ok(self.reads.send(request).await?.platforms)
     }
 
     /// Lists the operators and services. Also returns a note if the list was truncated.
-    pub(crate) async fn principals(&self) -> Result<(Vec<v1::Principal>, Option<String>), Problem> {
-        let mut request = v1::ListPrincipalsRequest {
+    pub(crate) async fn principals(
+        &self,
+    ) -> Result<(Vec<api::Principal>, Option<String>), Problem> {
+        let mut request = api::ListPrincipalsRequest {
             page_size: PAGE_SIZE,
-            ..v1::ListPrincipalsRequest::default()
+            ..api::ListPrincipalsRequest::default()
         };
         let mut principals = Vec::new();
         while principals.len() < MAX_PRINCIPALS {
-            let page = self.reads.list_principals(request.clone()).await?;
+            let page = self.reads.send(request.clone()).await?;
             principals.extend(page.principals);
             if page.next_page_token.is_empty() {
                 return Ok((principals, None));

@@ -1,11 +1,11 @@
 //! Formats grants and identity provider rules as the command line accepts them.
 
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_connection::AUDIENCE_PREFIX;
 
 use crate::{pulse::role_name, text::When};
 
-pub(crate) fn audience(grant: &v1::Grant) -> &str {
+pub(crate) fn audience(grant: &api::Grant) -> &str {
     match grant.audience.as_str() {
         "" => &grant.limited_audience,
         audience => audience,
@@ -13,9 +13,9 @@ pub(crate) fn audience(grant: &v1::Grant) -> &str {
 }
 
 /// Everything that a grant says except its audience: `pay:send ttl=60s tool=pay.send(amount<=50)`.
-pub(crate) fn terms(grant: &v1::Grant) -> String {
+pub(crate) fn terms(grant: &api::Grant) -> String {
     // Every field is named, so that a new one does not compile unless it is shown.
-    let v1::Grant {
+    let api::Grant {
         audience: _,
         limited_audience: _,
         scopes,
@@ -51,7 +51,7 @@ pub(crate) fn terms(grant: &v1::Grant) -> String {
 }
 
 /// Formats a tool limit as an HTTP rule, such as `GET,POST /repos/acme/`, if that loses nothing.
-fn http_rule(calls: &v1::ToolCalls) -> Option<String> {
+fn http_rule(calls: &api::ToolCalls) -> Option<String> {
     let path = match calls.tool.strip_suffix('*') {
         Some(prefix) => prefix.ends_with('/').then_some(prefix)?,
         None => (!calls.tool.ends_with('/')).then_some(calls.tool.as_str())?,
@@ -76,12 +76,12 @@ fn http_rule(calls: &v1::ToolCalls) -> Option<String> {
     }
 }
 
-fn tool_limit(calls: &v1::ToolCalls) -> String {
-    format!("tool={}", chancery_client::ToolLimit(calls.clone()))
+fn tool_limit(calls: &api::ToolCalls) -> String {
+    format!("tool={}", chancery_client::RuleText(calls.clone()))
 }
 
 /// The claims that a rule requires: `groups="staff" tid="t1"`.
-pub(crate) fn claims(rule: &v1::PlatformRule) -> String {
+pub(crate) fn claims(rule: &api::PlatformRule) -> String {
     let claims = rule.claims.iter();
     let mut claims: Vec<_> = claims.map(|(name, it)| format!("{name}={it:?}")).collect();
     claims.sort();
@@ -89,7 +89,7 @@ pub(crate) fn claims(rule: &v1::PlatformRule) -> String {
 }
 
 /// Formats an identity provider rule for display: its name pattern, claims and granted access.
-pub(crate) fn rule(rule: &v1::PlatformRule) -> String {
+pub(crate) fn rule(rule: &api::PlatformRule) -> String {
     let mut words = vec![rule.agent.clone(), claims(rule)];
     words.extend((!rule.like.is_empty()).then(|| format!("like={}", rule.like)));
     if let Some(people) = &rule.people {
@@ -110,36 +110,36 @@ pub(crate) fn rule(rule: &v1::PlatformRule) -> String {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::ToolLimit;
+    use chancery_client::RuleText;
 
     use super::*;
 
     #[test]
     fn a_grant_is_shown_with_all_its_limits() {
-        let amount = v1::ArgumentLimit {
+        let amount = api::ArgumentLimit {
             name: "amount".to_owned(),
             maximum: 50,
-            ..v1::ArgumentLimit::default()
+            ..api::ArgumentLimit::default()
         };
-        let currency = v1::ArgumentLimit {
+        let currency = api::ArgumentLimit {
             name: "currency".to_owned(),
             one_of: vec!["EUR".to_owned(), "USD".to_owned()],
-            ..v1::ArgumentLimit::default()
+            ..api::ArgumentLimit::default()
         };
-        let grant = v1::Grant {
+        let grant = api::Grant {
             limited_audience: "pay".to_owned(),
             scopes: vec!["pay:send".to_owned(), "depth=0".to_owned()],
             max_ttl_seconds: 60,
             bearer: true,
             until: 86_400,
             depth: Some(1),
-            tool_calls: vec![v1::ToolCalls {
+            tool_calls: vec![api::ToolCalls {
                 tool: "pay.send".to_owned(),
                 actions: vec!["send".to_owned()],
                 locations: Vec::new(),
                 arguments: vec![amount, currency],
             }],
-            ..v1::Grant::default()
+            ..api::Grant::default()
         };
         assert_eq!(audience(&grant), "pay");
         assert_eq!(
@@ -152,10 +152,10 @@ mod tests {
     #[test]
     fn a_connection_grant_is_shown_as_methods_and_paths_if_that_loses_nothing() {
         let shown = |audience: &str, limit: &str| {
-            terms(&v1::Grant {
+            terms(&api::Grant {
                 limited_audience: audience.to_owned(),
-                tool_calls: vec![limit.parse::<ToolLimit>().unwrap().0],
-                ..v1::Grant::default()
+                tool_calls: vec![limit.parse::<RuleText>().unwrap().0],
+                ..api::Grant::default()
             })
         };
         for (limit, rule) in [

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use chancery_client::v1;
+use chancery_client::api;
 
 use crate::{cluster::Cluster, problem::Problem, pulse::Sample, text::now};
 
@@ -26,10 +26,10 @@ struct Length {
 /// Reconstructs the last hour's mint rate samples from the audit log, oldest first.
 pub(crate) async fn scan(cluster: Cluster) -> Result<Vec<Sample>, Problem> {
     let now = now();
-    let mut request = v1::ListHistoryRequest {
+    let mut request = api::ListHistoryRequest {
         command: "NOTE_RECORDS".to_owned(),
         page_size: 500,
-        ..v1::ListHistoryRequest::default()
+        ..api::ListHistoryRequest::default()
     };
     let mut lengths: Vec<Length> = Vec::new();
     for _ in 0..MAX_PAGES {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use chancery_client::v1;
+use chancery_client::api;
 
 use crate::{agent_state, cluster::Cluster, problem::Problem, scan::Partial, table::Badge, text};
 
@@ -78,11 +78,11 @@ pub(crate) async fn scan(
     let mut page_token = String::new();
     loop {
         page_token = if query.column == Column::State {
-            let request = v1::ListRequest {
+            let request = api::ListRequest {
                 owner: query.owner.clone(),
                 page_size: PAGE_SIZE,
                 page_token,
-                ..v1::ListRequest::default()
+                ..api::ListRequest::default()
             };
             let (page, now) = (cluster.agents(request).await?, text::now());
             for agent in &page.agents {
@@ -91,11 +91,11 @@ pub(crate) async fn scan(
             }
             page.next_page_token
         } else {
-            let request = v1::ListActivityRequest {
+            let request = api::ListActivityRequest {
                 owner: query.owner.clone(),
                 page_size: PAGE_SIZE,
                 page_token,
-                ..v1::ListActivityRequest::default()
+                ..api::ListActivityRequest::default()
             };
             let page = cluster.activity(request).await?;
             for agent in page.agents {

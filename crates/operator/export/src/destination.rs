@@ -9,8 +9,8 @@ use std::{
 };
 
 use chancery_admin::Failure;
-use chancery_backup::S3Location;
 use chancery_files::durable;
+use chancery_s3::Object as S3Location;
 use tokio::runtime::Handle;
 
 use crate::state::create_directory;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, time::DurationArg};
-use chancery_client::v1;
+use chancery_client::api;
 use futures::future::join_all;
 use tokio::time::sleep;
 use tracing::debug;
@@ -53,14 +53,14 @@ pub async fn retire(
 }
 
 /// Names the exporter by arguments of `chancery export` that work in any directory.
-fn report_for(destination: &Destination, state: Option<&Path>) -> v1::ReportExporterRequest {
+fn report_for(destination: &Destination, state: Option<&Path>) -> api::ReportExporterRequest {
     let absolute = |directory: &Path| {
         let absolute = path::absolute(directory).unwrap_or_default();
         PathBuf::from_iter(absolute.components())
             .display()
             .to_string()
     };
-    let mut report = v1::ReportExporterRequest::default();
+    let mut report = api::ReportExporterRequest::default();
     report.destination = match destination {
         Destination::Standard => {
             report.state = state.map(absolute).unwrap_or_default();
@@ -72,11 +72,11 @@ fn report_for(destination: &Destination, state: Option<&Path>) -> v1::ReportExpo
     report
 }
 
-async fn send(cluster: &ClusterAccess, report: &v1::ReportExporterRequest) -> Result<(), Failure> {
+async fn send(cluster: &ClusterAccess, report: &api::ReportExporterRequest) -> Result<(), Failure> {
     let clients = cluster.refreshed().await?.client_per_node(TIMEOUT)?;
     let calls = clients
         .iter()
-        .map(|(_, it)| it.report_exporter(report.clone()).into_future());
+        .map(|(_, it)| it.send(report.clone()).into_future());
     let best = join_all(calls).await.into_iter().min_by_key(Result::is_err);
     Ok(best.transpose().map(drop)?)
 }

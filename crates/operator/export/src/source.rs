@@ -10,7 +10,7 @@ use std::{
 
 use chancery_admin::Failure;
 use chancery_calls::{CALLS_DIRECTORY, has_segments, merge_reads, read_log};
-use chancery_client::{Call, Client, ClusterId, v1};
+use chancery_client::{Call, Client, ClusterId, api};
 use chancery_records::{
     InheritedLog, LogFile, RECORDS_DIRECTORY, inherited_directory, inherited_nodes, node_of,
 };
@@ -33,23 +33,25 @@ pub struct Archives {
     /// The copies of each node's issuance log.
     mints: BTreeMap<u64, Vec<PathBuf>>,
     /// How the logs of removed nodes ended.
-    states: BTreeMap<u64, v1::LogState>,
+    states: BTreeMap<u64, api::LogState>,
 }
 
 impl Source {
-    pub(crate) fn writers(&self) -> Result<v1::ListLogWritersResponse, Failure> {
+    pub(crate) fn writers(&self) -> Result<api::ListLogWritersResponse, Failure> {
         match self {
-            Self::Cluster(client) => wait(client.list_log_writers(Default::default())),
+            Self::Cluster(client) => wait(client.send(api::ListLogWritersRequest::default())),
             Self::Archives(archives) => {
-                let mut response = v1::ListLogWritersResponse::default();
-                response.nodes = archives.mints.keys().copied().collect();
+                let response = api::ListLogWritersResponse {
+                    nodes: archives.mints.keys().copied().collect(),
+                    ..Default::default()
+                };
                 Ok(response)
             }
         }
     }
 
     /// Makes all further reads fail at any other cluster, in whose logs the positions are invalid.
-    pub(crate) fn pin(&self, writers: &v1::ListLogWritersResponse) {
+    pub(crate) fn pin(&self, writers: &api::ListLogWritersResponse) {
         if let Self::Cluster(client) = self {
             let mut id = ClusterId(Default::default());
             (id.0.generation, id.0.random) = (writers.lineage_generation, writers.lineage_random);
@@ -60,10 +62,10 @@ impl Source {
 
     pub(crate) fn calls(
         &self,
-        request: v1::ReadCallLogsRequest,
-    ) -> Result<v1::ReadCallLogsResponse, Failure> {
+        request: api::ReadCallLogsRequest,
+    ) -> Result<api::ReadCallLogsResponse, Failure> {
         let archives = match self {
-            Self::Cluster(client) => return wait(client.read_call_logs(request)),
+            Self::Cluster(client) => return wait(client.send(request)),
             Self::Archives(archives) => archives,
         };
         let mut reads = Vec::new();
@@ -75,13 +77,15 @@ impl Source {
         Ok(merge_reads(reads, end_ms.unwrap_or(0)))
     }
 
-    pub(crate) fn audit(&self, first_revision: u64) -> Result<v1::ReadAuditLogResponse, Failure> {
+    pub(crate) fn audit(&self, first_revision: u64) -> Result<api::ReadAuditLogResponse, Failure> {
         let Self::Cluster(client) = self else {
             return Err(Failure::usage("archives do not contain the audit log"));
         };
-        let mut request = v1::ReadAuditLogRequest::default();
-        request.first_revision = first_revision;
-        wait(client.read_audit_log(request))
+        let request = api::ReadAuditLogRequest {
+            first_revision,
+            ..Default::default()
+        };
+        wait(client.send(request))
     }
 
     /// The segments of a node's issuance log, from `first` on.
@@ -89,12 +93,12 @@ impl Source {
         &self,
         node: u64,
         first: u64,
-    ) -> Result<v1::ListLogSegmentsResponse, Failure> {
+    ) -> Result<api::ListLogSegmentsResponse, Failure> {
         let archives = match self {
             Self::Cluster(client) => {
-                let mut request = v1::ListLogSegmentsRequest::default();
+                let mut request = api::ListLogSegmentsRequest::default();
                 (request.node, request.first) = (node, first);
-                return wait(client.list_log_segments(request));
+                return wait(client.send(request));
             }
             Self::Archives(archives) => archives,
         };
@@ -105,17 +109,19 @@ impl Source {
         // Of several copies of a segment, take the most complete. Only a closed one is compressed.
         found.sort_by_key(|it| (it.number, std::cmp::Reverse((it.compressed, it.bytes))));
         found.dedup_by_key(|it| it.number);
-        let mut response = v1::ListLogSegmentsResponse::default();
-        response.newest = found.last().map_or(0, |it| it.number);
+        let mut response = api::ListLogSegmentsResponse {
+            newest: found.last().map_or(0, |it| it.number),
+            ..Default::default()
+        };
         response.set_state(archives.states.get(&node).copied().unwrap_or_default());
         found.retain(|it| it.number >= first);
         response.segments = found;
         Ok(response)
     }
 
-    pub(crate) fn chunk(&self, request: v1::ReadLogSegmentRequest) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn chunk(&self, request: api::ReadLogSegmentRequest) -> Result<Vec<u8>, Failure> {
         let archives = match self {
-            Self::Cluster(client) => return Ok(wait(client.read_log_segment(request))?.chunk),
+            Self::Cluster(client) => return Ok(wait(client.send(request))?.chunk),
             Self::Archives(archives) => archives,
         };
         let segment = request.segment.unwrap_or_default();
@@ -188,9 +194,9 @@ impl Archives {
         }
         for (log, receipt) in InheritedLog::list(directory)? {
             self.mints.entry(log.node.0).or_default();
-            let state = self.states.entry(log.node.0).or_insert(v1::LogState::Lost);
+            let state = self.states.entry(log.node.0).or_insert(api::LogState::Lost);
             if receipt.complete {
-                *state = v1::LogState::HandedOver;
+                *state = api::LogState::HandedOver;
             }
         }
         Ok(has_log)
@@ -201,11 +207,11 @@ impl Archives {
     }
 }
 
-fn segments_in(directory: &Path) -> io::Result<Vec<v1::LogSegment>> {
+fn segments_in(directory: &Path) -> io::Result<Vec<api::LogSegment>> {
     let mut segments = Vec::new();
     for file in LogFile::list(directory)? {
         if let LogFile::Segment(number) | LogFile::Compressed(number) = file {
-            let mut segment = v1::LogSegment::default();
+            let mut segment = api::LogSegment::default();
             (segment.number, segment.compressed) = (number, file == LogFile::Compressed(number));
             segment.bytes = fs::metadata(file.path(directory))?.len();
             segments.push(segment);

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_records::Found;
 
 use self::Column::{Flag, Integer, List, Text, Time};
@@ -31,16 +31,16 @@ pub(crate) trait Row: Sized + 'static {
 pub(crate) struct Call {
     id: String,
     reporter: String,
-    token: v1::CallToken,
-    call: v1::CallCount,
+    token: api::CallToken,
+    call: api::CallCount,
     has_details: bool,
-    details: v1::CallDetails,
+    details: api::CallDetails,
     partition_ms: u64,
 }
 
 impl Call {
     /// A call from before `earliest_ms` goes into that time's partition.
-    pub(crate) fn new(record: v1::DetailedRecord, earliest_ms: u64) -> Self {
+    pub(crate) fn new(record: api::DetailedRecord, earliest_ms: u64) -> Self {
         let call = record.calls.unwrap_or_default();
         Self {
             id: record.id,
@@ -53,16 +53,16 @@ impl Call {
         }
     }
 
-    fn usage(&self) -> Option<&v1::CallUsage> {
+    fn usage(&self) -> Option<&api::CallUsage> {
         self.details.usage.as_ref()
     }
 
     fn outcome(&self) -> &'static str {
         match self.call.outcome() {
-            v1::CallOutcome::Accepted => "accepted",
-            v1::CallOutcome::Refused => "refused",
-            v1::CallOutcome::Throttled => "throttled",
-            v1::CallOutcome::Unspecified => "unknown",
+            api::CallOutcome::Accepted => "accepted",
+            api::CallOutcome::Refused => "refused",
+            api::CallOutcome::Throttled => "throttled",
+            api::CallOutcome::Unspecified => "unknown",
         }
     }
 
@@ -80,7 +80,7 @@ impl Call {
 
     /// Each operation with its own resources, such as `pulls.merge(repo=acme/app)`.
     fn summary(&self) -> String {
-        let describe = |operation: &v1::CallOperation| match resources_of(operation).join(",") {
+        let describe = |operation: &api::CallOperation| match resources_of(operation).join(",") {
             resources if resources.is_empty() => operation.name.clone(),
             resources => format!("{}({resources})", operation.name),
         };
@@ -88,8 +88,8 @@ impl Call {
     }
 }
 
-fn resources_of(operation: &v1::CallOperation) -> Vec<String> {
-    let describe = |resource: &v1::CallResource| {
+fn resources_of(operation: &api::CallOperation) -> Vec<String> {
+    let describe = |resource: &api::CallResource| {
         let mark = if resource.is_inexact { "…" } else { "" };
         format!("{}={}{mark}", resource.name, resource.value)
     };
@@ -230,7 +230,7 @@ impl Row for Found {
     }
 }
 
-impl Row for v1::HistoryEntry {
+impl Row for api::HistoryEntry {
     const TABLE: &'static str = "audit";
     const COLUMNS: &'static [(&'static str, Column<Self>)] = &[
         ("revision", Integer(|it| Some(it.revision))),
@@ -314,7 +314,7 @@ mod tests {
     fn every_column_is_documented() {
         assert_documented::<Call>();
         assert_documented::<Found>();
-        assert_documented::<v1::HistoryEntry>();
+        assert_documented::<api::HistoryEntry>();
         assert_documented::<Gap>();
     }
 }

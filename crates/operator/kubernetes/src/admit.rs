@@ -6,16 +6,17 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, Kind, Notes, time::DurationArg, write::WriteRequest};
-use chancery_admission::{SubjectName, read, replace_public, write_new_public};
+use chancery_admission::SubjectName;
 use chancery_client::{
     Client,
-    v1::{self, remove_node_request::Departure},
+    api::{self, remove_node_request::Departure},
 };
+use chancery_files::managed::{read, replace_public, write_new_public};
 use tokio::time::sleep;
 
 use crate::{
     POLL, Problems,
-    api::{Api, private_directory},
+    api_server::{Api, private_directory},
     bundles::{self, Bundles},
     certificate_names,
     nodes::{NEEDS_APPROVAL, Nodes, View},
@@ -62,7 +63,7 @@ pub trait NodeAdmin {
         &self,
         client: &Client,
         node: &NewNode,
-        on_commit: impl FnOnce(Option<v1::Committed>),
+        on_commit: impl FnOnce(Option<api::Committed>),
     ) -> impl Future<Output = Result<u64, Failure>>;
 
     /// Renews the nodes' issuing CAs if they are due.
@@ -259,11 +260,12 @@ impl<A: NodeAdmin> Controller<'_, A> {
             Action::Add(request) => format!("added node {}", self.add(client, pod, request).await?),
             Action::Promote(number) => {
                 let write = WriteRequest::step("its pod has joined")?;
-                let request = v1::PromoteRequest {
+                let request = api::PromoteRequest {
                     meta: write.meta(),
                     number: *number,
+                    ..Default::default()
                 };
-                self.committed(write.send(client.promote_node(request)).await?.committed);
+                self.committed(write.send(client.send(request)).await?.committed);
                 format!("node {number} is a voter")
             }
         };
@@ -334,12 +336,13 @@ impl<A: NodeAdmin> Controller<'_, A> {
         let started = Instant::now();
         while started.elapsed() < 3 * CALL_TIMEOUT.0 {
             let write = WriteRequest::step(reason)?;
-            let request = v1::RemoveNodeRequest {
+            let request = api::RemoveNodeRequest {
                 meta: write.meta(),
                 number: member.number,
                 how: how.into(),
+                ..Default::default()
             };
-            let answer = write.send(client.remove_node(request)).await?;
+            let answer = write.send(client.send(request)).await?;
             self.committed(answer.committed);
             if answer.done {
                 return Ok(());
@@ -355,7 +358,7 @@ impl<A: NodeAdmin> Controller<'_, A> {
         })
     }
 
-    fn committed(&mut self, committed: Option<v1::Committed>) {
+    fn committed(&mut self, committed: Option<api::Committed>) {
         if let Some(committed) = committed {
             self.nodes.consistency_token = committed.consistency_token;
         }

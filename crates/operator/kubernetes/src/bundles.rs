@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use chancery_admin::Failure;
 use serde_json::{Value, json};
 
-use crate::{api::Api, stateful_set::PodName};
+use crate::{api_server::Api, stateful_set::PodName};
 
 const PATH: &str = "configmaps/chancery-join";
 

@@ -6,18 +6,17 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, Notes, profile, write::WriteRequest};
-use chancery_admission::{
-    Admission, ROOT_CERTIFICATE_FILE, SubjectName, WorkloadRoot, read, write_new_public,
-};
-use chancery_client::{Client, ClusterId, ClusterPin, Identity, v1};
+use chancery_admission::{Admission, ROOT_CERTIFICATE_FILE, SubjectName, WorkloadRoot};
+use chancery_client::{Client, ClusterId, ClusterPin, Identity, api};
 use chancery_credential::PrincipalName;
+use chancery_files::managed::{read, write_new_public};
 use tokio::time::sleep;
 use zeroize::Zeroizing;
 
 use crate::{
     POLL, Problems,
     admit::CALL_TIMEOUT,
-    api::{Api, private_directory},
+    api_server::{Api, private_directory},
     bundles::{self, Bundles},
     certificate_names,
     nodes::Nodes,
@@ -30,12 +29,16 @@ const FIRST: PodName = PodName(0);
 pub const CA: &str = "chancery-ca";
 pub const PROFILE: &str = "chancery-profile";
 /// The operators that the chart's pods use: their Secrets, names and roles.
-const AUTOMATION: [(&str, &str, &[v1::Role]); 2] = [
-    ("chancery-backup", "kubernetes-backup", &[v1::Role::Auditor]),
+const AUTOMATION: [(&str, &str, &[api::Role]); 2] = [
+    (
+        "chancery-backup",
+        "kubernetes-backup",
+        &[api::Role::Auditor],
+    ),
     (
         "chancery-admit",
         "kubernetes-admit",
-        &[v1::Role::Keeper, v1::Role::Auditor],
+        &[api::Role::Keeper, api::Role::Auditor],
     ),
 ];
 /// The Secret that holds all new keys until each is in its own Secret. Creating it is the commit
@@ -361,19 +364,19 @@ async fn install(api: &Api, bundle: &Path, notes: Notes) -> Result<(), Failure> 
 async fn register(
     client: &Client,
     name: &str,
-    roles: &[v1::Role],
+    roles: &[api::Role],
     directory: &Path,
 ) -> Result<(), Failure> {
     let identity = profile::read_identity(&directory.join(profile::IDENTITY_FILE))?;
     let write = WriteRequest::step("for the Helm chart")?;
-    let request = v1::AddOperatorRequest {
+    let request = api::AddOperatorRequest {
         meta: write.meta(),
         name: name.to_owned(),
         roles: roles.iter().map(|role| (*role).into()).collect(),
         public_keys: vec![identity.public_key().to_vec()],
-        ..v1::AddOperatorRequest::default()
+        ..api::AddOperatorRequest::default()
     };
-    match write.send(client.add_operator(request)).await {
+    match write.send(client.send(request)).await {
         Err(failure) if failure.reason != "OPERATOR_EXISTS" => Err(failure),
         _ => Ok(()),
     }

@@ -11,7 +11,7 @@
 #![forbid(unsafe_code)]
 
 pub mod admit;
-mod api;
+mod api_server;
 pub mod bundles;
 pub mod init;
 mod kubectl;
@@ -30,7 +30,7 @@ use chancery_admission::SubjectName;
 
 use crate::stateful_set::PodName;
 
-pub use self::api::Api;
+pub use self::api_server::Api;
 
 /// The pause between two requests for the same Kubernetes object.
 const POLL: Duration = Duration::from_secs(1);

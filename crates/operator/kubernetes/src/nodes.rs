@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use chancery_admin::{ClusterAccess, Failure};
 use chancery_client::{
     Client,
-    v1::{self, node::Standing},
+    api::{self, node::Standing},
 };
 
 use crate::{
-    api::Api,
+    api_server::Api,
     kubectl::Tunnel,
     plan::{Member, Role},
     stateful_set::{Phase, Pod, PodName},
@@ -101,7 +101,12 @@ impl<'a> Nodes<'a> {
     async fn view_of(&mut self, source: PodName) -> Result<View, Failure> {
         let (_, client) = self.reach(source).await?;
         let min_revision = self.consistency_token.clone();
-        let status = client.status(v1::StatusRequest { min_revision }).await?;
+        let status = client
+            .send(api::StatusRequest {
+                min_revision,
+                ..Default::default()
+            })
+            .await?;
         if !status.fresh {
             return Err(Failure::refused(format_args!(
                 "{source} has no read lease, so its list of nodes may be out of date"
@@ -129,7 +134,7 @@ impl<'a> Nodes<'a> {
     }
 }
 
-async fn role(client: &Client, node: &v1::Node, as_of: &str) -> Result<Role, Failure> {
+async fn role(client: &Client, node: &api::Node, as_of: &str) -> Result<Role, Failure> {
     Ok(match node.standing() {
         Standing::Removed if node.barred => Role::Revoked,
         Standing::Removed => Role::Removed,
@@ -142,14 +147,14 @@ async fn role(client: &Client, node: &v1::Node, as_of: &str) -> Result<Role, Fai
 }
 
 /// Whether the audit log has the node's admission, and no promotion or demotion since.
-async fn is_new(client: &Client, node: &v1::Node, as_of: &str) -> Result<bool, Failure> {
-    let mut request = v1::ListHistoryRequest {
+async fn is_new(client: &Client, node: &api::Node, as_of: &str) -> Result<bool, Failure> {
+    let mut request = api::ListHistoryRequest {
         min_revision: as_of.to_owned(),
         about: format!("node:{}", node.name),
-        ..v1::ListHistoryRequest::default()
+        ..api::ListHistoryRequest::default()
     };
     loop {
-        let page = client.list_history(request.clone()).await?;
+        let page = client.send(request.clone()).await?;
         for entry in &page.entries {
             // With two-person approval, this entry is the only one that names the command.
             let was_pending = entry.rejection == NEEDS_APPROVAL;

@@ -3,15 +3,13 @@
 use std::{fs, path::Path, time::Duration};
 
 use chancery_admin::{Failure, Notes, key_file::REQUEST_FILE};
-use chancery_admission::{
-    ADMISSION_FILE, Admission, NodeRequest, create_private_directory, data_directory, read,
-    replace_public,
-};
+use chancery_admission::{ADMISSION_FILE, Admission, NodeRequest, data_directory};
+use chancery_files::managed::{create_private_directory, read, replace_public};
 use tokio::time::{sleep, timeout};
 
 use crate::{
     POLL, Problems,
-    api::Api,
+    api_server::Api,
     bundles::{self, Bundles},
     one_line,
     stateful_set::{self, PodName, Report},
@@ -74,7 +72,7 @@ fn move_node_files(directory: &Path, archive: &Path) -> Result<(), Failure> {
     names.retain(|name| name != "lost+found" && !name.to_string_lossy().starts_with(ARCHIVE));
     names.sort_by_key(|name| name == REQUEST_FILE);
     for name in names {
-        chancery_admission::rename_durably(&directory.join(&name), &archive.join(&name))
+        chancery_files::durable::rename(&directory.join(&name), &archive.join(&name))
             .map_err(failed)?;
     }
     Ok(())

@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use chancery_admin::Failure;
-use chancery_admission::{create_private_directory, write_new_private};
+use chancery_files::managed::{create_private_directory, write_new_private};
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use crate::api::Api;
+use crate::api_server::Api;
 
 /// The contents of a Secret or a directory, by file name.
 pub type Files = BTreeMap<String, Zeroizing<Vec<u8>>>;

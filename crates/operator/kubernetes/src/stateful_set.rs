@@ -7,7 +7,7 @@ use chancery_admission::NodeRequest;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::api::Api;
+use crate::api_server::Api;
 
 /// The name of a node's pod, by its ordinal. The node has the same name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

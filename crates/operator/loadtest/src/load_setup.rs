@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use chancery_admin::{ClusterAccess, Failure, time::Expiry};
-use chancery_client::{Client, Error, Identity, meta, v1};
+use chancery_client::{Client, Error, Identity, api, meta, v1};
 use chancery_credential::CertificateThumbprint;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tonic::Code;
@@ -48,7 +48,7 @@ impl LoadSetup {
         duration: Duration,
     ) -> Result<Self, Failure> {
         let operator = cluster.client()?;
-        let status = operator.status(v1::StatusRequest::default()).await?;
+        let status = operator.send(api::StatusRequest::default()).await?;
         add_owner(&operator).await?;
         let mut run = [0; 6];
         getrandom::fill(&mut run).map_err(Failure::local)?;
@@ -83,7 +83,7 @@ impl LoadSetup {
         let (mut agents, mut specs) = (Vec::new(), Vec::new());
         for number in numbers {
             let identity = Identity::generate().map_err(Failure::local)?;
-            let spec = v1::AgentSpec {
+            let spec = api::AgentSpec {
                 public_keys: vec![identity.public_key().to_vec()],
                 ..self.spec(&number.to_string())
             };
@@ -120,17 +120,17 @@ impl LoadSetup {
     }
 
     /// The registration of an agent, still without its key.
-    pub(crate) fn spec(&self, name: &str) -> v1::AgentSpec {
-        v1::AgentSpec {
+    pub(crate) fn spec(&self, name: &str) -> api::AgentSpec {
+        api::AgentSpec {
             id: format!("spiffe://{}/bench/{}/{name}", self.trust_domain, self.run),
             owners: vec![OWNER.to_owned()],
-            grants: vec![v1::Grant {
+            grants: vec![api::Grant {
                 audience: AUDIENCE.to_owned(),
                 scopes: vec![SCOPE.to_owned()],
-                ..v1::Grant::default()
+                ..api::Grant::default()
             }],
             expires_at: self.ends_at,
-            ..v1::AgentSpec::default()
+            ..api::AgentSpec::default()
         }
     }
 }
@@ -149,36 +149,39 @@ pub(crate) fn audience() -> String {
     AUDIENCE.to_owned()
 }
 
-pub(crate) async fn register(operator: &Client, agent: v1::AgentSpec) -> Result<(), Error> {
-    let request = v1::RegisterRequest {
-        meta: meta("chancery bench")?,
+pub(crate) async fn register(operator: &Client, agent: api::AgentSpec) -> Result<(), Error> {
+    let request = api::RegisterRequest {
+        meta: meta("chancery bench")?.map(Into::into),
         agent: Some(agent),
+        ..Default::default()
     };
-    operator.register(request).await?;
+    operator.send(request).await?;
     Ok(())
 }
 
 /// Registers all of the agents, or none.
 pub(crate) async fn register_all(
     operator: &Client,
-    agents: Vec<v1::AgentSpec>,
+    agents: Vec<api::AgentSpec>,
 ) -> Result<(), Error> {
-    let request = v1::BatchRegisterRequest {
-        meta: meta("chancery bench")?,
+    let request = api::BatchRegisterRequest {
+        meta: meta("chancery bench")?.map(Into::into),
         agents,
+        ..Default::default()
     };
-    operator.batch_register(request).await?;
+    operator.send(request).await?;
     Ok(())
 }
 
 /// Registers the owner, unless an earlier run did. Owners cannot be removed.
 async fn add_owner(operator: &Client) -> Result<(), Failure> {
-    let request = v1::AddOwnerRequest {
-        meta: meta("chancery bench")?,
+    let request = api::AddOwnerRequest {
+        meta: meta("chancery bench")?.map(Into::into),
         name: OWNER.to_owned(),
         description: "agents of `chancery bench`".to_owned(),
+        ..Default::default()
     };
-    match operator.add_owner(request).await {
+    match operator.send(request).await {
         Ok(_) => Ok(()),
         Err(Error::Refused(refusal)) if refusal.code == Code::AlreadyExists => Ok(()),
         Err(error) => Err(error.into()),

@@ -14,7 +14,7 @@ use chancery_admin::{
 use chancery_budget::{ALL_CONNECTIONS, Unit};
 use chancery_client::{
     Client,
-    v1::{self, budget_key::Subject},
+    api::{self, budget_key::Subject},
 };
 
 use crate::{
@@ -90,7 +90,7 @@ pub async fn extend(
             registry.get(&budget.connection)?;
         }
     }
-    let found = list_budgets(client, v1::ListBudgetsRequest::default()).await?;
+    let found = list_budgets(client, api::ListBudgetsRequest::default()).await?;
     let found: Vec<_> = found.into_iter().filter_map(|it| it.budget).collect();
     insert(desired, &found, planned);
     Ok(())
@@ -99,7 +99,7 @@ pub async fn extend(
 /// Inserts the budget changes into the plan. New and lower budgets come before the agents and
 /// grants that they limit. Higher and removed budgets come after them, so that an interrupted run
 /// never allows more than the old or the new state.
-pub fn insert(desired: &DesiredState, found: &[v1::Budget], planned: &mut Vec<Planned>) {
+pub fn insert(desired: &DesiredState, found: &[api::Budget], planned: &mut Vec<Planned>) {
     let found = found
         .iter()
         .filter_map(|it| Some((it.key.as_ref()?, it.limit)))
@@ -107,9 +107,9 @@ pub fn insert(desired: &DesiredState, found: &[v1::Budget], planned: &mut Vec<Pl
     let mut found: BTreeMap<_, _> = found.map(|it| (describe(it.0), it)).collect();
     let (mut tighter, mut looser, mut listed) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (subject, list) in lists(desired) {
-        listed.insert(subject_of(&v1::BudgetKey {
+        listed.insert(subject_of(&api::BudgetKey {
             subject: Some(subject.clone()),
-            ..v1::BudgetKey::default()
+            ..api::BudgetKey::default()
         }));
         for budget in list {
             let key = budget.measure.key(subject.clone(), &budget.connection);

@@ -12,7 +12,7 @@ use chancery_admin::{
         delivery, name_of,
     },
 };
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_credential::KeyThumbprint;
 use sha2::{Digest, Sha256};
 
@@ -31,7 +31,7 @@ pub struct DesiredGateway {
 /// A connection in a file.
 #[derive(Debug)]
 pub struct DesiredConnection {
-    pub spec: v1::ConnectionSpec,
+    pub spec: api::ConnectionSpec,
     pub entry: Definition,
 }
 
@@ -86,11 +86,12 @@ fn gateways(desired: &BTreeMap<String, DesiredGateway>, registry: &Registry) -> 
         if parts.is_empty() {
             continue;
         }
-        let change = Change::PutGateway(v1::PutGatewayRequest {
+        let change = Change::PutGateway(api::PutGatewayRequest {
             meta: None,
             name: name.clone(),
             public_keys: gateway.public_keys.clone(),
             addresses: gateway.addresses.clone(),
+            ..Default::default()
         });
         let action = known.map_or("add", |_| "change");
         let mut step = Planned::new(action, "gateway", name, parts.join("; "), change);
@@ -112,8 +113,9 @@ fn connections(
             ))
             .next("replace the entry with the output of `chancery connection seal`")
         })?;
+        registry.check_supports(spec)?;
         let known = registry.find(name);
-        let is_current = |known: &v1::Connection| match &secret {
+        let is_current = |known: &api::Connection| match &secret {
             // Equal ciphertexts imply equal specs, because the spec is the ciphertext's associated
             // data.
             Some(secret) => known.ciphertext_sha256[..] == Sha256::digest(&secret.ciphertext)[..],
@@ -124,11 +126,13 @@ fn connections(
             Some(known) if is_current(known) => continue,
             Some(known) => difference(known, spec, secret.as_ref()),
         };
-        let change = Change::PutConnection(v1::PutConnectionRequest {
+        let change = Change::PutConnection(api::PutConnectionRequest {
             meta: None,
             spec: Some(spec.clone()),
             secret,
             replaces_revision: known.map_or(0, |it| it.changed_revision),
+            may_unset_api_kind: Some(true),
+            ..Default::default()
         });
         let action = known.map_or("add", |_| "change");
         planned.push(Planned::new(action, "connection", name, difference, change));
@@ -137,9 +141,9 @@ fn connections(
 }
 
 fn difference(
-    known: &v1::Connection,
-    spec: &v1::ConnectionSpec,
-    secret: Option<&v1::SealedSecret>,
+    known: &api::Connection,
+    spec: &api::ConnectionSpec,
+    secret: Option<&api::SealedSecret>,
 ) -> String {
     let mut parts = Vec::new();
     match (&known.secret, secret) {
@@ -163,7 +167,7 @@ fn difference(
     parts.join("; ")
 }
 
-fn describe(spec: &v1::ConnectionSpec) -> String {
+fn describe(spec: &api::ConnectionSpec) -> String {
     settings_of(spec).join(", ")
 }
 
@@ -177,7 +181,7 @@ fn removals(desired: &DesiredState, registry: &Registry) -> Vec<Planned> {
             planned.push(Planned::new("remove", "connection", name, effect, change));
         }
     }
-    for v1::Gateway { name, .. } in &registry.gateways {
+    for api::Gateway { name, .. } in &registry.gateways {
         let is_ours = Complete::covers(&desired.complete.gateways, name);
         if is_ours && !desired.gateways.contains_key(name) {
             let change = Change::RemoveGateway(name.clone());
@@ -194,7 +198,7 @@ fn removals(desired: &DesiredState, registry: &Registry) -> Vec<Planned> {
 }
 
 /// The requests with which the plan writes connections.
-pub fn written(planned: &[Planned]) -> impl Iterator<Item = &v1::PutConnectionRequest> {
+pub fn written(planned: &[Planned]) -> impl Iterator<Item = &api::PutConnectionRequest> {
     planned.iter().filter_map(|step| match &step.change {
         Change::PutConnection(put) => Some(put),
         _ => None,
@@ -230,7 +234,7 @@ pub async fn check_keys(client: &Client, planned: &[Planned]) -> Result<(), Fail
             Change::PutGateway(put) => {
                 let keys = put.public_keys.iter().map(|it| KeyThumbprint::of_spki(it));
                 gateways.retain(|it| it.name != name);
-                gateways.push(v1::Gateway {
+                gateways.push(api::Gateway {
                     name: name.to_owned(),
                     key_thumbprints: keys.map(|it| it.to_string()).collect(),
                     addresses: put.addresses.clone(),

@@ -3,7 +3,7 @@
 use chancery_admin::{Failure, Notes, is_unsupported};
 use chancery_client::{
     Client,
-    v1::{self, registry_change::Kind},
+    api::{self, registry_change::Kind},
 };
 use prost::Message as _;
 
@@ -20,7 +20,7 @@ pub async fn check(client: &Client, planned: &[Planned], notes: Notes) -> Result
         .filter_map(|it| Some((it, message(it.change.clone())?)))
         .unzip();
     let mut changes = changes.into_iter().peekable();
-    let size = |change: &v1::RegistryChange| change.encoded_len() + 4;
+    let size = |change: &api::RegistryChange| change.encoded_len() + 4;
     let mut done = 0;
     while let Some(first) = changes.next() {
         let mut bytes = size(&first);
@@ -32,11 +32,12 @@ pub async fn check(client: &Client, planned: &[Planned], notes: Notes) -> Result
             batch.push(next);
         }
         let count = batch.len();
-        let request = v1::DryRunRequest {
+        let request = api::DryRunRequest {
             changes: batch,
             arguments_only: done > 0,
+            ..Default::default()
         };
-        let answer = match client.dry_run(request).await {
+        let answer = match client.send(request).await {
             Ok(answer) => answer,
             Err(error) if is_unsupported(&error) => {
                 notes
@@ -67,18 +68,20 @@ pub async fn check(client: &Client, planned: &[Planned], notes: Notes) -> Result
     Ok(())
 }
 
-fn message(change: Change) -> Option<v1::RegistryChange> {
+fn message(change: Change) -> Option<api::RegistryChange> {
     let kind = match change {
-        Change::AddOwner { name, description } => Kind::AddOwner(v1::AddOwnerRequest {
+        Change::AddOwner { name, description } => Kind::AddOwner(api::AddOwnerRequest {
             meta: None,
             name,
             description,
+            ..Default::default()
         }),
-        Change::PutGrantSet { name, grants } => Kind::PutGrantSet(v1::PutGrantSetRequest {
+        Change::PutGrantSet { name, grants } => Kind::PutGrantSet(api::PutGrantSetRequest {
             meta: None,
             name,
             grants,
             keep_held: false,
+            ..Default::default()
         }),
         Change::Register(spec) => Kind::RegisterAgent(spec),
         Change::Update { spec, .. } => Kind::UpdateAgent(spec),
@@ -94,13 +97,14 @@ fn message(change: Change) -> Option<v1::RegistryChange> {
         Change::RemoveGateway(it) => Kind::RemoveGateway(it),
         Change::RemoveConnection(it) => Kind::RemoveConnection(it),
         Change::Budget { key, limit } => match limit {
-            Some(limit) => Kind::PutBudget(v1::PutBudgetRequest {
+            Some(limit) => Kind::PutBudget(api::PutBudgetRequest {
                 meta: None,
                 key: Some(key),
                 limit,
+                ..Default::default()
             }),
             None => Kind::RemoveBudget(key),
         },
     };
-    Some(v1::RegistryChange { kind: Some(kind) })
+    Some(api::RegistryChange { kind: Some(kind) })
 }

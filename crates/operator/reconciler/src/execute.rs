@@ -9,7 +9,7 @@ use chancery_admin::{
 };
 use chancery_client::{
     Client,
-    v1::{self, remove_principal_request::Principal, subject::Subject},
+    api::{self, remove_principal_request::Principal, subject::Subject},
 };
 use prost::Message as _;
 
@@ -20,11 +20,11 @@ const PROGRESS_INTERVAL: usize = 1_000;
 
 /// Sends a request of one kind, with a request id of its own.
 macro_rules! send {
-    ($client:expr, $reason:expr, $method:ident, $request:expr) => {{
+    ($client:expr, $reason:expr, $request:expr) => {{
         let write = WriteRequest::step($reason)?;
         let mut request = $request;
         request.meta = write.meta();
-        write.send($client.$method(request)).await.map(drop)
+        write.send($client.send(request)).await.map(drop)
     }};
 }
 
@@ -44,11 +44,12 @@ pub async fn all(
             let made = one(client, &next.change, reason, &mut last_budget, notes).await;
             made.map(|()| 1)
         } else {
-            let request = v1::BatchRegisterRequest {
+            let request = api::BatchRegisterRequest {
                 meta: None,
                 agents: new.clone(),
+                ..Default::default()
             };
-            send!(client, reason, batch_register, request).map(|()| new.len())
+            send!(client, reason, request).map(|()| new.len())
         };
         done += made.map_err(|failure| at(failure, &step(next, new.len()), done))?;
         if done - reported >= PROGRESS_INTERVAL {
@@ -64,7 +65,7 @@ pub async fn all(
 }
 
 /// The leading run of agent registrations in `planned`, as many as fit in one batch.
-fn new_agents(planned: &[Planned]) -> Vec<v1::AgentSpec> {
+fn new_agents(planned: &[Planned]) -> Vec<api::AgentSpec> {
     // Reserve space for the request's other fields.
     let mut capacity = MAX_BYTES - 2_048;
     let specs = planned.iter().map_while(|planned| match &planned.change {
@@ -114,18 +115,19 @@ async fn update(
     client: &Client,
     reason: &str,
     notes: Notes,
-    spec: v1::AgentSpec,
+    spec: api::AgentSpec,
     changed_at: u64,
 ) -> Result<(), Failure> {
     let id = spec.id.clone();
     let write = WriteRequest::step(reason)?;
-    let request = v1::UpdateRequest {
+    let request = api::UpdateRequest {
         meta: write.meta(),
         agent: Some(spec),
         keep_held: false,
         changed_at,
+        ..Default::default()
     };
-    let updated = write.send(client.update_agent(request)).await?;
+    let updated = write.send(client.send(request)).await?;
     let is_suspended = (updated.agent.iter().flat_map(|agent| &agent.suspensions))
         .any(|it| matches!(it.subject, Some(Subject::Agent(_))));
     if !updated.no_longer_suspended_by.is_empty() && !is_suspended {
@@ -147,57 +149,76 @@ async fn one(
 ) -> Result<(), Failure> {
     match change.clone() {
         Change::AddOwner { name, description } => {
-            let request = v1::AddOwnerRequest {
+            let request = api::AddOwnerRequest {
                 meta: None,
                 name,
                 description,
+                ..Default::default()
             };
-            send!(client, reason, add_owner, request)
+            send!(client, reason, request)
         }
         Change::PutGrantSet { name, grants } => {
-            let request = v1::PutGrantSetRequest {
+            let request = api::PutGrantSetRequest {
                 meta: None,
                 name,
                 grants,
                 keep_held: false,
+                ..Default::default()
             };
-            send!(client, reason, put_grant_set, request)
+            send!(client, reason, request)
         }
         Change::AddService(request) => {
-            send!(client, reason, add_service, request)
+            send!(client, reason, request)
         }
         Change::UpdateService(request) => {
-            send!(client, reason, update_service, request)
+            send!(client, reason, request)
         }
         Change::Register(agent) => {
-            let request = v1::RegisterRequest {
+            let request = api::RegisterRequest {
                 meta: None,
                 agent: Some(agent),
+                ..Default::default()
             };
-            send!(client, reason, register, request)
+            send!(client, reason, request)
         }
         Change::Update {
             spec, changed_at, ..
         } => update(client, reason, notes, spec, changed_at).await,
         Change::RemoveAgent(id) => {
-            let request = v1::RemoveRequest { meta: None, id };
-            send!(client, reason, remove_agent, request)
+            let request = api::RemoveRequest {
+                meta: None,
+                id,
+                ..Default::default()
+            };
+            send!(client, reason, request)
         }
         Change::RemoveGrantSet(name) => {
-            let request = v1::RemoveGrantSetRequest { meta: None, name };
-            send!(client, reason, remove_grant_set, request)
+            let request = api::RemoveGrantSetRequest {
+                meta: None,
+                name,
+                ..Default::default()
+            };
+            send!(client, reason, request)
         }
-        Change::PutGateway(request) => send!(client, reason, put_gateway, request),
-        Change::PutConnection(request) => send!(client, reason, put_connection, request),
-        Change::PutRoutes(request) => send!(client, reason, put_routes, request),
-        Change::PutRecording(request) => send!(client, reason, put_recording, request),
+        Change::PutGateway(request) => send!(client, reason, request),
+        Change::PutConnection(request) => send!(client, reason, request),
+        Change::PutRoutes(request) => send!(client, reason, request),
+        Change::PutRecording(request) => send!(client, reason, request),
         Change::RemoveGateway(name) => {
-            let request = v1::RemoveGatewayRequest { meta: None, name };
-            send!(client, reason, remove_gateway, request)
+            let request = api::RemoveGatewayRequest {
+                meta: None,
+                name,
+                ..Default::default()
+            };
+            send!(client, reason, request)
         }
         Change::RemoveConnection(name) => {
-            let request = v1::RemoveConnectionRequest { meta: None, name };
-            send!(client, reason, remove_connection, request)
+            let request = api::RemoveConnectionRequest {
+                meta: None,
+                name,
+                ..Default::default()
+            };
+            send!(client, reason, request)
         }
         Change::Budget { key, limit } => {
             let committed = send_budget(client, &WriteRequest::step(reason)?, key, limit).await?;
@@ -205,12 +226,13 @@ async fn one(
             Ok(())
         }
         Change::RemoveService(name) => {
-            let request = v1::RemovePrincipalRequest {
+            let request = api::RemovePrincipalRequest {
                 meta: None,
                 principal: Some(Principal::Service(name)),
                 leave_no_responder: false,
+                ..Default::default()
             };
-            send!(client, reason, remove_principal, request)
+            send!(client, reason, request)
         }
     }
 }

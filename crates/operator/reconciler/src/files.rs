@@ -14,7 +14,7 @@ use chancery_admin::{
     key_file::public_key,
     time::Ending,
 };
-use chancery_client::v1;
+use chancery_client::api;
 use serde::Deserialize;
 
 use crate::{
@@ -32,7 +32,7 @@ pub struct DesiredState {
     pub owners: BTreeMap<String, String>,
     /// The budgets of each owner whose entry lists them.
     pub owner_budgets: BTreeMap<String, Vec<DesiredBudget>>,
-    pub grant_sets: BTreeMap<String, Vec<v1::Grant>>,
+    pub grant_sets: BTreeMap<String, Vec<api::Grant>>,
     /// For each grant set, one entry for each of its grants.
     pub set_durations: BTreeMap<String, Vec<Durations>>,
     pub services: BTreeMap<String, DesiredService>,
@@ -43,7 +43,7 @@ pub struct DesiredState {
     /// The text of each listed connection's route file. Empty removes the file.
     pub routes: BTreeMap<String, String>,
     /// The recording settings of each listed connection.
-    pub recording: BTreeMap<String, v1::RecordingSettings>,
+    pub recording: BTreeMap<String, api::RecordingSettings>,
     pub complete: Complete,
     /// Ignored `*.toml.txt` files, which an editor has probably misnamed.
     pub unread: Vec<PathBuf>,
@@ -63,7 +63,7 @@ pub struct DesiredService {
 pub struct DesiredAgent {
     /// The registration. If the file lists no keys, it has none, and the agent keeps its current
     /// keys.
-    pub spec: v1::AgentSpec,
+    pub spec: api::AgentSpec,
     pub names_keys: bool,
     /// One entry for each grant.
     pub durations: Vec<Durations>,
@@ -367,7 +367,7 @@ fn once(
     }
 }
 
-fn grants(texts: &[String]) -> Result<Vec<v1::Grant>, String> {
+fn grants(texts: &[String]) -> Result<Vec<api::Grant>, String> {
     let read = |text: &String| text.parse::<Grant>().map(|grant| grant.0);
     texts.iter().map(read).collect()
 }
@@ -394,13 +394,13 @@ fn spec(name: &str, agent: Agent, path: &Path) -> Result<DesiredAgent, String> {
         durations: durations(&agent.grants),
         expires_is_duration: agent.expires.as_deref().is_some_and(is_duration),
         budgets: agent.budgets.as_deref().map(budgets::parse).transpose()?,
-        spec: v1::AgentSpec {
+        spec: api::AgentSpec {
             id: name.to_owned(),
             owners: agent.owners,
             public_keys,
             grants: grants(&agent.grants)?,
             grant_sets: agent.grant_sets,
-            limits: Some(v1::Limits { rate: agent.rate }),
+            limits: Some(api::Limits { rate: agent.rate }),
             expires_at,
             description: agent.description,
             key_thumbprints: Vec::new(),

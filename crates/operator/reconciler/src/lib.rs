@@ -30,7 +30,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, Notes, caller::agent_id, evidence::Evidence, time::Moment};
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 
 use crate::{
     files::{DesiredAgent, DesiredState},
@@ -139,7 +139,7 @@ impl Plan {
     }
 
     /// The connections that the plan adds or replaces.
-    pub fn connections(&self) -> impl Iterator<Item = &v1::ConnectionSpec> {
+    pub fn connections(&self) -> impl Iterator<Item = &api::ConnectionSpec> {
         connections::written(&self.planned).filter_map(|put| put.spec.as_ref())
     }
 

@@ -7,7 +7,7 @@ use chancery_admin::{
         operations::{Catalog, api_of},
     },
 };
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 
 use crate::{
     files::DesiredState,
@@ -70,7 +70,7 @@ impl Operations {
                 ("", _) => "add",
                 _ => "change",
             };
-            let mut request = v1::PutRoutesRequest::default();
+            let mut request = api::PutRoutesRequest::default();
             (request.connection, request.routes) = (name.clone(), routes.clone());
             Some(Planned::new(
                 action,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, path::PathBuf};
 
 use chancery_admin::{agent::normalized, grant::GrantView};
-use chancery_client::v1::{self, subject::Subject};
+use chancery_client::api::{self, subject::Subject};
 use chancery_credential::KeyThumbprint;
 use serde::Serialize;
 
@@ -23,13 +23,13 @@ pub enum Change {
     },
     PutGrantSet {
         name: String,
-        grants: Vec<v1::Grant>,
+        grants: Vec<api::Grant>,
     },
-    AddService(v1::AddServiceRequest),
-    UpdateService(v1::UpdateServiceRequest),
-    Register(v1::AgentSpec),
+    AddService(api::AddServiceRequest),
+    UpdateService(api::UpdateServiceRequest),
+    Register(api::AgentSpec),
     Update {
-        spec: v1::AgentSpec,
+        spec: api::AgentSpec,
         changed_at: u64,
         /// The suspended owner or grant set that this update removes from the agent, lifting its
         /// suspension.
@@ -38,15 +38,15 @@ pub enum Change {
     RemoveAgent(String),
     RemoveGrantSet(String),
     RemoveService(String),
-    PutGateway(v1::PutGatewayRequest),
-    PutConnection(v1::PutConnectionRequest),
-    PutRoutes(v1::PutRoutesRequest),
-    PutRecording(v1::PutRecordingRequest),
+    PutGateway(api::PutGatewayRequest),
+    PutConnection(api::PutConnectionRequest),
+    PutRoutes(api::PutRoutesRequest),
+    PutRecording(api::PutRecordingRequest),
     RemoveGateway(String),
     RemoveConnection(String),
     /// Sets a budget or, without a limit, removes it.
     Budget {
-        key: v1::BudgetKey,
+        key: api::BudgetKey,
         limit: Option<u64>,
     },
 }
@@ -112,7 +112,7 @@ impl Planned {
     }
 
     /// The grants that the change writes.
-    pub fn grants(&self) -> &[v1::Grant] {
+    pub fn grants(&self) -> &[api::Grant] {
         match &self.change {
             Change::PutGrantSet { grants, .. } => grants,
             Change::Register(spec) | Change::Update { spec, .. } => &spec.grants,
@@ -178,11 +178,12 @@ pub fn plan(desired: &DesiredState, found: &Registered) -> Vec<Planned> {
     for (name, service) in &desired.services {
         match found.services.get(name) {
             None => {
-                let request = v1::AddServiceRequest {
+                let request = api::AddServiceRequest {
                     meta: None,
                     name: name.clone(),
                     audiences: service.audiences.clone(),
                     public_keys: service.public_keys.clone().unwrap_or_default(),
+                    ..Default::default()
                 };
                 let audiences = service.audiences.join(", ");
                 add(
@@ -214,7 +215,7 @@ pub fn plan(desired: &DesiredState, found: &Registered) -> Vec<Planned> {
             );
             continue;
         };
-        let previous = v1::AgentSpec {
+        let previous = api::AgentSpec {
             public_keys: Vec::new(),
             key_thumbprints: known.key_thumbprints.clone(),
             ..known.spec.clone().unwrap_or_default()
@@ -314,7 +315,7 @@ fn changed_keys(change: &Change, found: &Registered) -> (Vec<String>, Vec<String
 
 /// The suspended owner or grant set that an update takes away from an agent which is not suspended
 /// itself.
-fn left_suspension(known: &v1::Agent, spec: &v1::AgentSpec) -> Option<String> {
+fn left_suspension(known: &api::Agent, spec: &api::AgentSpec) -> Option<String> {
     let suspensions = || {
         known
             .suspensions
@@ -339,11 +340,11 @@ fn service_change(
     service: &DesiredService,
     audiences: &[String],
     keys: &[String],
-) -> Option<(v1::UpdateServiceRequest, String)> {
+) -> Option<(api::UpdateServiceRequest, String)> {
     let set = |words: &[String]| words.iter().cloned().collect::<BTreeSet<_>>();
-    let mut request = v1::UpdateServiceRequest {
+    let mut request = api::UpdateServiceRequest {
         name: name.to_owned(),
-        ..v1::UpdateServiceRequest::default()
+        ..api::UpdateServiceRequest::default()
     };
     let mut difference = String::new();
     if set(audiences) != set(&service.audiences) {
@@ -378,22 +379,22 @@ fn compared<T: ?Sized>(
 }
 
 /// The grants in canonical order, for comparison.
-fn sorted(grants: &[v1::Grant]) -> Vec<v1::Grant> {
-    let spec = v1::AgentSpec {
+fn sorted(grants: &[api::Grant]) -> Vec<api::Grant> {
+    let spec = api::AgentSpec {
         grants: grants.to_vec(),
-        ..v1::AgentSpec::default()
+        ..api::AgentSpec::default()
     };
     normalized(spec).grants
 }
 
-pub fn lines(grants: &[v1::Grant]) -> String {
+pub fn lines(grants: &[api::Grant]) -> String {
     let shown = grants.iter().cloned().map(GrantView::from);
     let shown: Vec<String> = shown.map(|grant| grant.to_string()).collect();
     format!("[{}]", shown.join("; "))
 }
 
 /// Summarizes a registration for display, omitting keys and unset fields.
-fn describe(spec: &v1::AgentSpec) -> String {
+fn describe(spec: &api::AgentSpec) -> String {
     let mut words = vec![format!("owners {}", spec.owners.join(", "))];
     if !spec.grants.is_empty() {
         words.push(format!("grants {}", lines(&spec.grants)));

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use chancery_admin::{Failure, agent::get_agent, pages};
 use chancery_client::{
-    Client, reasons,
-    v1::{self, principal::Kind},
+    Client,
+    api::{self, principal::Kind},
+    reasons,
 };
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -19,27 +20,27 @@ const PAGE: u32 = 1_000;
 #[derive(Debug, Default)]
 pub struct Registered {
     pub owners: BTreeMap<String, String>,
-    pub grant_sets: BTreeMap<String, Vec<v1::Grant>>,
+    pub grant_sets: BTreeMap<String, Vec<api::Grant>>,
     /// Each service's audiences and key thumbprints, by name.
     pub services: BTreeMap<String, (Vec<String>, Vec<String>)>,
     /// The registered agents that the files name, or whose owner is in `complete.agents-of`.
-    pub agents: BTreeMap<String, v1::Agent>,
+    pub agents: BTreeMap<String, api::Agent>,
 }
 
 impl Registered {
     pub async fn read(client: &Client, desired: &DesiredState) -> Result<Self, Failure> {
         let mut found = Self::default();
-        let request = v1::ListOwnersRequest::default();
+        let request = api::ListOwnersRequest::default();
         pages::for_each(client, request, |owner| {
             found.owners.insert(owner.name, owner.description);
         })
         .await?;
-        let request = v1::ListGrantSetsRequest::default();
+        let request = api::ListGrantSetsRequest::default();
         pages::for_each(client, request, |set| {
             found.grant_sets.insert(set.name, set.grants);
         })
         .await?;
-        let request = v1::ListPrincipalsRequest::default();
+        let request = api::ListPrincipalsRequest::default();
         pages::for_each(client, request, |principal| {
             if let Some(Kind::Service(service)) = principal.kind {
                 let known = (service.audiences, principal.key_thumbprints);
@@ -48,10 +49,10 @@ impl Registered {
         })
         .await?;
         for owner in &desired.complete.agents_of {
-            let request = v1::ListRequest {
+            let request = api::ListRequest {
                 owner: owner.clone(),
                 page_size: PAGE,
-                ..v1::ListRequest::default()
+                ..api::ListRequest::default()
             };
             pages::for_each(client, request, |agent| {
                 found.add(agent);
@@ -76,7 +77,7 @@ impl Registered {
         Ok(found)
     }
 
-    fn add(&mut self, agent: v1::Agent) {
+    fn add(&mut self, agent: api::Agent) {
         let id = agent.spec.as_ref().map(|spec| spec.id.clone());
         self.agents.insert(id.unwrap_or_default(), agent);
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use chancery_admin::{Failure, is_unsupported};
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 
 use crate::plan::Planned;
 
@@ -18,10 +18,11 @@ pub async fn mark(client: &Client, planned: &mut [Planned]) -> Result<(), Failur
     let added: Vec<_> = of_agents.flat_map(|it| &it.view.added_keys).collect();
     let mut removed = BTreeMap::new();
     for batch in added.chunks(BATCH) {
-        let request = v1::FindRemovedKeysRequest {
+        let request = api::FindRemovedKeysRequest {
             key_thumbprints: batch.iter().map(|key| (*key).clone()).collect(),
+            ..Default::default()
         };
-        let found = match client.find_removed_keys(request).await {
+        let found = match client.send(request).await {
             Ok(found) => found.keys,
             // Nodes of earlier releases do not track removed keys.
             Err(error) if is_unsupported(&error) => break,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use chancery_admin::grant::GrantView;
-use chancery_client::v1;
+use chancery_client::api;
 
 use crate::{
     plan::{Change, Planned, lines},
@@ -56,13 +56,13 @@ impl RuleDiff {
 }
 
 /// Each rule as a grant of its own, with the options of the grant that has it.
-fn rules(grants: &[v1::Grant]) -> BTreeSet<String> {
+fn rules(grants: &[api::Grant]) -> BTreeSet<String> {
     let mut texts = BTreeSet::new();
     for grant in grants {
         let each = grant.tool_calls.iter().map(|it| vec![it.clone()]);
         for tool_calls in each.chain(grant.tool_calls.is_empty().then(Vec::new)) {
             texts.insert(
-                GrantView::from(v1::Grant {
+                GrantView::from(api::Grant {
                     tool_calls,
                     ..grant.clone()
                 })

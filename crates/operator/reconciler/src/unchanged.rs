@@ -12,7 +12,7 @@ use chancery_admin::{
     pages,
     time::{Expiry, instant},
 };
-use chancery_client::{Client, ToolLimit, v1};
+use chancery_client::{Client, RuleText, api};
 
 use crate::{files::DesiredState, registered::Registered};
 
@@ -78,9 +78,9 @@ fn duration_note(what: &str, time: u64) -> String {
 }
 
 fn keep_grants(
-    wanted: &mut [v1::Grant],
+    wanted: &mut [api::Grant],
     durations: &[Durations],
-    stored: &[v1::Grant],
+    stored: &[api::Grant],
 ) -> Vec<String> {
     // Grants that differ only in their times are paired in the order of those times.
     let mut stored: Vec<_> = stored.iter().collect();
@@ -91,7 +91,7 @@ fn keep_grants(
     let (mut notes, mut unpaired) = (Vec::new(), Vec::new());
     for (grant, &durations) in wanted {
         let entry = identity(grant.clone(), durations);
-        let is_same = |it: &&v1::Grant| identity(as_read_today(it), durations) == entry;
+        let is_same = |it: &&api::Grant| identity(as_read_today(it), durations) == entry;
         let Some(index) = stored.iter().position(is_same) else {
             unpaired.push((grant, durations));
             continue;
@@ -123,9 +123,9 @@ fn keep_grants(
 
 /// Keeps the known grant's times, unless the file's durations now give earlier ones.
 fn keep_times(
-    grant: &mut v1::Grant,
+    grant: &mut api::Grant,
     durations: Durations,
-    known: &v1::Grant,
+    known: &api::Grant,
     notes: &mut Vec<String>,
 ) {
     for (option, is_duration, time, kept) in [
@@ -144,32 +144,32 @@ fn keep_times(
 }
 
 /// What stays the same about a grant when its text is read again later.
-fn identity(mut grant: v1::Grant, durations: Durations) -> Vec<v1::Grant> {
+fn identity(mut grant: api::Grant, durations: Durations) -> Vec<api::Grant> {
     if durations.from {
         grant.from = grant.from.min(1);
     }
     if durations.until {
         grant.until = grant.until.min(1);
     }
-    let spec = v1::AgentSpec {
+    let spec = api::AgentSpec {
         grants: vec![grant],
-        ..v1::AgentSpec::default()
+        ..api::AgentSpec::default()
     };
     normalized(spec).grants
 }
 
 /// Whether an argument has a name that only releases before 0.2.0 could write.
-fn has_released_names(grant: &v1::Grant) -> bool {
+fn has_released_names(grant: &api::Grant) -> bool {
     let mut arguments = grant.tool_calls.iter().flat_map(|rule| &rule.arguments);
     arguments.any(|it| it.name.ends_with('?') || it.name.contains('~'))
 }
 
 /// The grant that this release makes of a stored grant's text.
-fn as_read_today(stored: &v1::Grant) -> v1::Grant {
+fn as_read_today(stored: &api::Grant) -> api::Grant {
     let mut grant = stored.clone();
     if has_released_names(stored) {
         for rule in &mut grant.tool_calls {
-            if let Ok(ToolLimit(read)) = ToolLimit(rule.clone()).to_string().parse() {
+            if let Ok(RuleText(read)) = RuleText(rule.clone()).to_string().parse() {
                 *rule = read;
             }
         }
@@ -232,10 +232,10 @@ async fn once_registered(
 ) -> Result<(BTreeSet<String>, bool), Failure> {
     let mut registered = BTreeSet::new();
     for command in ["REGISTER_AGENT", "REGISTER_AGENTS"] {
-        let request = v1::ListHistoryRequest {
+        let request = api::ListHistoryRequest {
             command: command.to_owned(),
             page_size: 1_000,
-            ..v1::ListHistoryRequest::default()
+            ..api::ListHistoryRequest::default()
         };
         let read = pages::for_each(client, request, |entry| {
             let ids = entry
@@ -250,9 +250,9 @@ async fn once_registered(
             read => read?,
         }
     }
-    let creation = v1::ListHistoryRequest {
+    let creation = api::ListHistoryRequest {
         actor: "birth".to_owned(),
-        ..v1::ListHistoryRequest::default()
+        ..api::ListHistoryRequest::default()
     };
     let is_complete = !pages::all(client, creation).await?.is_empty();
     Ok((registered, is_complete))
@@ -266,19 +266,19 @@ mod tests {
 
     const HOUR: u64 = 3_600;
 
-    fn parsed(text: &str) -> v1::Grant {
+    fn parsed(text: &str) -> api::Grant {
         text.parse::<Grant>().unwrap().0
     }
 
     /// The grant as it was stored by an `apply` some hours ago.
-    fn applied(text: &str, hours_ago: u64) -> v1::Grant {
+    fn applied(text: &str, hours_ago: u64) -> api::Grant {
         let mut grant = parsed(text);
         grant.from = grant.from.saturating_sub(hours_ago * HOUR);
         grant.until = grant.until.saturating_sub(hours_ago * HOUR);
         grant
     }
 
-    fn kept(texts: &[&str], stored: &[v1::Grant]) -> Vec<v1::Grant> {
+    fn kept(texts: &[&str], stored: &[api::Grant]) -> Vec<api::Grant> {
         let mut wanted: Vec<_> = texts.iter().copied().map(parsed).collect();
         let durations: Vec<_> = texts.iter().copied().map(Durations::of).collect();
         keep_grants(&mut wanted, &durations, stored);

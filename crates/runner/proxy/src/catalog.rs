@@ -5,9 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{Client, TokenPolicy, TokenSource, v1};
+use chancery_client::{Client, TokenPolicy, TokenSource, api};
 use chancery_connection::{
-    Authority, Protocol, Route, Target, audience, mcp::is_endpoint, operations::Api,
+    ApiKind, Authority, Route, Target, api_kind, audience, mcp::is_endpoint, operations::Api,
     provider::Kind, rule_from_message,
 };
 use chancery_credential::ToolCalls;
@@ -34,14 +34,14 @@ pub(crate) struct Table {
     pub(crate) connections: Vec<Connection>,
     pub(crate) gateways: Arc<Gateways>,
     pub(crate) caller: Arc<Client>,
-    who: v1::WhoAmIResponse,
-    listed: v1::ListConnectionsResponse,
+    who: api::WhoAmIResponse,
+    listed: api::ListConnectionsResponse,
 }
 
 #[derive(Clone)]
 pub(crate) struct Connection {
-    pub(crate) spec: v1::ConnectionSpec,
-    pub(crate) protocol: Protocol,
+    pub(crate) spec: api::ConnectionSpec,
+    pub(crate) kind: ApiKind,
     pub(crate) api: Arc<Api>,
     /// The text of the user's routes. It is fetched at the first refresh, which any call that no
     /// grant seems to allow causes.
@@ -49,7 +49,7 @@ pub(crate) struct Connection {
     /// The suffix that identifies this connection in a placeholder key.
     pub(crate) tag: String,
     /// Each host, and the header or query parameter in which it expects the API key.
-    pub(crate) upstreams: Vec<(Authority, Option<v1::upstream::Credential>)>,
+    pub(crate) upstreams: Vec<(Authority, Option<api::upstream::Credential>)>,
     /// The hosts that use plain HTTP.
     pub(crate) plain_upstreams: Vec<Authority>,
     pub(crate) grants: Vec<Arc<Grant>>,
@@ -59,7 +59,7 @@ pub(crate) struct Connection {
 
 /// A grant with at least one rule, and the token that has all of its rules.
 pub(crate) struct Grant {
-    pub(crate) grant: v1::Grant,
+    pub(crate) grant: api::Grant,
     pub(crate) rules: Vec<ToolCalls>,
     pub(crate) tokens: TokenSource,
     /// The last token that was used. It identifies the agent to a gateway once the agent is removed.
@@ -69,8 +69,8 @@ pub(crate) struct Grant {
 impl Catalog {
     pub(crate) fn new(
         caller: Client,
-        who: &v1::WhoAmIResponse,
-        listed: v1::ListConnectionsResponse,
+        who: &api::WhoAmIResponse,
+        listed: api::ListConnectionsResponse,
     ) -> Self {
         let table = Table::new(Arc::new(caller), who.clone(), listed, None);
         Self {
@@ -92,9 +92,9 @@ impl Catalog {
     /// A connection that is not in `requirements` keeps its routes.
     pub(crate) fn update(
         &self,
-        who: v1::WhoAmIResponse,
-        listed: v1::ListConnectionsResponse,
-        requirements: &[v1::ConnectionRequirements],
+        who: api::WhoAmIResponse,
+        listed: api::ListConnectionsResponse,
+        requirements: &[api::ConnectionRequirements],
     ) {
         let mut table = self.table.lock();
         let mut next = Table::new(table.caller.clone(), who, listed, Some(&table));
@@ -128,8 +128,8 @@ impl Catalog {
             return;
         }
         let (began, client) = (Instant::now(), self.table().caller.clone());
-        let who = client.who_am_i(v1::WhoAmIRequest::default());
-        let listed = client.list_connections(v1::ListConnectionsRequest::default());
+        let who = client.send(api::WhoAmIRequest::default());
+        let listed = client.send(api::ListConnectionsRequest::default());
         let both = async { tokio::try_join!(who.into_future(), listed.into_future()) };
         if let Ok(Ok((who, listed))) = tokio::time::timeout(REFRESH_TIMEOUT, both).await {
             let requirements = requirements(&client, &who, &listed).await;
@@ -142,15 +142,15 @@ impl Catalog {
 /// Fetches the connections' routes, if the agent has a rule for an operation.
 async fn requirements(
     client: &Client,
-    who: &v1::WhoAmIResponse,
-    listed: &v1::ListConnectionsResponse,
-) -> Vec<v1::ConnectionRequirements> {
-    let has_operation_rule = |spec: &v1::ConnectionSpec| {
+    who: &api::WhoAmIResponse,
+    listed: &api::ListConnectionsResponse,
+) -> Vec<api::ConnectionRequirements> {
+    let has_operation_rule = |spec: &api::ConnectionSpec| {
         let grants = who
             .grants
             .iter()
             .filter(|it| it.audience == audience(&spec.name));
-        spec.mcp_path.is_empty()
+        api_kind(spec) != ApiKind::Mcp
             && grants
                 .flat_map(|it| &it.tool_calls)
                 .any(|it| !it.tool.starts_with('/'))
@@ -163,7 +163,7 @@ async fn requirements(
     {
         return Vec::new();
     }
-    let call = client.list_requirements(v1::ListRequirementsRequest::default());
+    let call = client.send(api::ListRequirementsRequest::default());
     match tokio::time::timeout(REFRESH_TIMEOUT, call.into_future()).await {
         Ok(Ok(response)) => response.requirements,
         _ => Vec::new(),
@@ -174,14 +174,14 @@ impl Table {
     /// Tokens and gateway connections of `previous` are kept where they still apply.
     fn new(
         caller: Arc<Client>,
-        who: v1::WhoAmIResponse,
-        listed: v1::ListConnectionsResponse,
+        who: api::WhoAmIResponse,
+        listed: api::ListConnectionsResponse,
         previous: Option<&Self>,
     ) -> Self {
         let reusable = previous.filter(|previous| Arc::ptr_eq(&previous.caller, &caller));
         let known = reusable.iter().flat_map(|table| &table.connections);
         let known: Vec<_> = known.flat_map(|connection| &connection.grants).collect();
-        let grant = |grant: &v1::Grant| match known.iter().find(|it| it.grant == *grant) {
+        let grant = |grant: &api::Grant| match known.iter().find(|it| it.grant == *grant) {
             Some(known) => Arc::clone(known),
             None => Arc::new(Grant::new(&caller, grant)),
         };
@@ -220,7 +220,7 @@ impl Table {
     }
 
     /// All of the agent's grants, including those for services.
-    pub(crate) fn grants(&self) -> &[v1::Grant] {
+    pub(crate) fn grants(&self) -> &[api::Grant] {
         &self.who.grants
     }
 
@@ -241,17 +241,17 @@ impl Table {
 
 impl Connection {
     /// `None` if the name cannot be part of a request to a gateway.
-    pub(crate) fn new(spec: &v1::ConnectionSpec) -> Option<Self> {
+    pub(crate) fn new(spec: &api::ConnectionSpec) -> Option<Self> {
         let route = format!("/{}/host/", spec.name);
         let is_name = Route::parse(&route).is_ok_and(|route| route.connection == spec.name);
-        let upstream = |it: &v1::Upstream| Some((Authority::of(it).ok()?, it.credential.clone()));
+        let upstream = |it: &api::Upstream| Some((Authority::of(it).ok()?, it.credential.clone()));
         let plain = spec
             .upstreams
             .iter()
             .filter(|it| chancery_connection::is_plain_http(it));
         is_name.then(|| Self {
             spec: spec.clone(),
-            protocol: Protocol::of(spec),
+            kind: api_kind(spec),
             api: Api::of(spec, "").unwrap_or_default(),
             routes: String::new(),
             tag: tag(&spec.name),
@@ -263,7 +263,7 @@ impl Connection {
     }
 
     pub(crate) fn has_mcp_endpoint(&self, requested: Target<'_>) -> bool {
-        matches!(&self.protocol, Protocol::Mcp { path } if is_endpoint(path, requested))
+        self.kind == ApiKind::Mcp && is_endpoint(&self.spec.mcp_path, requested)
     }
 
     /// Adds the `/v1` that a request to `ANTHROPIC_BASE_URL` lacks. Anthropic's SDKs append it to
@@ -285,20 +285,21 @@ impl Connection {
 
     fn grants_of<'a>(
         &self,
-        who: &'a v1::WhoAmIResponse,
-    ) -> impl Iterator<Item = &'a v1::Grant> + use<'a> {
+        who: &'a api::WhoAmIResponse,
+    ) -> impl Iterator<Item = &'a api::Grant> + use<'a> {
         let audience = audience(&self.spec.name);
         who.grants.iter().filter(move |it| it.audience == audience)
     }
 }
 
 impl Grant {
-    fn new(caller: &Client, grant: &v1::Grant) -> Self {
-        let request = v1::MintRequest {
+    fn new(caller: &Client, grant: &api::Grant) -> Self {
+        let request = api::MintRequest {
             limited_audience: grant.audience.clone(),
             tool_calls: grant.tool_calls.clone(),
-            ..v1::MintRequest::default()
-        };
+            ..Default::default()
+        }
+        .to_released();
         // No backoff after a failed mint: a call is waiting, and the first call after `resume` must
         // succeed. The program's request rate bounds the rate of mints.
         let policy = TokenPolicy {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use chancery_connection::{
-    Call, Decision, Denial, HttpCall, Protocol, Refusal, advice, decide, mcp::Message,
+    ApiKind, Call, Decision, Denial, HttpCall, Refusal, advice, decide, mcp::Message,
 };
 use chancery_credential::{ScopePattern, ToolCalls};
 use http::StatusCode;
@@ -177,20 +177,19 @@ impl ProgramCall<'_> {
     }
 
     fn call<'a>(&'a self, connection: &'a Connection) -> Call<'a> {
-        match (&connection.protocol, self.inspections.at(connection)) {
-            (Protocol::Http, Some(inspection)) => Call::Request {
+        match (connection.kind, self.inspections.at(connection)) {
+            (ApiKind::Mcp, _) => self.tool.map_or(Call::McpSession, ToolRequest::call),
+            (_, Some(inspection)) => Call::Request {
                 http: self.http,
                 api: &connection.api,
                 inspection,
             },
-            (Protocol::Http, None) => Call::Http(self.http),
-            (Protocol::Mcp { .. }, _) => self.tool.map_or(Call::McpSession, ToolRequest::call),
+            (_, None) => Call::Http(self.http),
         }
     }
 
     fn decide<'a>(&self, connection: &Connection, grant: &'a Grant) -> Decision<'a> {
-        match connection.protocol == Protocol::Http || connection.has_mcp_endpoint(self.http.target)
-        {
+        match connection.kind != ApiKind::Mcp || connection.has_mcp_endpoint(self.http.target) {
             true => decide(&grant.rules, &self.call(connection)),
             false => Decision::Deny(Denial::NoRule),
         }
@@ -259,7 +258,7 @@ impl ProgramCall<'_> {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::v1;
+    use chancery_client::api;
     use chancery_connection::Target;
     use serde_json::json;
 
@@ -313,7 +312,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_tool_call_gets_the_grant_that_allows_its_arguments() {
-        let docs = v1::ConnectionSpec {
+        let docs = api::ConnectionSpec {
             mcp_path: "/mcp".to_owned(),
             ..spec("docs", "api.test")
         };

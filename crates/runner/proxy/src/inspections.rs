@@ -1,7 +1,7 @@
 //! Classifies a request as the gateway will, so that the proxy can choose a grant for it.
 
 use chancery_connection::{
-    Call, Decision, HttpCall, Protocol, Replay, decide,
+    ApiKind, Call, Decision, HttpCall, Replay, decide,
     operations::{Inspection, Request},
 };
 use chancery_credential::ToolCalls;
@@ -32,7 +32,7 @@ impl Inspections {
         let (mut all, mut bytes, mut is_complete) = (Self::default(), Vec::new(), body.is_empty());
         let connections: Vec<_> = table
             .serving(http.upstream)
-            .filter(|it| it.protocol == Protocol::Http)
+            .filter(|it| it.kind != ApiKind::Mcp)
             .collect();
         for connection in connections {
             let api = &*connection.api;

@@ -46,7 +46,7 @@ use std::{
     sync::Arc,
 };
 
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use thiserror::Error;
 use tokio::{net::TcpListener, task::JoinSet};
 
@@ -93,9 +93,9 @@ pub struct Config<'a> {
     /// gateways.
     pub caller: Client,
     /// The cluster's answer to `WhoAmI`.
-    pub who: &'a v1::WhoAmIResponse,
+    pub who: &'a api::WhoAmIResponse,
     /// The cluster's answer to `ListConnections`.
-    pub listed: v1::ListConnectionsResponse,
+    pub listed: api::ListConnectionsResponse,
     /// The nodes, as `host:port`. The program reaches them without a proxy.
     pub nodes: &'a [String],
     /// The environment that the program would have without the proxy.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_connection::{REASON_HEADER, Refusal};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::BodyExt;
@@ -105,7 +105,7 @@ impl Refusals {
         &self,
         mut response: Response<Body>,
         client: ClientKind,
-        spec: Option<&v1::ConnectionSpec>,
+        spec: Option<&api::ConnectionSpec>,
     ) -> Response<Body> {
         let reason = response.headers().get(REASON_HEADER);
         let Some(reason) = reason.and_then(|it| it.to_str().ok()).map(str::to_owned) else {
@@ -222,7 +222,7 @@ impl Refusals {
 fn explain_cut(
     response: Response<Body>,
     client: ClientKind,
-    spec: Option<&v1::ConnectionSpec>,
+    spec: Option<&api::ConnectionSpec>,
 ) -> Response<Body> {
     let headers = response.headers();
     let applies = client == ClientKind::GeminiCli
@@ -355,9 +355,9 @@ mod tests {
             (slack, "", 403, "CALL_NOT_GRANTED", 403, true),
             ("curl/8", "slack", 403, "CALL_NOT_GRANTED", 403, true),
         ] {
-            let spec = v1::ConnectionSpec {
+            let spec = api::ConnectionSpec {
                 error_format: format.to_owned(),
-                ..v1::ConnectionSpec::default()
+                ..api::ConnectionSpec::default()
             };
             let refusal = Refusal {
                 retry_after: Some(QUIET_PERIOD),
@@ -385,9 +385,9 @@ mod tests {
 
     #[tokio::test]
     async fn only_gemini_cli_gets_a_cut_stream_as_an_error_in_the_body() {
-        let spec = v1::ConnectionSpec {
+        let spec = api::ConnectionSpec {
             error_format: "gemini".to_owned(),
-            ..v1::ConnectionSpec::default()
+            ..api::ConnectionSpec::default()
         };
         for (client, content_type, is_in_band) in [
             (ClientKind::GeminiCli, "text/event-stream", true),

@@ -8,7 +8,7 @@ use base64::{
     prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
 };
 use bytes::Bytes;
-use chancery_client::{Identity, RetryPolicy, ToolLimit};
+use chancery_client::{Identity, RetryPolicy, RuleText};
 use chancery_connection::{Refusal, audience, tls};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -51,44 +51,44 @@ pub(crate) fn caller() -> Client {
     client.unwrap()
 }
 
-pub(crate) fn spec(name: &str, host: &str) -> v1::ConnectionSpec {
-    v1::ConnectionSpec {
+pub(crate) fn spec(name: &str, host: &str) -> api::ConnectionSpec {
+    api::ConnectionSpec {
         name: name.to_owned(),
-        upstreams: vec![v1::Upstream {
+        upstreams: vec![api::Upstream {
             host: host.to_owned(),
             port: 443,
-            credential: Some(v1::upstream::Credential::BasicUser(String::new())),
+            credential: Some(api::upstream::Credential::BasicUser(String::new())),
         }],
-        ..v1::ConnectionSpec::default()
+        ..api::ConnectionSpec::default()
     }
 }
 
 pub(crate) fn listed(
-    specs: &[v1::ConnectionSpec],
-    gateways: &[v1::Gateway],
-) -> v1::ListConnectionsResponse {
-    let connection = |spec: &v1::ConnectionSpec| v1::Connection {
+    specs: &[api::ConnectionSpec],
+    gateways: &[api::Gateway],
+) -> api::ListConnectionsResponse {
+    let connection = |spec: &api::ConnectionSpec| api::Connection {
         spec: Some(spec.clone()),
-        ..v1::Connection::default()
+        ..api::Connection::default()
     };
-    v1::ListConnectionsResponse {
+    api::ListConnectionsResponse {
         connections: specs.iter().map(connection).collect(),
         gateways: gateways.to_vec(),
-        ..v1::ListConnectionsResponse::default()
+        ..api::ListConnectionsResponse::default()
     }
 }
 
 /// An agent with one grant for each connection and rule.
-pub(crate) fn who(grants: &[(&str, &str)]) -> v1::WhoAmIResponse {
-    let grant = |(connection, rule): &(&str, &str)| v1::Grant {
+pub(crate) fn who(grants: &[(&str, &str)]) -> api::WhoAmIResponse {
+    let grant = |(connection, rule): &(&str, &str)| api::Grant {
         audience: audience(connection),
-        tool_calls: vec![rule.parse::<ToolLimit>().unwrap().0],
-        ..v1::Grant::default()
+        tool_calls: vec![rule.parse::<RuleText>().unwrap().0],
+        ..api::Grant::default()
     };
-    v1::WhoAmIResponse {
+    api::WhoAmIResponse {
         principal: "agent:spiffe://td/a".to_owned(),
         grants: grants.iter().map(grant).collect(),
-        ..v1::WhoAmIResponse::default()
+        ..api::WhoAmIResponse::default()
     }
 }
 
@@ -119,7 +119,7 @@ enum Mock {
     Cutting,
 }
 
-async fn gateway(mock: Mock) -> v1::Gateway {
+async fn gateway(mock: Mock) -> api::Gateway {
     let identity = Identity::generate().unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(tls::server(&identity).unwrap()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -131,7 +131,7 @@ async fn gateway(mock: Mock) -> v1::Gateway {
             }
         }
     });
-    v1::Gateway {
+    api::Gateway {
         name: String::new(),
         key_thumbprints: vec![identity.key_thumbprint().to_string()],
         addresses,

@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use chancery_connection::sse;
 use chancery_credential::{Scope, ScopePattern};
 use http::{Response, StatusCode, header};
 use http_body_util::BodyExt;
@@ -26,13 +27,9 @@ pub(crate) fn filter(mut response: Response<Body>, allowed: Vec<ScopePattern>) -
     }
     let headers = response.headers_mut();
     headers.remove(header::CONTENT_LENGTH);
-    let content_type = headers
-        .get(header::CONTENT_TYPE)
-        .map(|it| it.as_bytes().to_ascii_lowercase());
-    let filter = Filter::new(
-        allowed,
-        content_type.is_some_and(|it| it.starts_with(b"text/event-stream")),
-    );
+    let content_type = headers.get(header::CONTENT_TYPE);
+    let is_event_stream = content_type.is_some_and(|value| sse::is_event_stream(value.as_bytes()));
+    let filter = Filter::new(allowed, is_event_stream);
     response.map(|body| {
         Filtered {
             body: Some(body),
@@ -47,26 +44,32 @@ pub(crate) struct Filter {
     is_event_stream: bool,
     /// The incomplete message or event.
     pending: Vec<u8>,
+    lines: sse::Splitter,
+    /// Where the last line of `pending` begins.
+    line_start: usize,
 }
 
 impl Filter {
-    pub(crate) const fn new(allowed: Vec<ScopePattern>, is_event_stream: bool) -> Self {
+    pub(crate) fn new(allowed: Vec<ScopePattern>, is_event_stream: bool) -> Self {
         Self {
             allowed,
             is_event_stream,
             pending: Vec::new(),
+            lines: sse::Splitter::default(),
+            line_start: 0,
         }
     }
 
     /// Returns the events that `data` completes.
     pub(crate) fn push(&mut self, data: &[u8]) -> Vec<u8> {
         let mut output = Vec::new();
-        for line in data.split_inclusive(|it| *it == b'\n') {
-            self.pending.extend_from_slice(line);
-            if self.is_event_stream
-                && (self.pending.ends_with(b"\n\n") || self.pending.ends_with(b"\n\r\n"))
-            {
-                output.append(&mut self.flush());
+        for (part, ends_line) in self.lines.split(data) {
+            self.pending.extend_from_slice(part);
+            if self.is_event_stream && ends_line {
+                if let Some([b'\r' | b'\n', ..]) = self.pending.get(self.line_start..) {
+                    output.append(&mut self.flush());
+                }
+                self.line_start = self.pending.len();
             }
         }
         output
@@ -74,33 +77,28 @@ impl Filter {
 
     pub(crate) fn flush(&mut self) -> Vec<u8> {
         let pending = std::mem::take(&mut self.pending);
-        let filtered = str::from_utf8(&pending)
-            .ok()
-            .and_then(|text| match self.is_event_stream {
-                true => self.event(text),
-                false => self.message(text),
-            });
-        filtered.map_or(pending, String::into_bytes)
+        let filtered = match self.is_event_stream {
+            true => self.event(&pending),
+            false => self.message(&pending).map(String::into_bytes),
+        };
+        filtered.unwrap_or(pending)
     }
 
-    fn event(&self, event: &str) -> Option<String> {
-        let data: Vec<_> = event
-            .lines()
-            .filter_map(|it| it.strip_prefix("data:"))
-            .collect();
-        let mut message = Some(format!("data:{}\n", self.message(&data.join(" "))?));
-        let replace = |line: &str| {
-            if line.starts_with("data:") {
-                message.take()
-            } else {
-                Some(line.to_owned())
-            }
-        };
-        Some(event.split_inclusive('\n').filter_map(replace).collect())
+    fn event(&self, event: &[u8]) -> Option<Vec<u8>> {
+        let data = sse::lines(event)
+            .filter_map(sse::data)
+            .map(<[u8]>::trim_ascii_end);
+        let message = format!(
+            "data:{}\n",
+            self.message(&Vec::from_iter(data).join(&b' '))?
+        );
+        let mut message = Some(message.as_bytes());
+        let replace = |line| sse::data(line).map_or(Some(line), |_| message.take());
+        Some(Vec::from_iter(sse::lines(event).filter_map(replace)).concat())
     }
 
     /// `None` unless the message is a list of tools. Everything else in it keeps its exact text.
-    fn message(&self, message: &str) -> Option<String> {
+    fn message(&self, message: &[u8]) -> Option<String> {
         #[derive(Deserialize)]
         struct Answer<'a> {
             #[serde(borrow)]
@@ -115,6 +113,7 @@ impl Filter {
         struct Tool {
             name: String,
         }
+        let message = str::from_utf8(message).ok()?;
         let list = serde_json::from_str::<Answer<'_>>(message)
             .ok()?
             .result

@@ -6,8 +6,8 @@ use std::{
 };
 
 use chancery_admin::{Failure, Kind, is_unsupported};
-use chancery_admission::create_private_directory;
 use chancery_client::{BootTime, CertifiedKey, Client, Error, RetryPolicy, SystemClock};
+use chancery_files::managed::create_private_directory;
 
 use crate::svid;
 

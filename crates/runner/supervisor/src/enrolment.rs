@@ -9,10 +9,10 @@ use chancery_admin::{
     time::DurationArg,
     write::{SECOND_PERSON_NEEDED, WriteRequest},
 };
-use chancery_admission::write_new_public;
 use chancery_client::{
-    CLIENT_FILE, Client, Config, Enrolment, Error, Identity, Instance, RetryPolicy, v1,
+    CLIENT_FILE, Client, Config, Enrolment, Error, Identity, Instance, RetryPolicy, api,
 };
+use chancery_files::managed::write_new_public;
 use chancery_files::read_secret;
 
 /// Creates an enrolment secret for an agent. If it needs two-person approval, that refusal is
@@ -30,14 +30,15 @@ pub async fn add(
     let enrolment = Enrolment::draw(agent, endpoints, root)?;
     let write = WriteRequest::step(reason)?;
     let span = |span: Option<DurationArg>| span.and_then(|span| span.0.try_into().ok());
-    let request = v1::AddEnrolmentRequest {
+    let request = api::AddEnrolmentRequest {
         meta: write.meta(),
         agent: enrolment.agent.clone(),
         secret_sha256: enrolment.secret_hash(),
         valid_for: span(valid),
         instance_lasts: span(lasts),
+        ..Default::default()
     };
-    let added = write.send(client.add_enrolment(request)).await;
+    let added = write.send(client.send(request)).await;
     match added {
         Err(waits) if waits.reason == SECOND_PERSON_NEEDED => Ok((enrolment, Some(waits))),
         added => added.map(|_| (enrolment, None)),
@@ -46,7 +47,7 @@ pub async fn add(
 
 /// Reads the file that `agent secret` made.
 pub fn read(file: &Path) -> Result<Enrolment, Failure> {
-    let text = read_secret(file).map_err(chancery_admission::AdmissionError::from)?;
+    let text = read_secret(file)?;
     Enrolment::parse(&text).map_err(|error| {
         // The error would quote the line, which may be the secret.
         let message = error.message().to_owned();

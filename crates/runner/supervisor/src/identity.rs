@@ -11,7 +11,7 @@ use chancery_admin::{
     profile::{IDENTITY_FILE, certificate_beside, public_key_beside},
     write::SECOND_PERSON_NEEDED,
 };
-use chancery_client::{CLIENT_FILE, Error, PlatformAccess, v1};
+use chancery_client::{CLIENT_FILE, Error, PlatformAccess, api};
 
 use crate::{
     enrolment::{self, machine_name},
@@ -71,7 +71,7 @@ pub(crate) async fn identity(
     instance: &Instance,
     run: &mut LastRun,
     notes: Notes,
-) -> Result<v1::WhoAmIResponse, Failure> {
+) -> Result<api::WhoAmIResponse, Failure> {
     let home = &*instance.home;
     // The lock serializes concurrent runs in one directory, so the second reuses the first one's
     // key.
@@ -148,7 +148,7 @@ async fn enrol_by_platform(
     file: &Path,
     has_old_key: bool,
 ) -> Result<(), Failure> {
-    let text = chancery_admission::read(file)?;
+    let text = chancery_files::managed::read(file)?;
     let access = PlatformAccess::parse(&text).map_err(|error| {
         Failure::local(format_args!("`{}`: {}", file.display(), error.message()))
             .next("create the access file with `chancery platform access`")

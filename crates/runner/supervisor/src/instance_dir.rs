@@ -8,9 +8,9 @@ use std::{
 };
 
 use chancery_admin::{Failure, profile::IDENTITY_FILE};
-use chancery_admission::create_private_directory;
 use chancery_client::{CLIENT_FILE, Client, Config, Identity, Profile, RetryPolicy};
 use chancery_credential::SecretHash;
+use chancery_files::managed::create_private_directory;
 use rustix::{
     fs::{FlockOperation, flock},
     io::Errno,
@@ -160,7 +160,7 @@ impl Instance {
             self.home.join(CLIENT_FILE),
             self.home.join(EXCLUSIVE_PROFILE_FILE),
         );
-        chancery_admission::rename_durably(&from, &to)
+        chancery_files::durable::rename(&from, &to)
             .map_err(|error| Failure::local(format_args!("`{}`: {error}", from.display())))
     }
 
@@ -181,13 +181,13 @@ impl Instance {
         if !own.exists() {
             return Client::from_profile_of_run(&self.home, run).map_err(Failure::local);
         }
-        let text = chancery_admission::read(&own)?;
+        let text = chancery_files::managed::read(&own)?;
         let profile = Profile::parse(&text).map_err(Failure::local)?;
         let identity =
             Identity::from_file(&self.home.join(IDENTITY_FILE)).map_err(Failure::local)?;
         Client::new(Config {
             endpoints: profile.endpoints,
-            root: chancery_admission::read(&self.home.join(profile.root))?,
+            root: chancery_files::managed::read(&self.home.join(profile.root))?,
             identity: Some(match run {
                 Some(secret) => identity.of_run(secret),
                 None => identity,

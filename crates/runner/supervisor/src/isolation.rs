@@ -11,8 +11,8 @@ use chancery_admin::{
     Failure, Notes,
     profile::{IDENTITY_FILE, ROOT_FILE},
 };
-use chancery_admission::{create_private_directory, write_new_public};
 use chancery_client::{CLIENT_FILE, PlatformAccess};
+use chancery_files::managed::{create_private_directory, write_new_public};
 use chancery_proxy::HostPattern;
 use chancery_sandbox::Plan;
 
@@ -162,7 +162,7 @@ fn enrolment_files(options: &EnrolmentOptions) -> Vec<PathBuf> {
     let access = options
         .platform
         .as_deref()
-        .and_then(|it| chancery_admission::read(it).ok());
+        .and_then(|it| chancery_files::managed::read(it).ok());
     let files = [
         options.cluster.profile(),
         profile.and_then(|it| it.identity),

@@ -4,9 +4,9 @@
 use std::path::PathBuf;
 
 use chancery_admin::{Failure, is_unsupported};
-use chancery_admission::replace_public;
-use chancery_client::{Client, Error, draw_request_id, reasons::REQUEST_TOO_OLD, v1};
+use chancery_client::{Client, Error, api, draw_request_id, reasons::REQUEST_TOO_OLD, v1};
 use chancery_credential::SecretHash;
+use chancery_files::managed::replace_public;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -122,7 +122,7 @@ impl LastRun {
     pub(crate) async fn follow(
         &mut self,
         client: &Client,
-        who: &v1::WhoAmIResponse,
+        who: &api::WhoAmIResponse,
     ) -> Result<(), Failure> {
         if self.is_continued {
             return self.begin(client).await;
@@ -197,7 +197,7 @@ impl LastRun {
         if !exists {
             return Ok(RunFile::default());
         }
-        let text = chancery_admission::read(&file)?;
+        let text = chancery_files::managed::read(&file)?;
         serde_json::from_str(&text).map_err(|_| {
             let file = file.display();
             Failure::local(format_args!(

@@ -8,8 +8,8 @@ use std::{
 };
 
 use chancery_admin::{Failure, Notes, is_unsupported};
-use chancery_client::{Client, Profile, v1};
-use chancery_connection::AUDIENCE_PREFIX;
+use chancery_client::{Client, Profile, api};
+use chancery_connection::{AUDIENCE_PREFIX, ApiKind, api_kind};
 use chancery_proxy::{
     Config, Environment, Isolation, Network, NetworkPlan, Proxy, SharedTraffic, Variables,
     check_runtime,
@@ -36,24 +36,24 @@ const CODING_AGENTS: [&str; 7] = [
 /// names one.
 pub(crate) async fn list_connections(
     client: &Client,
-    who: &v1::WhoAmIResponse,
-) -> Result<v1::ListConnectionsResponse, Failure> {
-    let names_connection = |grant: &v1::Grant| grant.audience.starts_with(AUDIENCE_PREFIX);
+    who: &api::WhoAmIResponse,
+) -> Result<api::ListConnectionsResponse, Failure> {
+    let names_connection = |grant: &api::Grant| grant.audience.starts_with(AUDIENCE_PREFIX);
     if !who.grants.iter().any(names_connection) {
-        return Ok(v1::ListConnectionsResponse::default());
+        return Ok(api::ListConnectionsResponse::default());
     }
-    let request = v1::ListConnectionsRequest::default();
-    match client.list_connections(request).await {
+    let request = api::ListConnectionsRequest::default();
+    match client.send(request).await {
         // A node of an earlier release, so the cluster has no connections.
-        Err(error) if is_unsupported(&error) => Ok(v1::ListConnectionsResponse::default()),
+        Err(error) if is_unsupported(&error) => Ok(api::ListConnectionsResponse::default()),
         listed => Ok(listed?),
     }
 }
 
 /// Warns about each connection that a grant names, and that does not exist.
 pub(crate) fn report_missing(
-    who: &v1::WhoAmIResponse,
-    listed: &v1::ListConnectionsResponse,
+    who: &api::WhoAmIResponse,
+    listed: &api::ListConnectionsResponse,
     notes: Notes,
 ) {
     let specs = listed.connections.iter().filter_map(|it| it.spec.as_ref());
@@ -77,11 +77,16 @@ pub(crate) fn report_missing(
 /// would be refused: it would ask for a key, or use its user's own account.
 pub(crate) fn report_missing_model(
     command: &[OsString],
-    listed: &v1::ListConnectionsResponse,
+    listed: &api::ListConnectionsResponse,
     notes: Notes,
 ) {
     let mut specs = listed.connections.iter().filter_map(|it| it.spec.as_ref());
-    if specs.any(|it| it.mcp_path.is_empty() && !matches!(&*it.error_format, "github" | "slack")) {
+    if specs.any(|it| {
+        !matches!(
+            api_kind(it),
+            ApiKind::Mcp | ApiKind::GitHub | ApiKind::Slack
+        )
+    }) {
         return;
     }
     let mut names = programs(command).into_iter().map(|(name, _)| name);
@@ -107,8 +112,8 @@ impl ProgramProxy {
     pub(crate) async fn start(
         instance: &Instance,
         client: &Client,
-        who: &v1::WhoAmIResponse,
-        listed: v1::ListConnectionsResponse,
+        who: &api::WhoAmIResponse,
+        listed: api::ListConnectionsResponse,
         directory: &Path,
         isolation: Option<&IsolationOptions>,
         notes: Notes,
@@ -189,7 +194,7 @@ impl ProgramProxy {
     }
 
     /// Switches to the instance's new key after it has enrolled again.
-    pub(crate) fn follow(&mut self, client: &Client, who: &v1::WhoAmIResponse) {
+    pub(crate) fn follow(&mut self, client: &Client, who: &api::WhoAmIResponse) {
         if self.key_thumbprint != who.key_thumbprint {
             self.proxy.replace_caller(client.clone());
             self.key_thumbprint.clone_from(&who.key_thumbprint);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use chancery_admin::{Failure, Notes, caller::who_am_i};
-use chancery_client::{Client, Error, v1};
+use chancery_client::{Client, Error, api};
 use chancery_workload::Agent;
 use tokio::sync::watch;
 
@@ -36,7 +36,7 @@ impl InstanceSession {
         instance: &Instance,
         agent: &watch::Sender<Option<Arc<Agent>>>,
         notes: Notes,
-    ) -> Result<(Self, v1::WhoAmIResponse), Failure> {
+    ) -> Result<(Self, api::WhoAmIResponse), Failure> {
         let mut run = LastRun::of(options, instance);
         let who = identity(options, instance, &mut run, notes).await?;
         let session = Self {
@@ -49,7 +49,7 @@ impl InstanceSession {
             is_removed: false,
             needs_new_secret: false,
         };
-        Agent::publish(agent, &session.client, Ok(&who));
+        Agent::publish(agent, &session.client, Ok(&who.to_released()));
         Ok((session, who))
     }
 
@@ -64,9 +64,14 @@ impl InstanceSession {
 
     /// Polls the agent's grants and revocations, which also keeps the instance from expiring.
     /// Enrols again if the instance is gone.
-    pub async fn refresh(&mut self) -> Result<v1::WhoAmIResponse, Failure> {
+    pub async fn refresh(&mut self) -> Result<api::WhoAmIResponse, Failure> {
         let outcome = who_am_i(&self.client).await;
-        Agent::publish(&self.agent, &self.client, outcome.as_ref());
+        let released = outcome.as_ref().map(api::WhoAmIResponse::to_released);
+        Agent::publish(
+            &self.agent,
+            &self.client,
+            released.as_ref().map_err(|failure| *failure),
+        );
         (self.is_removed, self.needs_new_secret) = (false, false);
         match outcome {
             Err(Error::Refused(refusal)) if refusal.reason == UNKNOWN_KEY => {
@@ -86,7 +91,7 @@ impl InstanceSession {
                     ..failure
                 })?;
                 self.client = self.instance.client()?;
-                Agent::publish(&self.agent, &self.client, Ok(&who));
+                Agent::publish(&self.agent, &self.client, Ok(&who.to_released()));
                 Ok(who)
             }
             answer => Ok(answer?),
@@ -94,7 +99,7 @@ impl InstanceSession {
     }
 
     /// Checks whether another process is using a copy of the instance's key.
-    pub async fn detect_copied_key(&mut self, who: &v1::WhoAmIResponse) -> Result<(), Failure> {
+    pub async fn detect_copied_key(&mut self, who: &api::WhoAmIResponse) -> Result<(), Failure> {
         match self.instance.run {
             // With exclusive use, the cluster itself detects the first call with a copied key.
             Some(_) => Ok(()),

@@ -1,7 +1,7 @@
 //! Detects suspensions, and decides when `--terminate-on-suspension` terminates the program.
 
 use chancery_admin::{Failure, Kind, caller::who_am_i};
-use chancery_client::{Client, reasons, v1};
+use chancery_client::{Client, api, reasons, v1};
 
 /// The reason codes that mean that the program has lost all access. A suspended grant set removes
 /// only some.
@@ -26,7 +26,7 @@ pub(crate) fn is_final(failure: &Failure, is_removed: bool) -> bool {
 /// Why the agent has lost all access since the cluster's answer `earlier`, if it has.
 pub(crate) async fn suspension_since(
     client: &Client,
-    earlier: &v1::WhoAmIResponse,
+    earlier: &api::WhoAmIResponse,
 ) -> Option<Failure> {
     let mut probe = MintProbe {
         cleared: earlier.revoked_before,
@@ -52,7 +52,7 @@ impl MintProbe {
     pub(crate) async fn check(
         &mut self,
         client: &Client,
-        who: &v1::WhoAmIResponse,
+        who: &api::WhoAmIResponse,
     ) -> Result<(), Failure> {
         if who.revoked_before == self.cleared {
             return Ok(());

@@ -83,14 +83,15 @@ class BudgetServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListBudgets(self, request, context):
-        """Lists the budgets of calls and tokens, with what is spent and what is left.
+        """**Prefer `ListBudgetStatuses`.** Lists only the budgets of calls and tokens.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListBudgetStatuses(self, request, context):
-        """Lists the budgets in every unit, including money, and says whether they block calls.
+        """Lists the budgets in every unit, including money, with what is spent, what is left, and whether
+        they block calls.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

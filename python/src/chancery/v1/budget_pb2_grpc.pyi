@@ -40,9 +40,11 @@ class BudgetServiceStub:
     RemoveBudget: _grpc.UnaryUnaryMultiCallable[_budget_pb2.RemoveBudgetRequest, _budget_pb2.RemoveBudgetResponse]
     """Removes a budget."""
     ListBudgets: _grpc.UnaryUnaryMultiCallable[_budget_pb2.ListBudgetsRequest, _budget_pb2.ListBudgetsResponse]
-    """Lists the budgets of calls and tokens, with what is spent and what is left."""
+    """**Prefer `ListBudgetStatuses`.** Lists only the budgets of calls and tokens."""
     ListBudgetStatuses: _grpc.UnaryUnaryMultiCallable[_budget_pb2.ListBudgetStatusesRequest, _budget_pb2.ListBudgetStatusesResponse]
-    """Lists the budgets in every unit, including money, and says whether they block calls."""
+    """Lists the budgets in every unit, including money, with what is spent, what is left, and whether
+    they block calls.
+    """
     LeaseBudgets: _grpc.UnaryUnaryMultiCallable[_budget_pb2.LeaseBudgetsRequest, _budget_pb2.LeaseBudgetsResponse]
     """Reports what a gateway has spent, and leases or returns slices of budgets. Only gateways may
     call it. Repeating or reordering requests is safe.
@@ -60,9 +62,11 @@ class BudgetServiceAsyncStub(BudgetServiceStub):
     RemoveBudget: _aio.UnaryUnaryMultiCallable[_budget_pb2.RemoveBudgetRequest, _budget_pb2.RemoveBudgetResponse]  # type: ignore[assignment]
     """Removes a budget."""
     ListBudgets: _aio.UnaryUnaryMultiCallable[_budget_pb2.ListBudgetsRequest, _budget_pb2.ListBudgetsResponse]  # type: ignore[assignment]
-    """Lists the budgets of calls and tokens, with what is spent and what is left."""
+    """**Prefer `ListBudgetStatuses`.** Lists only the budgets of calls and tokens."""
     ListBudgetStatuses: _aio.UnaryUnaryMultiCallable[_budget_pb2.ListBudgetStatusesRequest, _budget_pb2.ListBudgetStatusesResponse]  # type: ignore[assignment]
-    """Lists the budgets in every unit, including money, and says whether they block calls."""
+    """Lists the budgets in every unit, including money, with what is spent, what is left, and whether
+    they block calls.
+    """
     LeaseBudgets: _aio.UnaryUnaryMultiCallable[_budget_pb2.LeaseBudgetsRequest, _budget_pb2.LeaseBudgetsResponse]  # type: ignore[assignment]
     """Reports what a gateway has spent, and leases or returns slices of budgets. Only gateways may
     call it. Repeating or reordering requests is safe.
@@ -95,7 +99,7 @@ class BudgetServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _budget_pb2.ListBudgetsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_budget_pb2.ListBudgetsResponse, _abc.Awaitable[_budget_pb2.ListBudgetsResponse]]:
-        """Lists the budgets of calls and tokens, with what is spent and what is left."""
+        """**Prefer `ListBudgetStatuses`.** Lists only the budgets of calls and tokens."""
 
     @_abc_1.abstractmethod
     def ListBudgetStatuses(
@@ -103,7 +107,9 @@ class BudgetServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _budget_pb2.ListBudgetStatusesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_budget_pb2.ListBudgetStatusesResponse, _abc.Awaitable[_budget_pb2.ListBudgetStatusesResponse]]:
-        """Lists the budgets in every unit, including money, and says whether they block calls."""
+        """Lists the budgets in every unit, including money, with what is spent, what is left, and whether
+        they block calls.
+        """
 
     @_abc_1.abstractmethod
     def LeaseBudgets(

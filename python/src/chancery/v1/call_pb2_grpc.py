@@ -79,16 +79,14 @@ class CallServiceServicer(object):
     """
 
     def ReportCalls(self, request, context):
-        """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
-        idempotent, at any node. A service may report calls to its own audiences, and an admin may
-        report any call.
+        """**Prefer `RecordCalls`.** Does the same without details, at any cluster version.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListCalls(self, request, context):
-        """Lists calls from the call logs of all nodes. Any operator may call it.
+        """**Prefer `SearchCalls`.** Does the same for operators, without details and with fewer filters.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -103,15 +101,17 @@ class CallServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def RecordCalls(self, request, context):
-        """As `ReportCalls`, with details. Needs cluster version 16.
+        """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
+        idempotent, at any node. A service may report calls to its own audiences, and an admin may
+        report any call. Needs cluster version 16.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SearchCalls(self, request, context):
-        """As `ListCalls`, with details and further filters. An instance may list its own calls to
-        connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+        """Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
+        calls to connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -36,21 +36,21 @@ class CallServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> CallServiceAsyncStub: ...
     ReportCalls: _grpc.UnaryUnaryMultiCallable[_call_pb2.ReportCallsRequest, _call_pb2.ReportCallsResponse]
-    """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
-    idempotent, at any node. A service may report calls to its own audiences, and an admin may
-    report any call.
-    """
+    """**Prefer `RecordCalls`.** Does the same without details, at any cluster version."""
     ListCalls: _grpc.UnaryUnaryMultiCallable[_call_pb2.ListCallsRequest, _call_pb2.ListCallsResponse]
-    """Lists calls from the call logs of all nodes. Any operator may call it."""
+    """**Prefer `SearchCalls`.** Does the same for operators, without details and with fewer filters."""
     WatchCallPolicy: _grpc.UnaryStreamMultiCallable[_call_pb2.WatchCallPolicyRequest, _call_pb2.WatchCallPolicyResponse]
     """Streams the call policy: once at the start, and again whenever it changes. Services and
     operators may call it.
     """
     RecordCalls: _grpc.UnaryUnaryMultiCallable[_call_pb2.RecordCallsRequest, _call_pb2.RecordCallsResponse]
-    """As `ReportCalls`, with details. Needs cluster version 16."""
+    """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
+    idempotent, at any node. A service may report calls to its own audiences, and an admin may
+    report any call. Needs cluster version 16.
+    """
     SearchCalls: _grpc.UnaryUnaryMultiCallable[_call_pb2.SearchCallsRequest, _call_pb2.SearchCallsResponse]
-    """As `ListCalls`, with details and further filters. An instance may list its own calls to
-    connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+    """Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
+    calls to connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
     """
     ReadCallLogs: _grpc.UnaryUnaryMultiCallable[_call_pb2.ReadCallLogsRequest, _call_pb2.ReadCallLogsResponse]
     """Reads all nodes' call logs in the order in which they were written, from saved positions. Any
@@ -69,21 +69,21 @@ class CallServiceAsyncStub(CallServiceStub):
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     ReportCalls: _aio.UnaryUnaryMultiCallable[_call_pb2.ReportCallsRequest, _call_pb2.ReportCallsResponse]  # type: ignore[assignment]
-    """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
-    idempotent, at any node. A service may report calls to its own audiences, and an admin may
-    report any call.
-    """
+    """**Prefer `RecordCalls`.** Does the same without details, at any cluster version."""
     ListCalls: _aio.UnaryUnaryMultiCallable[_call_pb2.ListCallsRequest, _call_pb2.ListCallsResponse]  # type: ignore[assignment]
-    """Lists calls from the call logs of all nodes. Any operator may call it."""
+    """**Prefer `SearchCalls`.** Does the same for operators, without details and with fewer filters."""
     WatchCallPolicy: _aio.UnaryStreamMultiCallable[_call_pb2.WatchCallPolicyRequest, _call_pb2.WatchCallPolicyResponse]  # type: ignore[assignment]
     """Streams the call policy: once at the start, and again whenever it changes. Services and
     operators may call it.
     """
     RecordCalls: _aio.UnaryUnaryMultiCallable[_call_pb2.RecordCallsRequest, _call_pb2.RecordCallsResponse]  # type: ignore[assignment]
-    """As `ReportCalls`, with details. Needs cluster version 16."""
+    """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
+    idempotent, at any node. A service may report calls to its own audiences, and an admin may
+    report any call. Needs cluster version 16.
+    """
     SearchCalls: _aio.UnaryUnaryMultiCallable[_call_pb2.SearchCallsRequest, _call_pb2.SearchCallsResponse]  # type: ignore[assignment]
-    """As `ListCalls`, with details and further filters. An instance may list its own calls to
-    connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+    """Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
+    calls to connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
     """
     ReadCallLogs: _aio.UnaryUnaryMultiCallable[_call_pb2.ReadCallLogsRequest, _call_pb2.ReadCallLogsResponse]  # type: ignore[assignment]
     """Reads all nodes' call logs in the order in which they were written, from saved positions. Any
@@ -105,10 +105,7 @@ class CallServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _call_pb2.ReportCallsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_call_pb2.ReportCallsResponse, _abc.Awaitable[_call_pb2.ReportCallsResponse]]:
-        """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
-        idempotent, at any node. A service may report calls to its own audiences, and an admin may
-        report any call.
-        """
+        """**Prefer `RecordCalls`.** Does the same without details, at any cluster version."""
 
     @_abc_1.abstractmethod
     def ListCalls(
@@ -116,7 +113,7 @@ class CallServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _call_pb2.ListCallsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_call_pb2.ListCallsResponse, _abc.Awaitable[_call_pb2.ListCallsResponse]]:
-        """Lists calls from the call logs of all nodes. Any operator may call it."""
+        """**Prefer `SearchCalls`.** Does the same for operators, without details and with fewer filters."""
 
     @_abc_1.abstractmethod
     def WatchCallPolicy(
@@ -134,7 +131,10 @@ class CallServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _call_pb2.RecordCallsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_call_pb2.RecordCallsResponse, _abc.Awaitable[_call_pb2.RecordCallsResponse]]:
-        """As `ReportCalls`, with details. Needs cluster version 16."""
+        """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
+        idempotent, at any node. A service may report calls to its own audiences, and an admin may
+        report any call. Needs cluster version 16.
+        """
 
     @_abc_1.abstractmethod
     def SearchCalls(
@@ -142,8 +142,8 @@ class CallServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _call_pb2.SearchCallsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_call_pb2.SearchCallsResponse, _abc.Awaitable[_call_pb2.SearchCallsResponse]]:
-        """As `ListCalls`, with details and further filters. An instance may list its own calls to
-        connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+        """Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
+        calls to connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
         """
 
     @_abc_1.abstractmethod

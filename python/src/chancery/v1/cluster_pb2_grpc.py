@@ -164,8 +164,7 @@ class ClusterServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def RenewCertificate(self, request, context):
-        """Replaces the TLS server certificate of the responding node. The node starts using the new
-        certificate within 30 seconds. Needs the admin role.
+        """**Prefer `RenewMemberCertificate`.** Does the same for the responding node only.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -173,7 +172,8 @@ class ClusterServiceServicer(object):
 
     def RenewMemberCertificate(self, request, context):
         """Replaces the TLS server certificate of any member. The responding node forwards the request, so
-        this works even if the member's certificate has expired. Needs the admin role.
+        this works even if the member's certificate has expired. The member starts using the new
+        certificate within 30 seconds. Needs the admin role.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

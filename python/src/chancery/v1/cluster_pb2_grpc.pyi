@@ -61,12 +61,11 @@ class ClusterServiceStub:
     idempotent. Needs the admin role.
     """
     RenewCertificate: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.RenewCertificateRequest, _cluster_pb2.RenewCertificateResponse]
-    """Replaces the TLS server certificate of the responding node. The node starts using the new
-    certificate within 30 seconds. Needs the admin role.
-    """
+    """**Prefer `RenewMemberCertificate`.** Does the same for the responding node only."""
     RenewMemberCertificate: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.RenewMemberCertificateRequest, _cluster_pb2.RenewMemberCertificateResponse]
     """Replaces the TLS server certificate of any member. The responding node forwards the request, so
-    this works even if the member's certificate has expired. Needs the admin role.
+    this works even if the member's certificate has expired. The member starts using the new
+    certificate within 30 seconds. Needs the admin role.
     """
     InspectNode: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.InspectNodeRequest, _cluster_pb2.InspectNodeResponse]
     """Returns the status and metrics of any member. The responding node forwards the request, so the
@@ -110,12 +109,11 @@ class ClusterServiceAsyncStub(ClusterServiceStub):
     idempotent. Needs the admin role.
     """
     RenewCertificate: _aio.UnaryUnaryMultiCallable[_cluster_pb2.RenewCertificateRequest, _cluster_pb2.RenewCertificateResponse]  # type: ignore[assignment]
-    """Replaces the TLS server certificate of the responding node. The node starts using the new
-    certificate within 30 seconds. Needs the admin role.
-    """
+    """**Prefer `RenewMemberCertificate`.** Does the same for the responding node only."""
     RenewMemberCertificate: _aio.UnaryUnaryMultiCallable[_cluster_pb2.RenewMemberCertificateRequest, _cluster_pb2.RenewMemberCertificateResponse]  # type: ignore[assignment]
     """Replaces the TLS server certificate of any member. The responding node forwards the request, so
-    this works even if the member's certificate has expired. Needs the admin role.
+    this works even if the member's certificate has expired. The member starts using the new
+    certificate within 30 seconds. Needs the admin role.
     """
     InspectNode: _aio.UnaryUnaryMultiCallable[_cluster_pb2.InspectNodeRequest, _cluster_pb2.InspectNodeResponse]  # type: ignore[assignment]
     """Returns the status and metrics of any member. The responding node forwards the request, so the
@@ -210,9 +208,7 @@ class ClusterServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _cluster_pb2.RenewCertificateRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_cluster_pb2.RenewCertificateResponse, _abc.Awaitable[_cluster_pb2.RenewCertificateResponse]]:
-        """Replaces the TLS server certificate of the responding node. The node starts using the new
-        certificate within 30 seconds. Needs the admin role.
-        """
+        """**Prefer `RenewMemberCertificate`.** Does the same for the responding node only."""
 
     @_abc_1.abstractmethod
     def RenewMemberCertificate(
@@ -221,7 +217,8 @@ class ClusterServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_cluster_pb2.RenewMemberCertificateResponse, _abc.Awaitable[_cluster_pb2.RenewMemberCertificateResponse]]:
         """Replaces the TLS server certificate of any member. The responding node forwards the request, so
-        this works even if the member's certificate has expired. Needs the admin role.
+        this works even if the member's certificate has expired. The member starts using the new
+        certificate within 30 seconds. Needs the admin role.
         """
 
     @_abc_1.abstractmethod

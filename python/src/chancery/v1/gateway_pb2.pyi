@@ -156,6 +156,7 @@ class ConnectionSpec(_message.Message):
     BASE_URL_VARIABLE_FIELD_NUMBER: _builtins.int
     BASE_URL_PATH_FIELD_NUMBER: _builtins.int
     PROVIDER_FIELD_NUMBER: _builtins.int
+    API_KIND_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The connection's name: 1 to 48 lower-case letters, digits and hyphens, beginning with a letter."""
     mcp_path: _builtins.str
@@ -177,6 +178,12 @@ class ConnectionSpec(_message.Message):
     """
     base_url_path: _builtins.str
     """The path that the base URL ends in, such as `/v1`. May be empty."""
+    api_kind: _builtins.str
+    """The kind of API, which decides its built-in operations and whether budgets treat it as a model
+    API: `openai`, `anthropic`, `gemini`, `bedrock`, `model`, `aws`, `github`, `slack` or `http`. If
+    unset, the other fields imply it. Set it only if they imply another kind, because it needs cluster
+    version 17 and gateways of 0.4.0 or later.
+    """
     @_builtins.property
     def upstreams(self) -> _containers.RepeatedCompositeFieldContainer[Global___Upstream]:
         """The 1 to 16 servers that receive the secret. From cluster version 15, a server that takes several
@@ -205,12 +212,15 @@ class ConnectionSpec(_message.Message):
         base_url_variable: _builtins.str = ...,
         base_url_path: _builtins.str = ...,
         provider: Global___Provider | None = ...,
+        api_kind: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["provider", b"provider"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_api_kind", b"_api_kind", "api_kind", b"api_kind", "provider", b"provider"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_url_path", b"base_url_path", "base_url_variable", b"base_url_variable", "error_format", b"error_format", "key_variables", b"key_variables", "mcp_path", b"mcp_path", "name", b"name", "placeholder_prefix", b"placeholder_prefix", "provider", b"provider", "upstreams", b"upstreams"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_api_kind", b"_api_kind", "api_kind", b"api_kind", "base_url_path", b"base_url_path", "base_url_variable", b"base_url_variable", "error_format", b"error_format", "key_variables", b"key_variables", "mcp_path", b"mcp_path", "name", b"name", "placeholder_prefix", b"placeholder_prefix", "provider", b"provider", "upstreams", b"upstreams"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__api_kind: _TypeAlias = _typing.Literal["api_kind"]  # noqa: Y015
+    _WhichOneofArgType__api_kind: _TypeAlias = _typing.Literal["_api_kind", b"_api_kind"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__api_kind) -> _WhichOneofReturnType__api_kind | None: ...
 
 Global___ConnectionSpec: _TypeAlias = ConnectionSpec  # noqa: Y015
 
@@ -540,9 +550,14 @@ class PutConnectionRequest(_message.Message):
     SPEC_FIELD_NUMBER: _builtins.int
     SECRET_FIELD_NUMBER: _builtins.int
     REPLACES_REVISION_FIELD_NUMBER: _builtins.int
+    MAY_UNSET_API_KIND_FIELD_NUMBER: _builtins.int
     replaces_revision: _builtins.int
     """The `changed_revision` of the connection to replace, or 0 to create one. Refused with
     `CONNECTION_CHANGED` if it does not match.
+    """
+    may_unset_api_kind: _builtins.bool
+    """Allows a `spec` without `api_kind` to replace one that has it. Otherwise that is refused, because
+    an older client drops the field without knowing.
     """
     @_builtins.property
     def meta(self) -> _consistency_pb2.CommandMeta:
@@ -566,12 +581,15 @@ class PutConnectionRequest(_message.Message):
         spec: Global___ConnectionSpec | None = ...,
         secret: Global___SealedSecret | None = ...,
         replaces_revision: _builtins.int = ...,
+        may_unset_api_kind: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta", "secret", b"secret", "spec", b"spec"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_may_unset_api_kind", b"_may_unset_api_kind", "may_unset_api_kind", b"may_unset_api_kind", "meta", b"meta", "secret", b"secret", "spec", b"spec"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta", "replaces_revision", b"replaces_revision", "secret", b"secret", "spec", b"spec"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_may_unset_api_kind", b"_may_unset_api_kind", "may_unset_api_kind", b"may_unset_api_kind", "meta", b"meta", "replaces_revision", b"replaces_revision", "secret", b"secret", "spec", b"spec"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__may_unset_api_kind: _TypeAlias = _typing.Literal["may_unset_api_kind"]  # noqa: Y015
+    _WhichOneofArgType__may_unset_api_kind: _TypeAlias = _typing.Literal["_may_unset_api_kind", b"_may_unset_api_kind"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__may_unset_api_kind) -> _WhichOneofReturnType__may_unset_api_kind | None: ...
 
 Global___PutConnectionRequest: _TypeAlias = PutConnectionRequest  # noqa: Y015
 
@@ -683,10 +701,13 @@ class ListConnectionsResponse(_message.Message):
     CONNECTIONS_FIELD_NUMBER: _builtins.int
     GATEWAYS_FIELD_NUMBER: _builtins.int
     TRUST_DOMAIN_FIELD_NUMBER: _builtins.int
+    SUPPORTS_API_KIND_FIELD_NUMBER: _builtins.int
     consistency_token: _builtins.str
     """The consistency token of the state that this response reflects."""
     trust_domain: _builtins.str
     """The cluster's trust domain, for which secrets are sealed."""
+    supports_api_kind: _builtins.bool
+    """Whether a connection may have an `api_kind`. An older node would ignore that field."""
     @_builtins.property
     def connections(self) -> _containers.RepeatedCompositeFieldContainer[Global___Connection]:
         """The connections, in order of their names."""
@@ -702,12 +723,15 @@ class ListConnectionsResponse(_message.Message):
         connections: _abc.Iterable[Global___Connection] | None = ...,
         gateways: _abc.Iterable[Global___Gateway] | None = ...,
         trust_domain: _builtins.str = ...,
+        supports_api_kind: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_supports_api_kind", b"_supports_api_kind", "supports_api_kind", b"supports_api_kind"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["connections", b"connections", "consistency_token", b"consistency_token", "gateways", b"gateways", "trust_domain", b"trust_domain"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_supports_api_kind", b"_supports_api_kind", "connections", b"connections", "consistency_token", b"consistency_token", "gateways", b"gateways", "supports_api_kind", b"supports_api_kind", "trust_domain", b"trust_domain"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__supports_api_kind: _TypeAlias = _typing.Literal["supports_api_kind"]  # noqa: Y015
+    _WhichOneofArgType__supports_api_kind: _TypeAlias = _typing.Literal["_supports_api_kind", b"_supports_api_kind"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__supports_api_kind) -> _WhichOneofReturnType__supports_api_kind | None: ...
 
 Global___ListConnectionsResponse: _TypeAlias = ListConnectionsResponse  # noqa: Y015
 

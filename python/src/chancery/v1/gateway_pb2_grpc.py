@@ -173,15 +173,16 @@ class GatewayServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def WatchConnections(self, request, context):
-        """Streams all connections with their sealed secrets, and all budgets: once at the start, and again
-        whenever one changes. Only gateways may call it. Connections that need a capability are withheld.
+        """**Prefer `WatchConfiguration`.** Streams only its connections and budgets, without the connections
+        that need a capability.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def WatchConfiguration(self, request, context):
-        """As `WatchConnections`, with prices, for a gateway that declares its capabilities.
+        """Streams all connections with their sealed secrets, budgets, prices and accounts: once at the start,
+        and again whenever one changes. Only gateways may call it, and they declare their capabilities.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -57,11 +57,13 @@ class GatewayServiceStub:
     agent those that its grants name.
     """
     WatchConnections: _grpc.UnaryStreamMultiCallable[_gateway_pb2.WatchConnectionsRequest, _gateway_pb2.WatchConnectionsResponse]
-    """Streams all connections with their sealed secrets, and all budgets: once at the start, and again
-    whenever one changes. Only gateways may call it. Connections that need a capability are withheld.
+    """**Prefer `WatchConfiguration`.** Streams only its connections and budgets, without the connections
+    that need a capability.
     """
     WatchConfiguration: _grpc.UnaryStreamMultiCallable[_gateway_pb2.WatchConfigurationRequest, _gateway_pb2.WatchConfigurationResponse]
-    """As `WatchConnections`, with prices, for a gateway that declares its capabilities."""
+    """Streams all connections with their sealed secrets, budgets, prices and accounts: once at the start,
+    and again whenever one changes. Only gateways may call it, and they declare their capabilities.
+    """
     ListRequirements: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.ListRequirementsRequest, _gateway_pb2.ListRequirementsResponse]
     """Lists the capabilities that gateways need for each connection."""
     AwaitGateways: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.AwaitGatewaysRequest, _gateway_pb2.AwaitGatewaysResponse]
@@ -110,11 +112,13 @@ class GatewayServiceAsyncStub(GatewayServiceStub):
     agent those that its grants name.
     """
     WatchConnections: _aio.UnaryStreamMultiCallable[_gateway_pb2.WatchConnectionsRequest, _gateway_pb2.WatchConnectionsResponse]  # type: ignore[assignment]
-    """Streams all connections with their sealed secrets, and all budgets: once at the start, and again
-    whenever one changes. Only gateways may call it. Connections that need a capability are withheld.
+    """**Prefer `WatchConfiguration`.** Streams only its connections and budgets, without the connections
+    that need a capability.
     """
     WatchConfiguration: _aio.UnaryStreamMultiCallable[_gateway_pb2.WatchConfigurationRequest, _gateway_pb2.WatchConfigurationResponse]  # type: ignore[assignment]
-    """As `WatchConnections`, with prices, for a gateway that declares its capabilities."""
+    """Streams all connections with their sealed secrets, budgets, prices and accounts: once at the start,
+    and again whenever one changes. Only gateways may call it, and they declare their capabilities.
+    """
     ListRequirements: _aio.UnaryUnaryMultiCallable[_gateway_pb2.ListRequirementsRequest, _gateway_pb2.ListRequirementsResponse]  # type: ignore[assignment]
     """Lists the capabilities that gateways need for each connection."""
     AwaitGateways: _aio.UnaryUnaryMultiCallable[_gateway_pb2.AwaitGatewaysRequest, _gateway_pb2.AwaitGatewaysResponse]  # type: ignore[assignment]
@@ -208,8 +212,8 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _gateway_pb2.WatchConnectionsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_gateway_pb2.WatchConnectionsResponse], _abc.AsyncIterator[_gateway_pb2.WatchConnectionsResponse]]:
-        """Streams all connections with their sealed secrets, and all budgets: once at the start, and again
-        whenever one changes. Only gateways may call it. Connections that need a capability are withheld.
+        """**Prefer `WatchConfiguration`.** Streams only its connections and budgets, without the connections
+        that need a capability.
         """
 
     @_abc_1.abstractmethod
@@ -218,7 +222,9 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _gateway_pb2.WatchConfigurationRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_gateway_pb2.WatchConfigurationResponse], _abc.AsyncIterator[_gateway_pb2.WatchConfigurationResponse]]:
-        """As `WatchConnections`, with prices, for a gateway that declares its capabilities."""
+        """Streams all connections with their sealed secrets, budgets, prices and accounts: once at the start,
+        and again whenever one changes. Only gateways may call it, and they declare their capabilities.
+        """
 
     @_abc_1.abstractmethod
     def ListRequirements(

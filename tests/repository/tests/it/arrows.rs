@@ -1,7 +1,10 @@
 //! Compares the dependencies between crates with the diagram in `ARCHITECTURE.md`: a crate depends
 //! only on the crates that it may use, and a library that belongs to one crate is used in no other.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    process::Command,
+};
 
 use cargo_metadata::{Dependency, DependencyKind, Metadata};
 
@@ -144,6 +147,20 @@ fn the_end_to_end_tests_depend_on_the_sdk_only() {
             );
         }
     }
+}
+
+#[test]
+fn only_a_nodes_programs_need_raft_or_rocksdb() {
+    // Unlike `cargo metadata`, `cargo tree` resolves only the features of the selected packages.
+    let programs = ["client", "export", "gateway", "supervisor", "workload"];
+    let tree = Command::new(env!("CARGO"))
+        .args(["tree", "--edges", "no-dev", "--prefix", "none"])
+        .args(programs.map(|name| format!("--package=chancery-{name}")))
+        .output()
+        .unwrap();
+    let tree = String::from_utf8(tree.stdout).unwrap();
+    assert!(tree.contains("chancery-sandbox v"), "{tree}");
+    assert!(!tree.contains("openraft") && !tree.contains("rocksdb"));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use chancery_authority::{
 };
 use chancery_consensus::Proposal;
 use chancery_credential::{KeyThumbprint, PrincipalName, Revision};
-use chancery_wire::v1;
+use chancery_wire::api;
 
 use crate::{accounts, client::Client, gateway};
 
@@ -77,8 +77,8 @@ async fn raise(client: &mut Client) {
 pub async fn lease(
     client: &mut Client,
     gateway: usize,
-    report: v1::SliceReport,
-) -> Option<v1::SliceLease> {
+    report: api::SliceReport,
+) -> Option<api::SliceLease> {
     let report = SliceReport {
         budget: Revision(report.budget),
         slice: report.slice,
@@ -107,11 +107,11 @@ pub async fn lease(
     asked.await.flatten()
 }
 
-fn response(state: &State, report: &SliceReport) -> Option<v1::SliceLease> {
+fn response(state: &State, report: &SliceReport) -> Option<api::SliceLease> {
     let (budget, now_ms) = (state.budget_by_id(report.budget)?, state.calendar_ms());
     let lease = budget.ledger.lease(report.slice, now_ms);
     let resets_in = Duration::from_millis(lease.resets_ms.saturating_sub(now_ms));
-    Some(v1::SliceLease {
+    Some(api::SliceLease {
         size: lease.size,
         sequence: lease.sequence,
         unleased: lease.unleased,
@@ -143,6 +143,7 @@ pub fn connection_spec(name: &str, provider: &str) -> ConnectionSpec {
         placeholder_prefix: String::new(),
         base_url_variable: String::new(),
         base_url_path: String::new(),
+        api_kind: None,
         provider: Some(Provider {
             kind: provider.into(),
             settings: Vec::new(),

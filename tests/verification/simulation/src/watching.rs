@@ -11,7 +11,7 @@ use std::{
 use chancery_consensus::{Connection, Transport as _};
 use chancery_server_listener::caller::Identity;
 use chancery_server_replica::feed::RevocationFeed;
-use chancery_wire::v1::{
+use chancery_wire::api::{
     self,
     revocation_service_server::{RevocationService, RevocationServiceServer},
 };
@@ -49,12 +49,12 @@ fn not_simulated<T>() -> Result<Response<T>, Status> {
 
 #[tonic::async_trait]
 impl RevocationService for Watched {
-    type CheckStreamStream = Answers<v1::CheckStreamResponse>;
-    type WatchStream = Answers<v1::WatchResponse>;
+    type CheckStreamStream = Answers<api::CheckStreamResponse>;
+    type WatchStream = Answers<api::WatchResponse>;
 
     async fn watch(
         &self,
-        request: Request<Streaming<v1::WatchRequest>>,
+        request: Request<Streaming<api::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         // All verifiers belong to one principal.
         let name = "verifiers".parse().expect("a name");
@@ -65,43 +65,43 @@ impl RevocationService for Watched {
 
     async fn revoke(
         &self,
-        _: Request<v1::RevokeRequest>,
-    ) -> Result<Response<v1::RevokeResponse>, Status> {
+        _: Request<api::RevokeRequest>,
+    ) -> Result<Response<api::RevokeResponse>, Status> {
         not_simulated()
     }
 
     async fn revoke_held(
         &self,
-        _: Request<v1::RevokeHeldRequest>,
-    ) -> Result<Response<v1::RevokeHeldResponse>, Status> {
+        _: Request<api::RevokeHeldRequest>,
+    ) -> Result<Response<api::RevokeHeldResponse>, Status> {
         not_simulated()
     }
 
     async fn check(
         &self,
-        _: Request<v1::CheckRequest>,
-    ) -> Result<Response<v1::CheckResponse>, Status> {
+        _: Request<api::CheckRequest>,
+    ) -> Result<Response<api::CheckResponse>, Status> {
         not_simulated()
     }
 
     async fn await_enforced(
         &self,
-        _: Request<v1::AwaitEnforcedRequest>,
-    ) -> Result<Response<v1::AwaitEnforcedResponse>, Status> {
+        _: Request<api::AwaitEnforcedRequest>,
+    ) -> Result<Response<api::AwaitEnforcedResponse>, Status> {
         not_simulated()
     }
 
     async fn check_stream(
         &self,
-        _: Request<Streaming<v1::CheckStreamRequest>>,
+        _: Request<Streaming<api::CheckStreamRequest>>,
     ) -> Result<Response<Self::CheckStreamStream>, Status> {
         not_simulated()
     }
 
     async fn list_changes(
         &self,
-        _: Request<v1::ListChangesRequest>,
-    ) -> Result<Response<v1::ListChangesResponse>, Status> {
+        _: Request<api::ListChangesRequest>,
+    ) -> Result<Response<api::ListChangesResponse>, Status> {
         not_simulated()
     }
 }

@@ -7,7 +7,7 @@ use chancery_admin::{
     grant::Grant,
     http_rule, tool_calls,
 };
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_connection::{AUDIENCE_PREFIX, Denial};
 use clap::Args;
 use serde::Serialize;
@@ -64,7 +64,7 @@ const COLUMNS: [Column; 5] = [
 
 impl CanArgs {
     /// Parses the arguments after the audience as scopes or, for a connection, as rules.
-    fn scopes_and_rules(&self) -> Result<(Vec<String>, Vec<v1::ToolCalls>), Failure> {
+    fn scopes_and_rules(&self) -> Result<(Vec<String>, Vec<api::ToolCalls>), Failure> {
         if !self.audience.starts_with(AUDIENCE_PREFIX) || self.scopes.is_empty() {
             return Ok((self.scopes.clone(), Vec::new()));
         }
@@ -85,9 +85,9 @@ impl CanArgs {
         &self,
         client: &Client,
         (agent, name): (&str, &str),
-        mut wanted: v1::MintRequest,
+        mut wanted: api::MintRequest,
         output: Output,
-    ) -> Result<v1::CanResponse, Failure> {
+    ) -> Result<api::CanResponse, Failure> {
         let typed = wanted.tool_calls.iter().map(|it| {
             http_rule::text(it).unwrap_or_else(|| format!("tool={}", tool_calls::text(it)))
         });
@@ -101,10 +101,10 @@ impl CanArgs {
             ));
         }
         let registry = registry.unwrap_or_default();
-        let mut expanded = v1::Grant {
+        let mut expanded = api::Grant {
             audience: audience.clone(),
             tool_calls: wanted.tool_calls,
-            ..v1::Grant::default()
+            ..api::Grant::default()
         };
         Catalog::of(&registry).expand(&mut expanded)?;
         wanted.tool_calls = expanded.tool_calls;
@@ -156,9 +156,9 @@ impl CanArgs {
         let mut refusal = answer.refusal.unwrap_or_default();
         (refusal.reason, refusal.message) = (RULES_NOT_GRANTED.to_owned(), message);
         refusal.remedy = remedy;
-        Ok(v1::CanResponse {
+        Ok(api::CanResponse {
             refusal: Some(refusal),
-            ..v1::CanResponse::default()
+            ..api::CanResponse::default()
         })
     }
 }
@@ -166,13 +166,14 @@ impl CanArgs {
 async fn ask(
     client: &Client,
     agent: &str,
-    wanted: v1::MintRequest,
-) -> Result<v1::CanResponse, Failure> {
-    let request = v1::CanRequest {
+    wanted: api::MintRequest,
+) -> Result<api::CanResponse, Failure> {
+    let request = api::CanRequest {
         agent: agent.to_owned(),
         request: Some(wanted),
+        ..Default::default()
     };
-    Ok(client.can_mint(request).await?)
+    Ok(client.send(request).await?)
 }
 
 /// Asks for the token of each grant that allows the call, until a node would mint one. `None` if no
@@ -180,17 +181,17 @@ async fn ask(
 async fn ask_for_call(
     client: &Client,
     agent: &str,
-    wanted: &v1::MintRequest,
-    (call, grants): (&SingleCall, &[v1::Grant]),
+    wanted: &api::MintRequest,
+    (call, grants): (&SingleCall, &[api::Grant]),
     output: Output,
-) -> Result<Option<v1::CanResponse>, Failure> {
+) -> Result<Option<api::CanResponse>, Failure> {
     let mut refused = None;
     for has_credential in [true, false] {
         for grant in grants
             .iter()
             .filter(|it| call.check(&it.tool_calls) == Ok(has_credential))
         {
-            let request = v1::MintRequest {
+            let request = api::MintRequest {
                 tool_calls: grant.tool_calls.clone(),
                 ..wanted.clone()
             };

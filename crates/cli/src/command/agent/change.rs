@@ -8,7 +8,7 @@ use chancery_admin::{
     caller::agent_id,
     write::{CommittedView, WriteRequest},
 };
-use chancery_client::{Client, reasons, v1};
+use chancery_client::{Client, api, reasons};
 use clap::Args;
 use serde::Serialize;
 
@@ -99,11 +99,12 @@ pub async fn register(args: &RegisterArgs, output: Output) -> Result<(), Failure
     let client = args.cluster.client()?;
     let id = agent_id(&client, &args.id).await?;
     let registration = args.registration.resolved(&client, output).await?;
-    let request = v1::RegisterRequest {
+    let request = api::RegisterRequest {
         meta: write.meta(),
         agent: Some(registration.spec(&id, keys, SystemTime::now())?),
+        ..Default::default()
     };
-    let registered = write.send(client.register(request)).await?;
+    let registered = write.send(client.send(request)).await?;
     let view = ChangeView {
         agent: registered.agent.map(AgentView::from),
         held_killed: None,
@@ -135,11 +136,12 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
              lists the options",
         ));
     }
-    let request = v1::UpdateRequest {
+    let request = api::UpdateRequest {
         meta: write.meta(),
         agent: Some(next),
         keep_held: args.keep_tokens,
         changed_at: former.changed_at,
+        ..Default::default()
     };
     replace(&client, &write, request, output).await
 }
@@ -148,10 +150,10 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
 pub async fn replace(
     client: &Client,
     write: &WriteRequest,
-    request: v1::UpdateRequest,
+    request: api::UpdateRequest,
     output: Output,
 ) -> Result<(), Failure> {
-    let updated = write.send(client.update_agent(request)).await?;
+    let updated = write.send(client.send(request)).await?;
     let view = ChangeView {
         agent: updated.agent.map(AgentView::from),
         held_killed: Some(updated.held_killed),
@@ -166,9 +168,10 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let begin = || args.write.stop(&args.cluster, output);
     let id = agent_id_to_stop(&client, &begin()?, &args.id).await?;
     let call = |meta| {
-        client.remove_agent(v1::RemoveRequest {
+        client.send(api::RemoveRequest {
             meta,
             id: id.clone(),
+            ..Default::default()
         })
     };
     let is_gone = async || match get_agent(&client, &id, String::new()).await {
@@ -176,7 +179,7 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         found => found.map(|_| false),
     };
     let (committed, answer) = stop::remove(&client, begin, call, is_gone).await?;
-    let v1::RemoveResponse {
+    let api::RemoveResponse {
         suspensions,
         may_return,
         ..
@@ -205,7 +208,7 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-fn names(subjects: Vec<v1::Subject>) -> Vec<String> {
+fn names(subjects: Vec<api::Subject>) -> Vec<String> {
     let subjects = subjects.into_iter();
     subjects.map(|it| subject_text(Some(it))).collect()
 }

@@ -12,7 +12,7 @@ use chancery_admin::{
     key_file::public_key,
     write::CommittedView,
 };
-use chancery_client::{Client, reasons, v1};
+use chancery_client::{Client, api, reasons};
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
@@ -72,7 +72,7 @@ const COLUMNS: [Column; 4] = [
 #[derive(Clone)]
 struct ListedAgent {
     line: usize,
-    spec: v1::AgentSpec,
+    spec: api::AgentSpec,
 }
 
 pub async fn register(args: &FleetArgs, output: Output) -> Result<(), Failure> {
@@ -141,10 +141,11 @@ fn parts(agents: Vec<ListedAgent>, capacity: usize) -> Vec<Vec<ListedAgent>> {
     parts
 }
 
-fn request(meta: Option<v1::CommandMeta>, part: &[ListedAgent]) -> v1::BatchRegisterRequest {
-    v1::BatchRegisterRequest {
+fn request(meta: Option<api::CommandMeta>, part: &[ListedAgent]) -> api::BatchRegisterRequest {
+    api::BatchRegisterRequest {
         meta,
         agents: part.iter().map(|agent| agent.spec.clone()).collect(),
+        ..Default::default()
     }
 }
 
@@ -233,12 +234,12 @@ impl FleetArgs {
     async fn send(&self, client: &Client, part: &[ListedAgent]) -> Result<CommittedView, Failure> {
         let write = self.write.request()?;
         let request = request(write.meta(), part);
-        let registered = write
-            .send(client.batch_register(request))
-            .await
-            .map_err(|failure| match line_of(&failure.message, part) {
-                Some(line) => self.at(line, failure),
-                None => failure,
+        let registered =
+            write.send(client.send(request)).await.map_err(|failure| {
+                match line_of(&failure.message, part) {
+                    Some(line) => self.at(line, failure),
+                    None => failure,
+                }
             })?;
         write.committed(registered.committed).await
     }
@@ -288,12 +289,12 @@ fn line_of(message: &str, part: &[ListedAgent]) -> Option<usize> {
 }
 
 /// Whether the cluster's registration `known` matches `listed`, allowing a slightly earlier expiry.
-fn is_same_registration(known: &v1::AgentSpec, listed: &v1::AgentSpec) -> bool {
+fn is_same_registration(known: &api::AgentSpec, listed: &api::AgentSpec) -> bool {
     let ends_alike = match (known.expires_at, listed.expires_at) {
         (0, listed) => listed == 0,
         (known, listed) => known <= listed && listed - known <= EXPIRY_TOLERANCE,
     };
-    let known = v1::AgentSpec {
+    let known = api::AgentSpec {
         expires_at: listed.expires_at,
         ..known.clone()
     };
@@ -307,10 +308,10 @@ mod tests {
     use super::*;
 
     fn listed(line: usize, description: usize) -> ListedAgent {
-        let spec = v1::AgentSpec {
+        let spec = api::AgentSpec {
             id: format!("spiffe://a.example/{line}"),
             description: "d".repeat(description),
-            ..v1::AgentSpec::default()
+            ..api::AgentSpec::default()
         };
         ListedAgent { line, spec }
     }
@@ -346,35 +347,35 @@ mod tests {
 
     #[test]
     fn registrations_differ_if_their_expiry_owners_or_keys_differ() {
-        let listed = v1::AgentSpec {
+        let listed = api::AgentSpec {
             owners: vec!["b".to_owned(), "a".to_owned()],
             public_keys: vec![b"key".to_vec()],
             expires_at: 100_000,
-            ..v1::AgentSpec::default()
+            ..api::AgentSpec::default()
         };
-        let known = v1::AgentSpec {
+        let known = api::AgentSpec {
             owners: vec!["a".to_owned(), "b".to_owned()],
             public_keys: Vec::new(),
             key_thumbprints: vec![KeyThumbprint::of_spki(b"key").to_string()],
-            limits: Some(v1::Limits { rate: 0 }),
+            limits: Some(api::Limits { rate: 0 }),
             expires_at: 99_000,
-            ..v1::AgentSpec::default()
+            ..api::AgentSpec::default()
         };
         assert!(is_same_registration(&known, &listed));
         for other in [
-            v1::AgentSpec {
+            api::AgentSpec {
                 expires_at: 0,
                 ..known.clone()
             },
-            v1::AgentSpec {
+            api::AgentSpec {
                 expires_at: 1,
                 ..known.clone()
             },
-            v1::AgentSpec {
+            api::AgentSpec {
                 owners: vec!["a".to_owned()],
                 ..known.clone()
             },
-            v1::AgentSpec {
+            api::AgentSpec {
                 key_thumbprints: Vec::new(),
                 ..known.clone()
             },

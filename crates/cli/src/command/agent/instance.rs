@@ -3,8 +3,8 @@
 use std::{path::PathBuf, time::Duration};
 
 use chancery_admin::{Failure, caller::agent_id, new_file::check_is_new, pages, time::DurationArg};
-use chancery_admission::write_new_private;
-use chancery_client::{Client, Error, v1};
+use chancery_client::{Client, Error, api};
+use chancery_files::managed::write_new_private;
 use chancery_supervisor::enrolment::{add, enrol_in, machine_name, read};
 use clap::Args;
 use serde::Serialize;
@@ -170,13 +170,12 @@ fn whole_seconds(duration: Duration) -> String {
 
 pub async fn end(args: &EndArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.stop(&args.cluster, output)?.may_remove_caller();
-    let request = v1::EndInstanceRequest {
+    let request = api::EndInstanceRequest {
         meta: write.meta(),
         number: args.number,
+        ..Default::default()
     };
-    let ended = write
-        .send(args.cluster.client()?.remove_instance(request))
-        .await?;
+    let ended = write.send(args.cluster.client()?.send(request)).await?;
     let committed = write.committed(ended.committed).await?;
     output.committed(&format!("instance {}", args.number), committed)
 }
@@ -185,10 +184,10 @@ pub async fn list(args: &InstancesArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let agent = agent_id(&client, &args.agent).await?;
     let mut views = Vec::new();
-    let request = v1::ListInstancesRequest {
+    let request = api::ListInstancesRequest {
         agent: agent.clone(),
         page_size: 1000,
-        ..v1::ListInstancesRequest::default()
+        ..api::ListInstancesRequest::default()
     };
     for instance in pages::all(&client, request).await? {
         views.push(InstanceView {
@@ -216,9 +215,9 @@ pub async fn list(args: &InstancesArgs, output: Output) -> Result<(), Failure> {
 /// Whether the agent is registered. Returns true if the lookup fails for another reason.
 async fn is_registered(client: &Client, agent: &str) -> bool {
     let answer = client
-        .get_agent(v1::GetRequest {
+        .send(api::GetRequest {
             id: agent.to_owned(),
-            ..v1::GetRequest::default()
+            ..api::GetRequest::default()
         })
         .await;
     !matches!(answer, Err(Error::Refused(refusal)) if refusal.code == Code::NotFound)

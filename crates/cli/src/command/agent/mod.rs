@@ -32,6 +32,7 @@ pub enum AgentCommand {
     /// Grants are registered exactly as you write them. Unlike `chancery allow`, this command does
     /// not add the `bearer` option to a grant for an `http://` audience. Add `bearer` yourself,
     /// because a service without TLS cannot check a token that is bound to a client certificate.
+    #[command(visible_aliases = ["add"])]
     Register(change::RegisterArgs),
     /// Register many agents with the same owners, grants and limits
     ///

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use chancery_admin::{Failure, key_file::public_key};
-use chancery_client::v1;
+use chancery_client::api;
 use clap::Args;
 
 use crate::{
@@ -30,11 +30,12 @@ pub struct PublicKeyArgs {
 
 pub async fn keep(args: &PublicKeyArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = v1::KeepPublicKeyRequest {
+    let request = api::KeepPublicKeyRequest {
         meta: write.meta(),
         public_key: public_key(&args.file)?,
+        ..Default::default()
     };
     let client = args.cluster.client()?;
-    let kept = write.send(client.keep_public_key(request)).await?;
+    let kept = write.send(client.send(request)).await?;
     output.record(&write.committed(kept.committed).await?, &KEPT)
 }

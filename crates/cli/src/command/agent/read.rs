@@ -1,7 +1,7 @@
 //! `agent get` and `agent list`.
 
 use chancery_admin::{Failure, agent::get_agent};
-use chancery_client::v1;
+use chancery_client::api;
 use clap::Args;
 use serde::Serialize;
 
@@ -83,15 +83,15 @@ pub async fn get(args: &GetArgs, output: Output) -> Result<(), Failure> {
 pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let mut views: Vec<AgentView> = Vec::new();
-    let mut request = v1::ListRequest {
+    let mut request = api::ListRequest {
         owner: args.owner.clone(),
         grant_set: args.grant_set.clone(),
         min_revision: args.read.min_revision(),
         page_size: u32::try_from(args.limit.min(1000)).unwrap_or(1000),
-        ..v1::ListRequest::default()
+        ..api::ListRequest::default()
     };
     let more = loop {
-        let page = client.list_agents(request.clone()).await?;
+        let page = client.send(request.clone()).await?;
         views.extend(page.agents.into_iter().map(AgentView::from));
         let more = !page.next_page_token.is_empty() || views.len() > args.limit;
         if page.next_page_token.is_empty() || views.len() >= args.limit {

@@ -8,7 +8,7 @@ use chancery_admin::{
     grant::{Grant, GrantView},
     time::{Ending, instant},
 };
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use clap::Args;
 use serde::Serialize;
 
@@ -101,17 +101,17 @@ impl RegistrationArgs {
         id: &str,
         public_keys: Vec<Vec<u8>>,
         now: SystemTime,
-    ) -> Result<v1::AgentSpec, Failure> {
+    ) -> Result<api::AgentSpec, Failure> {
         if self.owners.is_empty() {
             return Err(
                 Failure::usage("an agent needs an owner who is accountable for it")
                     .next("give --owner NAME; to create an owner, run `chancery owner add NAME`"),
             );
         }
-        let mut spec = v1::AgentSpec {
+        let mut spec = api::AgentSpec {
             id: id.to_owned(),
             public_keys,
-            ..v1::AgentSpec::default()
+            ..api::AgentSpec::default()
         };
         self.apply(&mut spec, now);
         Ok(spec)
@@ -121,10 +121,10 @@ impl RegistrationArgs {
     /// stays.
     pub fn change(
         &self,
-        former: &v1::AgentSpec,
+        former: &api::AgentSpec,
         update: &UpdateOnlyArgs,
         now: SystemTime,
-    ) -> Result<v1::AgentSpec, Failure> {
+    ) -> Result<api::AgentSpec, Failure> {
         let mut spec = former.clone();
         if !update.keys.is_empty() {
             spec.public_keys = update.keys.read()?;
@@ -140,9 +140,9 @@ impl RegistrationArgs {
         Ok(spec)
     }
 
-    fn apply(&self, spec: &mut v1::AgentSpec, now: SystemTime) {
+    fn apply(&self, spec: &mut api::AgentSpec, now: SystemTime) {
         // Exhaustive destructuring makes the compiler flag a new field that has no option.
-        let v1::AgentSpec {
+        let api::AgentSpec {
             id: _,
             public_keys: _,
             key_thumbprints: _,
@@ -163,7 +163,7 @@ impl RegistrationArgs {
             grant_sets.clone_from(&self.grant_sets);
         }
         if let Some(rate) = self.rate {
-            *limits = Some(v1::Limits { rate });
+            *limits = Some(api::Limits { rate });
         }
         if let Some(expires) = self.expires {
             *expires_at = expires.seconds(now);
@@ -228,10 +228,10 @@ pub const LIST_COLUMNS: [Column; 6] = [
     ("description", "/description"),
 ];
 
-impl From<v1::Agent> for AgentView {
-    fn from(agent: v1::Agent) -> Self {
+impl From<api::Agent> for AgentView {
+    fn from(agent: api::Agent) -> Self {
         // Exhaustive destructuring makes the compiler flag a new field that is not displayed.
-        let v1::AgentSpec {
+        let api::AgentSpec {
             id,
             public_keys: _,
             key_thumbprints: _,
@@ -243,9 +243,9 @@ impl From<v1::Agent> for AgentView {
             description,
         } = agent.spec.unwrap_or_default();
         let rate = limits.map_or(0, |limits| limits.rate);
-        let is_itself = |subject: &v1::Subject| matches!(&subject.subject, Some(v1::subject::Subject::Agent(other)) if *other == id);
+        let is_itself = |subject: &api::Subject| matches!(&subject.subject, Some(api::subject::Subject::Agent(other)) if *other == id);
         let is_grant_set =
-            |it: &v1::Subject| matches!(it.subject, Some(v1::subject::Subject::GrantSet(_)));
+            |it: &api::Subject| matches!(it.subject, Some(api::subject::Subject::GrantSet(_)));
         let suspension = if agent.suspended || !agent.suspensions.iter().all(is_grant_set) {
             "yes"
         } else if agent.suspensions.is_empty() {
@@ -285,17 +285,17 @@ impl From<v1::Agent> for AgentView {
 
 #[cfg(test)]
 mod tests {
-    use v1::subject::Subject;
+    use api::subject::Subject;
 
     use super::*;
 
     #[test]
     fn the_suspended_column_reflects_every_suspension() {
         let shown = |subject: Option<Subject>| {
-            let suspension = subject.map(|it| v1::Subject { subject: Some(it) });
-            let view = AgentView::from(v1::Agent {
+            let suspension = subject.map(|it| api::Subject { subject: Some(it) });
+            let view = AgentView::from(api::Agent {
                 suspensions: suspension.into_iter().collect(),
-                ..v1::Agent::default()
+                ..api::Agent::default()
             });
             assert!(!view.suspended);
             let (_, pointer) = LIST_COLUMNS.iter().find(|it| it.0 == "suspended").unwrap();

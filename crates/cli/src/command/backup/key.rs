@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use chancery_admin::{Failure, new_file::check_is_new};
-use chancery_admission::{write_new_private, write_new_public};
 use chancery_backup::KeyPair;
+use chancery_files::managed::{write_new_private, write_new_public};
 use clap::Args;
 use serde::Serialize;
 

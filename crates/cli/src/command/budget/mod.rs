@@ -18,8 +18,9 @@ use chancery_admin::{
 };
 use chancery_budget::{ALL_CONNECTIONS, Unit};
 use chancery_client::{
-    Client, reasons,
-    v1::{self, budget_key::Subject},
+    Client,
+    api::{self, budget_key::Subject},
+    reasons,
 };
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -49,6 +50,7 @@ pub enum BudgetCommand {
     #[command(
         override_usage = "chancery budget set [OPTIONS] <AGENT|--owner NAME> [CONNECTION] <AMOUNT> <UNIT/PERIOD>"
     )]
+    #[command(visible_aliases = ["add", "update"])]
     Set(ChangeArgs),
     /// List budgets, with what is spent and what is left
     ///
@@ -115,7 +117,7 @@ impl BudgetCommand {
 impl ChangeArgs {
     /// Splits the arguments into the budget's key and the `N` words before UNIT/PERIOD. `form` is the
     /// usage text for errors.
-    fn split<const N: usize>(&self, form: &str) -> Result<(v1::BudgetKey, &[String; N]), Failure> {
+    fn split<const N: usize>(&self, form: &str) -> Result<(api::BudgetKey, &[String; N]), Failure> {
         let split = match (&self.owner, self.words.as_slice()) {
             (Some(owner), rest) => Some((Subject::Owner(owner.clone()), rest)),
             // Accept the `owner:` and `agent:` prefixes that `budget list` prints.
@@ -145,7 +147,7 @@ impl ChangeArgs {
 /// Sets a budget or, without a limit, removes it. Then waits for the gateways.
 async fn change(
     args: &ChangeArgs,
-    mut key: v1::BudgetKey,
+    mut key: api::BudgetKey,
     limit: Option<u64>,
     output: Output,
 ) -> Result<(), Failure> {
@@ -157,9 +159,9 @@ async fn change(
     if limit.is_some() {
         warn(&client, &registry, &key, output).await?;
     }
-    let mut same = v1::ListBudgetsRequest {
+    let mut same = api::ListBudgetsRequest {
         connection: key.connection.clone(),
-        ..v1::ListBudgetsRequest::default()
+        ..api::ListBudgetsRequest::default()
     };
     match &mut key.subject {
         Some(Subject::Agent(id)) => {
@@ -206,7 +208,7 @@ async fn change(
 async fn warn(
     client: &Client,
     registry: &Registry,
-    key: &v1::BudgetKey,
+    key: &api::BudgetKey,
     output: Output,
 ) -> Result<(), Failure> {
     let mut covered = vec![key.connection.as_str()];
@@ -240,16 +242,16 @@ async fn warn(
     Ok(())
 }
 
-async fn has_known_subject(client: &Client, key: &v1::BudgetKey) -> Result<bool, Failure> {
+async fn has_known_subject(client: &Client, key: &api::BudgetKey) -> Result<bool, Failure> {
     match &key.subject {
         Some(Subject::Agent(id)) => match get_agent(client, id, String::new()).await {
             Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => Ok(false),
             found => found.map(|_| true),
         },
         Some(Subject::Owner(name)) => {
-            let mut request = v1::ListOwnersRequest::default();
+            let mut request = api::ListOwnersRequest::default();
             loop {
-                let page = client.list_owners(request.clone()).await?;
+                let page = client.send(request.clone()).await?;
                 let is_known = page.owners.iter().any(|owner| owner.name == *name);
                 if is_known || page.next_page_token.is_empty() {
                     return Ok(is_known);

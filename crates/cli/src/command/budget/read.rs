@@ -10,7 +10,7 @@ use chancery_admin::{
     time::instant,
 };
 use chancery_budget::Unit;
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
@@ -76,8 +76,8 @@ pub fn number(unit: Unit, amount: u64) -> Value {
     unit.amount(amount).parse().unwrap_or_default()
 }
 
-impl From<&v1::BudgetStatus> for BudgetView {
-    fn from(status: &v1::BudgetStatus) -> Self {
+impl From<&api::BudgetStatus> for BudgetView {
+    fn from(status: &api::BudgetStatus) -> Self {
         let budget = status.budget.clone().unwrap_or_default();
         let key = budget.key.unwrap_or_default();
         let (measure, usage) = (Measure::of(&key), budget.usage.unwrap_or_default());
@@ -99,7 +99,7 @@ impl From<&v1::BudgetStatus> for BudgetView {
 
 pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let request = v1::ListBudgetsRequest {
+    let request = api::ListBudgetsRequest {
         agent: match &args.agent {
             Some(name) => agent_id(&client, name).await?,
             None => String::new(),
@@ -107,7 +107,7 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
         owner: args.owner.clone().unwrap_or_default(),
         connection: args.connection.clone().unwrap_or_default(),
         min_revision: args.read.min_revision(),
-        ..v1::ListBudgetsRequest::default()
+        ..api::ListBudgetsRequest::default()
     };
     let budgets = list_budgets(&client, request).await?;
     let mut views: Vec<_> = budgets.iter().map(BudgetView::from).collect();
@@ -120,19 +120,19 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 /// The budgets that limit an agent: its own, and those of its templates and owners.
 pub async fn of_agent(
     client: &Client,
-    agent: &v1::Agent,
-) -> Result<Vec<v1::BudgetStatus>, Failure> {
+    agent: &api::Agent,
+) -> Result<Vec<api::BudgetStatus>, Failure> {
     let Some(spec) = &agent.spec else {
         return Ok(Vec::new());
     };
     let agents = [&spec.id].into_iter().chain(&agent.templates);
-    let agents = agents.map(|id| v1::ListBudgetsRequest {
+    let agents = agents.map(|id| api::ListBudgetsRequest {
         agent: id.clone(),
-        ..v1::ListBudgetsRequest::default()
+        ..api::ListBudgetsRequest::default()
     });
-    let owners = spec.owners.iter().map(|name| v1::ListBudgetsRequest {
+    let owners = spec.owners.iter().map(|name| api::ListBudgetsRequest {
         owner: name.clone(),
-        ..v1::ListBudgetsRequest::default()
+        ..api::ListBudgetsRequest::default()
     });
     let mut budgets = Vec::new();
     for request in agents.chain(owners) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chancery_budget::Unit;
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_connection::digest::describe;
 use serde::Serialize;
 
@@ -48,7 +48,7 @@ struct UsageView {
 }
 
 impl DetailsView {
-    pub fn of(details: v1::CallDetails, call: &v1::CallCount) -> Self {
+    pub fn of(details: api::CallDetails, call: &api::CallCount) -> Self {
         let mut action = Vec::from_iter(details.operations.iter().map(describe));
         if action.is_empty() || !details.path.is_empty() {
             let target = if details.host.is_empty() {
@@ -64,7 +64,7 @@ impl DetailsView {
             .into_iter()
             .find(|it| !it.is_empty())
             .cloned();
-        let operation = |it: v1::CallOperation| OperationView {
+        let operation = |it: api::CallOperation| OperationView {
             name: it.name,
             inexact: it
                 .resources

@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, Kind};
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 
 use super::{listing::Listing, notes::Notes, read};
 use crate::output::Output;
@@ -22,8 +22,8 @@ const POLL_LIMIT: usize = 100_000;
 
 pub async fn run(
     client: &Client,
-    mut request: v1::ListCallsRequest,
-    filter: &v1::CallFilter,
+    mut request: api::ListCallsRequest,
+    filter: &api::CallFilter,
     listing: &Listing,
     output: Output,
 ) -> Result<(), Failure> {
@@ -77,7 +77,7 @@ struct Printed {
 
 impl Printed {
     /// Removes the records, gaps and unanswered nodes that an earlier poll has reported.
-    fn keep_new(&mut self, records: &mut Vec<v1::DetailedRecord>, notes: &mut Notes, now_ms: u64) {
+    fn keep_new(&mut self, records: &mut Vec<api::DetailedRecord>, notes: &mut Notes, now_ms: u64) {
         records.retain(|record| self.ids.insert(record.id.clone(), (now_ms, 0)).is_none());
         notes.gaps.retain_mut(|gap| {
             let Some((_, before)) = self.ids.insert(gap.id.clone(), (now_ms, gap.count)) else {
@@ -101,18 +101,18 @@ mod tests {
     fn overlapping_polls_print_each_record_and_each_lost_call_once() {
         let mut printed = Printed::default();
         let mut poll = |ids: &[&str], lost, now_ms| {
-            let record = |id: &&str| v1::DetailedRecord {
+            let record = |id: &&str| api::DetailedRecord {
                 id: (*id).to_owned(),
-                ..v1::DetailedRecord::default()
+                ..api::DetailedRecord::default()
             };
-            let mut page = v1::SearchCallsResponse {
+            let mut page = api::SearchCallsResponse {
                 records: ids.iter().map(record).collect(),
-                gaps: vec![v1::CallGap {
+                gaps: vec![api::CallGap {
                     count: lost,
-                    ..v1::CallGap::default()
+                    ..api::CallGap::default()
                 }],
                 unanswered_nodes: vec!["n2".to_owned()],
-                ..v1::SearchCallsResponse::default()
+                ..api::SearchCallsResponse::default()
             };
             let mut notes = Notes::default();
             notes.add(&page);

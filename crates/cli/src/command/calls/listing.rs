@@ -1,7 +1,7 @@
 //! Prints any number of records in bounded memory.
 
 use chancery_admin::Failure;
-use chancery_client::v1;
+use chancery_client::api;
 
 use super::{
     PAGE,
@@ -30,7 +30,7 @@ impl Listing {
         }
     }
 
-    pub fn add(&mut self, record: v1::DetailedRecord) -> Result<(), Failure> {
+    pub fn add(&mut self, record: api::DetailedRecord) -> Result<(), Failure> {
         if self.waiting.len() == PAGE {
             self.flush()?;
         }
@@ -56,11 +56,11 @@ impl Listing {
     }
 
     /// Prints a record at once, on a line of its own.
-    pub fn event(&self, record: v1::DetailedRecord) -> Result<(), Failure> {
+    pub fn event(&self, record: api::DetailedRecord) -> Result<(), Failure> {
         self.output.event(&self.view(record), &self.columns(true))
     }
 
-    fn view(&self, mut record: v1::DetailedRecord) -> RecordView {
+    fn view(&self, mut record: api::DetailedRecord) -> RecordView {
         // A search for changes also finds those of older gateways, which have no details.
         if self.is_by_details && record.details.is_none() {
             record.details.get_or_insert_default().is_change = true;

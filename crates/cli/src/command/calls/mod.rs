@@ -10,7 +10,7 @@ mod view;
 use std::{path::PathBuf, time::SystemTime};
 
 use chancery_admin::{Failure, caller::agent_id, time::Moment};
-use chancery_client::{Client, Error, v1};
+use chancery_client::{Client, Error, api};
 use chancery_credential::TokenId;
 use clap::{Args, ValueEnum};
 use prost::Message as _;
@@ -104,7 +104,7 @@ enum Outcome {
 
 pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
     let (mut request, filter) = (args.request(SystemTime::now())?, args.filter()?);
-    let is_by_details = filter != v1::CallFilter::default();
+    let is_by_details = filter != api::CallFilter::default();
     let (mut listing, mut summary) = (Listing::new(output, is_by_details), Summary::default());
     if args.follow {
         let client = connect(args, &mut request, output).await?;
@@ -165,14 +165,14 @@ pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
 /// Connects to the cluster, and fills in the request's `principal`.
 async fn connect(
     args: &CallsArgs,
-    request: &mut v1::ListCallsRequest,
+    request: &mut api::ListCallsRequest,
     output: Output,
 ) -> Result<Client, Failure> {
     let client = args.cluster.client()?;
     if let Some(agent) = &args.agent {
         request.principal = agent_id(&client, agent).await?;
     } else if let Some(person) = &args.person {
-        let platforms = client.list_platforms(v1::ListPlatformsRequest::default());
+        let platforms = client.send(api::ListPlatformsRequest::default());
         request.principal = person_id(&platforms.await?, person)?;
     }
     if args.agent.is_some() && is_unknown(&client, &request.principal).await {
@@ -188,21 +188,21 @@ async fn connect(
 /// Whether the cluster reports that no agent has this ID. That only merits a warning, because a
 /// removed agent's calls stay in the log.
 async fn is_unknown(client: &Client, id: &str) -> bool {
-    let request = v1::GetRequest {
+    let request = api::GetRequest {
         id: id.to_owned(),
-        ..v1::GetRequest::default()
+        ..api::GetRequest::default()
     };
-    let answer = client.get_agent(request).await;
+    let answer = client.send(request).await;
     answer.is_err_and(|error| error.reason() == Some(chancery_client::reasons::AGENT_UNKNOWN))
 }
 
 /// Passes up to `limit` matching records to `visit`, newest first.
 async fn read(
     client: &Client,
-    mut request: v1::ListCallsRequest,
-    filter: &v1::CallFilter,
+    mut request: api::ListCallsRequest,
+    filter: &api::CallFilter,
     limit: usize,
-    mut visit: impl FnMut(v1::DetailedRecord) -> Result<(), Failure>,
+    mut visit: impl FnMut(api::DetailedRecord) -> Result<(), Failure>,
 ) -> Result<Notes, Failure> {
     let mut notes = Notes::default();
     loop {
@@ -220,23 +220,23 @@ async fn read(
 
 async fn search(
     client: &Client,
-    request: &v1::ListCallsRequest,
-    filter: &v1::CallFilter,
-) -> Result<v1::SearchCallsResponse, Failure> {
-    let mut search = v1::SearchCallsRequest::default();
+    request: &api::ListCallsRequest,
+    filter: &api::CallFilter,
+) -> Result<api::SearchCallsResponse, Failure> {
+    let mut search = api::SearchCallsRequest::default();
     (search.query, search.filter) = (Some(request.clone()), Some(filter.clone()));
-    match client.search_calls(search).await {
+    match client.send(search).await {
         Err(error) if error.reason() == Some("METHOD_NOT_IN_TABLE") => {}
         answer => return Ok(answer?),
     }
-    if *filter != v1::CallFilter::default() {
+    if *filter != api::CallFilter::default() {
         return Err(Failure::refused(
             "the node runs an older release, which records no operations",
         )
         .next("upgrade the nodes, or leave out --changes, --operation and --resource"));
     }
-    let page = client.list_calls(request.clone()).await.map_err(failure)?;
-    v1::SearchCallsResponse::decode(page.encode_to_vec().as_slice()).map_err(Failure::local)
+    let page = client.send(request.clone()).await.map_err(failure)?;
+    api::SearchCallsResponse::decode(page.encode_to_vec().as_slice()).map_err(Failure::local)
 }
 
 fn failure(error: Error) -> Failure {
@@ -273,16 +273,18 @@ impl CallsArgs {
         hints.into_iter().filter(|it| it.0).map(|it| it.1)
     }
 
-    fn filter(&self) -> Result<v1::CallFilter, Failure> {
-        let mut filter = v1::CallFilter::default();
-        filter.only_changes = self.changes;
-        filter.operation = self.operation.clone().unwrap_or_default();
+    fn filter(&self) -> Result<api::CallFilter, Failure> {
+        let mut filter = api::CallFilter {
+            only_changes: self.changes,
+            operation: self.operation.clone().unwrap_or_default(),
+            ..Default::default()
+        };
         for text in &self.resource {
             let (name, value) = text.split_once('=').ok_or_else(|| {
                 Failure::usage("--resource needs a name and a value, such as repo=acme/app")
                     .next("`chancery connection operations NAME` lists the arguments")
             })?;
-            let mut resource = v1::CallResource::default();
+            let mut resource = api::CallResource::default();
             (resource.name, resource.value) = (name.to_owned(), value.to_owned());
             filter.resources.push(resource);
         }
@@ -290,7 +292,7 @@ impl CallsArgs {
     }
 
     /// Validates the filters and builds the search request. The caller fills in `principal`.
-    fn request(&self, now: SystemTime) -> Result<v1::ListCallsRequest, Failure> {
+    fn request(&self, now: SystemTime) -> Result<api::ListCallsRequest, Failure> {
         // The value is not repeated in the error: it may be a whole token.
         if (self.token.as_ref()).is_some_and(|id| id.parse::<TokenId>().is_err()) {
             return Err(Failure::usage("--token is not a token ID")
@@ -303,11 +305,11 @@ impl CallsArgs {
             return Err(Failure::usage("--until must be later than --since"));
         }
         let outcomes = self.outcome.iter().map(|outcome| match outcome {
-            Outcome::Accepted => v1::CallOutcome::Accepted,
-            Outcome::Refused => v1::CallOutcome::Refused,
-            Outcome::Throttled => v1::CallOutcome::Throttled,
+            Outcome::Accepted => api::CallOutcome::Accepted,
+            Outcome::Refused => api::CallOutcome::Refused,
+            Outcome::Throttled => api::CallOutcome::Throttled,
         });
-        Ok(v1::ListCallsRequest {
+        Ok(api::ListCallsRequest {
             token_id: self.token.clone().unwrap_or_default(),
             audience: match &self.connection {
                 Some(name) => chancery_connection::audience(name.trim_start_matches("connection:")),
@@ -317,7 +319,7 @@ impl CallsArgs {
             outcomes: outcomes.map(i32::from).collect(),
             since_ms,
             until_ms,
-            ..v1::ListCallsRequest::default()
+            ..api::ListCallsRequest::default()
         })
     }
 }

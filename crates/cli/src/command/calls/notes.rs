@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chancery_admin::time::Moment;
 use chancery_calls::MAX_GAPS;
-use chancery_client::v1;
+use chancery_client::api;
 use serde::Serialize;
 
 #[derive(Default, Serialize)]
@@ -33,7 +33,7 @@ pub struct GapView {
 }
 
 impl Notes {
-    pub fn add(&mut self, page: &v1::SearchCallsResponse) {
+    pub fn add(&mut self, page: &api::SearchCallsResponse) {
         self.records += page.records.len();
         self.began_ms.get_or_insert(page.now_ms);
         if let Some(calls) = page.records.last().and_then(|it| it.calls.as_ref()) {
@@ -43,7 +43,7 @@ impl Notes {
         self.add_gaps(&page.gaps);
     }
 
-    pub fn add_gaps(&mut self, gaps: &[v1::CallGap]) {
+    pub fn add_gaps(&mut self, gaps: &[api::CallGap]) {
         self.gaps.extend(gaps.iter().map(|gap| GapView {
             id: gap.id.clone(),
             time: Moment::format(gap.time_ms),

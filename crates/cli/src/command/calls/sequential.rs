@@ -4,7 +4,7 @@ use std::{io, path::PathBuf, time::Duration};
 
 use chancery_admin::{Failure, Kind};
 use chancery_calls::{Query, Tail, has_segments, merge_reads, read_log};
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_records::{inherited_directory, inherited_nodes};
 
 use super::{
@@ -22,15 +22,15 @@ const LEEWAY_MS: u64 = 300_000;
 
 pub async fn follow(
     client: &Client,
-    request: v1::ListCallsRequest,
-    filter: &v1::CallFilter,
+    request: api::ListCallsRequest,
+    filter: &api::CallFilter,
     listing: &Listing,
     output: Output,
 ) -> Result<(), Failure> {
     let now_ms = read(
         client,
-        v1::ListCallsRequest::default(),
-        &v1::CallFilter::default(),
+        api::ListCallsRequest::default(),
+        &api::CallFilter::default(),
         1,
         |_| Ok(()),
     )
@@ -44,7 +44,7 @@ pub async fn follow(
     let query = query_of(&request, filter)?;
     let (mut unanswered, mut is_down) = (Vec::new(), false);
     loop {
-        let response = match client.read_call_logs(next(&tail, &query)).await {
+        let response = match client.send(next(&tail, &query)).await {
             Ok(response) => response,
             Err(error)
                 if matches!(
@@ -95,7 +95,7 @@ pub fn archives(
     directories: &[PathBuf],
     query: &Query,
     agent: Option<&str>,
-    mut visit: impl FnMut(v1::DetailedRecord) -> Result<(), Failure>,
+    mut visit: impl FnMut(api::DetailedRecord) -> Result<(), Failure>,
 ) -> Result<Notes, Failure> {
     let unreadable = |directory: &PathBuf, error: io::Error| {
         Failure::local(format_args!(
@@ -120,7 +120,7 @@ pub fn archives(
         );
         logs.push(directory.clone());
     }
-    let is_wanted = |record: &v1::DetailedRecord| {
+    let is_wanted = |record: &api::DetailedRecord| {
         let mut chain = record
             .token
             .iter()
@@ -160,12 +160,15 @@ pub fn archives(
 }
 
 /// The filters, without the default period of an hour.
-pub fn query_of(request: &v1::ListCallsRequest, filter: &v1::CallFilter) -> Result<Query, Failure> {
+pub fn query_of(
+    request: &api::ListCallsRequest,
+    filter: &api::CallFilter,
+) -> Result<Query, Failure> {
     let query = Query::new(request.clone(), 0).map_err(Failure::usage)?;
     Ok(query.with_filter(filter.clone()))
 }
 
-fn next(tail: &Tail, query: &Query) -> v1::ReadCallLogsRequest {
+fn next(tail: &Tail, query: &Query) -> api::ReadCallLogsRequest {
     let mut request = tail.request();
     query.required_text().clone_into(&mut request.containing);
     request

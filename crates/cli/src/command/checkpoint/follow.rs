@@ -7,8 +7,8 @@ use std::{
 };
 
 use chancery_admin::{Failure, time::DurationArg};
-use chancery_admission::{create_private_directory, replace_public};
 use chancery_client::Client;
+use chancery_files::managed::{create_private_directory, replace_public};
 use chancery_transparency::{Checkpoint, Note, Untrusted};
 use clap::Args;
 use serde::Serialize;
@@ -150,7 +150,7 @@ fn last(directory: &Path) -> Result<Option<(Note, Checkpoint)>, Failure> {
     if !path.exists() {
         return Ok(None);
     }
-    let text = chancery_admission::read(&path)?;
+    let text = chancery_files::managed::read(&path)?;
     let read = text.parse::<Note>().and_then(|note| {
         let checkpoint = note.text.parse()?;
         Ok((note, checkpoint))

@@ -70,7 +70,7 @@ fn keys_of_all(signed: &Signed) -> Result<&LogKeys, Failure> {
 
 /// Reads the nodes' public keys from a saved output of `chancery checkpoint keys`.
 pub fn read_keys(path: &Path) -> Result<LogKeys, Failure> {
-    let text = chancery_admission::read(path)?;
+    let text = chancery_files::managed::read(path)?;
     text.parse().map_err(|error| {
         Failure::local(format_args!("`{}` cannot be used: {error}", path.display()))
             .next("use the output of `chancery checkpoint keys` as the key file")

@@ -2,7 +2,7 @@
 //! can sign for another.
 
 use chancery_admin::Failure;
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_transparency::{Checkpoint, Hash, LogKeys, Malformed, Note, TreeHead};
 
 /// What a node is asked to prove with its checkpoint.
@@ -41,16 +41,16 @@ pub async fn signed_by_all(
     nodes: &[(String, Client)],
     wanted: CheckpointQuery,
 ) -> Result<Signed, Failure> {
-    let mut signed: Option<(Signed, v1::GetCheckpointRequest)> = None;
+    let mut signed: Option<(Signed, api::GetCheckpointRequest)> = None;
     let (mut silent, mut last) = (Vec::new(), None);
     for (node, client) in nodes {
         let request = match &signed {
             Some((_, request)) => request.clone(),
-            None => v1::GetCheckpointRequest {
+            None => api::GetCheckpointRequest {
                 extends: wanted.extends,
                 head: wanted.head,
                 min_revision: wanted.since.clone(),
-                ..v1::GetCheckpointRequest::default()
+                ..api::GetCheckpointRequest::default()
             },
         };
         let answer = ask(client, &request).await;
@@ -65,10 +65,10 @@ pub async fn signed_by_all(
         let own = read(&answer).map_err(|error| unusable(node, &error))?;
         match &mut signed {
             None => {
-                let request = v1::GetCheckpointRequest {
+                let request = api::GetCheckpointRequest {
                     min_revision: answer.consistency_token,
                     size: own.tree.size,
-                    ..v1::GetCheckpointRequest::default()
+                    ..api::GetCheckpointRequest::default()
                 };
                 signed = Some((own, request));
             }
@@ -102,13 +102,13 @@ pub async fn signed_by_all(
 
 pub async fn ask(
     client: &Client,
-    request: &v1::GetCheckpointRequest,
-) -> Result<v1::GetCheckpointResponse, Failure> {
-    Ok(client.get_checkpoint(request.clone()).await?)
+    request: &api::GetCheckpointRequest,
+) -> Result<api::GetCheckpointResponse, Failure> {
+    Ok(client.send(request.clone()).await?)
 }
 
 /// Reads an answer, and verifies that it is signed by the key that it names.
-fn read(answer: &v1::GetCheckpointResponse) -> Result<Signed, String> {
+fn read(answer: &api::GetCheckpointResponse) -> Result<Signed, String> {
     let text = |error: Malformed| error.to_string();
     let note: Note = answer.checkpoint.parse().map_err(text)?;
     let mut keys = LogKeys::default();

@@ -16,7 +16,7 @@ use chancery_admin::{
     Failure,
     connection::{Registry, accounts::Revocation},
 };
-use chancery_client::v1;
+use chancery_client::api;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -37,12 +37,13 @@ pub enum ConnectionCommand {
     /// the connection. It needs the admin role.
     ///
     /// With a provider, gateways fetch a short-lived credential for each agent, and the command
-    /// prints what to configure at the provider. To change a setting, repeat the command with
-    /// --replace. Another kind of provider needs another name.
-    ///
-    /// With --login, you sign in with OAuth in a browser, and gateways keep the tokens refreshed.
-    #[command(after_help = options::settings_help())]
+    /// prints what to configure at the provider.
+    #[command(help_template = options::HELP_TEMPLATE, after_help = options::settings_help())]
     Add(Box<put::AddArgs>),
+    /// Replace a connection's hosts, settings and secret. Give all options again, as for `add`
+    ///
+    /// Another kind of provider needs another name.
+    Update(Box<put::AddArgs>),
     /// Check that every gateway can get a credential for an agent
     ///
     /// The command enrols a temporary instance of the agent, as `chancery agent run` does. Each
@@ -109,7 +110,8 @@ pub struct RemoveArgs {
 impl ConnectionCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
-            Self::Add(args) => put::add(args, output).await,
+            Self::Add(args) => put::add(args, false, output).await,
+            Self::Update(args) => put::add(args, true, output).await,
             Self::Test(args) => test_command::run(args, output).await,
             Self::Rotate(args) => put::rotate(args, output).await,
             Self::Login(args) => put::login(args, output).await,
@@ -129,9 +131,10 @@ async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.write.stop(&args.cluster, output);
     let call = |meta| {
-        client.remove_connection(v1::RemoveConnectionRequest {
+        client.send(api::RemoveConnectionRequest {
             meta,
             name: args.name.clone(),
+            ..Default::default()
         })
     };
     let is_gone = async || {

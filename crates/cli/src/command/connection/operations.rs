@@ -9,7 +9,7 @@ use chancery_admin::{
         operations::{api_of, read_routes},
     },
 };
-use chancery_client::{ToolLimit, v1};
+use chancery_client::{RuleText, api};
 use chancery_connection::{operations::Api, rule_from_message};
 use clap::Args;
 use serde_json::{Value, json};
@@ -92,7 +92,7 @@ fn views(api: &Api) -> Vec<Value> {
         let limited = it
             .rules
             .iter()
-            .filter_map(|it| rule_from_message(&it.parse::<ToolLimit>().ok()?.0));
+            .filter_map(|it| rule_from_message(&it.parse::<RuleText>().ok()?.0));
         let named = limited.flat_map(|rule| {
             api.definitions()
                 .filter(move |it| rule.names_operation(&it.name))
@@ -181,9 +181,9 @@ pub async fn routes(args: &RoutesArgs, output: Output) -> Result<(), Failure> {
     };
     let api = api_of(spec, &routes)?;
     let write = args.write.request()?;
-    let mut request = v1::PutRoutesRequest::default();
+    let mut request = api::PutRoutesRequest::default();
     (request.meta, request.connection, request.routes) = (write.meta(), name.clone(), routes);
-    let committed = write.send(client.put_routes(request)).await?.committed;
+    let committed = write.send(client.send(request)).await?.committed;
     let committed = write.committed(committed).await?;
     let changed = Registry::read(&client, committed.consistency_token.clone()).await?;
     let gateways = delivery::wait(&changed, &[name.as_str()]).await;

@@ -7,15 +7,33 @@ use chancery_admin::{
     connection::definition::{Definition, Upstream, presets},
 };
 use chancery_connection::{
-    PLAIN_HTTP_PREFIX, Target,
+    ApiKind, PLAIN_HTTP_PREFIX, Target,
     provider::{Kind, aws_domain, is_aws_region},
 };
-use clap::Args;
+use clap::{
+    Args,
+    builder::{PossibleValuesParser, TypedValueParser},
+};
 
 use super::secret::is_secret_name;
 
 /// The placeholder in a preset's hosts for the domain of the setting `region`.
 const REGION: &str = "REGION.amazonaws.com";
+
+/// The help of `connection add`, which begins with the common cases.
+pub const HELP_TEMPLATE: &str = "\
+Common cases (the command asks for the secret, unless you give --secret-file):
+  chancery connection add openai --preset openai        # or anthropic, gemini, github, slack
+  chancery connection add docs --preset mcp --url https://mcp.example.com/mcp
+  chancery connection add notes --preset mcp --url https://mcp.example.com/mcp --login
+  chancery connection add local --preset openai-compatible --url http://HOST:8080/v1 --no-secret
+  chancery connection add billing --host api.billing.example --header 'X-Api-Key: {}'
+`chancery connection presets` lists the presets. Most connections need no other option.
+
+{about-with-newline}
+{usage-heading} {usage}
+
+{all-args}{after-help}";
 
 /// The description of an API.
 #[derive(Debug, Args)]
@@ -75,14 +93,28 @@ pub struct ApiArgs {
     /// Path that the base URL ends in, such as `/v1`
     #[arg(long, value_name = "PATH")]
     base_url_path: Option<String>,
-    /// Format of the gateway's refusals, so that the API's clients show the message
+    /// Kind of API, which decides the operations that grants can name, and whether budgets treat it as
+    /// a model API [default: the preset's, or else that of --error-format or of a well-known host]
+    #[arg(long, value_name = "KIND", value_parser = api_kinds())]
+    api_kind: Option<ApiKind>,
+    /// Format of the gateway's refusals, so that the API's clients show the message [default: that of
+    /// the preset or of --api-kind]
     #[arg(long, value_name = "FORMAT", value_parser = ["openai", "anthropic", "gemini", "github", "slack", "aws", "plain"])]
     error_format: Option<String>,
+}
+
+fn api_kinds() -> impl TypedValueParser<Value = ApiKind> {
+    PossibleValuesParser::new(ApiKind::ALL.map(ApiKind::name))
+        .try_map(|name| name.parse::<ApiKind>())
 }
 
 impl ApiArgs {
     pub fn definition(&self) -> Result<Definition, Failure> {
         let mut api = self.preset()?;
+        let preset_format = api.error_format.clone();
+        if let Some(kind) = self.api_kind {
+            kind.error_format().clone_into(&mut api.error_format);
+        }
         api.settings = self.settings()?;
         api.no_secret = self.no_secret;
         let region = api.settings.get("region").cloned();
@@ -135,6 +167,12 @@ impl ApiArgs {
             api.base_url_path.clone_from(&api.mcp_path);
         }
         api.upstreams = self.upstreams(hosts, &api.upstreams)?;
+        // `--error-format` never changes the kind that a preset has.
+        let implied = api.kind_with(match preset_format.as_str() {
+            "" => &api.error_format,
+            format => format,
+        });
+        api.api_kind = self.api_kind.unwrap_or(implied).to_string();
         Ok(api)
     }
 
@@ -344,7 +382,7 @@ fn may_have_secret(query: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::v1;
+    use chancery_client::api;
     use clap::Parser;
 
     use chancery_admin::connection::definition::{credential_of, host_of, hosts_of, settings_of};
@@ -357,15 +395,44 @@ mod tests {
         api: ApiArgs,
     }
 
-    fn spec(options: &str) -> Result<v1::ConnectionSpec, String> {
+    fn spec(options: &str) -> Result<api::ConnectionSpec, String> {
         let line = Line::try_parse_from(format!("add {options}").split_whitespace());
         let definition = line.map_err(|it| it.to_string())?.api.definition();
         definition.map_err(|it| it.to_text())?.spec("api")
     }
 
     fn upstreams(options: &str) -> Vec<String> {
-        let shown = |it: &v1::Upstream| format!("{} {}", host_of(it), credential_of(it));
+        let shown = |it: &api::Upstream| format!("{} {}", host_of(it), credential_of(it));
         spec(options).unwrap().upstreams.iter().map(shown).collect()
+    }
+
+    #[test]
+    fn the_kind_is_stated_only_if_the_error_format_would_imply_another() {
+        let local = "--url http://llm.test:8080 --no-secret";
+        for (options, stated, format) in [
+            ("--preset openai-compatible", None, "openai"),
+            (
+                "--preset openai-compatible --error-format plain",
+                Some("openai"),
+                "",
+            ),
+            ("--preset openai-compatible --api-kind http", None, ""),
+            ("--error-format github", None, "github"),
+            ("--api-kind github", None, "github"),
+            ("--api-kind model", Some("model"), ""),
+        ] {
+            let spec = spec(&format!("{options} {local}")).unwrap();
+            assert_eq!(
+                (spec.api_kind.as_deref(), &*spec.error_format),
+                (stated, format),
+                "{options}"
+            );
+        }
+        assert!(
+            spec(&format!("--api-kind mcp {local}"))
+                .unwrap_err()
+                .contains("MCP path")
+        );
     }
 
     #[test]
@@ -399,7 +466,7 @@ mod tests {
             ["s3.eu-west-1.amazonaws.com", "sts.eu-west-1.amazonaws.com"]
         );
         assert_eq!(
-            settings_of(&aws)[3..],
+            settings_of(&aws)[4..],
             [
                 "provider aws at https://sts.eu-west-1.amazonaws.com/",
                 "region=eu-west-1",
@@ -413,7 +480,7 @@ mod tests {
         let aws = "--preset aws --set role-arn=arn:aws-cn:iam::123456789012:role/a";
         let aws = spec(&format!("{aws} --set region=cn-north-1")).unwrap();
         assert_eq!(hosts_of(&aws)[0], "s3.cn-north-1.amazonaws.com.cn");
-        assert!(settings_of(&aws)[3].ends_with("https://sts.cn-north-1.amazonaws.com.cn/"));
+        assert!(settings_of(&aws)[4].ends_with("https://sts.cn-north-1.amazonaws.com.cn/"));
         let bedrock = spec("--preset bedrock --set region=eusc-de-east-1").unwrap();
         assert_eq!(
             hosts_of(&bedrock),

@@ -13,7 +13,7 @@ use chancery_admin::{
     is_unsupported,
     write::{CommittedView, SECOND_PERSON_NEEDED},
 };
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_connection::{
     PublicSealingKey,
     account::{Binding, has_account},
@@ -115,7 +115,7 @@ impl SealingArgs {
     /// The key to seal to, or `None` if the connection has neither a secret nor an account.
     fn key_for(
         &self,
-        spec: &v1::ConnectionSpec,
+        spec: &api::ConnectionSpec,
         cluster: &ClusterAccess,
     ) -> Result<Option<PublicSealingKey>, Failure> {
         match has_secret(spec) || has_account(spec) {
@@ -128,9 +128,9 @@ impl SealingArgs {
         &self,
         key: &PublicSealingKey,
         trust_domain: &str,
-        spec: &v1::ConnectionSpec,
+        spec: &api::ConnectionSpec,
         output: Output,
-    ) -> Result<v1::SealedSecret, Failure> {
+    ) -> Result<api::SealedSecret, Failure> {
         let secret = self.secret.read(spec)?;
         if let Some(why) = doubt(&secret) {
             output.note_always(&format!(
@@ -164,7 +164,9 @@ const COLUMNS: [Column; 6] = [
     ("consistency token", "/committed/consistency_token"),
 ];
 
-pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
+/// Runs `connection add`, or `connection update`, for which the connection must exist.
+pub async fn add(args: &AddArgs, is_update: bool, output: Output) -> Result<(), Failure> {
+    let replaces = args.replace || is_update;
     args.sealing.secret.refuse_arguments()?;
     let mut entry = args.api.definition()?;
     match args.api.login {
@@ -182,9 +184,12 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let key = args.sealing.key_for(&spec, &args.cluster)?;
     let mut change = Change::begin(&args.sealing, &args.write, &args.cluster).await?;
     change.browser = args.api.login.then_some(&args.browser);
+    if is_update {
+        change.registry.get(&args.name)?;
+    }
     let exists = change.registry.find(&args.name).is_some();
     // A retry with `--request-id` may have been applied already, and must still return its result.
-    if exists && !args.replace && !args.write.request()?.is_repeated() {
+    if exists && !replaces && !args.write.request()?.is_repeated() {
         return Err(
             Failure::refused(format_args!("connection `{}` already exists", args.name)).next(
                 "`chancery connection rotate` replaces its secret, and `chancery connection login` \
@@ -213,7 +218,7 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
         );
     }
     let setup = Setup::read(&change.client, &spec).await?;
-    let mut view = change.put(&spec, key, args.replace, output).await?;
+    let mut view = change.put(&spec, key, replaces, output).await?;
     (view.granted_to, view.setup) = (granted_to, setup);
     output.record(&view, &COLUMNS)?;
     view.setup.iter().try_for_each(|it| it.print(output))?;
@@ -229,7 +234,7 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// Reports the settings that a replacement changes, because omitted options are not carried over.
-fn note_differences(previous: &v1::ConnectionSpec, spec: &v1::ConnectionSpec, output: Output) {
+fn note_differences(previous: &api::ConnectionSpec, spec: &api::ConnectionSpec, output: Output) {
     let (previous, new) = (settings_of(previous), settings_of(spec));
     for (verb, these, others) in [("removes", &previous, &new), ("adds", &new, &previous)] {
         for setting in these.iter().filter(|it| !others.contains(it)) {
@@ -364,10 +369,10 @@ impl<'a> Change<'a> {
     /// `key`, or it looks retired.
     async fn seal(
         &self,
-        spec: &v1::ConnectionSpec,
+        spec: &api::ConnectionSpec,
         key: &PublicSealingKey,
         output: Output,
-    ) -> Result<v1::SealedSecret, Failure> {
+    ) -> Result<api::SealedSecret, Failure> {
         let (registry, source) = (&self.registry, &self.sealing.key);
         delivery::require_key(&delivery::probe(&registry.gateways).await, &key.id())?;
         source.require_current(key, registry, &spec.name).await?;
@@ -412,8 +417,8 @@ impl<'a> Change<'a> {
         if !matches!(&*failure.reason, "CONNECTION_INVALID" | "INVALID_FIELD") {
             return failure;
         }
-        let request = v1::ListRequirementsRequest::default();
-        match self.client.list_requirements(request).await {
+        let request = api::ListRequirementsRequest::default();
+        match self.client.send(request).await {
             Err(error) if is_unsupported(&error) => failure.next(
                 "this node runs an earlier release, which lacks some presets and options. If the \
                  values are right, upgrade every node and run `chancery cluster upgrade`",
@@ -425,11 +430,12 @@ impl<'a> Change<'a> {
     /// Seals the secret if there is a key, sends the connection, and waits for the gateways.
     async fn put(
         &self,
-        spec: &v1::ConnectionSpec,
+        spec: &api::ConnectionSpec,
         key: Option<PublicSealingKey>,
         replaces: bool,
         output: Output,
     ) -> Result<PutView, Failure> {
+        self.registry.check_supports(spec)?;
         let key_id = key.as_ref().map(|key| key.id());
         let secret = match &key {
             Some(key) => Some(self.seal(spec, key, output).await?),
@@ -438,13 +444,15 @@ impl<'a> Change<'a> {
         let previous = self.registry.find(&spec.name).filter(|_| replaces);
         // Request IDs expire, so this one is generated after prompting for the secret.
         let write = self.write.request()?;
-        let request = v1::PutConnectionRequest {
+        let request = api::PutConnectionRequest {
             meta: write.meta(),
             spec: Some(spec.clone()),
             secret,
             replaces_revision: previous.map_or(0, |it| it.changed_revision),
+            may_unset_api_kind: Some(true),
+            ..Default::default()
         };
-        let sent = write.send(self.client.put_connection(request)).await;
+        let sent = write.send(self.client.send(request)).await;
         if (sent.as_ref().err()).is_none_or(|it| it.reason == SECOND_PERSON_NEEDED) {
             if let Some(key) = &key {
                 sealing_key::remember(self.cluster, key, output);

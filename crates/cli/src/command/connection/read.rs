@@ -10,8 +10,8 @@ use chancery_admin::{
     },
     time::instant,
 };
-use chancery_client::v1;
-use chancery_connection::audience;
+use chancery_client::api;
+use chancery_connection::{ApiKind, api_kind, audience};
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
@@ -46,6 +46,7 @@ struct ConnectionView {
     name: String,
     audience: String,
     kind: &'static str,
+    api_kind: String,
     hosts: Vec<String>,
     upstreams: Vec<UpstreamView>,
     mcp_path: String,
@@ -84,7 +85,7 @@ struct UpstreamView {
 
 const LIST_COLUMNS: [Column; 5] = [
     ("name", "/name"),
-    ("kind", "/kind"),
+    ("kind", "/api_kind"),
     ("provider", "/provider"),
     ("hosts", "/hosts"),
     ("sealing key", "/sealing_key_id"),
@@ -92,7 +93,7 @@ const LIST_COLUMNS: [Column; 5] = [
 
 const COLUMNS: [Column; 18] = [
     ("audience", "/audience"),
-    ("kind", "/kind"),
+    ("kind", "/api_kind"),
     ("provider", "/provider"),
     ("account", "/account/state"),
     ("last failure", "/account/detail"),
@@ -118,12 +119,12 @@ const PRESET_COLUMNS: [Column; 4] = [
     ("variables", "/variables"),
 ];
 
-impl From<&v1::Connection> for ConnectionView {
-    fn from(connection: &v1::Connection) -> Self {
+impl From<&api::Connection> for ConnectionView {
+    fn from(connection: &api::Connection) -> Self {
         let spec = connection.spec.clone().unwrap_or_default();
-        let hosts = hosts_of(&spec);
+        let (hosts, kind) = (hosts_of(&spec), api_kind(&spec));
         // Exhaustive destructuring makes the compiler flag a new field that is not displayed.
-        let v1::ConnectionSpec {
+        let api::ConnectionSpec {
             name,
             upstreams,
             mcp_path,
@@ -133,6 +134,7 @@ impl From<&v1::Connection> for ConnectionView {
             base_url_variable,
             base_url_path,
             provider,
+            api_kind: stated_kind,
         } = spec;
         let settings = provider.as_ref().map(|provider| {
             let settings = provider.settings.iter().cloned();
@@ -146,7 +148,8 @@ impl From<&v1::Connection> for ConnectionView {
         Self {
             audience: audience(&name),
             name,
-            kind: if mcp_path.is_empty() { "http" } else { "mcp" },
+            kind: if kind == ApiKind::Mcp { "mcp" } else { "http" },
+            api_kind: stated_kind.unwrap_or_else(|| kind.to_string()),
             hosts,
             upstreams: upstreams.collect(),
             mcp_path,
@@ -174,8 +177,8 @@ impl ConnectionView {
             self.sealing_key_id = account.tokens.as_ref().map(|it| it.key_id.clone());
             self.account = Some(AccountView {
                 state: match account.state() {
-                    v1::AccountState::SignedIn => "signed in",
-                    v1::AccountState::Refreshing => "refreshing",
+                    api::AccountState::SignedIn => "signed in",
+                    api::AccountState::Refreshing => "refreshing",
                     _ => "sign-in needed",
                 },
                 detail: Some(account.detail.clone()).filter(|it| !it.is_empty()),

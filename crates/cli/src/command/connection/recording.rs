@@ -4,7 +4,7 @@ use chancery_admin::{
     Failure,
     connection::{Registry, delivery},
 };
-use chancery_client::v1;
+use chancery_client::api;
 use clap::Args;
 use serde_json::json;
 
@@ -59,10 +59,10 @@ pub async fn run(args: &RecordingArgs, output: Output) -> Result<(), Failure> {
     settings.paths = args.paths.unwrap_or(settings.paths);
     settings.required = args.required.unwrap_or(settings.required);
     let write = args.write.request()?;
-    let mut request = v1::PutRecordingRequest::default();
+    let mut request = api::PutRecordingRequest::default();
     (request.meta, request.connection, request.recording) =
         (write.meta(), name.clone(), Some(settings));
-    let committed = write.send(client.put_recording(request)).await?.committed;
+    let committed = write.send(client.send(request)).await?.committed;
     let committed = write.committed(committed).await?;
     let changed = Registry::read(&client, committed.consistency_token.clone()).await?;
     let gateways = delivery::wait(&changed, &[name.as_str()]).await;

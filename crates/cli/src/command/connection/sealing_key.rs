@@ -7,8 +7,8 @@ use chancery_admin::{
     ClusterAccess, Failure,
     connection::{Registry, delivery},
 };
-use chancery_admission::{read, replace_public};
 use chancery_connection::PublicSealingKey;
+use chancery_files::managed::{read, replace_public};
 use clap::Args;
 
 use crate::output::Output;

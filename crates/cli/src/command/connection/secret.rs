@@ -9,9 +9,9 @@ use std::{
 };
 
 use chancery_admin::{Failure, connection::definition::header_name};
-use chancery_client::v1::{self, upstream::Credential};
+use chancery_client::api::{self, upstream::Credential};
 use chancery_connection::{
-    MAX_SECRET_BYTES,
+    ApiKind, MAX_SECRET_BYTES, api_kind,
     provider::{self, Kind},
     secret_count, secret_indexes,
 };
@@ -63,7 +63,7 @@ impl SecretArgs {
     }
 
     /// Reads and validates the secret from `--secret-file`, a prompt or standard input.
-    pub fn read(&self, spec: &v1::ConnectionSpec) -> Result<Zeroizing<String>, Failure> {
+    pub fn read(&self, spec: &api::ConnectionSpec) -> Result<Zeroizing<String>, Failure> {
         if Kind::of(spec) == Some(Kind::GitHubApp) {
             return self.private_key(&spec.name);
         }
@@ -78,7 +78,7 @@ impl SecretArgs {
                     1 => "the secret".to_owned(),
                     _ => format!("secret {}", index + 1),
                 };
-                let is_mcp = !spec.mcp_path.is_empty() && spec.provider.is_none();
+                let is_mcp = api_kind(spec) == ApiKind::Mcp && spec.provider.is_none();
                 let next = match is_mcp && part.is_empty() {
                     true => "give the server's key or, if it uses OAuth, run `chancery connection add` with --login",
                     false => "give only the secret, as its provider shows it; nothing was changed",
@@ -92,7 +92,7 @@ impl SecretArgs {
     /// Reads a secret for each of several headers.
     fn header_secrets(
         &self,
-        spec: &v1::ConnectionSpec,
+        spec: &api::ConnectionSpec,
         count: usize,
     ) -> Result<Vec<Zeroizing<String>>, Failure> {
         let header = |index: usize| header_name(secret_indexes(spec).find(|it| it.1 == index)?.0);
@@ -164,7 +164,7 @@ impl SecretArgs {
 }
 
 /// Why the upstreams cannot be sent this secret. The reason quotes no part of it.
-fn check(secret: &str, index: usize, spec: &v1::ConnectionSpec) -> Result<(), String> {
+fn check(secret: &str, index: usize, spec: &api::ConnectionSpec) -> Result<(), String> {
     if secret.is_empty() {
         return Err("is empty".to_owned());
     } else if secret.len() > MAX_SECRET_BYTES {
@@ -279,14 +279,14 @@ mod tests {
         }
     }
 
-    fn read(saved: &[u8], spec: &v1::ConnectionSpec) -> Result<String, String> {
+    fn read(saved: &[u8], spec: &api::ConnectionSpec) -> Result<String, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), saved).unwrap();
         let secret = from(file.path()).read(spec);
         secret.map(|it| it.to_string()).map_err(|it| it.to_text())
     }
 
-    fn openai() -> v1::ConnectionSpec {
+    fn openai() -> api::ConnectionSpec {
         presets().unwrap()["openai"].connection.spec("a").unwrap()
     }
 

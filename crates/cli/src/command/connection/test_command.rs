@@ -6,7 +6,7 @@ use chancery_admin::{
     ClusterAccess, Failure,
     connection::{Registry, grants},
 };
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_connection::{ConnectionTest, audience};
 use chancery_supervisor::{EnrolmentOptions, as_instance, describe};
 use clap::Args;
@@ -94,9 +94,9 @@ async fn test(agent: &Client, args: &TestArgs) -> Result<Vec<TestView>, Failure>
     let registry = Registry::read(agent, String::new()).await?;
     // An agent is shown only the connections that its grants name.
     if registry.find(name).is_none() {
-        let spec = v1::ConnectionSpec {
+        let spec = api::ConnectionSpec {
             name: name.clone(),
-            ..v1::ConnectionSpec::default()
+            ..api::ConnectionSpec::default()
         };
         return Err(Failure::refused(format_args!(
             "there is no connection `{name}` for which `{}` has a grant",

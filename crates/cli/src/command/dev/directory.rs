@@ -41,7 +41,7 @@ impl DevDirectory {
     }
 
     pub(super) fn create(&self) -> Result<(), Failure> {
-        chancery_admission::create_private_directory(&self.path)?;
+        chancery_files::managed::create_private_directory(&self.path)?;
         let ignore = self.path.join(".gitignore");
         if !ignore.exists() {
             std::fs::write(ignore, GITIGNORE).map_err(Failure::local)?;

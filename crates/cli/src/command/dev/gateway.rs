@@ -16,7 +16,7 @@ use chancery_admin::{
     time::DurationArg,
     write::WriteRequest,
 };
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_connection::GatewayStatus;
 use clap::Args;
 use parking_lot::Mutex;
@@ -115,7 +115,7 @@ impl DevGateway {
             let staging = tempfile::tempdir_in(&dev.path).map_err(Failure::local)?;
             let staged = staging.path().join("gateway");
             directory::create(&staged, &cluster, None)?;
-            chancery_admission::rename_durably(&staged, &path).map_err(Failure::local)?;
+            chancery_files::durable::rename(&staged, &path).map_err(Failure::local)?;
         }
         if is_wanted && !dev.profile().join(sealing_key::FILE).exists() {
             let key = sealing_key::from_file(&path.join(sealing_key::FILE))?;
@@ -201,7 +201,7 @@ impl DevGateway {
         &self,
         client: &Client,
         directory: &Path,
-    ) -> Result<(v1::Gateway, SocketAddr), Failure> {
+    ) -> Result<(api::Gateway, SocketAddr), Failure> {
         let identity = read_identity(&directory.join(IDENTITY_FILE))?;
         let gateways = Registry::read(client, String::new()).await?.gateways;
         let known = gateways.iter().find(|it| it.name == NAME);
@@ -213,20 +213,21 @@ impl DevGateway {
                 .and_then(|listener| listener.local_addr())
                 .map_err(Failure::local)?,
         };
-        let gateway = v1::Gateway {
+        let gateway = api::Gateway {
             name: NAME.to_owned(),
             key_thumbprints: vec![identity.key_thumbprint().to_string()],
             addresses: vec![address.to_string()],
         };
         if known != Some(&gateway) {
             let write = WriteRequest::step("chancery dev")?;
-            let request = v1::PutGatewayRequest {
+            let request = api::PutGatewayRequest {
                 meta: write.meta(),
                 name: gateway.name.clone(),
                 public_keys: vec![identity.public_key().to_vec()],
                 addresses: gateway.addresses.clone(),
+                ..Default::default()
             };
-            write.send(client.put_gateway(request)).await?;
+            write.send(client.send(request)).await?;
         }
         Ok((gateway, address))
     }
@@ -255,7 +256,7 @@ impl DevGateway {
     }
 }
 
-async fn until_ready(gateway: &v1::Gateway, address: SocketAddr) {
+async fn until_ready(gateway: &api::Gateway, address: SocketAddr) {
     let address = address.to_string();
     while !(GatewayStatus::fetch(gateway, &address).await).is_ok_and(|status| status.ready) {
         sleep(POLL_INTERVAL).await;

@@ -3,8 +3,8 @@
 use std::{fs, path::PathBuf, str::FromStr, time::Duration};
 
 use chancery_admin::Failure;
-use chancery_admission::{read, replace_public};
-use chancery_backup::{BackupError, S3Location};
+use chancery_files::managed::{read, replace_public};
+use chancery_s3::{LocationError, Object as S3Location};
 
 const CACHE_CONTROL: &str = "public, max-age=60";
 /// How long a bucket may take for one document, including retries.
@@ -56,7 +56,7 @@ impl Destination {
     }
 }
 
-async fn in_time<T>(request: impl Future<Output = Result<T, BackupError>>) -> Result<T, Failure> {
+async fn in_time<T>(request: impl Future<Output = Result<T, LocationError>>) -> Result<T, Failure> {
     match tokio::time::timeout(TIMEOUT, request).await {
         Ok(answer) => answer.map_err(Failure::local),
         Err(_) => Err(Failure::local(format_args!(

@@ -2,12 +2,12 @@
 
 use std::{cmp::Reverse, net::IpAddr};
 
+use api::issuer::State;
 use chancery_admin::Failure;
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_credential::{Jwks, P256PublicKey, TokenKey};
 use reqwest::Url;
 use serde_json::json;
-use v1::issuer::State;
 
 /// The documents' paths below the issuer URL. Nodes serve their own documents at these paths too.
 pub const DISCOVERY_PATH: &str = ".well-known/openid-configuration";
@@ -20,10 +20,8 @@ pub const NOT_PUBLIC_REMEDY: &str = "run `chancery discovery publish` for a publ
     and make that address the issuer with `chancery settings set --issuer-url`";
 
 /// The cluster's settings.
-pub async fn settings(client: &Client) -> Result<v1::Settings, Failure> {
-    let answer = client
-        .get_settings(v1::GetSettingsRequest::default())
-        .await?;
+pub async fn settings(client: &Client) -> Result<api::Settings, Failure> {
+    let answer = client.send(api::GetSettingsRequest::default()).await?;
     answer
         .settings
         .ok_or_else(|| Failure::unexpected("settings"))
@@ -34,16 +32,13 @@ pub async fn settings(client: &Client) -> Result<v1::Settings, Failure> {
 pub struct Issuer {
     pub url: String,
     /// The signing keys for ES256, including revoked ones.
-    pub keys: Vec<v1::Issuer>,
+    pub keys: Vec<api::Issuer>,
 }
 
 impl Issuer {
     pub async fn read(client: &Client) -> Result<Self, Failure> {
         let url = settings(client).await?.issuer_url;
-        let mut keys = client
-            .list_keys(v1::ListKeysRequest::default())
-            .await?
-            .issuers;
+        let mut keys = client.send(api::ListKeysRequest::default()).await?.issuers;
         keys.retain(|key| !key.p256.is_empty());
         Ok(Self { url, keys })
     }
@@ -67,7 +62,7 @@ impl Issuer {
     }
 
     /// The unrevoked keys for the JWKS, at most `MAX_KEYS`. Keys that can still sign come first.
-    pub fn published_keys(&self) -> Vec<&v1::Issuer> {
+    pub fn published_keys(&self) -> Vec<&api::Issuer> {
         let mut keys: Vec<_> = self.keys.iter().collect();
         keys.retain(|key| key.state() != State::Revoked);
         keys.sort_by_key(|key| Reverse((key.state() == State::Open, key.lasting, key.number)));
@@ -107,10 +102,10 @@ mod tests {
 
     #[test]
     fn a_jwks_over_the_key_limit_keeps_active_keys_and_omits_revoked_ones() {
-        let key = |number, state: State| v1::Issuer {
+        let key = |number, state: State| api::Issuer {
             number,
             state: state.into(),
-            ..v1::Issuer::default()
+            ..api::Issuer::default()
         };
         let mut keys = vec![key(1, State::Open), key(200, State::Revoked)];
         keys.extend((2..150).map(|number| key(number, State::Retired)));

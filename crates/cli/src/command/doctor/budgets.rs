@@ -5,7 +5,7 @@ use chancery_admin::{
     time::instant,
 };
 use chancery_budget::Unit;
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 
 use super::finding::Finding;
 
@@ -14,7 +14,7 @@ const MAX_NAMED: usize = 10;
 
 /// Returns warnings for exhausted budgets, except those with a deliberate limit of 0.
 pub(super) async fn check(client: &Client) -> Vec<Finding> {
-    let budgets = match list_budgets(client, v1::ListBudgetsRequest::default()).await {
+    let budgets = match list_budgets(client, api::ListBudgetsRequest::default()).await {
         Ok(budgets) => budgets,
         Err(failure) => {
             let what = format!("the budgets were not checked: {}", failure.message);

@@ -1,6 +1,6 @@
 //! Finds the clients that depend on a single node.
 
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use futures::future::join_all;
 
 use super::{examination::NodeReport, finding::Finding};
@@ -11,7 +11,7 @@ use crate::{
 
 pub(super) async fn check(client: &Client, nodes: &[NodeReport], output: Output) -> Vec<Finding> {
     let answered = nodes.iter().filter_map(|node| {
-        let status: &v1::StatusResponse = node.status.as_ref()?;
+        let status: &api::StatusResponse = node.status.as_ref()?;
         Some((status.node, node.name()))
     });
     let answered: std::collections::BTreeMap<_, _> = answered.collect();

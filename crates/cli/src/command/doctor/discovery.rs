@@ -1,9 +1,9 @@
 //! Checks that the published discovery document and JWKS match the cluster's signing keys.
 
-use chancery_client::{Client, v1};
+use api::issuer::State;
+use chancery_client::{Client, api};
 use chancery_server::Fetcher;
 use serde::Deserialize;
-use v1::issuer::State;
 
 use super::finding::Finding;
 use crate::command::discovery::{
@@ -75,7 +75,7 @@ fn compare(issuer: &Issuer, metadata: &str, jwks: &str) -> Option<Finding> {
     let Ok(Jwks { keys: published }) = serde_json::from_str(jwks) else {
         return fault("the published JWKS is not valid");
     };
-    let is_published = |key: &v1::Issuer| published.iter().any(|it| it.kid == key.p256_key_id);
+    let is_published = |key: &api::Issuer| published.iter().any(|it| it.kid == key.p256_key_id);
     let in_state = |state: State| issuer.keys.iter().filter(move |key| key.state() == state);
     if in_state(State::Revoked).any(is_published) {
         return fault("the published JWKS is stale: it has a revoked signing key");
@@ -83,9 +83,9 @@ fn compare(issuer: &Issuer, metadata: &str, jwks: &str) -> Option<Finding> {
     // A node that has a persistent key signs assertions with that, and its oldest key signs first.
     let open: Vec<_> = in_state(State::Open).collect();
     let is_used =
-        |key: &v1::Issuer| key.lasting || !open.iter().any(|it| it.node == key.node && it.lasting);
+        |key: &api::Issuer| key.lasting || !open.iter().any(|it| it.node == key.node && it.lasting);
     let used: Vec<_> = open.iter().copied().filter(|key| is_used(key)).collect();
-    let is_next = |key: &v1::Issuer| {
+    let is_next = |key: &api::Issuer| {
         used.iter()
             .any(|it| it.node == key.node && it.number < key.number)
     };
@@ -116,13 +116,13 @@ mod tests {
 
     #[test]
     fn a_jwks_without_a_current_key_is_a_fault_and_without_the_next_key_a_warning() {
-        let key = |number: u32, node, lasting, state: State| v1::Issuer {
+        let key = |number: u32, node, lasting, state: State| api::Issuer {
             number,
             node,
             lasting,
             state: state.into(),
             p256_key_id: number.to_string(),
-            ..v1::Issuer::default()
+            ..api::Issuer::default()
         };
         let issuer = Issuer {
             url: "https://id.example".to_owned(),

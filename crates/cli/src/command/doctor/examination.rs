@@ -5,10 +5,10 @@ use std::{
     time::Duration,
 };
 
+use api::node::Standing;
 use chancery_admin::Failure;
-use chancery_client::{Client, Error, Metrics, v1};
+use chancery_client::{Client, Error, Metrics, api};
 use chancery_credential::ConsistencyToken;
-use v1::node::Standing;
 
 use super::{finding::Finding, providers, quorum::Cluster};
 use crate::command::node::is_member;
@@ -27,9 +27,9 @@ const MIB: f64 = 1_048_576.0;
 /// The status and metrics that one node reported.
 pub struct NodeReport {
     pub endpoint: String,
-    pub status: Option<v1::StatusResponse>,
+    pub status: Option<api::StatusResponse>,
     pub metrics: Metrics,
-    pub providers: Vec<v1::PlatformStatus>,
+    pub providers: Vec<api::PlatformStatus>,
     pub error: String,
     /// The error, if the node is reachable but refuses the operator.
     pub refused: Option<Failure>,
@@ -37,7 +37,7 @@ pub struct NodeReport {
 
 impl NodeReport {
     pub async fn ask(endpoint: &str, client: &Client) -> Self {
-        let asked = client.status(v1::StatusRequest::default()).await;
+        let asked = client.send(api::StatusRequest::default()).await;
         let status = match asked {
             Ok(status) => status,
             Err(error) => {
@@ -49,7 +49,7 @@ impl NodeReport {
         let mut providers = Vec::new();
         if status.fresh {
             // An older release has no identity providers.
-            let listed = client.list_platforms(v1::ListPlatformsRequest::default());
+            let listed = client.send(api::ListPlatformsRequest::default());
             providers = listed.await.unwrap_or_default().platforms;
         }
         Self {
@@ -112,7 +112,7 @@ pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
         findings.extend(listed.filter_map(|it| providers::finding(node.name(), it)));
     }
     if let Some(leader) = cluster.leader() {
-        let is_reported = |member: &v1::Node| {
+        let is_reported = |member: &api::Node| {
             (nodes.iter()).any(|it| it.status.is_none() && it.endpoint == member.api_address)
         };
         for member in leader
@@ -130,7 +130,7 @@ pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
 /// Reports a node that runs, but does not serve.
 fn check_serving(
     name: &str,
-    status: &v1::StatusResponse,
+    status: &api::StatusResponse,
     cluster: &Cluster<'_>,
 ) -> Option<Finding> {
     let number = status.node;
@@ -162,7 +162,7 @@ fn check_serving(
     Some(Finding::fault(Some(name), what, next).needing_quorum())
 }
 
-fn by_status(name: &str, status: &v1::StatusResponse, findings: &mut Vec<Finding>) {
+fn by_status(name: &str, status: &api::StatusResponse, findings: &mut Vec<Finding>) {
     let name = Some(name);
     if status.records_behind {
         findings.push(Finding::fault(
@@ -339,7 +339,7 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
 /// refresh the JWKS depend on that key.
 fn check_persistent_key(
     node: &NodeReport,
-    status: &v1::StatusResponse,
+    status: &api::StatusResponse,
     findings: &mut Vec<Finding>,
 ) {
     let minting = (status.nodes.iter())
@@ -360,7 +360,7 @@ fn check_persistent_key(
 }
 
 /// Names the nodes whose release is older than another's. Releases can share a version number.
-fn check_releases(answers: &[&v1::StatusResponse]) -> Option<Finding> {
+fn check_releases(answers: &[&api::StatusResponse]) -> Option<Finding> {
     let releases = answers.iter().filter_map(|status| {
         let own = status.nodes.iter().find(|it| it.number == status.node)?;
         let parts = status.version.split('.').map(|it| it.parse::<u64>().ok());
@@ -415,7 +415,7 @@ fn compare_nodes(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     }
 }
 
-fn by_leader(node: &v1::Node, leader: &v1::StatusResponse, findings: &mut Vec<Finding>) {
+fn by_leader(node: &api::Node, leader: &api::StatusResponse, findings: &mut Vec<Finding>) {
     let name = Some(node.name.as_str());
     if let Some(silent) = node
         .heard_ms

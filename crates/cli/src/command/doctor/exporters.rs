@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use futures::future::join_all;
 
 use super::{examination::duration, finding::Finding};
@@ -13,8 +13,8 @@ const SILENT_MS: u64 = 60_000;
 const DELAYED_MS: u64 = 300_000;
 
 pub(super) async fn check(clients: impl Iterator<Item = &Client>) -> Vec<Finding> {
-    let request = v1::ListExportersRequest::default;
-    let lists = join_all(clients.map(|it| it.list_exporters(request()).into_future())).await;
+    let request = api::ListExportersRequest::default;
+    let lists = join_all(clients.map(|it| it.send(request()).into_future())).await;
     // A node of an older release does not have the method.
     findings(
         lists
@@ -26,13 +26,13 @@ pub(super) async fn check(clients: impl Iterator<Item = &Client>) -> Vec<Finding
 }
 
 /// Checks the newest report of each exporter, because it may not reach every node.
-fn findings(mut reports: Vec<v1::ExporterStatus>) -> Vec<Finding> {
+fn findings(mut reports: Vec<api::ExporterStatus>) -> Vec<Finding> {
     reports.sort_by_key(|it| std::cmp::Reverse(it.age_ms));
     let newest = BTreeMap::from_iter(reports.iter().map(|it| ((&it.destination, &it.state), it)));
     newest.into_values().filter_map(finding).collect()
 }
 
-fn finding(report: &v1::ExporterStatus) -> Option<Finding> {
+fn finding(report: &api::ExporterStatus) -> Option<Finding> {
     let mut destination = shell_word(Path::new(&report.destination));
     if !report.state.is_empty() {
         destination += &format!(" --state {}", shell_word(Path::new(&report.state)));
@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn a_running_exporter_to_standard_output_does_not_hide_a_stopped_one() {
         let reports = [("/a", 900_000), ("/b", 0)].map(|(state, age_ms)| {
-            let mut report = v1::ExporterStatus::default();
+            let mut report = api::ExporterStatus::default();
             (report.destination, report.state) = ("-".to_owned(), state.to_owned());
             report.age_ms = age_ms;
             report
@@ -83,7 +83,7 @@ mod tests {
     fn an_exporter_is_stalled_only_if_its_newest_report_is_old() {
         let found = |ages: &[u64]| {
             let report = |age_ms: &u64| {
-                let mut report = v1::ExporterStatus::default();
+                let mut report = api::ExporterStatus::default();
                 (report.destination, report.age_ms) = ("/my history".to_owned(), *age_ms);
                 report
             };

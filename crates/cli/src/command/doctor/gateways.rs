@@ -122,7 +122,7 @@ fn findings(registry: &Registry, probes: &[Probe<'_>]) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::v1;
+    use chancery_client::api;
     use chancery_connection::GatewayStatus;
 
     use super::{
@@ -131,19 +131,19 @@ mod tests {
     };
 
     fn severities(connections: usize, statuses: &[Option<(bool, &str, u64)>]) -> Vec<Severity> {
-        let connection = v1::Connection {
-            secret: Some(v1::SealedSecret {
+        let connection = api::Connection {
+            secret: Some(api::SealedSecret {
                 key_id: "k1".to_owned(),
                 ciphertext: Vec::new(),
             }),
             changed_revision: 7,
-            ..v1::Connection::default()
+            ..api::Connection::default()
         };
         let registry = Registry {
             connections: vec![connection; connections],
             ..Registry::default()
         };
-        let gateway = v1::Gateway::default();
+        let gateway = api::Gateway::default();
         let probes = statuses.iter().map(|status| Probe {
             gateway: &gateway,
             address: "a:1",

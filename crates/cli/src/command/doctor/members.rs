@@ -2,7 +2,7 @@
 //! a node that answers.
 
 use chancery_admin::Failure;
-use chancery_client::{Client, Metrics, v1};
+use chancery_client::{Client, Metrics, api};
 use futures::future::join_all;
 
 use super::{examination::NodeReport, finding::Finding};
@@ -63,10 +63,13 @@ pub(super) async fn complete(
     findings
 }
 
-async fn inspect(client: &Client, member: &v1::Node) -> Result<NodeReport, Failure> {
+async fn inspect(client: &Client, member: &api::Node) -> Result<NodeReport, Failure> {
     let number = member.number;
     let inspected = client
-        .inspect_node(v1::InspectNodeRequest { number })
+        .send(api::InspectNodeRequest {
+            number,
+            ..Default::default()
+        })
         .await?;
     Ok(NodeReport {
         status: inspected.status,
@@ -76,7 +79,7 @@ async fn inspect(client: &Client, member: &v1::Node) -> Result<NodeReport, Failu
     })
 }
 
-fn only_reachable_by_peers(member: &v1::Node, listed: &NodeReport) -> Finding {
+fn only_reachable_by_peers(member: &api::Node, listed: &NodeReport) -> Finding {
     let name = Some(member.name.as_str());
     let what = format!(
         "the node is running, but this machine cannot connect to it: {}",

@@ -1,8 +1,8 @@
 //! Diagnoses the cluster as a whole. Whether it has a quorum decides which remedies work.
 
+use api::node::Standing;
 use chancery_admin::{Failure, Kind};
-use chancery_client::{Error, v1};
-use v1::node::Standing;
+use chancery_client::{Error, api};
 
 use super::{examination::NodeReport, finding::Finding};
 use crate::command::node::is_member;
@@ -16,9 +16,9 @@ const RENEW_EXPIRED: &str = "check this machine's clock; if the time is correct,
 
 /// What the nodes that answer know about the cluster.
 pub(super) struct Cluster<'a> {
-    pub answers: Vec<&'a v1::StatusResponse>,
+    pub answers: Vec<&'a api::StatusResponse>,
     /// According to the node whose state is the most current.
-    members: Vec<&'a v1::Node>,
+    members: Vec<&'a api::Node>,
 }
 
 impl<'a> Cluster<'a> {
@@ -37,7 +37,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// The leader's status, if it answers and has a quorum.
-    pub fn leader(&self) -> Option<&'a v1::StatusResponse> {
+    pub fn leader(&self) -> Option<&'a api::StatusResponse> {
         let leaders = self
             .answers
             .iter()
@@ -48,18 +48,18 @@ impl<'a> Cluster<'a> {
             .filter(|_| self.has_quorum())
     }
 
-    pub fn answer_of(&self, node: &v1::Node) -> Option<&'a v1::StatusResponse> {
+    pub fn answer_of(&self, node: &api::Node) -> Option<&'a api::StatusResponse> {
         self.answers
             .iter()
             .copied()
             .find(|it| it.node == node.number)
     }
 
-    pub fn member(&self, number: u64) -> Option<&'a v1::Node> {
+    pub fn member(&self, number: u64) -> Option<&'a api::Node> {
         self.members.iter().copied().find(|it| it.number == number)
     }
 
-    fn with_role(&self, role: Standing) -> impl Iterator<Item = &'a v1::Node> {
+    fn with_role(&self, role: Standing) -> impl Iterator<Item = &'a api::Node> {
         self.members
             .iter()
             .copied()
@@ -77,7 +77,7 @@ impl<'a> Cluster<'a> {
         if self.with_role(Standing::Voter).count() != 2 {
             return None;
         }
-        let may_vote = |it: &&v1::Node| {
+        let may_vote = |it: &&api::Node| {
             stays(it) && !it.check_only && self.answer_of(it).is_some_and(|it| it.fresh)
         };
         let next = match self.with_role(Standing::Learner).find(may_vote) {
@@ -127,9 +127,9 @@ impl<'a> Cluster<'a> {
     /// The finding for an address at which no node answers.
     pub fn unreachable(&self, node: &NodeReport) -> Finding {
         // A profile may give an endpoint as a URL.
-        let is_at = |it: &&v1::Node| node.endpoint.split('/').any(|part| part == it.api_address);
+        let is_at = |it: &&api::Node| node.endpoint.split('/').any(|part| part == it.api_address);
         let member = self.members.iter().copied().find(is_at);
-        let is_heard = |it: &v1::Node| it.heard_ms.is_some_and(|ms| ms < HEARD_MS);
+        let is_heard = |it: &api::Node| it.heard_ms.is_some_and(|ms| ms < HEARD_MS);
         let next = misconfiguration(node).unwrap_or_else(|| match member {
             None => "start the node; if it was removed or has another address, update `endpoints` \
                      in the profile's client.toml"
@@ -150,7 +150,7 @@ impl<'a> Cluster<'a> {
 }
 
 /// Whether a member is neither revoked nor being removed.
-const fn stays(node: &v1::Node) -> bool {
+const fn stays(node: &api::Node) -> bool {
     !node.barred && !node.retiring
 }
 

@@ -1,4 +1,4 @@
-use chancery_client::v1::{Node, StatusResponse, node::Standing};
+use chancery_client::api::{Node, StatusResponse, node::Standing};
 
 use super::{
     examination::{NodeReport, examine},
@@ -287,7 +287,7 @@ fn the_remedy_for_an_expired_certificate_is_node_renew() {
 
 #[test]
 fn an_identity_provider_without_keys_is_a_fault() {
-    use chancery_client::v1::{Platform, PlatformStatus};
+    use chancery_client::api::{Platform, PlatformStatus};
     let severity = |keys, problem: &str| {
         let (platform, problem) = (Some(Platform::default()), problem.to_owned());
         let status = PlatformStatus {

@@ -15,9 +15,9 @@ use chancery_admin::{
 use chancery_budget::Unit;
 use chancery_client::{
     Client,
-    v1::{self, budget_key::Subject},
+    api::{self, budget_key::Subject},
 };
-use chancery_connection::{provider::Kind, rule_from_message};
+use chancery_connection::{ApiKind, api_kind, provider::Kind, rule_from_message};
 use chancery_credential::ToolCalls;
 
 use super::finding::Finding;
@@ -60,13 +60,13 @@ async fn search(
     registry: &Registry,
     findings: &mut Vec<Finding>,
 ) -> Result<(), Failure> {
-    let budgets = list_budgets(client, v1::ListBudgetsRequest::default()).await?;
+    let budgets = list_budgets(client, api::ListBudgetsRequest::default()).await?;
     let keys = budgets
         .iter()
         .filter_map(|it| it.budget.as_ref()?.key.as_ref());
     findings.extend(keys.filter_map(|key| of_budget(registry, key)));
 
-    pages::for_each(client, v1::ListGrantSetsRequest::default(), |set| {
+    pages::for_each(client, api::ListGrantSetsRequest::default(), |set| {
         findings.extend(of_grants(
             registry,
             &format!("grant set {}", set.name),
@@ -74,9 +74,9 @@ async fn search(
         ));
     })
     .await?;
-    let mut request = v1::ListRequest {
+    let mut request = api::ListRequest {
         page_size: 1_000,
-        ..v1::ListRequest::default()
+        ..api::ListRequest::default()
     };
     for _ in 0..MAX_PAGES {
         let (agents, next) = request.page(client).await?;
@@ -96,8 +96,8 @@ async fn search(
         .next("review the grants of the others with the upgrade guide"))
 }
 
-fn of_budget(registry: &Registry, key: &v1::BudgetKey) -> Option<Finding> {
-    let is_http = registry.spec(&key.connection).ok()?.mcp_path.is_empty();
+fn of_budget(registry: &Registry, key: &api::BudgetKey) -> Option<Finding> {
+    let is_http = api_kind(registry.spec(&key.connection).ok()?) != ApiKind::Mcp;
     let subject = match key.subject.as_ref()? {
         Subject::Agent(id) => id.clone(),
         Subject::Owner(name) => format!("--owner {name}"),
@@ -120,9 +120,9 @@ fn of_budget(registry: &Registry, key: &v1::BudgetKey) -> Option<Finding> {
     })
 }
 
-fn of_grants(registry: &Registry, holder: &str, grants: &[v1::Grant]) -> Vec<Finding> {
+fn of_grants(registry: &Registry, holder: &str, grants: &[api::Grant]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for spec in registry.specs().filter(|it| it.mcp_path.is_empty()) {
+    for spec in registry.specs().filter(|it| api_kind(it) != ApiKind::Mcp) {
         let name = spec.name.as_str();
         let grants = grants.iter().filter(|it| connection_of(it) == Some(name));
         let rules = grants

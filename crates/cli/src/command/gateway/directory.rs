@@ -7,9 +7,9 @@ use chancery_admin::{
     ClusterAccess, Failure,
     profile::{self, IDENTITY_FILE, public_key_beside},
 };
-use chancery_admission::{create_private_directory, write_new_private};
 use chancery_client::Identity;
 use chancery_connection::{PublicSealingKey, SealingKey};
+use chancery_files::managed::{create_private_directory, write_new_private};
 use clap::Args;
 use serde_json::json;
 

@@ -21,6 +21,7 @@ pub enum GatewayCommand {
     /// sealing key, which opens the secrets of connections. The command calls no node.
     Init(directory::InitArgs),
     /// Register a gateway, or replace its keys and addresses
+    #[command(visible_aliases = ["update"])]
     Add(registration::AddArgs),
     /// Run a gateway until a signal stops it
     ///

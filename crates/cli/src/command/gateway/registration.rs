@@ -10,7 +10,7 @@ use chancery_admin::{
     },
     key_file::public_key,
 };
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_credential::KeyThumbprint;
 use clap::Args;
 use serde::Serialize;
@@ -18,7 +18,7 @@ use serde::Serialize;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    read::ReadArgs,
+    read::{ReadArgs, Selection},
     stop,
     write_args::{StopWriteArgs, WriteArgs},
 };
@@ -49,6 +49,8 @@ pub struct AddArgs {
 /// Arguments of `gateway list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
+    #[command(flatten)]
+    selection: Selection,
     #[command(flatten)]
     read: ReadArgs,
     #[command(flatten)]
@@ -103,11 +105,12 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     }
     let write = args.write.request()?;
     let public_keys = args.public_keys.iter().map(|file| public_key(file));
-    let request = v1::PutGatewayRequest {
+    let request = api::PutGatewayRequest {
         meta: write.meta(),
         name: args.name.clone(),
         public_keys: public_keys.collect::<Result<_, _>>()?,
         addresses: args.addresses.clone(),
+        ..Default::default()
     };
     let client = args.cluster.client()?;
     let gateways = Registry::read(&client, String::new()).await?.gateways;
@@ -129,7 +132,7 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
             }
         }
     }
-    let added = write.send(client.put_gateway(request)).await?;
+    let added = write.send(client.send(request)).await?;
     let committed = write.committed(added.committed).await?;
     output.committed(&args.name, committed)?;
     output
@@ -144,7 +147,7 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let revisions: Vec<_> = connections.map(|it| it.changed_revision).collect();
     let views = probes.iter().map(|it| GatewayView::of(it, &revisions));
     let views: Vec<_> = views.collect();
-    output.list(&views, &COLUMNS)?;
+    args.selection.print(output, &views, &COLUMNS)?;
     for view in &views {
         if let Some(error) = view.error {
             output.note(&format!("{}: {error}", view.address));
@@ -157,9 +160,10 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.write.stop(&args.cluster, output);
     let call = |meta| {
-        client.remove_gateway(v1::RemoveGatewayRequest {
+        client.send(api::RemoveGatewayRequest {
             meta,
             name: args.name.clone(),
+            ..Default::default()
         })
     };
     let is_gone = async || {

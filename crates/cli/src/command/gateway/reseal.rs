@@ -13,7 +13,7 @@ use chancery_admin::{
     profile::{IDENTITY_FILE, read_identity},
     write::SECOND_PERSON_NEEDED,
 };
-use chancery_client::{Client, Error, v1};
+use chancery_client::{Client, Error, api};
 use chancery_connection::{
     PublicSealingKey, SealingKey,
     account::{ACCOUNT_CHANGED, Binding, KEY_NOT_APPROVED, key_change, update_request},
@@ -89,7 +89,7 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
             };
             let write = args.reason.request()?;
             request.meta = write.meta();
-            let put = write.send(admin.put_connection(request)).await?;
+            let put = write.send(admin.send(request)).await?;
             Ok::<_, Failure>(put.committed)
         };
         let (result, detail) = match resealed.await {
@@ -190,9 +190,7 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
 
 /// Whether any change that adds or replaces a connection is waiting for two-person approval.
 async fn has_pending_changes(admin: &Client) -> Result<bool, Failure> {
-    let listed = admin
-        .list_pending(v1::ListPendingRequest::default())
-        .await?;
+    let listed = admin.send(api::ListPendingRequest::default()).await?;
     Ok((listed.commands.iter()).any(|it| it.command == "PUT_CONNECTION"))
 }
 
@@ -222,10 +220,10 @@ async fn fetch(
     args: &ResealArgs,
     admin: &Client,
     gateway: &Client,
-) -> Result<(v1::WatchConnectionsResponse, Vec<v1::Account>), Failure> {
+) -> Result<(api::WatchConnectionsResponse, Vec<api::Account>), Failure> {
     // Resealing treats a description as opaque, so no connection needs to be withheld.
     let requirements = Registry::read(admin, String::new()).await?.requirements;
-    let mut request = v1::WatchConfigurationRequest::default();
+    let mut request = api::WatchConfigurationRequest::default();
     request
         .capabilities
         .extend(requirements.into_iter().flat_map(|it| it.capabilities));
@@ -238,10 +236,10 @@ async fn fetch(
             _ => failure,
         }
     };
-    let mut stream = match gateway.watch_configuration(request).await {
+    let mut stream = match gateway.send(request).await {
         // Nodes of earlier releases have only this method.
         Err(error) if error.is_unknown_method() => {
-            let stream = gateway.watch_connections(v1::WatchConnectionsRequest {});
+            let stream = gateway.send(api::WatchConnectionsRequest::default());
             stream
                 .await
                 .map_err(failure)?
@@ -261,11 +259,11 @@ async fn fetch(
 
 /// Builds the request that re-encrypts a secret to `target`. `None` if it already uses that key.
 fn reseal(
-    connection: &v1::Connection,
+    connection: &api::Connection,
     trust_domain: &str,
     keys: &[SealingKey],
     target: &PublicSealingKey,
-) -> Result<Option<v1::PutConnectionRequest>, Failure> {
+) -> Result<Option<api::PutConnectionRequest>, Failure> {
     let (Some(spec), Some(sealed)) = (&connection.spec, &connection.secret) else {
         return Err(Failure::unexpected("sealed secret"));
     };
@@ -284,11 +282,12 @@ fn reseal(
     let secret = key.open(trust_domain, spec, sealed);
     let secret = secret.map_err(|why| unusable(&why))?;
     let resealed = target.seal(trust_domain, spec, &secret);
-    Ok(Some(v1::PutConnectionRequest {
+    Ok(Some(api::PutConnectionRequest {
         meta: None,
         spec: Some(spec.clone()),
         secret: Some(resealed.map_err(Failure::local)?),
         replaces_revision: connection.changed_revision,
+        ..Default::default()
     }))
 }
 
@@ -326,22 +325,23 @@ async fn reseal_account(
             Failure::local(format_args!("cannot open the tokens of `{name}`: {why}"))
                 .next("copy that key into the directory, or run `chancery connection login`")
         })?;
-        let mut request = update_request(account, v1::AccountStep::Reseal);
+        let mut request = update_request(account, api::AccountStep::Reseal);
         request.tokens = Some(binding.seal(target, tokens).map_err(Failure::local)?);
-        match gateway.update_account(request).await {
+        match gateway.send(request).await {
             Err(error) if error.reason() == Some(ACCOUNT_CHANGED) => {
                 tokio::time::sleep(Duration::from_secs(1)).await
             }
             Err(error) if error.reason() == Some(KEY_NOT_APPROVED) => {
                 let known = registry.connections.iter().find(|it| name_of(it) == name);
                 let write = args.reason.request()?;
-                let request = v1::PutConnectionRequest {
+                let request = api::PutConnectionRequest {
                     meta: write.meta(),
                     spec: Some(spec.clone()),
                     secret: Some(key_change(target)),
                     replaces_revision: known.map_or(0, |it| it.changed_revision),
+                    ..Default::default()
                 };
-                write.send(admin.put_connection(request)).await?;
+                write.send(admin.send(request)).await?;
             }
             response => return Ok(Some(response?.consistency_token)),
         }

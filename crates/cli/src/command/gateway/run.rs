@@ -79,7 +79,7 @@ impl UpstreamArgs {
     /// Checks that each `--upstream-ca` file has certificates.
     pub fn check(&self) -> Result<(), Failure> {
         for file in &self.roots {
-            chancery_files::certificates(&chancery_admission::read(file)?)
+            chancery_files::certificates(&chancery_files::managed::read(file)?)
                 .map_err(|why| Failure::local(format_args!("`{}`: {why}", file.display())))?;
         }
         Ok(())

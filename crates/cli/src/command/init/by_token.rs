@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use chancery_admin::{ClusterAccess, Failure, time::DurationArg, write::WriteRequest};
 use chancery_admission::JoinAnswer;
-use chancery_client::v1;
+use chancery_client::api;
 
 use super::{InitArgs, admission_path, generate_root, store_cluster};
 use crate::{
@@ -50,7 +50,7 @@ pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
     let mut is_delivered = false;
     loop {
         is_delivered = is_delivered || invitation.deliver(&answer).await.map_err(unfinished)?;
-        let status = client.status(v1::StatusRequest::default()).await;
+        let status = client.send(api::StatusRequest::default()).await;
         if status.is_ok_and(|status| status.fresh) {
             break;
         }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use chancery_admin::{ClusterAccess, Failure, time::DurationArg, write::WriteRequest};
 use chancery_admission::WORKLOAD_ROOT_KEY_FILE;
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_kubernetes::{
     admit::{self, AdmitOptions, CALL_TIMEOUT, NewNode, NodeAdmin},
     stateful_set::PodName,
@@ -79,7 +79,7 @@ impl NodeAdmin for NodeCommands<'_> {
         &self,
         client: &Client,
         node: &NewNode,
-        on_commit: impl FnOnce(Option<v1::Committed>),
+        on_commit: impl FnOnce(Option<api::Committed>),
     ) -> Result<u64, Failure> {
         let mut options = vec![
             option("request", &node.request),

@@ -4,8 +4,11 @@
 use std::path::Path;
 
 use chancery_admin::Failure;
-use chancery_admission::{read_private, replace_private, write_new_private};
-use chancery_client::v1;
+use chancery_client::api;
+use chancery_files::{
+    managed::{replace_private, write_new_private},
+    read_secret,
+};
 use oauth2::ClientSecret;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -27,7 +30,7 @@ impl ClientSettings {
     /// provider or client is ignored, so a secret is never sent to another provider.
     pub fn load(
         directory: &Path,
-        place: &v1::SignInPlace,
+        place: &api::SignInPlace,
         port: Option<u16>,
         secret_file: Option<&Path>,
     ) -> Result<Self, Failure> {
@@ -47,7 +50,7 @@ impl ClientSettings {
             return Ok(None);
         }
         // The parser's message could quote the secret.
-        serde_json::from_str(&read_private(file)?).map_err(|_| {
+        serde_json::from_str(&read_secret(file)?).map_err(|_| {
             Failure::local(format_args!("`{}` is damaged", file.display())).next(
                 "delete the damaged file, and give --port and --client-secret-file again if \
                      you need them",
@@ -74,7 +77,7 @@ fn secret_in(file: &Path) -> Result<ClientSecret, Failure> {
                 .next("save the client secret in a file, and give the name of that file"),
         );
     }
-    let text = read_private(file)?;
+    let text = read_secret(file)?;
     let secret = text.trim();
     if secret.is_empty() || secret.starts_with('{') || secret.contains('\n') {
         return Err(Failure::usage(format_args!(
@@ -94,10 +97,10 @@ mod tests {
         let profile = tempfile::tempdir().unwrap();
         let file = profile.path().join("secret");
         let load = |issuer: &str, client_id: &str, port, file| {
-            let place = v1::SignInPlace {
+            let place = api::SignInPlace {
                 issuer: issuer.to_owned(),
                 client_id: client_id.to_owned(),
-                ..v1::SignInPlace::default()
+                ..api::SignInPlace::default()
             };
             ClientSettings::load(profile.path(), &place, port, file)
         };

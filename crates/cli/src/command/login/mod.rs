@@ -12,7 +12,7 @@ use chancery_admin::{
     time::{DurationArg, instant},
     write::{CommittedView, WriteRequest},
 };
-use chancery_client::{Client, Identity, v1};
+use chancery_client::{Client, Identity, api};
 use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
@@ -134,12 +134,13 @@ pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
     let advice = no_rule_advice(&provider::claims(&token)?);
     let write = WriteRequest::step("")?;
     let lasts = args.lasts.map(|duration| duration.0.try_into());
-    let request = v1::SignInRequest {
+    let request = api::SignInRequest {
         meta: write.meta(),
         token,
         lasts: lasts.transpose().map_err(Failure::usage)?,
+        ..Default::default()
     };
-    let signed_in = write.send(client.sign_in(request)).await;
+    let signed_in = write.send(client.send(request)).await;
     let signed_in = signed_in.map_err(|failure| match &*failure.reason {
         "PLATFORM_NO_RULE" => failure.next(advice),
         _ => failure,
@@ -180,14 +181,14 @@ fn no_rule_advice(claims: &Value) -> String {
 }
 
 /// Selects the identity provider to sign in with.
-async fn place(client: &Client, named: Option<&str>) -> Result<v1::SignInPlace, Failure> {
-    let listed = client.list_sign_ins(v1::ListSignInsRequest {}).await?;
+async fn place(client: &Client, named: Option<&str>) -> Result<api::SignInPlace, Failure> {
+    let listed = client.send(api::ListSignInsRequest::default()).await?;
     let names: Vec<_> = listed
         .places
         .iter()
         .map(|place| place.platform.clone())
         .collect();
-    let is_meant = |place: &v1::SignInPlace| named.is_none_or(|name| name == place.platform);
+    let is_meant = |place: &api::SignInPlace| named.is_none_or(|name| name == place.platform);
     let mut meant = listed.places.into_iter().filter(is_meant);
     match (meant.next(), meant.next()) {
         (Some(only), None) => Ok(only),
@@ -220,8 +221,11 @@ pub async fn logout(args: &LogoutArgs, output: Output) -> Result<(), Failure> {
     let directory = session::directory(&args.cluster)?;
     let client = args.cluster.client()?;
     let write = WriteRequest::step("")?;
-    let request = v1::SignOutRequest { meta: write.meta() };
-    let signed_out = write.send(client.sign_out(request)).await;
+    let request = api::SignOutRequest {
+        meta: write.meta(),
+        ..Default::default()
+    };
+    let signed_out = write.send(client.send(request)).await;
     match signed_out {
         Ok(signed_out) => {
             // The session's key is no longer valid, so this command cannot wait for enforcement.

@@ -4,7 +4,7 @@
 use std::{fmt, io};
 
 use chancery_admin::Failure;
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_server::Fetcher;
 use oauth2::{
     AuthType, AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken,
@@ -92,7 +92,7 @@ pub struct Provider {
 
 impl Provider {
     pub async fn find(
-        place: &v1::SignInPlace,
+        place: &api::SignInPlace,
         secret: Option<ClientSecret>,
         more_scopes: &[String],
         nonce: String,

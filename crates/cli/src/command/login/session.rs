@@ -10,8 +10,8 @@ use chancery_admin::{
     ClusterAccess, Failure,
     profile::{certificate_beside, read_pin, write_pin},
 };
-use chancery_admission::{create_private_directory, replace_public, write_new_private};
-use chancery_client::{CLIENT_FILE, ClusterId, ClusterPin, Identity, Profile, v1};
+use chancery_client::{CLIENT_FILE, ClusterId, ClusterPin, Identity, Profile, api};
+use chancery_files::managed::{create_private_directory, replace_public, write_new_private};
 use zeroize::Zeroizing;
 
 use crate::output::Output;
@@ -71,7 +71,7 @@ impl KeyFiles {
 /// Pins the profile to the cluster that committed the sign-in, and reports if that changes the pin.
 pub fn pin(
     directory: &Path,
-    committed: Option<&v1::Committed>,
+    committed: Option<&api::Committed>,
     output: Output,
 ) -> Result<(), Failure> {
     let cluster = committed.and_then(|it| ClusterId::of_consistency_token(&it.consistency_token));

@@ -8,7 +8,7 @@ use chancery_admin::{
     write::{CommittedView, WriteRequest},
 };
 use chancery_admission::NodeRequest;
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_credential::{ConsistencyToken, Revision};
 use clap::Args;
 use serde::Serialize;
@@ -104,7 +104,7 @@ pub async fn run(args: &AddArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// Warns if a member already has the new node's peer address.
-pub(super) fn note_shared_address(nodes: &[v1::Node], peer_address: &str, output: Output) {
+pub(super) fn note_shared_address(nodes: &[api::Node], peer_address: &str, output: Output) {
     let mut members = nodes.iter().filter(|node| is_member(node));
     if let Some(other) = members.find(|node| node.peer_address == peer_address) {
         output.note_always(&format!(
@@ -121,25 +121,26 @@ pub async fn admit(
     write: &WriteRequest,
     request: &NodeRequest,
     check_only: bool,
-) -> Result<v1::AddNodeResponse, Failure> {
-    let message = v1::AddNodeRequest {
+) -> Result<api::AddNodeResponse, Failure> {
+    let message = api::AddNodeRequest {
         meta: write.meta(),
         name: request.name().to_string(),
         api_address: request.api_address().to_owned(),
         peer_address: request.peer_address().to_owned(),
         peer_public_key: request.peer_key().spki().to_vec(),
         check_only,
+        ..Default::default()
     };
-    write.send(client.add_node(message)).await
+    write.send(client.send(message)).await
 }
 
-pub(super) async fn status(client: &Client) -> Result<v1::StatusResponse, chancery_client::Error> {
-    client.status(v1::StatusRequest::default()).await
+pub(super) async fn status(client: &Client) -> Result<api::StatusResponse, chancery_client::Error> {
+    client.send(api::StatusRequest::default()).await
 }
 
 /// Whether the node is a voter or a learner.
-pub fn is_member(node: &v1::Node) -> bool {
-    use v1::node::Standing;
+pub fn is_member(node: &api::Node) -> bool {
+    use api::node::Standing;
     matches!(node.standing(), Standing::Voter | Standing::Learner)
 }
 

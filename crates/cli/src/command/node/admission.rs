@@ -9,10 +9,10 @@ use std::{
 use chancery_admin::{ClusterAccess, Failure};
 use chancery_admission::{
     Admission, AdmissionError, AdmittedPeer, NodeRequest, ROOT_CERTIFICATE_FILE, Root, SubjectName,
-    read, spki_from_pem,
 };
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_credential::{Lineage, NodeNumber, PeerPublicKey};
+use chancery_files::{managed::read, spki_from_pem};
 use clap::Args;
 
 use super::add::{as_of, status};
@@ -67,7 +67,10 @@ impl AdmissionArgs {
 /// Loads the root CA's certificate and private key from the `--ca` directory.
 pub fn load_root(ca: &Path) -> Result<Root, Failure> {
     Root::load(ca).map_err(|error| {
-        let is_missing = matches!(error, AdmissionError::Read { .. });
+        let is_missing = matches!(
+            error,
+            AdmissionError::File(chancery_files::FileError::Read { .. })
+        );
         let failure = Failure::from(error);
         if is_missing {
             return failure.next(
@@ -134,7 +137,7 @@ impl Draft {
     pub async fn write(
         &self,
         client: &Client,
-        added: v1::AddNodeResponse,
+        added: api::AddNodeResponse,
         readmitted: bool,
     ) -> Result<(), Failure> {
         if let Some(existing) = self.existing()?
@@ -168,7 +171,7 @@ pub(super) async fn bundle(
     request: &NodeRequest,
     chain: String,
     root_certificate: &str,
-    added: v1::AddNodeResponse,
+    added: api::AddNodeResponse,
 ) -> Result<Admission, Failure> {
     let names = addresses(client).await;
     Ok(Admission {
@@ -201,17 +204,17 @@ pub(super) async fn bundle(
 
 /// The nodes by number. Their names and API addresses only make the join bundle easier to read, so
 /// an error is ignored.
-async fn addresses(client: &Client) -> BTreeMap<u64, v1::Node> {
+async fn addresses(client: &Client) -> BTreeMap<u64, api::Node> {
     let nodes = status(client).await.map(|status| status.nodes);
     let nodes = nodes.unwrap_or_default();
     nodes.into_iter().map(|node| (node.number, node)).collect()
 }
 
 fn peers(
-    peers: Vec<v1::Peer>,
-    names: &BTreeMap<u64, v1::Node>,
+    peers: Vec<api::Peer>,
+    names: &BTreeMap<u64, api::Node>,
 ) -> Result<Vec<AdmittedPeer>, Failure> {
-    let admitted = |peer: v1::Peer| {
+    let admitted = |peer: api::Peer| {
         let node = names.get(&peer.number);
         Ok(AdmittedPeer {
             number: NodeNumber(peer.number),

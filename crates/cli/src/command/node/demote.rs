@@ -1,7 +1,7 @@
 //! `chancery node demote`: turns a voter into a learner.
 
 use chancery_admin::{Failure, write::CommittedView};
-use chancery_client::v1;
+use chancery_client::api;
 use clap::Args;
 use serde::Serialize;
 
@@ -30,13 +30,12 @@ struct DemoteView {
 
 pub async fn run(args: &DemoteArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = v1::DemoteRequest {
+    let request = api::DemoteRequest {
         meta: write.meta(),
         number: args.node,
+        ..Default::default()
     };
-    let demoted = write
-        .send(args.cluster.client()?.demote_node(request))
-        .await?;
+    let demoted = write.send(args.cluster.client()?.send(request)).await?;
     let committed = CommittedView::of(demoted.committed)?;
     output.record(
         &DemoteView {

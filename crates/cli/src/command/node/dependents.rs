@@ -8,7 +8,7 @@ use std::{
 use chancery_admin::Failure;
 use chancery_client::{
     Client,
-    v1::{self, dependent_client::Cause},
+    api::{self, dependent_client::Cause},
 };
 
 use super::{deadline::Deadline, forwarder, is_from_older_release};
@@ -25,14 +25,15 @@ pub const REMEDY: &str = "let these clients reach another member. If they have f
     upgrade them, or restart them with a load balancer or a newer node as their first endpoint";
 
 /// The clients that depend on one node.
-pub struct Dependents(v1::ListDependentClientsResponse);
+pub struct Dependents(api::ListDependentClientsResponse);
 
 impl Dependents {
     pub async fn of(client: &Client, number: u64) -> Result<Self, Failure> {
-        let request = v1::ListDependentClientsRequest { number };
-        Ok(Self(
-            forwarder(client).list_dependent_clients(request).await?,
-        ))
+        let request = api::ListDependentClientsRequest {
+            number,
+            ..Default::default()
+        };
+        Ok(Self(forwarder(client).send(request).await?))
     }
 
     /// Describes the clients that could no longer reach the cluster without this node.

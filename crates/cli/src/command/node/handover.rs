@@ -1,18 +1,18 @@
 //! Warns when a removed node's logs exist only on its own disk.
 
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 
 use crate::output::Output;
 
 /// Warns if the call log records a gap for the removed node, which means that its logs were not
 /// handed over.
 pub(super) async fn warn_of_gap(client: &Client, node: u64, output: Output) {
-    let request = v1::ListCallsRequest {
+    let request = api::ListCallsRequest {
         page_size: 1,
-        ..v1::ListCallsRequest::default()
+        ..api::ListCallsRequest::default()
     };
     let id = format!("removed-{node}");
-    let what = match client.list_calls(request).await {
+    let what = match client.send(request).await {
         Ok(found) if found.gaps.iter().any(|gap| gap.id == id) => "did not hand over",
         Ok(_) => return,
         Err(_) => "may not have handed over",

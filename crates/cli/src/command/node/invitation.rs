@@ -6,7 +6,7 @@ use chancery_admin::{Failure, Kind, time::DurationArg};
 use chancery_admission::{
     JoinAnswer, JoinToken, NodeRequest, Root, SubjectName, contact_joining_node, host_of,
 };
-use chancery_client::{Client, RetryPolicy, v1};
+use chancery_client::{Client, RetryPolicy, api};
 use chancery_credential::PrincipalName;
 use clap::Args;
 use serde_json::json;
@@ -208,11 +208,12 @@ impl<'a> Invitation<'a> {
             let contacted = contact_joining_node(self.address(), answer).await;
             return Ok(contacted.map_err(|error| error.to_string()));
         };
-        let request = v1::RelayJoinRequest {
+        let request = api::RelayJoinRequest {
             address: self.address().to_owned(),
             answer: answer.unwrap_or_default().to_owned(),
+            ..Default::default()
         };
-        let relayed = relay.relay_join(request).await.map_err(|error| {
+        let relayed = relay.send(request).await.map_err(|error| {
             let failure = Failure::from(error);
             match super::is_from_older_release(&failure) {
                 true => failure.next(

@@ -6,11 +6,11 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use api::node::Standing;
 use chancery_admin::{Failure, Kind, profile, time::DurationArg, write::SECOND_PERSON_NEEDED};
 use chancery_admission::{JoinAnswer, NodeRequest, SubjectName};
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use clap::Args;
-use v1::node::Standing;
 
 use super::{
     add::{admit, note_shared_address, status},
@@ -120,7 +120,7 @@ impl InviteArgs {
 /// The node number of the invitee, if an interrupted run already added it. Fails on a name clash.
 fn added_earlier(
     invitee: &Invitee,
-    nodes: &[v1::Node],
+    nodes: &[api::Node],
     output: Output,
 ) -> Result<Option<u64>, Failure> {
     let mut present = nodes.iter().filter(|it| it.standing() != Standing::Removed);
@@ -128,7 +128,7 @@ fn added_earlier(
         note_shared_address(nodes, &invitee.peer, output);
         return Ok(None);
     };
-    let v1::Node { number, name, .. } = node;
+    let api::Node { number, name, .. } = node;
     let is_same = node.api_address == invitee.api && node.peer_address == invitee.peer;
     if node.standing() == Standing::Voter || !is_same {
         let taken = Failure::refused(format_args!("node {number} already has the name {name}"));
@@ -160,7 +160,7 @@ async fn add(
     invitation: &Invitation<'_>,
     request: &NodeRequest,
     output: Output,
-) -> Result<v1::AddNodeResponse, Failure> {
+) -> Result<api::AddNodeResponse, Failure> {
     let pending = match admit(client, &args.reason.request()?, request, args.check_only).await {
         Err(failure) if failure.reason == SECOND_PERSON_NEEDED => failure,
         added => return added,
@@ -190,11 +190,9 @@ async fn add(
 async fn is_approved(client: &Client, request: &NodeRequest) -> Result<bool, Failure> {
     // Read pending changes before nodes, because an approval atomically replaces the change with
     // the node.
-    let listed = client
-        .list_pending(v1::ListPendingRequest::default())
-        .await?;
+    let listed = client.send(api::ListPendingRequest::default()).await?;
     let nodes = status(client).await?.nodes;
-    let is_added = |node: &v1::Node| {
+    let is_added = |node: &api::Node| {
         node.peer_public_key == request.peer_key().spki() && node.standing() != Standing::Removed
     };
     if nodes.iter().any(is_added) {

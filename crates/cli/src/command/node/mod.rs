@@ -24,7 +24,7 @@ pub use admission::{check_root, load_root};
 use std::time::Duration;
 
 use chancery_admin::Failure;
-use chancery_client::{Client, RetryPolicy, reasons, v1};
+use chancery_client::{Client, RetryPolicy, api, reasons};
 use clap::Subcommand;
 
 use crate::output::Output;
@@ -32,7 +32,7 @@ use crate::output::Output;
 /// The number of nodes in the cluster, without the removed ones.
 pub(super) async fn members(client: &Client) -> Result<usize, chancery_client::Error> {
     let nodes = add::status(client).await?.nodes;
-    let removed = |node: &&v1::Node| node.standing() == v1::node::Standing::Removed;
+    let removed = |node: &&api::Node| node.standing() == api::node::Standing::Removed;
     Ok(nodes.len() - nodes.iter().filter(removed).count())
 }
 

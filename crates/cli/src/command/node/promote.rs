@@ -4,7 +4,7 @@ use chancery_admin::{
     Failure,
     write::{CommittedView, WriteRequest},
 };
-use chancery_client::{Client, reasons, v1};
+use chancery_client::{Client, api, reasons};
 use clap::Args;
 use serde::Serialize;
 
@@ -90,7 +90,10 @@ pub(super) async fn promotion_problem(
 
 /// Returns `None` if the node serves requests, or else whether it is catching up or unreachable.
 pub(super) async fn catch_up_problem(client: &Client, number: u64) -> Option<String> {
-    let inspected = forwarder(client).inspect_node(v1::InspectNodeRequest { number });
+    let inspected = forwarder(client).send(api::InspectNodeRequest {
+        number,
+        ..Default::default()
+    });
     match inspected.await.map(|it| it.status.unwrap_or_default()) {
         Ok(status) if status.fresh => None,
         Ok(_) => Some(format!("node {number} is catching up")),
@@ -109,10 +112,11 @@ async fn once(
     write: &WriteRequest,
     number: u64,
 ) -> Result<CommittedView, Failure> {
-    let request = v1::PromoteRequest {
+    let request = api::PromoteRequest {
         meta: write.meta(),
         number,
+        ..Default::default()
     };
-    let promoted = write.send(client.promote_node(request)).await?;
+    let promoted = write.send(client.send(request)).await?;
     CommittedView::of(promoted.committed)
 }

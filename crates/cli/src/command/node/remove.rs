@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use chancery_admin::{ClusterAccess, Failure, Kind, profile, write::CommittedView};
 use chancery_client::{
-    Client, reasons,
-    v1::{self, remove_node_request::Departure},
+    Client,
+    api::{self, remove_node_request::Departure},
+    reasons,
 };
 use clap::Args;
 use serde::Serialize;
@@ -192,14 +193,15 @@ async fn once(
     write: &Stop,
     number: u64,
     how: Departure,
-) -> Result<v1::RemoveNodeResponse, Failure> {
-    let request = v1::RemoveNodeRequest {
+) -> Result<api::RemoveNodeResponse, Failure> {
+    let request = api::RemoveNodeRequest {
         meta: write.meta(),
         number,
         how: how.into(),
+        ..Default::default()
     };
     write
-        .send(client.remove_node(request.clone()))
+        .send(client.send(request.clone()))
         .await
         .map_err(|failure: Failure| match failure.kind {
             // The request id is not needed: steps are idempotent.

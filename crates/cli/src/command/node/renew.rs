@@ -9,7 +9,7 @@ use std::{
 
 use chancery_admin::{Failure, time::DurationArg};
 use chancery_admission::{Admission, AdmittedPeer, Root, SubjectName};
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_credential::{NodeNumber, PeerPublicKey};
 use clap::Args;
 use serde::Serialize;
@@ -181,13 +181,20 @@ async fn send(
     client: &Client,
     member: Option<u64>,
     chain: String,
-) -> Result<v1::RenewCertificateResponse, Failure> {
+) -> Result<api::RenewCertificateResponse, Failure> {
     let Some(number) = member else {
-        let request = v1::RenewCertificateRequest { chain };
-        return Ok(client.renew_certificate(request).await?);
+        let request = api::RenewCertificateRequest {
+            chain,
+            ..Default::default()
+        };
+        return Ok(client.send(request).await?);
     };
-    let request = v1::RenewMemberCertificateRequest { number, chain };
-    let renewed = client.renew_member_certificate(request).await?;
+    let request = api::RenewMemberCertificateRequest {
+        number,
+        chain,
+        ..Default::default()
+    };
+    let renewed = client.send(request).await?;
     (renewed.certificate).ok_or_else(|| Failure::unexpected("certificate"))
 }
 
@@ -226,14 +233,14 @@ async fn name_present_nodes(admission: &mut Admission, client: &Client) -> Resul
     let status = add::status(client).await?;
     let others = status.nodes.into_iter();
     let others = others.filter(|node| {
-        node.number != admission.node.0 && node.standing() != v1::node::Standing::Removed
+        node.number != admission.node.0 && node.standing() != api::node::Standing::Removed
     });
     admission.peers = others.map(peer).collect::<Result<_, _>>()?;
     admission.as_of = add::as_of(Some(&status.consistency_token))?;
     Ok(())
 }
 
-fn peer(node: v1::Node) -> Result<AdmittedPeer, Failure> {
+fn peer(node: api::Node) -> Result<AdmittedPeer, Failure> {
     Ok(AdmittedPeer {
         number: NodeNumber(node.number),
         name: node.name,

@@ -8,7 +8,7 @@ use chancery_admin::{
     time::DurationArg,
     write::{CommittedView, WriteRequest},
 };
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use clap::Args;
 use futures::future::join_all;
 use serde::Serialize;
@@ -79,9 +79,9 @@ pub async fn run(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
     };
 
     let number = admitted(args, &client, &draft, &old, output).await?;
-    if old.standing() == v1::node::Standing::Voter {
+    if old.standing() == api::node::Standing::Voter {
         promote(&client, &args.write, number, &mut deadline).await?;
-    } else if old.standing() != v1::node::Standing::Removed {
+    } else if old.standing() != api::node::Standing::Removed {
         caught_up(args, number, &mut deadline).await?;
     }
     if !old.check_only {
@@ -120,15 +120,14 @@ async fn admitted(
     args: &ReplaceArgs,
     client: &Client,
     draft: &Draft,
-    old: &v1::Node,
+    old: &api::Node,
     output: Output,
 ) -> Result<u64, Failure> {
     let status = status(client).await?;
     let key = draft.request.peer_key().spki();
-    let known = status
-        .nodes
-        .iter()
-        .find(|node| node.peer_public_key == key && node.standing() != v1::node::Standing::Removed);
+    let known = status.nodes.iter().find(|node| {
+        node.peer_public_key == key && node.standing() != api::node::Standing::Removed
+    });
     if known.is_some_and(|node| node.number == args.old) {
         return Err(
             Failure::usage("the join request belongs to the node that is being replaced").next(
@@ -161,12 +160,12 @@ async fn admitted(
 async fn caught_up(args: &ReplaceArgs, node: u64, deadline: &mut Deadline) -> Result<(), Failure> {
     loop {
         let what = match reported_by_leader(args, node).await? {
-            Some(v1::Node {
+            Some(api::Node {
                 lag: Some(lag),
                 heard_ms: Some(heard_ms),
                 ..
             }) if lag <= CAUGHT_UP && heard_ms <= HEARD_MS => return Ok(()),
-            Some(v1::Node {
+            Some(api::Node {
                 lag: Some(lag),
                 heard_ms: Some(_),
                 ..
@@ -185,7 +184,7 @@ async fn caught_up(args: &ReplaceArgs, node: u64, deadline: &mut Deadline) -> Re
 }
 
 /// The leader's report about a node; `None` when the leader does not answer.
-async fn reported_by_leader(args: &ReplaceArgs, node: u64) -> Result<Option<v1::Node>, Failure> {
+async fn reported_by_leader(args: &ReplaceArgs, node: u64) -> Result<Option<api::Node>, Failure> {
     let clients = args.cluster.client_per_node(STATUS_TIMEOUT)?;
     let answers = join_all(clients.iter().map(|(_, client)| status(client))).await;
     let leading = answers

@@ -6,8 +6,9 @@ use std::{
 };
 
 use chancery_admin::{Failure, key_file::REQUEST_FILE};
-use chancery_admission::{NodeKeys, NodeRequest, PEER_KEY_FILE, host_of, write_new_public};
+use chancery_admission::{NodeKeys, NodeRequest, PEER_KEY_FILE, host_of};
 use chancery_credential::PrincipalName;
+use chancery_files::managed::write_new_public;
 use chancery_server::made_in;
 use clap::Args;
 use serde::Serialize;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chancery_admin::{Failure, Kind, time::DurationArg};
-use chancery_client::{Client, Error, v1};
+use chancery_client::{Client, Error, api};
 use clap::Args;
 use futures::future::join_all;
 use serde::Serialize;
@@ -45,9 +45,9 @@ struct SnapshotView {
     progress: String,
 }
 
-impl From<v1::SnapshotProgress> for SnapshotView {
-    fn from(progress: v1::SnapshotProgress) -> Self {
-        let v1::SnapshotProgress {
+impl From<api::SnapshotProgress> for SnapshotView {
+    fn from(progress: api::SnapshotProgress) -> Self {
+        let api::SnapshotProgress {
             rows,
             of_rows,
             bytes,
@@ -135,7 +135,7 @@ pub async fn run(args: &StatusArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// Advice on raising the cluster version, if the leader reports a member that supports a newer one.
-pub fn upgrade_note(present: u32, nodes: &[v1::Node]) -> Option<String> {
+pub fn upgrade_note(present: u32, nodes: &[api::Node]) -> Option<String> {
     let members = nodes.iter().filter(|node| super::is_member(node));
     let mut knows = members.map(|node| (node.number, node.knows_version));
     let newest = knows.clone().filter_map(|(_, knows)| knows).max()?;
@@ -160,7 +160,7 @@ pub fn upgrade_note(present: u32, nodes: &[v1::Node]) -> Option<String> {
 struct Answer {
     view: StatusView,
     /// The cluster's node list, as the responding node reports it.
-    nodes: Vec<v1::Node>,
+    nodes: Vec<api::Node>,
     failure: Option<Failure>,
 }
 
@@ -193,7 +193,7 @@ fn complete(answers: &mut [Answer]) {
 }
 
 async fn ask(endpoint: &str, client: &Client) -> Answer {
-    let answer = client.status(v1::StatusRequest::default()).await;
+    let answer = client.send(api::StatusRequest::default()).await;
     let endpoint = endpoint.to_owned();
     match answer {
         Ok(mut status) => Answer {
@@ -228,7 +228,7 @@ async fn ask(endpoint: &str, client: &Client) -> Answer {
     }
 }
 
-fn node_status(status: v1::StatusResponse) -> NodeStatus {
+fn node_status(status: api::StatusResponse) -> NodeStatus {
     let this = status.nodes.iter().find(|node| node.number == status.node);
     NodeStatus {
         node: status.node,

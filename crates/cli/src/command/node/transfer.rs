@@ -1,7 +1,7 @@
 //! `chancery node transfer`: makes another voter the leader.
 
 use chancery_admin::{Failure, write::CommittedView};
-use chancery_client::v1;
+use chancery_client::api;
 use clap::Args;
 use serde::Serialize;
 
@@ -37,13 +37,12 @@ const COLUMNS: [Column; 3] = [
 
 pub async fn run(args: &TransferArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = v1::TransferRequest {
+    let request = api::TransferRequest {
         meta: write.meta(),
         number: args.node.unwrap_or(0),
+        ..Default::default()
     };
-    let transferred = write
-        .send(args.cluster.client()?.transfer_leadership(request))
-        .await?;
+    let transferred = write.send(args.cluster.client()?.send(request)).await?;
     let leader = (transferred.leader != 0).then_some(transferred.leader);
     output.record(
         &TransferView {

@@ -9,7 +9,11 @@ use super::{
     people::PeopleRule,
     rule::{Jobs, Pods, Rule},
 };
-use crate::{cluster_args::ClusterArgs, read::ReadArgs, write_args::WriteArgs};
+use crate::{
+    cluster_args::ClusterArgs,
+    read::{ReadArgs, Selection},
+    write_args::WriteArgs,
+};
 
 /// The issuer of GitHub Actions' tokens.
 const GITHUB: &str = "https://token.actions.githubusercontent.com";
@@ -181,6 +185,8 @@ pub struct AccessArgs {
 /// Arguments of `platform list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
+    #[command(flatten)]
+    pub(super) selection: Selection,
     #[command(flatten)]
     pub(super) read: ReadArgs,
     #[command(flatten)]

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use chancery_admin::{Failure, caller::who_am_i, write::CommittedView};
 use chancery_client::{
     Client, PlatformAccess,
-    v1::{self, platform::Keys},
+    api::{self, platform::Keys},
 };
 use clap::Subcommand;
 use serde::Serialize;
@@ -31,6 +31,8 @@ use crate::output::{Column, Output, print};
 /// an agent (`chancery agent run --platform FILE`) and needs no enrolment secret.
 #[derive(Debug, Subcommand)]
 pub enum PlatformCommand {
+    /// Add an identity provider; the same as `put`, but never replaces one
+    Add(PutArgs),
     /// Trust a Kubernetes cluster, so that its pods can enrol as agents
     ///
     /// Each pod needs a projected service account token whose audience is Chancery's issuer URL.
@@ -53,6 +55,7 @@ pub enum PlatformCommand {
     ///
     /// If an identity provider with this name exists, this command replaces it, unless you give
     /// --add.
+    #[command(visible_aliases = ["update"])]
     Put(PutArgs),
     /// Trust an identity provider for people, so that agents can act on their behalf
     ///
@@ -144,7 +147,10 @@ impl PlatformCommand {
                 let rules = args.jobs.iter().map(|jobs| jobs.0.clone()).collect();
                 put(&args.name, &args.issuer, rules, None, &args.trust, output).await
             }
-            Self::Put(args) => {
+            Self::Add(args) | Self::Put(args) => {
+                if matches!(self, Self::Add(_)) {
+                    check_new(args).await?;
+                }
                 let rules = args.rules.clone();
                 put(&args.name, &args.issuer, rules, None, &args.trust, output).await
             }
@@ -167,6 +173,18 @@ impl PlatformCommand {
     }
 }
 
+async fn check_new(args: &PutArgs) -> Result<(), Failure> {
+    let listed = args
+        .trust
+        .cluster
+        .client()?
+        .send(api::ListPlatformsRequest::default())
+        .await?;
+    let mut known = listed.platforms.iter().flat_map(|status| &status.platform);
+    let exists = known.any(|platform| platform.name == args.name);
+    args.trust.write.check_new("platform", &args.name, exists)
+}
+
 async fn put(
     name: &str,
     issuer: &str,
@@ -180,13 +198,17 @@ async fn put(
     let write = trust.write.request()?;
     let is_for_operators = rules.iter().any(|rule| rule.operators.is_some());
     let is_for_people = rules.iter().all(|rule| rule.people.is_some());
-    let read = |file: &Option<PathBuf>| file.as_deref().map(chancery_admission::read).transpose();
+    let read = |file: &Option<PathBuf>| {
+        file.as_deref()
+            .map(chancery_files::managed::read)
+            .transpose()
+    };
     let keys = match (&trust.keys_url, read(&trust.key_set)?) {
         (_, Some(keys)) => Some(Keys::KeySet(keys)),
         (Some(url), None) => Some(Keys::KeysUrl(url.clone())),
         (None, None) => None,
     };
-    let mut platform = v1::Platform {
+    let mut platform = api::Platform {
         name: name.to_owned(),
         issuer: issuer.to_owned(),
         audience: trust.audience.clone().unwrap_or_default(),
@@ -211,11 +233,12 @@ async fn put(
             );
         }
     }
-    let request = v1::PutPlatformRequest {
+    let request = api::PutPlatformRequest {
         meta: write.meta(),
         platform: Some(platform),
+        ..Default::default()
     };
-    let put = write.send(client.put_platform(request)).await;
+    let put = write.send(client.send(request)).await;
     // List the removed rules in the error too, because a pending or unconfirmed change may still
     // take effect.
     let put = put.map_err(|mut failure| {
@@ -253,8 +276,8 @@ async fn put(
 }
 
 /// The identity provider with this name, if any.
-async fn present(client: &Client, name: &str) -> Result<Option<v1::Platform>, Failure> {
-    let listed = client.list_platforms(v1::ListPlatformsRequest::default());
+async fn present(client: &Client, name: &str) -> Result<Option<api::Platform>, Failure> {
+    let listed = client.send(api::ListPlatformsRequest::default());
     let mut platforms = (listed.await?.platforms.into_iter()).filter_map(|it| it.platform);
     Ok(platforms.find(|platform| platform.name == name))
 }
@@ -273,12 +296,12 @@ fn show_change(
     output.record(&view, &CHANGED_COLUMNS)
 }
 
-fn message(rule: &Rule, domain: &str) -> v1::PlatformRule {
+fn message(rule: &Rule, domain: &str) -> api::PlatformRule {
     let id = |name: &str| match name.starts_with("spiffe://") {
         true => name.to_owned(),
         false => format!("spiffe://{domain}/{}", name.trim_start_matches('/')),
     };
-    v1::PlatformRule {
+    api::PlatformRule {
         claims: rule.claims.clone().into_iter().collect(),
         agent: match rule.operators {
             Some(_) => rule.agent.clone(),
@@ -286,7 +309,7 @@ fn message(rule: &Rule, domain: &str) -> v1::PlatformRule {
         },
         like: rule.like.as_deref().map(id).unwrap_or_default(),
         instance_lasts: rule.lasts.and_then(|duration| duration.0.try_into().ok()),
-        people: rule.people.as_ref().map(|people| v1::People {
+        people: rule.people.as_ref().map(|people| api::People {
             grant_set: people.grant_set.clone(),
             agents: people.agents.iter().map(|agent| id(agent)).collect(),
         }),
@@ -305,11 +328,12 @@ fn access(args: &AccessArgs) -> Result<(), Failure> {
 }
 
 async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
-    let request = v1::ListPlatformsRequest {
+    let request = api::ListPlatformsRequest {
         min_revision: args.read.min_revision(),
+        ..Default::default()
     };
-    let listed = args.cluster.client()?.list_platforms(request).await?;
-    let view = |status: v1::PlatformStatus| {
+    let listed = args.cluster.client()?.send(request).await?;
+    let view = |status: api::PlatformStatus| {
         let platform = status.platform.unwrap_or_default();
         PlatformView {
             rules: platform.rules.iter().map(rule::text).collect(),
@@ -321,18 +345,19 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
         }
     };
     let views: Vec<_> = listed.platforms.into_iter().map(view).collect();
-    output.list(&views, &COLUMNS)
+    args.selection.print(output, &views, &COLUMNS)
 }
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = v1::RemovePlatformRequest {
+    let request = api::RemovePlatformRequest {
         meta: write.meta(),
         name: args.name.clone(),
+        ..Default::default()
     };
     let client = args.cluster.client()?;
     let present = present(&client, &args.name).await?.unwrap_or_default();
-    let removed = write.send(client.remove_platform(request)).await?;
+    let removed = write.send(client.send(request)).await?;
     let committed = write.committed(removed.committed).await?;
     show_change(&args.name, removed_rules(&present, &[]), committed, output)
 }

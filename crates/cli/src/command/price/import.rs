@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use chancery_admin::{Failure, connection::Registry};
 use chancery_budget::prices::{edit, import::Catalog};
-use chancery_client::v1;
+use chancery_client::api;
 use clap::Args;
 use serde::Serialize;
 
@@ -113,7 +113,7 @@ impl ImportArgs {
         if let Some(name) = &self.connection {
             registry.get(name)?;
         }
-        let detect = |spec: &v1::ConnectionSpec| {
+        let detect = |spec: &api::ConnectionSpec| {
             spec.upstreams.iter().find_map(|it| {
                 catalog.provider_at(&format!("https://{}{}/", it.host, spec.base_url_path))
             })

@@ -2,7 +2,7 @@
 
 use chancery_admin::{Failure, connection::Registry, time::instant};
 use chancery_budget::{Unit, prices::Prices};
-use chancery_client::v1;
+use chancery_client::api;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -54,7 +54,7 @@ pub(super) async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> 
             .models;
         if let Some(name) = &args.model {
             let prices = Prices::new(&models).map_err(Failure::local)?;
-            models = Vec::from_iter(prices.find(name).map(|it| v1::ModelPrice::clone(it)));
+            models = Vec::from_iter(prices.find(name).map(|it| api::ModelPrice::clone(it)));
         }
         for model in &models {
             views.extend(model.rates.iter().map(|rate| view(connection, model, rate)));
@@ -68,7 +68,7 @@ pub(super) async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> 
     Ok(())
 }
 
-fn view(connection: &str, model: &v1::ModelPrice, rate: &v1::PriceRate) -> Value {
+fn view(connection: &str, model: &api::ModelPrice, rate: &api::PriceRate) -> Value {
     let usd = |price| number(Unit::Nanodollars, price);
     let minute = rate.from_second_of_day / 60;
     json!({

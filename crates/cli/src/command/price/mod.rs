@@ -13,7 +13,7 @@ use chancery_admin::{
     write::{CommittedView, WriteRequest},
 };
 use chancery_budget::prices::{Prices, edit};
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -35,6 +35,7 @@ pub enum PriceCommand {
     ///
     /// The command sets the standard rate, or that of one tier. The model's other tiers stay, and
     /// imports no longer change it. Lowering or adding a price may need two-person approval.
+    #[command(visible_aliases = ["add", "update"])]
     Set(Box<SetArgs>),
     /// List prices, in US dollars per million tokens
     List(list::ListArgs),
@@ -169,15 +170,17 @@ impl ChangeView {
 }
 
 impl SetArgs {
-    fn rate(&self) -> v1::PriceRate {
-        let mut rate = v1::PriceRate::default();
-        rate.service_tier = self
-            .service_tier
-            .as_deref()
-            .unwrap_or_default()
-            .to_ascii_lowercase();
-        rate.min_context = self.above.map_or(0, |tokens| tokens + 1);
-        rate.input = self.input;
+    fn rate(&self) -> api::PriceRate {
+        let mut rate = api::PriceRate {
+            service_tier: self
+                .service_tier
+                .as_deref()
+                .unwrap_or_default()
+                .to_ascii_lowercase(),
+            min_context: self.above.map_or(0, |tokens| tokens + 1),
+            input: self.input,
+            ..Default::default()
+        };
         rate.cached = self.cached.unwrap_or(rate.input);
         rate.cache_write = self.cache_write.unwrap_or(rate.input);
         rate.cache_write_hour = self.cache_write_1h.unwrap_or(rate.cache_write);
@@ -192,7 +195,7 @@ impl SetArgs {
 }
 
 impl RemoveArgs {
-    fn remove(&self, models: &mut Vec<v1::ModelPrice>) -> Result<(), Failure> {
+    fn remove(&self, models: &mut Vec<api::ModelPrice>) -> Result<(), Failure> {
         let (name, count) = (self.model.as_deref().unwrap_or_default(), models.len());
         models.retain(|it| !self.all && !it.name.eq_ignore_ascii_case(name));
         if !self.all && models.len() == count {
@@ -214,11 +217,13 @@ pub(super) async fn get_prices(
     client: &Client,
     connection: &str,
     min_revision: String,
-) -> Result<v1::PriceList, Failure> {
-    let mut request = v1::GetPricesRequest::default();
-    request.connection = connection.to_owned();
-    request.min_revision = min_revision;
-    match client.get_prices(request).await {
+) -> Result<api::PriceList, Failure> {
+    let request = api::GetPricesRequest {
+        connection: connection.to_owned(),
+        min_revision,
+        ..Default::default()
+    };
+    match client.send(request).await {
         Err(error) if error.is_unknown_method() => Err(Failure::refused(
             "the node runs a release without prices and money budgets",
         )
@@ -234,7 +239,7 @@ async fn change(
     client: &Client,
     write: &WriteRequest,
     connection: &str,
-    edit: impl FnOnce(&mut Vec<v1::ModelPrice>) -> Result<(), Failure>,
+    edit: impl FnOnce(&mut Vec<api::ModelPrice>) -> Result<(), Failure>,
 ) -> Result<ChangeView, Failure> {
     Registry::read(client, String::new())
         .await?
@@ -253,9 +258,9 @@ async fn change(
     if next == current {
         return Ok(view);
     }
-    let mut request = v1::PutPricesRequest::default();
+    let mut request = api::PutPricesRequest::default();
     (request.meta, request.prices) = (write.meta(), Some(next));
-    let committed = write.send(client.put_prices(request)).await?.committed;
+    let committed = write.send(client.send(request)).await?.committed;
     let committed = write.committed(committed).await?;
     view.gateways =
         delivery::wait_for_budget(client, connection, &committed.consistency_token).await?;

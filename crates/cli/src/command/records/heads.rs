@@ -2,7 +2,7 @@
 
 use chancery_admin::{ClusterAccess, Failure, pages};
 use chancery_calls::Head;
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_credential::{Lineage, NodeNumber};
 use chancery_records::{CommittedHead, RecordsHead, SumsHead};
 
@@ -16,12 +16,12 @@ pub async fn noted_heads(
     until_ms: Option<u64>,
 ) -> Result<Vec<CommittedHead>, Failure> {
     let client = cluster.client()?;
-    let request = v1::ListHistoryRequest {
+    let request = api::ListHistoryRequest {
         command: "NOTE_RECORDS".to_owned(),
         via: node.0,
         until_ms: until_ms.unwrap_or(0),
         page_size: PAGE,
-        ..v1::ListHistoryRequest::default()
+        ..api::ListHistoryRequest::default()
     };
     let mut heads = Vec::new();
     pages::for_each(&client, request, |entry| {
@@ -33,7 +33,7 @@ pub async fn noted_heads(
     Ok(heads)
 }
 
-fn noted(entry: &v1::HistoryEntry) -> Option<CommittedHead> {
+fn noted(entry: &api::HistoryEntry) -> Option<CommittedHead> {
     let head = entry.records_head.as_ref()?;
     Some(CommittedHead {
         head: RecordsHead {
@@ -66,12 +66,12 @@ pub async fn call_log_heads(
     node: u64,
     until_ms: Option<u64>,
 ) -> Result<Vec<Head>, Failure> {
-    let request = v1::ListHistoryRequest {
+    let request = api::ListHistoryRequest {
         command: "NOTE_CALLS".to_owned(),
         via: node,
         until_ms: until_ms.unwrap_or(0),
         page_size: PAGE,
-        ..v1::ListHistoryRequest::default()
+        ..api::ListHistoryRequest::default()
     };
     let mut heads = Vec::new();
     pages::for_each(&cluster.client()?, request, |entry| {

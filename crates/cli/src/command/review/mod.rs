@@ -12,7 +12,7 @@ use chancery_admin::{
     pages,
     time::{DurationArg, Moment, instant},
 };
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
@@ -89,7 +89,7 @@ struct ReviewView {
     #[serde(skip)]
     is_idle: bool,
     #[serde(skip)]
-    registered: v1::Agent,
+    registered: api::Agent,
 }
 
 #[derive(Serialize)]
@@ -162,7 +162,7 @@ pub async fn run(args: &ReviewArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn selected(client: &Client, args: &ReviewArgs) -> Result<Vec<v1::Agent>, Failure> {
+async fn selected(client: &Client, args: &ReviewArgs) -> Result<Vec<api::Agent>, Failure> {
     if let Some(agent) = &args.agent {
         return Ok(vec![get_agent(client, agent, String::new()).await?]);
     }
@@ -210,11 +210,11 @@ fn basis_notes(views: &[ReviewView]) -> Vec<String> {
 }
 
 /// All agents of an owner.
-pub async fn of_owner(client: &Client, owner: &str) -> Result<Vec<v1::Agent>, Failure> {
-    let request = v1::ListRequest {
+pub async fn of_owner(client: &Client, owner: &str) -> Result<Vec<api::Agent>, Failure> {
+    let request = api::ListRequest {
         owner: owner.to_owned(),
         page_size: PAGE,
-        ..v1::ListRequest::default()
+        ..api::ListRequest::default()
     };
     Ok(pages::all(client, request).await?)
 }
@@ -223,14 +223,14 @@ pub async fn of_owner(client: &Client, owner: &str) -> Result<Vec<v1::Agent>, Fa
 /// the activity data begins.
 async fn review(
     client: &Client,
-    agent: v1::Agent,
+    agent: api::Agent,
     since: u64,
 ) -> Result<(Option<ReviewView>, u64), Failure> {
-    let request = v1::ListActivityRequest {
+    let request = api::ListActivityRequest {
         agent: (agent.spec.as_ref()).map_or_else(String::new, |spec| spec.id.clone()),
-        ..v1::ListActivityRequest::default()
+        ..api::ListActivityRequest::default()
     };
-    let answer = client.list_activity(request).await?;
+    let answer = client.send(request).await?;
     let known_since = answer.known_since;
     let Some(activity) = answer.agents.into_iter().next() else {
         return Ok((None, known_since));
@@ -244,7 +244,7 @@ async fn review(
 }
 
 impl ReviewView {
-    fn of(agent: v1::Agent, activity: &v1::AgentActivity, since: u64, now: u64) -> Self {
+    fn of(agent: api::Agent, activity: &api::AgentActivity, since: u64, now: u64) -> Self {
         let grants = agent.spec.iter().flat_map(|spec| &spec.grants);
         let verdicts = grants.map(|grant| GrantVerdict {
             grant: as_typed(grant),
@@ -276,7 +276,7 @@ impl ReviewView {
     }
 }
 
-fn as_typed(grant: &v1::Grant) -> String {
+fn as_typed(grant: &api::Grant) -> String {
     GrantView::from(grant.clone()).to_string()
 }
 
@@ -295,13 +295,14 @@ async fn narrow(
     spec.grants
         .retain(|grant| !view.unused.contains(&as_typed(grant)));
     let write = args.reason.request()?;
-    let request = v1::UpdateRequest {
+    let request = api::UpdateRequest {
         meta: write.meta(),
         agent: Some(spec),
         keep_held: true,
         changed_at: view.registered.changed_at,
+        ..Default::default()
     };
-    write.send(client.update_agent(request)).await?;
+    write.send(client.send(request)).await?;
     view.narrowed = true;
     Ok(())
 }
@@ -314,36 +315,36 @@ mod tests {
 
     #[test]
     fn the_review_shows_whether_each_verdict_is_based_on_calls_or_mints() {
-        let grant = |audience: &str| v1::Grant {
+        let grant = |audience: &str| api::Grant {
             audience: audience.to_owned(),
-            ..v1::Grant::default()
+            ..api::Grant::default()
         };
-        let agent = v1::Agent {
-            spec: Some(v1::AgentSpec {
+        let agent = api::Agent {
+            spec: Some(api::AgentSpec {
                 grants: vec![grant("ledger"), grant("mail")],
-                ..v1::AgentSpec::default()
+                ..api::AgentSpec::default()
             }),
-            ..v1::Agent::default()
+            ..api::Agent::default()
         };
-        let entry = |kind: &str, name: &str| v1::AgentUse {
+        let entry = |kind: &str, name: &str| api::AgentUse {
             kind: kind.to_owned(),
             name: name.to_owned(),
             first_at: Some(1),
             last_at: Some(90),
-            ..v1::AgentUse::default()
+            ..api::AgentUse::default()
         };
-        let activity = v1::AgentActivity {
+        let activity = api::AgentActivity {
             agent: "billing".to_owned(),
-            calls: Some(v1::CallActivity {
+            calls: Some(api::CallActivity {
                 last_at: 60,
-                ..v1::CallActivity::default()
+                ..api::CallActivity::default()
             }),
             uses: vec![
                 entry("grant", "ledger"),
                 entry("grant", "mail"),
                 entry("reporting", "ledger"),
             ],
-            ..v1::AgentActivity::default()
+            ..api::AgentActivity::default()
         };
         let view = ReviewView::of(agent, &activity, 50, 100);
         assert!(!view.is_idle, "it made a call");

@@ -13,7 +13,7 @@ use chancery_admin::{
     plain::{plain, plain_json},
     time::instant,
 };
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -31,12 +31,12 @@ struct ProposalView {
     proposed: Vec<String>,
     warnings: BTreeSet<String>,
     #[serde(skip)]
-    spec: v1::AgentSpec,
+    spec: api::AgentSpec,
 }
 
 pub async fn run(
     client: &Client,
-    agents: Vec<v1::Agent>,
+    agents: Vec<api::Agent>,
     since_ms: u64,
     output: Output,
 ) -> Result<(), Failure> {
@@ -64,24 +64,24 @@ pub async fn run(
 async fn review(
     client: &Client,
     registry: &Registry,
-    spec: v1::AgentSpec,
+    spec: api::AgentSpec,
     since_ms: u64,
 ) -> Result<ProposalView, Failure> {
     let mut evidence = Evidence::default();
     evidence
         .read(
             client,
-            v1::ListCallsRequest {
+            api::ListCallsRequest {
                 principal: spec.id.clone(),
                 since_ms,
-                ..v1::ListCallsRequest::default()
+                ..api::ListCallsRequest::default()
             },
         )
         .await?;
     let activity = client
-        .list_activity(v1::ListActivityRequest {
+        .send(api::ListActivityRequest {
             agent: spec.id.clone(),
-            ..v1::ListActivityRequest::default()
+            ..api::ListActivityRequest::default()
         })
         .await?;
     let uses = Vec::from_iter(activity.agents.into_iter().flat_map(|it| it.uses));
@@ -110,9 +110,9 @@ async fn review(
 
 fn narrow(
     catalog: &Catalog,
-    grants: &[v1::Grant],
+    grants: &[api::Grant],
     evidence: &Evidence,
-    uses: &[v1::AgentUse],
+    uses: &[api::AgentUse],
     since: u64,
 ) -> Result<Proposal, Failure> {
     let (mut all, now) = (Proposal::default(), now());
@@ -168,7 +168,7 @@ fn narrow(
 /// The agent's whole entry, because `apply` resets what an entry omits, except keys and budgets.
 fn entry(view: &ProposalView) -> String {
     // Every field is named, so that a new one does not compile unless it is kept.
-    let v1::AgentSpec {
+    let api::AgentSpec {
         id,
         owners,
         grant_sets,
@@ -234,11 +234,11 @@ mod tests {
             current: Vec::new(),
             proposed: vec!["connection:a tool=b tool=c(d=e)".to_owned()],
             warnings: ["x\n[complete]".to_owned()].into(),
-            spec: v1::AgentSpec {
+            spec: api::AgentSpec {
                 id: "a".to_owned(),
-                limits: Some(v1::Limits { rate: 5 }),
+                limits: Some(api::Limits { rate: 5 }),
                 expires_at: 86_400,
-                ..v1::AgentSpec::default()
+                ..api::AgentSpec::default()
             },
         };
         let expected = json!({ "owners": [], "rate": 5, "expires": "1970-01-02T00:00:00Z", "grants": ["connection:a tool=b tool=c(d=e) "] });

@@ -1,7 +1,7 @@
 //! The options that change a cluster setting.
 
 use chancery_admin::{Failure, time::DurationArg};
-use chancery_client::v1;
+use chancery_client::api;
 use clap::{Args, ValueEnum};
 
 use crate::command::init::check_issuer;
@@ -102,21 +102,21 @@ enum WhenBehind {
 }
 
 impl ChangeArgs {
-    pub(super) fn change(&self) -> Result<v1::SettingsChange, Failure> {
+    pub(super) fn change(&self) -> Result<api::SettingsChange, Failure> {
         if let Some(url) = &self.issuer_url {
             check_issuer(url)?;
         }
         let behind = self.records_when_behind.map(|what| match what {
-            WhenBehind::Refuse => v1::RecordsWhenBehind::Refuse,
-            WhenBehind::Drop => v1::RecordsWhenBehind::Drop,
+            WhenBehind::Refuse => api::RecordsWhenBehind::Refuse,
+            WhenBehind::Drop => api::RecordsWhenBehind::Drop,
         });
-        Ok(v1::SettingsChange {
+        Ok(api::SettingsChange {
             issuer_url: self.issuer_url.clone(),
             records_when_behind: behind.map(Into::into),
             slow_on_alert: self.slow_on_alert,
             second_person: self.second_person,
             hold_idle_days: self.hold_idle_days,
-            sensitive: (!self.sensitive.is_empty()).then(|| v1::AudiencePatterns {
+            sensitive: (!self.sensitive.is_empty()).then(|| api::AudiencePatterns {
                 patterns: match &*self.sensitive {
                     [none] if none == "none" => Vec::new(),
                     all => all.to_vec(),

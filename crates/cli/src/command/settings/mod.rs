@@ -5,7 +5,7 @@ mod change;
 use std::time::Duration;
 
 use chancery_admin::{Failure, time::DurationArg, write::CommittedView};
-use chancery_client::{Client, reasons, v1};
+use chancery_client::{Client, api, reasons};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::Value;
@@ -155,16 +155,16 @@ const RULE_COLUMNS: [Column; 4] = [
 
 impl SettingsView {
     fn of(
-        settings: Option<v1::Settings>,
-        spans: Option<v1::Spans>,
+        settings: Option<api::Settings>,
+        spans: Option<api::Spans>,
         committed: Option<CommittedView>,
     ) -> Result<Self, Failure> {
         let settings = settings.ok_or_else(|| Failure::unexpected("settings"))?;
         let spans = spans.ok_or_else(|| Failure::unexpected("spans"))?;
         let when_behind = match settings.records_when_behind() {
-            v1::RecordsWhenBehind::Refuse => "refuse",
-            v1::RecordsWhenBehind::Drop => "drop",
-            v1::RecordsWhenBehind::Unspecified => "?",
+            api::RecordsWhenBehind::Refuse => "refuse",
+            api::RecordsWhenBehind::Drop => "drop",
+            api::RecordsWhenBehind::Unspecified => "?",
         };
         Ok(Self {
             trust_domain: settings.trust_domain,
@@ -218,18 +218,22 @@ async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn current(client: &Client, min_revision: String) -> Result<SettingsView, Failure> {
-    let request = v1::GetSettingsRequest { min_revision };
-    let found = client.get_settings(request).await?;
+    let request = api::GetSettingsRequest {
+        min_revision,
+        ..Default::default()
+    };
+    let found = client.send(request).await?;
     SettingsView::of(found.settings, found.spans, None)
 }
 
 async fn explain(args: &ExplainArgs, output: Output) -> Result<(), Failure> {
-    let request = v1::ExplainSettingsRequest {
+    let request = api::ExplainSettingsRequest {
         min_revision: args.read.min_revision(),
         change: Some(args.change.change()?),
+        ..Default::default()
     };
-    let changes = request.change != Some(v1::SettingsChange::default());
-    let explained = args.cluster.client()?.explain_settings(request).await?;
+    let changes = request.change != Some(api::SettingsChange::default());
+    let explained = args.cluster.client()?.send(request).await?;
     let rules: Vec<_> = explained.rules.into_iter().map(RuleView::from).collect();
     output.list(&rules, &RULE_COLUMNS)?;
     let broken: Vec<_> = rules
@@ -247,8 +251,8 @@ async fn explain(args: &ExplainArgs, output: Output) -> Result<(), Failure> {
     )))
 }
 
-impl From<v1::Rule> for RuleView {
-    fn from(rule: v1::Rule) -> Self {
+impl From<api::Rule> for RuleView {
+    fn from(rule: api::Rule) -> Self {
         Self {
             option: option_of(&rule.setting),
             setting: rule.setting,
@@ -307,7 +311,7 @@ fn with_options(failure: Failure) -> Failure {
 
 async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
     let change = args.change.change()?;
-    if change == v1::SettingsChange::default() {
+    if change == api::SettingsChange::default() {
         return Err(Failure::usage("no setting was given").next(
             "give a setting such as --ttl 2m; `chancery settings show` prints the current \
              values, and `chancery settings set --help` lists the options",
@@ -316,12 +320,13 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let former = current(&client, String::new()).await?;
     let write = args.write.request()?;
-    let request = v1::SetSettingsRequest {
+    let request = api::SetSettingsRequest {
         meta: write.meta(),
         change: Some(change),
+        ..Default::default()
     };
     let changed = write
-        .send(client.set_settings(request))
+        .send(client.send(request))
         .await
         .map_err(with_options)?;
     let committed = write.committed(changed.committed).await?;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use chancery_admin::{Failure, new_file::check_is_new, time::instant};
-use chancery_admission::write_new_private;
 use chancery_client::Minted;
+use chancery_files::managed::write_new_private;
 use clap::Args;
 use serde::Serialize;
 

@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 
 use chancery_admin::Failure;
-use chancery_admission::read;
-use chancery_client::v1;
+use chancery_client::api;
+use chancery_files::managed::read;
 use clap::{ArgAction, Args};
 
 use super::{
@@ -41,14 +41,14 @@ pub struct RedeemArgs {
 pub async fn run(args: &RedeemArgs, output: Output) -> Result<(), Failure> {
     let certificate = args.certificate.as_deref().map(thumbprint).transpose()?;
     let key_proof = match (&args.proof, args.proof_for.as_deref()) {
-        (Some(proof), Some([method, url])) => Some(v1::KeyProof {
+        (Some(proof), Some([method, url])) => Some(api::KeyProof {
             proof: read(proof)?.trim().to_owned(),
             method: method.clone(),
             url: url.clone(),
         }),
         _ => None,
     };
-    let request = v1::RedeemRequest {
+    let request = api::RedeemRequest {
         token: args.token.read()?.as_str().to_owned(),
         audience: args.audience.clone(),
         transaction: args.request.transaction()?,
@@ -57,8 +57,9 @@ pub async fn run(args: &RedeemArgs, output: Output) -> Result<(), Failure> {
             .unwrap_or_default(),
         key_proof,
         attempt: Vec::new(),
+        ..Default::default()
     };
-    let answer = args.cluster.client()?.redeem(request).await?;
+    let answer = args.cluster.client()?.redeem(request.to_released()).await?;
     let next = match &*answer.reason {
         "PROOF_MISSING" | "PROOF_MISMATCH" => {
             "set --certificate to the client certificate that the caller presented"
@@ -76,5 +77,5 @@ pub async fn run(args: &RedeemArgs, output: Output) -> Result<(), Failure> {
         }
         _ => "",
     };
-    show(answer, next, output)
+    show(answer.into(), next, output)
 }

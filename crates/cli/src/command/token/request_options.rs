@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, caller::agent_id, http_rule::HttpRule, time::DurationArg};
-use chancery_client::{Client, DpopKey, ToolLimit, v1};
+use chancery_client::{Client, DpopKey, RuleText, api};
 use chancery_files::read_secret;
 use clap::{ArgAction, Args};
 use sha2::{Digest, Sha256};
@@ -28,7 +28,7 @@ pub struct TokenRequestArgs {
     /// Restrict the token to these tool calls, such as `pay.send(amount<=100,currency=EUR|USD)`;
     /// repeat for more
     #[arg(long = "tool", value_name = "CALLS")]
-    tools: Vec<ToolLimit>,
+    tools: Vec<RuleText>,
     /// For a connection: restrict the token to this HTTP rule, such as 'GET /repos/acme/'; repeat
     /// for more
     #[arg(long = "rule", value_name = "RULE")]
@@ -54,7 +54,7 @@ pub struct RequestArgs {
 }
 
 impl RequestArgs {
-    pub fn transaction(&self) -> Result<Option<v1::Transaction>, Failure> {
+    pub fn transaction(&self) -> Result<Option<api::Transaction>, Failure> {
         let Some([method, target]) = self.request.as_deref() else {
             return Ok(None);
         };
@@ -66,7 +66,7 @@ impl RequestArgs {
                     .next("set --body to a readable file that contains the request body")
             })?;
         }
-        Ok(Some(v1::Transaction {
+        Ok(Some(api::Transaction {
             method: method.clone(),
             target: target.clone(),
             body_sha256: hash.finalize().to_vec(),
@@ -113,7 +113,7 @@ impl TokenRequestArgs {
         client: &Client,
         audience: &str,
         scopes: &[String],
-    ) -> Result<v1::MintRequest, Failure> {
+    ) -> Result<api::MintRequest, Failure> {
         let ttl = self.ttl.map(|ttl| ttl.whole_seconds("--ttl"));
         let ttl = match ttl.transpose()? {
             // In the request, 0 stands for the cluster's default.
@@ -128,7 +128,7 @@ impl TokenRequestArgs {
             None => String::new(),
         };
         let transaction = self.request.transaction()?;
-        Ok(v1::MintRequest {
+        Ok(api::MintRequest {
             audience: audience.to_owned(),
             scopes: scopes.to_vec(),
             ttl_seconds: u32::try_from(ttl).map_err(|_| Failure::usage("--ttl is too long"))?,
@@ -137,11 +137,11 @@ impl TokenRequestArgs {
             tool_calls: (self.tools.iter().map(|calls| calls.0.clone()))
                 .chain(self.rules.iter().map(|rule| rule.0.clone()))
                 .collect(),
-            transaction: transaction.map(|transaction| v1::Transaction {
+            transaction: transaction.map(|transaction| api::Transaction {
                 single_use: self.once,
                 ..transaction
             }),
-            ..v1::MintRequest::default()
+            ..api::MintRequest::default()
         })
     }
 }

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use chancery_admin::{Failure, Kind, time::instant, tool_calls};
-use chancery_admission::read;
-use chancery_client::v1::{self, verify_response::Verdict};
+use chancery_client::api::{self, verify_response::Verdict};
 use chancery_credential::CertificateThumbprint;
 use chancery_files::certificates;
+use chancery_files::managed::read;
 use clap::Args;
 use serde::Serialize;
 
@@ -105,21 +105,22 @@ const COLUMNS: [Column; 21] = [
 
 pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
     let certificate = args.certificate.as_deref().map(thumbprint).transpose()?;
-    let request = v1::VerifyRequest {
+    let request = api::VerifyRequest {
         token: args.token.read()?.as_str().to_owned(),
         audience: args.audience.clone(),
         certificate_sha256: certificate
             .map(|print| print.as_bytes().to_vec())
             .unwrap_or_default(),
         min_revision: args.read.min_revision(),
+        ..Default::default()
     };
-    let answer = args.cluster.client()?.verify_token(request).await?;
+    let answer = args.cluster.client()?.send(request).await?;
     let next = next(&answer.reason, args);
     show(answer, next, output)
 }
 
 /// Shows what a node answered, and fails if the token is revoked or not valid.
-pub fn show(answer: v1::VerifyResponse, next: &str, output: Output) -> Result<(), Failure> {
+pub fn show(answer: api::VerifyResponse, next: &str, output: Output) -> Result<(), Failure> {
     let valid = answer.verdict == i32::from(Verdict::Valid);
     let view = VerifyView {
         valid,
@@ -174,8 +175,8 @@ pub fn thumbprint(file: &Path) -> Result<CertificateThumbprint, Failure> {
     Ok(CertificateThumbprint::of_certificate(own))
 }
 
-impl From<v1::TokenClaims> for ClaimsView {
-    fn from(claims: v1::TokenClaims) -> Self {
+impl From<api::TokenClaims> for ClaimsView {
+    fn from(claims: api::TokenClaims) -> Self {
         Self {
             issuer: claims.issuer,
             subject: claims.subject,

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use chancery_wire::v1::{ModelPrice, PriceRate};
+use chancery_wire::api::{ModelPrice, PriceRate};
 
 use super::rate_of;
 
@@ -52,11 +52,13 @@ pub fn set(
             "set the standard price of `{name}` before that of a tier"
         ));
     }
-    let mut model = ModelPrice::default();
-    model.name = name.to_owned();
-    model.patterns = vec![name.to_owned()];
-    model.rates = vec![rate];
-    model.is_manual = true;
+    let model = ModelPrice {
+        name: name.to_owned(),
+        patterns: vec![name.to_owned()],
+        rates: vec![rate],
+        is_manual: true,
+        ..Default::default()
+    };
     models.insert(0, model);
     wildcards_last(models);
     Ok(())

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chancery_wire::v1::{ModelPrice, PriceRate};
+use chancery_wire::api::{ModelPrice, PriceRate};
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
@@ -230,10 +230,12 @@ fn convert(value: &Value, with_variants: bool, now: u64) -> Result<ModelPrice, S
     };
     let mut variants = model.price_variants.unwrap_or_default();
     variants.retain(|it| with_variants && it.service_tier().is_some());
-    let mut converted = ModelPrice::default();
-    converted.name = model.id;
-    converted.patterns = model.clause.patterns()?;
-    converted.rates = rates(&standard, &variants, now)?;
+    let converted = ModelPrice {
+        name: model.id,
+        patterns: model.clause.patterns()?,
+        rates: rates(&standard, &variants, now)?,
+        ..Default::default()
+    };
     Ok(converted)
 }
 
@@ -284,11 +286,13 @@ fn rates(
                 if context > 0 && rates.last().map(amounts) == Some(prices) {
                     continue;
                 }
-                let mut rate = PriceRate::default();
-                rate.service_tier = tier.to_owned();
-                rate.starts_at = date;
-                rate.from_second_of_day = second as u32;
-                rate.min_context = context;
+                let mut rate = PriceRate {
+                    service_tier: tier.to_owned(),
+                    starts_at: date,
+                    from_second_of_day: second as u32,
+                    min_context: context,
+                    ..Default::default()
+                };
                 set_amounts(&mut rate, prices);
                 rates.push(rate);
             }

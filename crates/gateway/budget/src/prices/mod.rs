@@ -9,7 +9,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use chancery_wire::v1::{ModelPrice, PriceRate};
+use chancery_wire::api::{ModelPrice, PriceRate};
 
 use self::pattern::Pattern;
 use crate::Usage;

@@ -118,8 +118,10 @@ fn a_call_costs_at_least_what_the_provider_bills() {
 fn manual_prices_keep_other_tiers_and_survive_an_import() {
     let mut models = imported();
     for (name, price) in [("big", 7), ("big-2", 8), ("x*", 6), ("*", 9)] {
-        let mut rate = PriceRate::default();
-        rate.output = price * 1_000_000;
+        let rate = PriceRate {
+            output: price * 1_000_000,
+            ..PriceRate::default()
+        };
         edit::set(&mut models, name, rate, 0).unwrap();
     }
     assert_eq!(edit::merge(&models, imported()), models);

@@ -1,6 +1,6 @@
 //! Validates a rule when a grant is written, and expands bundles.
 
-use chancery_client::ToolLimit;
+use chancery_client::RuleText;
 use chancery_credential::{Alternative, ArgumentLimit, ArgumentValues, ToolCalls};
 
 use super::{Api, Argument, Bundle, Definition, Kind};
@@ -170,7 +170,7 @@ impl Api {
 }
 
 fn parse(text: &str) -> Result<ToolCalls, String> {
-    rule_from_message(&text.parse::<ToolLimit>()?.0)
+    rule_from_message(&text.parse::<RuleText>()?.0)
         .ok_or_else(|| format!("`{text}` is not a valid rule"))
 }
 

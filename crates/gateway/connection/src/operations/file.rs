@@ -80,12 +80,41 @@ enum Templates {
     Several(Vec<String>),
 }
 
+/// Routes of an operation that are kept outside its file.
+pub(super) struct FurtherRoutes {
+    pub(super) operation: String,
+    pub(super) routes: Vec<String>,
+    pub(super) also: BTreeMap<String, Vec<String>>,
+}
+
 pub(super) fn parse(text: &str) -> Result<Catalog, InvalidRoutes> {
-    let file: File = toml::from_str(text).map_err(|why| {
+    parse_with(text, [])
+}
+
+pub(super) fn parse_with(
+    text: &str,
+    further: impl IntoIterator<Item = FurtherRoutes>,
+) -> Result<Catalog, InvalidRoutes> {
+    let mut file: File = toml::from_str(text).map_err(|why| {
         let start = why.span().map_or(0, |span| span.start);
         let line = text.bytes().take(start).filter(|it| *it == b'\n').count() + 1;
         InvalidRoutes(format!("line {line}: {}", why.message()))
     })?;
+    for FurtherRoutes {
+        operation,
+        routes,
+        also,
+    } in further
+    {
+        let entry = file.operations.get_mut(&operation);
+        let entry =
+            entry.ok_or_else(|| InvalidRoutes(format!("there is no operation `{operation}`")))?;
+        entry.routes.push(RouteEntry::Table {
+            route: Templates::Several(routes),
+            from: BTreeMap::new(),
+            also,
+        });
+    }
     compile(file).map_err(InvalidRoutes)
 }
 

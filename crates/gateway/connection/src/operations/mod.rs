@@ -10,6 +10,7 @@ pub(crate) mod fields;
 mod file;
 pub(crate) mod github;
 pub(crate) mod matching;
+pub mod models;
 mod operation;
 mod request;
 mod s3;
@@ -19,30 +20,31 @@ mod tests;
 
 use std::sync::{Arc, LazyLock};
 
-use chancery_client::v1;
+use chancery_client::api;
 use serde_json::Value;
 
 use self::catalog::Catalog;
 pub use self::{
     catalog::{Argument, Bundle, Definition, Kind},
     expand::InvalidRule,
+    fields::multipart_text,
     file::InvalidRoutes,
     operation::{Lookup, Operation, Unclassified},
     request::Request,
 };
-use crate::{Authority, WEBSOCKET, provider};
+use crate::{ApiKind, Authority, WEBSOCKET, api_kind, provider};
 
 type BuiltIn = LazyLock<Result<Catalog, InvalidRoutes>>;
 
 static GITHUB: BuiltIn = LazyLock::new(|| file::parse(github::ROUTES));
-static MODELS: BuiltIn = LazyLock::new(|| file::parse(include_str!("models.toml")));
+static MODELS: BuiltIn = LazyLock::new(models::catalog);
 static S3: BuiltIn = LazyLock::new(|| file::parse(include_str!("s3/s3.toml")));
 static SLACK: BuiltIn = LazyLock::new(|| file::parse(include_str!("slack.toml")));
 
 /// The operations of one connection. The default has none.
 #[derive(Debug, Default)]
 pub struct Api {
-    family: Family,
+    kind: ApiKind,
     built_in: Option<&'static Catalog>,
     /// Set for a connection that signs requests to AWS.
     s3: Option<&'static Catalog>,
@@ -50,15 +52,6 @@ pub struct Api {
     /// Where a compatible server mounts a model API.
     base_path: Option<String>,
     upstreams: Vec<Authority>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Family {
-    GitHub,
-    Models,
-    Aws,
-    #[default]
-    Other,
 }
 
 /// Everything besides a request's method and URL that rules are matched against.
@@ -82,28 +75,28 @@ impl Api {
     ///
     /// # Errors
     /// [`InvalidRoutes`].
-    pub fn of(spec: &v1::ConnectionSpec, routes: &str) -> Result<Arc<Self>, InvalidRoutes> {
-        if !spec.mcp_path.is_empty() {
+    pub fn of(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Self>, InvalidRoutes> {
+        let kind = api_kind(spec);
+        if kind == ApiKind::Mcp {
             let why = "an MCP server has tools instead of routes";
             return (routes.is_empty().then(Arc::default)).ok_or(InvalidRoutes(why.to_owned()));
         }
         let is_signed = provider::Kind::of(spec) == Some(provider::Kind::Aws);
-        let (family, built_in) = match spec.error_format.as_str() {
-            format if is_signed || format == "aws" => (Family::Aws, Some(&MODELS)),
-            "github" => (Family::GitHub, Some(&GITHUB)),
-            "openai" | "anthropic" | "gemini" => (Family::Models, Some(&MODELS)),
-            "slack" => (Family::Other, Some(&SLACK)),
-            _ => (Family::Other, None),
+        let (built_in, is_mounted) = match kind {
+            ApiKind::OpenAi | ApiKind::Anthropic | ApiKind::Gemini => (Some(&MODELS), true),
+            ApiKind::Aws | ApiKind::Bedrock => (Some(&MODELS), false),
+            ApiKind::GitHub => (Some(&GITHUB), false),
+            ApiKind::Slack => (Some(&SLACK), false),
+            ApiKind::Http | ApiKind::Model | ApiKind::Mcp => (None, false),
         };
         let load = |it: &'static BuiltIn| LazyLock::force(it).as_ref().map_err(Clone::clone);
         let upstreams = spec.upstreams.iter();
         let mut api = Self {
-            family,
+            kind,
             built_in: built_in.map(load).transpose()?,
             s3: is_signed.then_some(&S3).map(load).transpose()?,
             custom: Catalog::default(),
-            base_path: (family == Family::Models)
-                .then(|| spec.base_url_path.trim_end_matches('/').to_owned()),
+            base_path: is_mounted.then(|| spec.base_url_path.trim_end_matches('/').to_owned()),
             upstreams: upstreams.filter_map(|it| Authority::of(it).ok()).collect(),
         };
         let custom = file::parse(routes)?;
@@ -129,6 +122,12 @@ impl Api {
         [self.s3, self.built_in, Some(&self.custom)]
             .into_iter()
             .flatten()
+    }
+
+    /// How a budget treats a request to this API. `path` must have no encoded delimiters.
+    #[must_use]
+    pub fn metering<'a>(&self, host: &str, path: &'a str) -> Option<models::Metered<'a>> {
+        models::metering(host, self.base_path.as_deref(), path)
     }
 
     /// Every operation.
@@ -198,13 +197,11 @@ impl Api {
     }
 
     fn classify_built_in(&self, request: &Request<'_>) -> Result<Vec<Operation>, Unclassified> {
-        match self.family {
-            Family::GitHub => github::classify(self, request),
-            Family::Aws if self.s3.is_some() && !s3::is_bedrock(request) => {
-                s3::classify(self, request)
-            }
+        match self.kind {
+            ApiKind::GitHub => github::classify(self, request),
+            _ if self.s3.is_some() && !s3::is_bedrock(request) => s3::classify(self, request),
             // The Responses API. The gateway checks each message as it would a `POST`.
-            Family::Aws | Family::Models if request.method == WEBSOCKET => {
+            _ if request.method == WEBSOCKET => {
                 let defer = |it: Operation| {
                     if it.name == "generate" {
                         it.with_any("model")

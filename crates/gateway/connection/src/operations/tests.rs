@@ -1,6 +1,6 @@
 //! Takes requests from their text to a decision, with rules as users write them.
 
-use chancery_client::ToolLimit;
+use chancery_client::RuleText;
 use chancery_credential::ToolCalls;
 use http::HeaderMap;
 
@@ -24,27 +24,27 @@ const PAYMENTS: &str = r#"
 "#;
 
 fn api(format: &str, routes: &str) -> Arc<Api> {
-    let upstream = |host: String| v1::Upstream {
+    let upstream = |host: String| api::Upstream {
         host,
         port: 443,
         credential: None,
     };
-    let spec = v1::ConnectionSpec {
+    let spec = api::ConnectionSpec {
         error_format: format.to_owned(),
         upstreams: [S3_HOST.to_owned(), format!("data.{S3_HOST}")]
             .map(upstream)
             .into(),
-        provider: (format == "aws").then(|| v1::Provider {
+        provider: (format == "aws").then(|| api::Provider {
             kind: "aws".to_owned(),
             settings: Vec::new(),
         }),
-        ..v1::ConnectionSpec::default()
+        ..api::ConnectionSpec::default()
     };
     Api::of(&spec, routes).unwrap()
 }
 
 fn rule(text: &str) -> ToolCalls {
-    rule_from_message(&text.parse::<ToolLimit>().unwrap().0).unwrap()
+    rule_from_message(&text.parse::<RuleText>().unwrap().0).unwrap()
 }
 
 /// `head` is `METHOD [HOST]TARGET [HEADER:VALUE]…`. Returns `ok`, or the refusal.
@@ -408,7 +408,7 @@ fn a_mistake_in_a_file_of_routes_is_explained() {
         ),
     ] {
         let error = Api::of(
-            &v1::ConnectionSpec::default(),
+            &api::ConnectionSpec::default(),
             &format!("[operations.a]\n{lines}"),
         )
         .unwrap_err();

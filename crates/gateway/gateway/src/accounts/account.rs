@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_connection::{
     Refusal, SealingKey,
     account::{Binding, now_ms},
@@ -19,7 +19,7 @@ use tokio::{
 
 use super::{generation::Generation, view::View};
 use crate::{
-    providers::Issued,
+    issued::Issued,
     refusals::{NO_SECRET, NOT_READY, PROVIDER_UNAVAILABLE, SIGN_IN_NEEDED},
     telemetry::{Meters, Telemetry},
 };
@@ -66,7 +66,7 @@ impl Account {
             .map(|it| it.key_id.clone())
     }
 
-    pub(super) fn update(&self, record: &v1::Account, binding: Binding<'_>, keys: &[SealingKey]) {
+    pub(super) fn update(&self, record: &api::Account, binding: Binding<'_>, keys: &[SealingKey]) {
         let previous = self.view();
         if previous.record == *record
             && previous.spec == *binding.spec
@@ -127,7 +127,7 @@ impl Account {
     /// The access token for a request that was admitted under `spec`, other than a `rejected` one.
     pub(crate) async fn credential(
         &self,
-        spec: &v1::ConnectionSpec,
+        spec: &api::ConnectionSpec,
         rejected: Option<&Arc<Issued>>,
     ) -> Result<Arc<Issued>, Refusal> {
         let answer = |view: &View| usable_token(view, spec, rejected);
@@ -159,7 +159,7 @@ impl Account {
         }
         // Another gateway's refresh may have ended the token.
         self.wait_until(PROPAGATION, |view| {
-            view.record.state() != v1::AccountState::SignedIn
+            view.record.state() != api::AccountState::SignedIn
                 || view
                     .generation()
                     .is_none_or(|it| !Arc::ptr_eq(&it.issued, used) || now_ms() >= it.due_ms())
@@ -170,7 +170,7 @@ impl Account {
     /// Handles a successful response, which disproves an earlier 401.
     pub(crate) fn accept(&self, used: &Arc<Issued>) {
         let view = self.views.borrow();
-        if view.record.state() == v1::AccountState::SignInNeeded
+        if view.record.state() == api::AccountState::SignInNeeded
             && let Some(current) = view.generation().filter(|it| Arc::ptr_eq(&it.issued, used))
         {
             current.is_accepted.store(true, Ordering::Relaxed);
@@ -198,7 +198,7 @@ impl Account {
 /// `None` if a refresh is worth waiting for.
 fn usable_token(
     view: &View,
-    spec: &v1::ConnectionSpec,
+    spec: &api::ConnectionSpec,
     rejected: Option<&Arc<Issued>>,
 ) -> Option<Result<Arc<Issued>, Refusal>> {
     let now_ms = now_ms();

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use crate::{
-    providers::{FetchedCredential, Issued},
+    issued::{FetchedCredential, Issued},
     scrub::{Scrubber, Text},
 };
 

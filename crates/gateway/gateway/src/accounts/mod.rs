@@ -16,7 +16,7 @@ mod view;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use chancery_client::v1;
+use chancery_client::{Client, Verifier, api};
 use chancery_connection::{
     SealingKey,
     account::{ACCOUNT_CHANGED, Binding, now_ms},
@@ -26,10 +26,10 @@ use tokio::{
     sync::Notify,
     time::{sleep, timeout},
 };
-use tokio_util::task::TaskTracker;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub(crate) use self::account::{Account, sign_in_needed};
-use crate::{shared::Shared, telemetry::Telemetry};
+use crate::{dial::Dialer, telemetry::Telemetry};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The minimum time between two attempts of this gateway for one account.
@@ -51,8 +51,8 @@ impl Accounts {
     /// Takes over the accounts that a node has sent.
     pub(crate) fn update(
         &self,
-        registry: &v1::WatchConnectionsResponse,
-        records: &[v1::Account],
+        registry: &api::WatchConnectionsResponse,
+        records: &[api::Account],
         keys: &[SealingKey],
         telemetry: &Telemetry,
     ) {
@@ -102,12 +102,19 @@ impl Accounts {
     }
 }
 
+/// The parts of the gateway that refreshes and revocations use.
+pub(crate) struct Context {
+    pub(crate) client: Client,
+    pub(crate) verifier: Verifier,
+    pub(crate) dialer: Arc<Dialer>,
+    pub(crate) draining: CancellationToken,
+}
+
 /// Starts each refresh and revocation when it is due, until the gateway drains.
-pub(crate) async fn maintain(shared: Arc<Shared>) {
-    let accounts = &shared.connections.accounts;
-    while !shared.draining.is_cancelled() {
+pub(crate) async fn maintain(accounts: &Accounts, context: Arc<Context>) {
+    while !context.draining.is_cancelled() {
         // A gateway that is cut off from the cluster could not commit.
-        let is_connected = shared.verifier.age().is_some();
+        let is_connected = context.verifier.age().is_some();
         for account in accounts.by_name.lock().values() {
             let (view, now_ms) = (account.view(), now_ms());
             let needs_sign_in =
@@ -117,11 +124,11 @@ pub(crate) async fn maintain(shared: Arc<Shared>) {
                 && view.is_due(now_ms)
                 && let Ok(mut failures) = account.failures.clone().try_lock_owned()
             {
-                let (shared, account) = (shared.clone(), account.clone());
+                let (context, account) = (context.clone(), account.clone());
                 accounts.tasks.spawn(async move {
                     let result = match view.record.removed {
-                        Some(_) => revoke::run(&shared, &view, *failures).await,
-                        None => refresh::run(&shared, &view, &account.meters).await,
+                        Some(_) => revoke::run(&context, &view, *failures).await,
+                        None => refresh::run(&context, &view, &account.meters).await,
                     };
                     *failures = if result.is_ok() {
                         0
@@ -130,7 +137,7 @@ pub(crate) async fn maintain(shared: Arc<Shared>) {
                     };
                     account.note_attempt(result);
                     let pause = PAUSE * 2_u32.pow(u32::min(*failures, 4));
-                    shared.draining.run_until_cancelled(sleep(pause)).await;
+                    context.draining.run_until_cancelled(sleep(pause)).await;
                 });
             }
         }
@@ -139,8 +146,8 @@ pub(crate) async fn maintain(shared: Arc<Shared>) {
 }
 
 /// Repeats a step until the cluster has applied it, or the account has moved on.
-async fn settle(shared: &Shared, request: v1::UpdateAccountRequest) {
-    while let Err(error) = shared.client.update_account(request.clone()).await {
+async fn settle(context: &Context, request: api::UpdateAccountRequest) {
+    while let Err(error) = context.client.send(request.clone()).await {
         if error.reason() == Some(ACCOUNT_CHANGED) {
             return;
         }

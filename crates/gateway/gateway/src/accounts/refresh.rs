@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_client::v1::{self, AccountState, AccountStep};
+use chancery_client::api::{self, AccountState, AccountStep};
 use chancery_connection::account::{
     ACCOUNT_CHANGED, Binding, Tokens, error_code, now_ms, update_request,
 };
@@ -12,11 +12,12 @@ use http::{Method, Response};
 use tokio::time::Instant;
 
 use super::{
+    Context,
     endpoint::{Endpoint, Failure, summary},
     settle,
     view::{MAX_WAIT_MS, View},
 };
-use crate::{providers::retry_after, shared::Shared, telemetry::Meters};
+use crate::{issued::retry_after, telemetry::Meters};
 
 /// A server may close an older idle socket just as the request is written, which is ambiguous.
 const MAX_IDLE: Duration = Duration::from_secs(1);
@@ -29,18 +30,18 @@ enum Outcome {
 }
 
 /// Fails only before the claim, so a gateway that cannot reach the provider does not delay the others.
-pub(super) async fn run(shared: &Shared, view: &View, meters: &Meters) -> Result<(), String> {
+pub(super) async fn run(context: &Context, view: &View, meters: &Meters) -> Result<(), String> {
     let (current, key) = view.opened.as_ref().ok_or("the tokens cannot be opened")?;
     let mut request = update_request(&view.record, AccountStep::Claim);
     request.holder = getrandom::u64().map_err(|it| it.to_string())?;
     let outcome = if !current.tokens.refresh.is_empty() {
-        match exchange(shared, view, &current.tokens, &request).await {
+        match exchange(context, view, &current.tokens, &request).await {
             Ok(Some(outcome)) => outcome,
             Ok(None) => return Ok(()),
             Err(problem) => {
                 // The other gateways get the time of one pause to succeed.
                 if view.failure.is_some() {
-                    report_unreachable(shared, view, &problem).await;
+                    report_unreachable(context, view, &problem).await;
                 }
                 return Err(problem);
             }
@@ -93,26 +94,26 @@ pub(super) async fn run(shared: &Shared, view: &View, meters: &Meters) -> Result
         );
     }
     request.set_step(step);
-    settle(shared, request).await;
+    settle(context, request).await;
     Ok(())
 }
 
 /// Claims the refresh token and sends it. `None` if this gateway is draining, or another was first.
 async fn exchange(
-    shared: &Shared,
+    context: &Context,
     view: &View,
     tokens: &Tokens,
-    claim: &v1::UpdateAccountRequest,
+    claim: &api::UpdateAccountRequest,
 ) -> Result<Option<Outcome>, String> {
     let is_reusable = view.setting("rotation") == Some("never");
     let prepare = async {
         // Sending a rotating token into an outage would cost a sign-in.
-        if !is_reusable && let Some(outage) = find_outage(shared, view).await? {
+        if !is_reusable && let Some(outage) = find_outage(context, view).await? {
             return Ok(Err(outage));
         }
-        Ok::<_, String>(Ok(connect(shared, view).await?))
+        Ok::<_, String>(Ok(connect(context, view).await?))
     };
-    let endpoint = match shared
+    let endpoint = match context
         .draining
         .run_until_cancelled(prepare)
         .await
@@ -123,7 +124,7 @@ async fn exchange(
         None => return Ok(None),
     };
     let connected_at = Instant::now();
-    match shared.client.update_account(claim.clone()).await {
+    match context.client.send(claim.clone()).await {
         Ok(_) => {}
         Err(error) if error.reason() == Some(ACCOUNT_CHANGED) => return Ok(None),
         // The claim may still be applied, unless a release makes it outdated.
@@ -134,20 +135,20 @@ async fn exchange(
     }
     let endpoint = (connected_at.elapsed() < MAX_IDLE).then_some(endpoint);
     let issued_ms = now_ms();
-    let result = send(shared, view, endpoint, tokens).await;
+    let result = send(context, view, endpoint, tokens).await;
     Ok(Some(classify(result, tokens, issued_ms, is_reusable)))
 }
 
 /// A GET comes first, because providers log a POST without a token as a failed refresh. Some healthy
 /// endpoints cannot handle a GET, so only the POST can show an outage.
-async fn find_outage(shared: &Shared, view: &View) -> Result<Option<Outcome>, String> {
+async fn find_outage(context: &Context, view: &View) -> Result<Option<Outcome>, String> {
     // Some healthy servers answer an invalid request with 500 or 501.
     let is_up = |response: &Response<Bytes>| response.status().as_u16() < 502;
-    let response = connect(shared, view).await?.probe(Method::GET).await;
+    let response = connect(context, view).await?.probe(Method::GET).await;
     if response.as_ref().is_ok_and(is_up) {
         return Ok(None);
     }
-    let response = connect(shared, view).await?.probe(Method::POST).await;
+    let response = connect(context, view).await?.probe(Method::POST).await;
     let response = response.map_err(|_| "the provider did not answer".to_owned())?;
     Ok((!is_up(&response)).then(|| {
         let cause = format!("the token endpoint answered {}", summary(&response));
@@ -157,33 +158,33 @@ async fn find_outage(shared: &Shared, view: &View) -> Result<Option<Outcome>, St
 
 /// Records for `doctor` and the console that this gateway cannot reach the provider. That can outdate
 /// another gateway's claim, so it happens at most once in a generation, and sets no wait.
-async fn report_unreachable(shared: &Shared, view: &View, problem: &str) {
+async fn report_unreachable(context: &Context, view: &View, problem: &str) {
     if view.record.detail.is_empty() {
         let mut request = update_request(&view.record, AccountStep::Release);
         let problem = problem.replace(|it: char| !it.is_ascii_graphic(), " ");
         request.detail = format!("a gateway cannot reach the token endpoint: {problem:.400}");
         // If this fails, the next attempt reports again.
-        let _ = shared.client.update_account(request).await;
+        let _ = context.client.send(request).await;
     }
 }
 
-async fn connect(shared: &Shared, view: &View) -> Result<Endpoint, String> {
+async fn connect(context: &Context, view: &View) -> Result<Endpoint, String> {
     Endpoint::connect(
-        &shared.dialer,
+        &context.dialer,
         view.setting("token-url").unwrap_or_default(),
     )
     .await
 }
 
 async fn send(
-    shared: &Shared,
+    context: &Context,
     view: &View,
     endpoint: Option<Endpoint>,
     tokens: &Tokens,
 ) -> Result<Response<Bytes>, Failure> {
     let endpoint = match endpoint {
         Some(endpoint) => endpoint,
-        None => connect(shared, view).await.map_err(|_| Failure::NotSent)?,
+        None => connect(context, view).await.map_err(|_| Failure::NotSent)?,
     };
     let mut form = vec![
         ("grant_type", "refresh_token"),

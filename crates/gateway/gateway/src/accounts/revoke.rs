@@ -1,22 +1,22 @@
 //! Revokes the tokens of a removed connection (RFC 7009). That can be repeated, so it needs no claim.
 
 use bytes::Bytes;
-use chancery_client::v1::AccountStep;
+use chancery_client::api::AccountStep;
 use chancery_connection::account::{OAuthClient, error_code, now_ms, update_request};
 use http::Response;
 
 use super::{
+    Context,
     endpoint::{Endpoint, summary},
     generation::DAY_MS,
     settle,
     view::View,
 };
-use crate::shared::Shared;
 
 /// Fails if another attempt should follow. `failures` counts those before this one.
-pub(super) async fn run(shared: &Shared, view: &View, failures: u32) -> Result<(), String> {
+pub(super) async fn run(context: &Context, view: &View, failures: u32) -> Result<(), String> {
     let work = async {
-        let (step, detail) = match revoke(shared, view, failures).await {
+        let (step, detail) = match revoke(context, view, failures).await {
             Ok(outcome) => outcome,
             Err(_) if failures > 2 && now_ms().saturating_sub(view.record.changed_ms) > DAY_MS => (
                 AccountStep::NotRevoked,
@@ -26,10 +26,10 @@ pub(super) async fn run(shared: &Shared, view: &View, failures: u32) -> Result<(
         };
         let mut request = update_request(&view.record, step);
         request.detail = detail;
-        settle(shared, request).await;
+        settle(context, request).await;
         Ok(())
     };
-    shared
+    context
         .draining
         .run_until_cancelled(work)
         .await
@@ -37,7 +37,7 @@ pub(super) async fn run(shared: &Shared, view: &View, failures: u32) -> Result<(
 }
 
 async fn revoke(
-    shared: &Shared,
+    context: &Context,
     view: &View,
     failures: u32,
 ) -> Result<(AccountStep, String), String> {
@@ -58,7 +58,7 @@ async fn revoke(
     } else {
         access
     };
-    let response = post(shared, url, &tokens.client, first).await?;
+    let response = post(context, url, &tokens.client, first).await?;
     if !is_confirmation(&response) {
         let cause = format!("the provider answered {}", summary(&response));
         // The first refusal may only mean that another gateway was faster, and will report success.
@@ -68,7 +68,7 @@ async fn revoke(
         };
     }
     let is_complete = !has_refresh
-        || post(shared, url, &tokens.client, access)
+        || post(context, url, &tokens.client, access)
             .await
             .is_ok_and(|it| is_confirmation(&it));
     // A server also confirms the revocation of a spent token, whose successor may live on.
@@ -86,12 +86,12 @@ async fn revoke(
 }
 
 async fn post(
-    shared: &Shared,
+    context: &Context,
     url: &str,
     client: &OAuthClient,
     (hint, token): (&str, &str),
 ) -> Result<Response<Bytes>, String> {
-    let endpoint = Endpoint::connect(&shared.dialer, url).await?;
+    let endpoint = Endpoint::connect(&context.dialer, url).await?;
     let response = endpoint
         .post(client, &[("token", token), ("token_type_hint", hint)])
         .await;

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use chancery_client::{Client, Error, Verifier, v1};
+use chancery_client::{Client, Error, Verifier, api};
 use chancery_credential::{ConsistencyToken, GrantSetName, OwnerName, Revision};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -26,7 +26,7 @@ pub(super) struct RenewalRequest {
     pub(super) previous: Option<Arc<Renewal>>,
 }
 
-/// A node's confirmation that a stream may stay open. See [`v1::StreamAuthorization`].
+/// A node's confirmation that a stream may stay open. See [`api::StreamAuthorization`].
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct Renewal {
     pub(super) state: ConsistencyToken,
@@ -110,9 +110,10 @@ async fn send(client: Client, min_revision: String, batch: Batch) -> bool {
     let streams = batch.iter().map(|(request, _)| request.message()).collect();
     let sent_at = Instant::now();
     match client
-        .authorize_streams(v1::AuthorizeStreamsRequest {
+        .send(api::AuthorizeStreamsRequest {
             min_revision,
             streams,
+            ..Default::default()
         })
         .await
     {
@@ -144,10 +145,10 @@ fn answer(batch: Batch, decisions: impl Iterator<Item = Decision>) {
 }
 
 impl RenewalRequest {
-    fn message(&self) -> v1::OpenStream {
+    fn message(&self) -> api::OpenStream {
         let owners = self.previous.iter().flat_map(|renewal| &renewal.owners);
         let sets = self.previous.iter().flat_map(|renewal| &renewal.sets);
-        v1::OpenStream {
+        api::OpenStream {
             token: self.bearer.to_string(),
             valid_at_revision: self.valid_at.0,
             owners: owners.map(ToString::to_string).collect(),
@@ -158,7 +159,7 @@ impl RenewalRequest {
 
 impl Renewal {
     /// `None` for a refusal, and for an answer that this gateway cannot read.
-    fn read(answer: &v1::StreamAuthorization, state: &str, sent_at: Instant) -> Option<Self> {
+    fn read(answer: &api::StreamAuthorization, state: &str, sent_at: Instant) -> Option<Self> {
         if answer.valid_for_ms == 0 {
             tracing::debug!(why = answer.refusal, "a stream was not authorized again");
             return None;

@@ -10,8 +10,8 @@ use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 pub(crate) use self::request::{RequestBody, buffer, read_at_least};
 use crate::{
     connections::{Connection, Secret},
+    issued::Issued,
     peers::Busy,
-    providers::Issued,
     scrub::Scrubber,
 };
 

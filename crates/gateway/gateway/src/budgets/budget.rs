@@ -8,7 +8,7 @@ use std::{
 };
 
 use chancery_budget::{ALL_CONNECTIONS, Account, Reservation, Shortage, Unit};
-use chancery_client::v1::{self, BudgetPeriod, budget_key::Subject};
+use chancery_client::api::{self, BudgetPeriod, budget_key::Subject};
 use chancery_connection::Refusal;
 use metrics::Counter;
 use parking_lot::Mutex;
@@ -28,7 +28,7 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) struct Budget {
     pub(super) id: u64,
-    key: v1::BudgetKey,
+    key: api::BudgetKey,
     pub(super) unit: Unit,
     limit: AtomicU64,
     pub(super) account: Mutex<Account>,
@@ -47,7 +47,7 @@ impl Drop for Waiting<'_> {
 }
 
 impl Budget {
-    pub(super) fn new(id: u64, key: v1::BudgetKey, telemetry: &Telemetry) -> Self {
+    pub(super) fn new(id: u64, key: api::BudgetKey, telemetry: &Telemetry) -> Self {
         let unit = Unit::of(&key);
         Self {
             id,

@@ -4,7 +4,7 @@
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use chancery_budget::Urgency;
-use chancery_client::{Client, RetryPolicy, v1};
+use chancery_client::{Client, RetryPolicy, api};
 use metrics::Counter;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -62,7 +62,7 @@ impl Budgets {
 
     /// Builds a request from the most urgent reports. At equal urgency, the oldest lease goes
     /// first.
-    fn next_request(&self, is_recalled: bool) -> (Vec<Arc<Budget>>, v1::LeaseBudgetsRequest) {
+    fn next_request(&self, is_recalled: bool) -> (Vec<Arc<Budget>>, api::LeaseBudgetsRequest) {
         let (table, now) = (self.table.read().clone(), now());
         let mut ranked = Vec::new();
         for budget in table.by_id.values() {
@@ -90,9 +90,10 @@ impl Budgets {
             }
             account.report(budget.id, u64::from_le_bytes(random), now)
         };
-        let request = v1::LeaseBudgetsRequest {
+        let request = api::LeaseBudgetsRequest {
             reports: budgets.iter().map(report).collect(),
             consistency_token: table.state.map(|it| it.to_string()).unwrap_or_default(),
+            ..Default::default()
         };
         (budgets, request)
     }
@@ -101,9 +102,9 @@ impl Budgets {
 async fn exchange(
     client: &Client,
     budgets: &[Arc<Budget>],
-    request: v1::LeaseBudgetsRequest,
+    request: api::LeaseBudgetsRequest,
 ) -> Result<(), String> {
-    let response = client.lease_budgets(request).await;
+    let response = client.send(request).await;
     let leases = response.map_err(|error| error.to_string())?.leases;
     if leases.len() != budgets.len() {
         return Err("the response does not match the request".to_owned());

@@ -8,7 +8,7 @@ mod leasing;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use chancery_budget::{ALL_CONNECTIONS, prices::Prices};
-use chancery_client::{SystemClock, v1, v1::budget_key::Subject};
+use chancery_client::{SystemClock, api, api::budget_key::Subject};
 use chancery_credential::{Claims, ConsistencyToken, GrantSetName};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
@@ -52,7 +52,7 @@ fn now() -> Duration {
 /// Unchanged prices are not compiled again. Prices that cannot be read leave every model unpriced.
 fn pricing(
     connection: &str,
-    configuration: &v1::WatchConfigurationResponse,
+    configuration: &api::WatchConfigurationResponse,
     previous: Option<&Arc<Pricing>>,
     telemetry: &Telemetry,
 ) -> Pricing {
@@ -92,7 +92,7 @@ impl Budgets {
     /// slice, unless the cluster was restored.
     pub(crate) fn update(
         &self,
-        configuration: &v1::WatchConfigurationResponse,
+        configuration: &api::WatchConfigurationResponse,
         telemetry: &Telemetry,
     ) {
         let Some(message) = &configuration.registry else {
@@ -198,12 +198,12 @@ impl Budgets {
         for budget in self.table.read().by_id.values() {
             let mut account = budget.account.lock();
             let sequence = account.report(budget.id, 1, now()).sequence;
-            account.leased(&v1::SliceLease {
+            account.leased(&api::SliceLease {
                 size: Some(left),
                 sequence,
                 left,
                 resets_in: Duration::from_secs(3_600).try_into().ok(),
-                ..v1::SliceLease::default()
+                ..api::SliceLease::default()
             });
         }
     }

@@ -2,6 +2,7 @@
 
 /// The names are those of `connection/capability` in `chancery-authority`.
 const CAPABILITIES: &[&str] = &[
+    "api-kinds",
     "mcp-query",
     "model-formats",
     "money-budgets",

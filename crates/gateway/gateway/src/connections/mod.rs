@@ -1,12 +1,13 @@
 //! The cluster's connections, with their decrypted secrets and their budgets.
 
 mod capabilities;
+pub(crate) mod github_nodes;
 mod source;
 mod table;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use chancery_client::{Client, PolicyGate, v1};
+use chancery_client::{Client, PolicyGate, api};
 use chancery_connection::{GatewayStatus, Refusal, SealingKey};
 use chancery_credential::Revision;
 use futures::TryStreamExt as _;
@@ -54,9 +55,9 @@ struct Sources {
     keys: Vec<SealingKey>,
     keys_read_at: Instant,
     key_problem: Option<String>,
-    latest: Option<v1::WatchConnectionsResponse>,
-    requirements: Vec<v1::ConnectionRequirements>,
-    accounts: Vec<v1::Account>,
+    latest: Option<api::WatchConnectionsResponse>,
+    requirements: Vec<api::ConnectionRequirements>,
+    accounts: Vec<api::Account>,
 }
 
 impl Connections {
@@ -168,7 +169,7 @@ impl Connections {
         }
     }
 
-    async fn configure(&self, configuration: v1::WatchConfigurationResponse) {
+    async fn configure(&self, configuration: api::WatchConfigurationResponse) {
         let Some(message) = &configuration.registry else {
             return;
         };
@@ -177,7 +178,7 @@ impl Connections {
             return;
         }
         let ids: Vec<String> = sources.keys.iter().map(|key| key.public().id()).collect();
-        let is_missing = |secret: &v1::SealedSecret| !ids.contains(&secret.key_id);
+        let is_missing = |secret: &api::SealedSecret| !ids.contains(&secret.key_id);
         let lacks_key = (message.connections.iter().flat_map(|it| &it.secret))
             .chain(configuration.accounts.iter().flat_map(|it| &it.tokens))
             .any(is_missing);
@@ -192,7 +193,7 @@ impl Connections {
         sources.accounts = configuration.accounts;
         sources.latest = configuration
             .registry
-            .map(|message| v1::WatchConnectionsResponse {
+            .map(|message| api::WatchConnectionsResponse {
                 budgets: Vec::new(),
                 ..message
             });
@@ -258,7 +259,7 @@ impl Connections {
 
 #[cfg(test)]
 impl Connections {
-    pub(crate) async fn update(&self, message: v1::WatchConnectionsResponse) {
+    pub(crate) async fn update(&self, message: api::WatchConnectionsResponse) {
         self.configure(source::without_prices(message)).await;
     }
 }

@@ -5,18 +5,18 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
-use chancery_client::{Expectations, v1};
+use chancery_client::{Expectations, api};
 use chancery_connection::{
-    Authority, GatewayStatus, Protocol, Refusal, SealingKey, has_credential, is_plain_http,
-    operations::Api, secret_count, secret_indexes,
+    ApiKind, Authority, GatewayStatus, Refusal, SealingKey, api_kind, has_credential,
+    is_plain_http, operations::Api, secret_count, secret_indexes,
 };
 use chancery_credential::ConsistencyToken;
 use http::{HeaderValue, uri};
 
+use super::github_nodes::NodeCache;
 use crate::{
     accounts::{Account, Accounts},
     credential::{Credential, scrub_patterns},
-    github::NodeCache,
     hygiene::CredentialNames,
     mcp::SessionKeys,
     providers::Provider,
@@ -36,12 +36,12 @@ pub(super) struct Table {
 
 /// A connection, prepared for requests.
 pub(crate) struct Connection {
-    pub(crate) spec: v1::ConnectionSpec,
-    pub(crate) protocol: Protocol,
+    pub(crate) spec: api::ConnectionSpec,
+    pub(crate) kind: ApiKind,
     pub(crate) api: Arc<Api>,
     /// The text of the user's routes.
     routes: String,
-    pub(crate) recording: v1::RecordingSettings,
+    pub(crate) recording: api::RecordingSettings,
     pub(crate) created_revision: u64,
     changed_revision: u64,
     pub(crate) expected: Expectations,
@@ -69,7 +69,7 @@ impl Connection {
 
 /// A decrypted secret, or a provider with the secret that it needs.
 pub(crate) struct Secret {
-    sealed: Option<v1::SealedSecret>,
+    sealed: Option<api::SealedSecret>,
     /// The provider owns the credential cache, so a change to the connection discards cached
     /// credentials.
     pub(crate) provider: Option<Arc<Provider>>,
@@ -100,7 +100,7 @@ pub(crate) struct Upstream {
     /// The authority as HTTP/2 sends it.
     pub(crate) uri_authority: uri::Authority,
     /// Where a provider's credential goes.
-    pub(crate) placement: Option<v1::upstream::Credential>,
+    pub(crate) placement: Option<api::upstream::Credential>,
     /// Empty if the connection has a provider, or no secret.
     pub(crate) credentials: Vec<Credential>,
     /// Whether the server is reached without TLS.
@@ -111,7 +111,7 @@ pub(crate) struct Upstream {
 
 impl Table {
     /// Whether a message is at least as new as the table. A restored cluster starts a new history.
-    pub(super) fn is_superseded_by(&self, message: &v1::WatchConnectionsResponse) -> bool {
+    pub(super) fn is_superseded_by(&self, message: &api::WatchConnectionsResponse) -> bool {
         let Ok(next) = message.consistency_token.parse::<ConsistencyToken>() else {
             return false;
         };
@@ -121,8 +121,8 @@ impl Table {
     /// Builds the next table from a node's message. An unchanged secret is not decrypted again.
     pub(super) fn next(
         &self,
-        message: Option<&v1::WatchConnectionsResponse>,
-        requirements: &[v1::ConnectionRequirements],
+        message: Option<&api::WatchConnectionsResponse>,
+        requirements: &[api::ConnectionRequirements],
         keys: &[SealingKey],
         telemetry: &Telemetry,
     ) -> Self {
@@ -160,8 +160,8 @@ impl Table {
 
     fn prepare(
         &self,
-        registered: &v1::Connection,
-        requirements: &HashMap<&str, &v1::ConnectionRequirements>,
+        registered: &api::Connection,
+        requirements: &HashMap<&str, &api::ConnectionRequirements>,
         trust_domain: &str,
         keys: &[SealingKey],
         telemetry: &Telemetry,
@@ -206,7 +206,7 @@ impl Table {
             routes: routes.to_owned(),
             recording: requirements.and_then(|it| it.recording).unwrap_or_default(),
             spec: spec.clone(),
-            protocol: Protocol::of(spec),
+            kind: api_kind(spec),
             created_revision: registered.created_revision,
             changed_revision: registered.changed_revision,
             expected: Expectations::of(audience),
@@ -243,8 +243,8 @@ impl Table {
 }
 
 fn open(
-    spec: &v1::ConnectionSpec,
-    sealed: Option<&v1::SealedSecret>,
+    spec: &api::ConnectionSpec,
+    sealed: Option<&api::SealedSecret>,
     replaced: Option<&Secret>,
     trust_domain: &str,
     keys: &[SealingKey],

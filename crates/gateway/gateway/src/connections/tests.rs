@@ -31,30 +31,30 @@ pub(crate) fn message(
     key: &SealingKey,
     host: &str,
     secret: &str,
-) -> v1::WatchConnectionsResponse {
-    let spec = v1::ConnectionSpec {
+) -> api::WatchConnectionsResponse {
+    let spec = api::ConnectionSpec {
         name: "api".to_owned(),
-        upstreams: vec![v1::Upstream {
+        upstreams: vec![api::Upstream {
             host: host.to_owned(),
             port: 443,
-            credential: Some(v1::upstream::Credential::QueryParameter("key".to_owned())),
+            credential: Some(api::upstream::Credential::QueryParameter("key".to_owned())),
         }],
-        ..v1::ConnectionSpec::default()
+        ..api::ConnectionSpec::default()
     };
     let state = ConsistencyToken {
         lineage: Lineage::default(),
         revision: Revision(revision),
     };
-    v1::WatchConnectionsResponse {
+    api::WatchConnectionsResponse {
         consistency_token: state.to_string(),
         trust_domain: "test".to_owned(),
-        connections: vec![v1::Connection {
+        connections: vec![api::Connection {
             secret: Some(key.public().seal("test", &spec, secret.as_bytes()).unwrap()),
             spec: Some(spec),
             changed_revision: revision,
-            ..v1::Connection::default()
+            ..api::Connection::default()
         }],
-        ..v1::WatchConnectionsResponse::default()
+        ..api::WatchConnectionsResponse::default()
     }
 }
 

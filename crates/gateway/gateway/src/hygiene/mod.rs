@@ -1,7 +1,7 @@
 //! Decides which methods, headers and query parameters cross the gateway.
 
-use chancery_client::v1::{self, upstream::Credential as Placement};
-use chancery_connection::Refusal;
+use chancery_client::api::{self, upstream::Credential as Placement};
+use chancery_connection::{ApiKind, Refusal, api_kind};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use percent_encoding::percent_decode_str;
 
@@ -123,7 +123,7 @@ pub(crate) struct CredentialNames {
 }
 
 impl CredentialNames {
-    pub(crate) fn of(spec: &v1::ConnectionSpec) -> Self {
+    pub(crate) fn of(spec: &api::ConnectionSpec) -> Self {
         let mut names = Self::default();
         for upstream in &spec.upstreams {
             match &upstream.credential {
@@ -138,7 +138,7 @@ impl CredentialNames {
         }
         // `token` is a credential only at Slack, and `key` only at Google. Other APIs use these
         // names for ordinary parameters.
-        if spec.error_format == "slack" {
+        if api_kind(spec) == ApiKind::Slack {
             names.parameters.push("token".to_owned());
         }
         if names.headers.iter().any(|name| name == "x-goog-api-key") {

@@ -1,13 +1,18 @@
 //! Checks that a model request can be counted, and estimates what it will use.
 
 use chancery_budget::Usage;
-use chancery_connection::{Refusal, Target};
+use chancery_connection::{
+    Refusal, Target,
+    operations::{
+        models::{Format, Metered, Metering},
+        multipart_text,
+    },
+};
 use http::{HeaderMap, header};
+use percent_encoding::percent_decode_str;
 
 use super::{
-    Operation,
-    apis::{Api, Kind, Requested, anthropic, bedrock, gemini, openai, requested_tier},
-    form,
+    apis::{Requested, anthropic, bedrock, gemini, openai, requested_tier},
     object::{Member, Object},
     stream_usage,
 };
@@ -37,24 +42,24 @@ pub(crate) fn uncountable(why: &str) -> Refusal {
 
 impl Estimate {
     pub(crate) fn of_request(
-        operation: Operation<'_>,
+        operation: Metered<'_>,
         host: &str,
         target: Target<'_>,
         headers: &HeaderMap,
         body: &[u8],
     ) -> Result<Self, Refusal> {
         let content_type = readable_content_type(headers)?;
-        if operation.api == Api::Gemini {
+        if operation.format == Format::Gemini {
             gemini::check_response_format(target.query(), headers)?;
         }
         if content_type.to_ascii_lowercase().starts_with("multipart/") {
-            if operation.kind != Kind::Media {
+            if operation.metering != Metering::Media {
                 return Err(uncountable(
                     "this endpoint takes JSON: send `Content-Type: application/json`",
                 ));
             }
-            let model = form::model(content_type, body)
-                .ok_or_else(|| uncountable("a form must be well-formed, and name one model"))?;
+            let model =
+                multipart_text(content_type, body, "model").map_err(|why| uncountable(&why))?;
             // The size of a file says little about its tokens.
             return Ok(Self::new(
                 operation,
@@ -67,7 +72,7 @@ impl Estimate {
         }
         let body = Object::parse(if body.is_empty() { b"{}" } else { body })?;
         let mut estimate = Self::of_object(operation, &body)?;
-        if let Some(tier) = requested_tier(operation.api, headers) {
+        if let Some(tier) = requested_tier(operation.format, headers) {
             estimate.usage.service_tier = tier;
         }
         if stream_usage::is_opt_in(operation, host) {
@@ -76,18 +81,18 @@ impl Estimate {
         Ok(estimate)
     }
 
-    pub(crate) fn of_object(operation: Operation<'_>, body: &Object<'_>) -> Result<Self, Refusal> {
+    pub(crate) fn of_object(operation: Metered<'_>, body: &Object<'_>) -> Result<Self, Refusal> {
         // In an image request, `background` describes the picture.
-        if operation.kind != Kind::Media && body.flag("background")? == Some(true) {
+        if operation.metering != Metering::Media && body.flag("background")? == Some(true) {
             return Err(uncountable(
                 "a background response cannot be counted: make an ordinary call",
             ));
         }
-        let requested = match operation.api {
-            Api::OpenAi => openai::requested(operation.kind, body)?,
-            Api::Anthropic => anthropic::requested(body)?,
-            Api::Gemini => gemini::requested(body)?,
-            Api::Bedrock => bedrock::requested(operation.model, body)?,
+        let requested = match operation.format {
+            Format::OpenAi => openai::requested(operation.metering, body)?,
+            Format::Anthropic => anthropic::requested(body)?,
+            Format::Gemini => gemini::requested(body)?,
+            Format::Bedrock => bedrock::requested(operation.model, body)?,
         };
         let file_bytes: usize = body.members.iter().map(|it| it.file_bytes).sum();
         let input_bytes = body.text.len() - file_bytes + file_bytes / FILE_DIVISOR;
@@ -96,14 +101,17 @@ impl Estimate {
         Ok(estimate)
     }
 
-    fn new(operation: Operation<'_>, requested: Requested, input_bytes: usize) -> Self {
-        let each = match operation.kind {
-            Kind::Embedding => 0,
+    fn new(operation: Metered<'_>, requested: Requested, input_bytes: usize) -> Self {
+        let each = match operation.metering {
+            Metering::Embedding => 0,
             _ => requested.max_output.unwrap_or(DEFAULT_OUTPUT),
         };
         Self {
             usage: Usage {
-                model: operation.model_in_path().unwrap_or(requested.model),
+                model: match operation.model {
+                    "" => requested.model,
+                    in_path => percent_decode_str(in_path).decode_utf8_lossy().into_owned(),
+                },
                 service_tier: requested.service_tier,
                 input: (input_bytes as u64).div_ceil(BYTES_PER_TOKEN).max(1),
                 output: each.saturating_mul(requested.choices.unwrap_or(1).max(1)),
@@ -125,8 +133,13 @@ fn readable_content_type(headers: &HeaderMap) -> Result<&str, Refusal> {
     }
     let is_utf8 = |value: &&str| {
         let value = value.to_ascii_lowercase();
-        !value.contains("charset")
-            || matches!(form::parameter(&value, "charset"), Some("utf-8" | "utf8"))
+        let mut charsets = value.split(';').filter(|part| part.contains("charset"));
+        charsets.all(|part| {
+            matches!(
+                &*part.replace([' ', '"'], ""),
+                "charset=utf-8" | "charset=utf8"
+            )
+        })
     };
     let mut values = headers.get_all(header::CONTENT_TYPE).iter();
     let Some(first) = values.next() else {

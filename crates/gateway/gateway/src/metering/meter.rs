@@ -3,31 +3,34 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use chancery_connection::operations::models::{Format, Metered};
 use http::{header, response::Parts};
 
 use super::{
-    Operation,
-    apis::Api,
-    hang_up,
     reader::Reader,
     report::{Cost, Report},
     stream_usage::Filter,
 };
 use crate::{budgets::Charge, connections::Connection, recording::OpenRecord};
 
+/// How long to wait for the usage of a call whose reservation does not bound its cost.
+pub(crate) const USAGE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// How long to wait otherwise. Some clients hang up after the last word, just before the usage.
+const GRACE: Duration = Duration::from_secs(1);
+
 /// A model call that has been sent. Dropping it settles the charge and completes the record.
 pub(crate) struct Meter {
     pub(crate) report: Report,
     charge: Charge,
     connection: Arc<Connection>,
-    api: Api,
+    format: Format,
     is_bounded: bool,
     record: OpenRecord,
 }
 
 impl Meter {
     pub(crate) fn new(
-        operation: Operation<'_>,
+        operation: Metered<'_>,
         connection: Arc<Connection>,
         charge: Charge,
         is_bounded: bool,
@@ -37,7 +40,7 @@ impl Meter {
             report: Report::default(),
             charge,
             connection,
-            api: operation.api,
+            format: operation.format,
             record,
             is_bounded,
         }
@@ -46,8 +49,8 @@ impl Meter {
     /// How long to read on if the agent hangs up now. `None` if no budget needs the usage.
     pub(crate) fn read_on_for(&self) -> Option<Duration> {
         let limit = match self.is_bounded || self.report.is_final() {
-            true => hang_up::GRACE,
-            false => hang_up::TIMEOUT,
+            true => GRACE,
+            false => USAGE_TIMEOUT,
         };
         self.charge.awaits_usage().then_some(limit)
     }
@@ -60,7 +63,7 @@ impl Drop for Meter {
         if let Cost::Exactly(usage) | Cost::AtLeast(usage) = &mut cost {
             self.connection.meters.count_usage(usage);
             // Bedrock's price depends on the ID in the path, not on the name that the model reports.
-            if self.api == Api::Bedrock {
+            if self.format == Format::Bedrock {
                 usage.model.clear();
                 for iteration in &mut usage.iterations {
                     iteration.model.clear();

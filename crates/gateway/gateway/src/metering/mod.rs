@@ -5,13 +5,11 @@
 //! response ─► reader: framing ─► scanner: JSON ─► report ─► meter: settle
 //! ```
 //!
-//! `apis` has one module for each provider's endpoints and formats. Without a token or money
+//! `apis` has one module for each provider's formats. Without a token or money
 //! budget, no request is refused, and usage goes only to the call log and the metrics.
 
 mod apis;
 mod estimate;
-pub(crate) mod form;
-pub(crate) mod hang_up;
 mod meter;
 pub(crate) mod object;
 pub(crate) mod reader;
@@ -22,7 +20,7 @@ pub(crate) mod stream_usage;
 mod tests;
 
 pub(crate) use self::{
-    apis::{Endpoint, Operation},
+    apis::Endpoint,
     estimate::{Estimate, uncountable},
-    meter::{BodyMeter, Meter},
+    meter::{BodyMeter, Meter, USAGE_TIMEOUT},
 };

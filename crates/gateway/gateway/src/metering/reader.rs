@@ -1,5 +1,7 @@
 //! Finds the JSON documents in a response's body, according to its content type.
 
+use chancery_connection::sse;
+
 use super::{apis::bedrock::EventStream, report::Report, scanner::Scanner};
 
 pub(crate) struct Reader {
@@ -11,7 +13,7 @@ enum Framing {
     /// One document, or an array or sequence of them.
     Json,
     /// Server-sent events, with one document in a line.
-    Lines,
+    Lines(sse::Splitter),
     Aws(EventStream),
 }
 
@@ -22,7 +24,7 @@ impl Reader {
             .next()
             .unwrap_or_default();
         let framing = match media_type.trim_ascii().to_ascii_lowercase().as_slice() {
-            b"text/event-stream" => Framing::Lines,
+            _ if sse::is_event_stream(content_type) => Framing::Lines(sse::Splitter::default()),
             b"application/vnd.amazon.eventstream" => Framing::Aws(EventStream::default()),
             _ => Framing::Json,
         };
@@ -33,10 +35,10 @@ impl Reader {
     }
 
     pub(super) const fn has_server_sent_events(&self) -> bool {
-        matches!(self.framing, Framing::Lines)
+        matches!(self.framing, Framing::Lines(_))
     }
 
-    pub(crate) fn read(&mut self, mut data: &[u8], report: &mut Report) {
+    pub(crate) fn read(&mut self, data: &[u8], report: &mut Report) {
         let mut scan = |mut text: &[u8], is_end: bool| {
             while let Some(document) = self.scanner.scan(&mut text) {
                 report.read(document);
@@ -48,14 +50,9 @@ impl Reader {
         match &mut self.framing {
             Framing::Json => scan(data, false),
             Framing::Aws(events) => events.read(data, |event| scan(event, true)),
-            Framing::Lines => {
-                while let Some(end) = memchr::memchr2(b'\n', b'\r', data) {
-                    let (line, rest) = data.split_at(end + 1);
-                    scan(line, true);
-                    data = rest;
-                }
-                scan(data, false);
-            }
+            Framing::Lines(lines) => lines
+                .split(data)
+                .for_each(|(part, ends_line)| scan(part, ends_line)),
         }
     }
 }

@@ -4,23 +4,22 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use chancery_connection::Refusal;
+use chancery_connection::{
+    Refusal,
+    operations::models::{Metered, Metering},
+    sse,
+};
 use memchr::memmem::Finder;
 
-use super::{
-    Operation,
-    apis::{Kind, openai},
-    object::Object,
-    uncountable,
-};
+use super::{apis::openai, object::Object, uncountable};
 
 /// A longer line passes unchanged.
 const MAX_LINE_BYTES: usize = 64 << 10;
 static USAGE_KEY: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("\"usage\":"));
 
 /// Whether a stream of this operation has usage only on request.
-pub(crate) fn is_opt_in(operation: Operation<'_>, host: &str) -> bool {
-    operation.kind == Kind::Completion && !openai::always_streams_usage(host)
+pub(crate) fn is_opt_in(operation: Metered<'_>, host: &str) -> bool {
+    operation.metering == Metering::Completion && !openai::always_streams_usage(host)
 }
 
 /// Whether the host is OpenAI's own, and not a compatible server.
@@ -46,6 +45,7 @@ pub(super) fn request(body: &Object<'_>) -> Result<Option<Vec<u8>>, Refusal> {
 /// Removes the event with the usage, and `"usage":null` from the other events.
 #[derive(Default)]
 pub(crate) struct Filter {
+    lines: sse::Splitter,
     /// The beginning of an incomplete line.
     line: Vec<u8>,
     is_line_too_long: bool,
@@ -54,20 +54,17 @@ pub(crate) struct Filter {
 }
 
 impl Filter {
-    pub(crate) fn apply(&mut self, mut data: &[u8], is_last: bool) -> Bytes {
+    pub(crate) fn apply(&mut self, data: &[u8], is_last: bool) -> Bytes {
         let mut output = Vec::with_capacity(self.line.len() + data.len());
-        while !data.is_empty() {
-            let end = memchr::memchr(b'\n', data);
-            let (part, rest) = data.split_at(end.map_or(data.len(), |at| at + 1));
-            data = rest;
+        for (part, ends_line) in self.lines.split(data) {
             if self.is_line_too_long || self.line.len() + part.len() > MAX_LINE_BYTES {
                 output.append(&mut self.line);
                 output.extend_from_slice(part);
-                (self.is_line_too_long, self.has_removed) = (end.is_none(), false);
+                (self.is_line_too_long, self.has_removed) = (!ends_line, false);
                 continue;
             }
             self.line.extend_from_slice(part);
-            if end.is_some() {
+            if ends_line {
                 self.end_line(&mut output);
             }
         }
@@ -107,7 +104,7 @@ fn around_null(line: &[u8], at: usize) -> Option<(&[u8], &[u8])> {
 }
 
 fn has_only_usage(line: &[u8]) -> bool {
-    let Some(Ok(event)) = line.strip_prefix(b"data:").map(Object::parse) else {
+    let Some(Ok(event)) = sse::data(line).map(Object::parse) else {
         return false;
     };
     matches!(

@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use chancery_budget::Usage;
-use chancery_connection::Target;
+use chancery_connection::{Target, operations::Api};
 use http::{HeaderMap, HeaderName, Method, StatusCode};
 
 use super::{
@@ -25,9 +25,13 @@ fn headers(lines: &str) -> HeaderMap {
 
 fn estimate(target: &str, header_lines: &str, body: &str) -> Option<Estimate> {
     let target = Target::parse(target).unwrap();
-    let Endpoint::Countable(operation) =
-        Endpoint::of(&Method::POST, "api.test", target.path(), false)
-    else {
+    let Endpoint::Countable(operation) = Endpoint::of(
+        &Api::default(),
+        &Method::POST,
+        "api.test",
+        target.path(),
+        false,
+    ) else {
         panic!("{} is not countable", target.path());
     };
     Estimate::of_request(
@@ -95,7 +99,7 @@ fn aws_event(headers: &str, payload: &str) -> Vec<u8> {
 
 #[test]
 fn an_endpoint_that_is_neither_countable_nor_known_to_be_free_is_uncountable() {
-    let post = |path| Endpoint::of(&Method::POST, "api.test", path, false);
+    let post = |path| Endpoint::of(&Api::default(), &Method::POST, "api.test", path, false);
     for path in [
         "/v1/messages/count_tokens",
         "/v1/responses/input_tokens",
@@ -152,7 +156,7 @@ fn an_endpoint_that_is_neither_countable_nor_known_to_be_free_is_uncountable() {
         ),
     ] {
         assert_eq!(
-            Endpoint::of(&method, host, path, is_websocket),
+            Endpoint::of(&Api::default(), &method, host, path, is_websocket),
             expected,
             "{path}"
         );
@@ -249,6 +253,19 @@ fn a_form_must_name_one_model() {
         .map(|it| it.usage.model)
     };
     assert_eq!([model(1), model(2)], [Some("m".to_owned()), None]);
+}
+
+#[test]
+fn a_form_may_have_a_semicolon_in_a_file_name_but_no_hidden_field() {
+    let model = "--b\r\nContent-Type: text/plain;charset=UTF-8\r\n\
+                 Content-Disposition: form-data; name=model\r\n\r\nm\r\n";
+    for (file_name, expected) in [("a; b.wav", Some("m")), ("a; name=model", None)] {
+        let file = format!("Content-Disposition: form-data; name=file; filename=\"{file_name}\"");
+        let body = format!("{model}--b\r\n{file}\r\n\r\nRIFF\r\n--b--\r\n");
+        let header = "content-type: multipart/form-data; boundary=\"b\"";
+        let found = estimate("/v1/audio/transcriptions", header, &body);
+        assert_eq!(found.map(|found| found.usage.model).as_deref(), expected);
+    }
 }
 
 #[test]

@@ -3,10 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use chancery_client::{Accepted, Client, Error, Verifier, v1};
+use chancery_client::{Accepted, Client, Error, Verifier, api};
 use chancery_connection::{Authority, Refusal};
 use futures::future::BoxFuture;
-use http::{HeaderMap, Request, Response, header};
+use http::{Request, Response, header};
 use metrics::Counter;
 use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
@@ -18,6 +18,7 @@ use super::{
 use crate::{
     credential::scrub_patterns,
     dial::{self, Dialer},
+    issued::retry_after,
     refusals::{self, ADDRESS, PROVIDER_REFUSED, PROVIDER_UNAVAILABLE},
     scrub::{Scrubber, Text},
     telemetry::Meters,
@@ -38,7 +39,7 @@ pub(crate) struct Caller<'a> {
     pub(crate) client: &'a Client,
     pub(crate) verifier: &'a Verifier,
     pub(crate) dialer: &'a Arc<Dialer>,
-    pub(crate) spec: &'a v1::ConnectionSpec,
+    pub(crate) spec: &'a api::ConnectionSpec,
     pub(crate) meters: &'a Meters,
     pub(crate) token: &'a Accepted,
     /// The token as it was sent.
@@ -152,10 +153,11 @@ async fn fetch(provider: &Provider, caller: &Caller<'_>, narrowing: &str) -> Out
 }
 
 async fn mint_assertion(caller: &Caller<'_>) -> Result<Zeroizing<String>, Failure> {
-    let request = v1::MintAssertionRequest {
+    let request = api::MintAssertionRequest {
         token: caller.bearer.to_owned(),
+        ..Default::default()
     };
-    match caller.client.mint_assertion(request).await {
+    match caller.client.send(request).await {
         Ok(response) => Ok(Zeroizing::new(response.assertion)),
         Err(Error::Refused(refusal)) if refusal.retry_after.is_none() => {
             let message = format!("the cluster refused an assertion for the provider: {refusal}");
@@ -257,23 +259,4 @@ impl ProviderError {
             "{server} refused to issue a credential ({status}{said}): {hint}"
         ))
     }
-}
-
-/// How long to wait: `Retry-After` (RFC 9110 §10.2.3), or else until GitHub's exhausted rate limit
-/// resets.
-pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let text = |name: &str| headers.get(name)?.to_str().ok();
-    let time = match text("retry-after") {
-        Some(value) => match value.parse() {
-            Ok(seconds) => return Some(Duration::from_secs(seconds)),
-            Err(_) => jiff::fmt::rfc2822::DateTimeParser::new()
-                .parse_timestamp(value)
-                .ok()?,
-        },
-        None if text("x-ratelimit-remaining") == Some("0") => {
-            jiff::Timestamp::from_second(text("x-ratelimit-reset")?.parse().ok()?).ok()?
-        }
-        None => return None,
-    };
-    jiff::Timestamp::now().duration_until(time).try_into().ok()
 }

@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_connection::{
     Authority, Refusal,
     provider::{Kind, Settings, check_secret, split_url},
@@ -26,20 +26,16 @@ use chancery_credential::{Claims, SpiffeId};
 use http::{HeaderMap, Response, StatusCode, header, request};
 use serde_json::Value;
 use tokio::time::Instant;
-use zeroize::Zeroizing;
 
 use self::cache::Cache;
-pub(crate) use self::fetch::{Caller, retry_after};
+pub(crate) use self::fetch::Caller;
 use crate::{
     accounts::{Account, sign_in_needed},
     hygiene::normalized_path,
-    refusals::{CREDENTIAL_CALL, UNSIGNABLE},
-    scrub::{Scrubber, Text},
+    issued::{FetchedCredential, Issued},
+    refusals::CREDENTIAL_CALL,
+    scrub::Text,
 };
-
-const MAX_TOKEN_BYTES: usize = 16 << 10;
-/// A credential that lasts longer is treated as if it expired after this time.
-const MAX_LIFETIME: Duration = Duration::from_secs(86_400);
 
 /// The protocol of one kind of provider. It does no I/O.
 trait Source: Send + Sync {
@@ -84,36 +80,6 @@ struct CredentialRequest<'a> {
     assertion: &'a str,
 }
 
-/// A credential as the provider returned it.
-#[derive(Clone)]
-pub(crate) struct FetchedCredential {
-    /// The bearer token, or AWS's session token.
-    pub(crate) token: Zeroizing<String>,
-    pub(crate) aws_keys: Option<aws_credential_types::Credentials>,
-    pub(crate) lifetime: Duration,
-}
-
-impl FetchedCredential {
-    /// `None` if the token has expired, or no header can carry it.
-    fn new(token: String, lifetime: Duration) -> Option<Self> {
-        let token = Zeroizing::new(token);
-        let is_valid = (1..=MAX_TOKEN_BYTES).contains(&token.len())
-            && token.bytes().all(|it| it.is_ascii_graphic())
-            && !lifetime.is_zero();
-        is_valid.then(|| Self {
-            token,
-            aws_keys: None,
-            lifetime: lifetime.min(MAX_LIFETIME),
-        })
-    }
-
-    /// Like [`Self::new`], with an expiry time in RFC 3339 format.
-    fn until(token: String, expiry: &str) -> Option<Self> {
-        let left = jiff::Timestamp::now().duration_until(expiry.parse().ok()?);
-        Self::new(token, left.try_into().ok()?)
-    }
-}
-
 /// Why a provider did not issue a credential. `code` and `detail` are quoted from its response.
 #[derive(Default)]
 struct ProviderError {
@@ -124,27 +90,6 @@ struct ProviderError {
     is_temporary: bool,
     /// How long to wait if the headers do not say.
     default_wait: Option<Duration>,
-}
-
-/// A credential that is ready for requests.
-pub(crate) struct Issued {
-    pub(crate) answer: FetchedCredential,
-    pub(crate) scrubber: Scrubber,
-    /// When the fetch began. The credential's lifetime is measured from this time.
-    pub(crate) requested_at: Instant,
-}
-
-impl Issued {
-    /// The credential of one signed request. With the signature, an agent could send the request
-    /// again without the gateway, so it is scrubbed from the response.
-    pub(crate) fn with_signature(&self, signature: &str) -> Result<Self, Refusal> {
-        let scrubber = self.scrubber.with(signature.as_bytes());
-        Ok(Self {
-            answer: self.answer.clone(),
-            scrubber: scrubber.map_err(|why| UNSIGNABLE.because(why.to_string()))?,
-            requested_at: self.requested_at,
-        })
-    }
 }
 
 /// The provider of one version of a connection, with the credentials that it has issued.
@@ -165,7 +110,7 @@ pub(crate) struct Provider {
 impl Provider {
     /// `secret` is empty if the connection has none.
     pub(crate) fn new(
-        provider: &v1::Provider,
+        provider: &api::Provider,
         secret: &[u8],
         trust_domain: &str,
     ) -> Result<Self, String> {

@@ -9,14 +9,14 @@ const ANTHROPIC: &str = "federation-rule-id=r organization-id=o";
 fn provider(kind: &str, settings: &str) -> Provider {
     let setting = |it: &str| {
         let (name, value) = it.split_once('=').unwrap();
-        v1::ProviderSetting {
+        api::ProviderSetting {
             name: name.to_owned(),
             value: value.to_owned(),
         }
     };
     let settings = settings.split(' ').map(setting).collect();
     Provider::new(
-        &v1::Provider {
+        &api::Provider {
             kind: kind.to_owned(),
             settings,
         },
@@ -125,7 +125,7 @@ fn the_token_url_is_refused_in_every_spelling() {
 #[test]
 fn an_aws_response_reveals_neither_the_signature_nor_the_session_token() {
     let (token, signature) = ("IQoJb3JpZ2luX2VjEXAMPLE/token+0=", "f0e8bdb8".repeat(8));
-    let mut answer = FetchedCredential::new(token.to_owned(), MAX_LIFETIME).unwrap();
+    let mut answer = FetchedCredential::new(token.to_owned(), Duration::from_secs(86_400)).unwrap();
     answer.aws_keys = Some(aws_credential_types::Credentials::new(
         "id",
         "wJalrXUtnFEMI/K7MDENG/bPxRfiCY",

@@ -2,6 +2,7 @@
 
 mod outcome;
 mod resources;
+mod summary;
 
 use std::sync::{
     Arc,
@@ -11,19 +12,21 @@ use std::sync::{
 use chancery_budget::{Usage, prices::Prices};
 use chancery_client::{
     Accepted, Verifier,
-    v1::{self, CallOutcome},
+    api::{self, CallOutcome},
 };
-use chancery_connection::{Protocol, Refusal};
+use chancery_connection::{ApiKind, Refusal};
 use http::StatusCode;
 use tokio::time::Instant;
 
-pub(crate) use self::outcome::{OutcomeFormat, OutcomeReader};
 use self::resources::label;
+pub(crate) use self::{
+    outcome::{OutcomeFormat, OutcomeReader},
+    summary::Summary,
+};
 use crate::{
     connections::Connection,
-    providers::Issued,
+    issued::Issued,
     refusals::{INCOMPLETE, NOT_RECORDED},
-    request::Summary,
 };
 
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
@@ -34,8 +37,8 @@ pub(crate) struct OpenRecord {
     token: Accepted,
     connection: Option<Arc<Connection>>,
     issued: Option<Arc<Issued>>,
-    call: v1::DetailedCall,
-    details: v1::CallDetails,
+    call: api::DetailedCall,
+    details: api::CallDetails,
     started: Instant,
     requested_model: String,
     prices: Option<Arc<Prices>>,
@@ -48,8 +51,10 @@ impl OpenRecord {
         connection: Option<&Arc<Connection>>,
         summary: &Summary,
     ) -> Self {
-        let mut details = v1::CallDetails::default();
-        details.owners = token.own.iter().map(|it| it.as_str().to_owned()).collect();
+        let mut details = api::CallDetails {
+            owners: token.own.iter().map(|it| it.as_str().to_owned()).collect(),
+            ..Default::default()
+        };
         details.owners.sort();
         details.owners.dedup();
         details.host.clone_from(&summary.host);
@@ -58,19 +63,16 @@ impl OpenRecord {
         let (issued, mut tool) = (summary.issued.as_deref(), summary.tool.clone());
         if let Some(connection) = connection {
             details.path = label(connection, issued, &summary.path, 1_024);
-            match connection.protocol {
-                Protocol::Http => {
-                    resources::add_operations(&mut details, connection, issued, &summary.operations)
-                }
-                Protocol::Mcp { .. } => {
-                    details.is_change = !summary.tool.is_empty();
-                    tool = label(connection, issued, &summary.tool, 128);
-                    let mut operation = v1::CallOperation::default();
-                    operation.name.clone_from(&tool);
-                    details
-                        .operations
-                        .extend(details.is_change.then_some(operation));
-                }
+            if connection.kind == ApiKind::Mcp {
+                details.is_change = !summary.tool.is_empty();
+                tool = label(connection, issued, &summary.tool, 128);
+                let mut operation = api::CallOperation::default();
+                operation.name.clone_from(&tool);
+                details
+                    .operations
+                    .extend(details.is_change.then_some(operation));
+            } else {
+                resources::add_operations(&mut details, connection, issued, &summary.operations);
             }
         }
         // Listing the refs for a push needs write access, but changes nothing.
@@ -88,13 +90,13 @@ impl OpenRecord {
             token: token.clone(),
             connection: connection.cloned(),
             issued: summary.issued.clone(),
-            call: v1::DetailedCall {
+            call: api::DetailedCall {
                 time_ms: u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0),
                 method: summary.method.clone(),
                 tool,
                 outcome: CallOutcome::Refused.into(),
                 reason: INCOMPLETE.as_str().to_owned(),
-                ..v1::DetailedCall::default()
+                ..api::DetailedCall::default()
             },
             details,
             started: Instant::now(),
@@ -112,7 +114,7 @@ impl OpenRecord {
         self.details.number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
         let mut details = self.details.clone();
         details.is_pending = true;
-        let pending = v1::DetailedCall {
+        let pending = api::DetailedCall {
             outcome: CallOutcome::Accepted.into(),
             reason: String::new(),
             details: Some(details),
@@ -164,7 +166,7 @@ impl OpenRecord {
 
     /// `charged` is the cost according to a money budget, if one covers the call.
     pub(crate) fn set_usage(&mut self, usage: &Usage, charged: Option<u64>, is_estimate: bool) {
-        let mut recorded = v1::CallUsage::default();
+        let mut recorded = api::CallUsage::default();
         if let Some(connection) = &self.connection {
             let is_from_request = usage.model.is_empty() && connection.recording.resources;
             recorded.model = label(

@@ -1,7 +1,7 @@
 //! Notices the failures that git, GraphQL and MCP report under status 200. A response that reports
 //! any success, or that cannot be read, is not a failure.
 
-use chancery_connection::Protocol;
+use chancery_connection::{ApiKind, pkt_line, sse};
 use serde_json::Value;
 
 use super::OpenRecord;
@@ -17,11 +17,11 @@ pub(crate) enum OutcomeFormat {
 }
 
 impl OutcomeFormat {
-    pub(crate) fn of(protocol: &Protocol, path: &str) -> Option<Self> {
-        match protocol {
-            Protocol::Mcp { .. } => Some(Self::Mcp),
-            Protocol::Http if path.ends_with("/git-receive-pack") => Some(Self::GitPush),
-            Protocol::Http => path.ends_with("/graphql").then_some(Self::Graphql),
+    pub(crate) fn of(kind: ApiKind, path: &str) -> Option<Self> {
+        match kind {
+            ApiKind::Mcp => Some(Self::Mcp),
+            _ if path.ends_with("/git-receive-pack") => Some(Self::GitPush),
+            _ => path.ends_with("/graphql").then_some(Self::Graphql),
         }
     }
 
@@ -35,9 +35,7 @@ impl OutcomeFormat {
                     && fields.is_none_or(|it| it.values().all(Value::is_null))
             }),
             Self::Mcp => {
-                let events = body
-                    .split(|it| *it == b'\n')
-                    .filter_map(|line| line.strip_prefix(b"data:"));
+                let events = sse::lines(body).filter_map(sse::data);
                 events.chain([body]).filter_map(json).any(|it| {
                     it.pointer("/error/code").is_some()
                         || it.pointer("/result/isError") == Some(&Value::Bool(true))
@@ -99,16 +97,10 @@ fn rejects_every_ref(body: &[u8]) -> Option<bool> {
 }
 
 /// The pkt-lines before a flush packet. `None` without one.
-fn packets(mut bytes: &[u8]) -> Option<Vec<&[u8]>> {
-    let mut found = Vec::new();
-    loop {
-        let length = usize::from_str_radix(std::str::from_utf8(bytes.get(..4)?).ok()?, 16).ok()?;
-        if length == 0 {
-            return Some(found);
-        }
-        found.push(bytes.get(4..length)?);
-        bytes = bytes.get(length..)?;
-    }
+fn packets(bytes: &[u8]) -> Option<Vec<&[u8]>> {
+    pkt_line::lines(bytes)
+        .map(|packet| Some(packet.ok()?.0))
+        .collect()
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! Bounds and scrubs the texts in a record. A node refuses a whole batch if one text is invalid.
 
 use bytes::Bytes;
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_connection::operations::Operation;
 use prost::Message as _;
 use serde_json::Value;
 
-use crate::{connections::Connection, providers::Issued};
+use crate::{connections::Connection, issued::Issued};
 
 const MAX_VALUE_BYTES: usize = 256;
 /// The limit for all operations of a call, which is enough for a push of some 250 refs.
@@ -14,7 +14,7 @@ const MAX_OPERATIONS_BYTES: usize = 16 << 10;
 
 /// Adds the distinct operations, and sets `is_change` from them if there are any.
 pub(super) fn add_operations(
-    details: &mut v1::CallDetails,
+    details: &mut api::CallDetails,
     connection: &Connection,
     issued: Option<&Issued>,
     operations: &[Operation],
@@ -49,9 +49,11 @@ fn with_resources(
     connection: &Connection,
     issued: Option<&Issued>,
     operation: &Operation,
-) -> v1::CallOperation {
-    let mut recorded = v1::CallOperation::default();
-    recorded.name = visible(&operation.name, 128);
+) -> api::CallOperation {
+    let mut recorded = api::CallOperation {
+        name: visible(&operation.name, 128),
+        ..Default::default()
+    };
     let arguments = connection
         .api
         .definition(&operation.name)
@@ -68,8 +70,10 @@ fn with_resources(
             Some(value @ (Value::Number(_) | Value::Bool(_))) => Some(value.to_string()),
             _ => None,
         };
-        let mut resource = v1::CallResource::default();
-        resource.name = visible(name, 128);
+        let mut resource = api::CallResource {
+            name: visible(name, 128),
+            ..Default::default()
+        };
         for letter in scrubbed(connection, issued, text.as_deref().unwrap_or_default()).chars() {
             if resource.value.len() + letter.len_utf8() > MAX_VALUE_BYTES {
                 break;

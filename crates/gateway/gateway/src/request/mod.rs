@@ -3,6 +3,7 @@
 mod authenticate;
 mod connection_test;
 mod record;
+mod relay;
 mod second_token;
 mod stages;
 
@@ -16,14 +17,12 @@ use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 
 use self::record::Record;
-pub(crate) use self::record::Summary;
 use crate::{
     connections::Connection,
-    metering::hang_up::{LingeringRequest, MustFinish},
     peers::Peer,
     providers::Caller,
     refusals::{self, GATEWAY_FULL},
-    response::ResponseBody,
+    response::{LingeringRequest, MustFinish, ResponseBody},
     shared::Shared,
 };
 
@@ -144,7 +143,14 @@ async fn serve(
             record.open().set_status(http::StatusCode::OK);
             return Ok(json_response(&test, peer));
         }
-        stages::forward(shared, peer, connection, &caller, &mut record, head, body).await
+        let (response, upgraded) =
+            stages::forward(shared, peer, connection, &caller, &mut record, head, body).await?;
+        if let Some(upgraded) = upgraded {
+            let relay = Box::pin(relay::run(*upgraded));
+            let closing = shared.closing.child_token();
+            shared.tasks.spawn(closing.run_until_cancelled_owned(relay));
+        }
+        Ok(response)
     };
     served.await.map_err(|refusal| record.refuse(refusal))
 }

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use chancery_client::{Accepted, Verifier};
-use chancery_connection::{Refusal, operations::Operation};
+use chancery_connection::Refusal;
 use http::Method;
-use serde_json::Value;
 
-use crate::{connections::Connection, providers::Issued, recording::OpenRecord};
+use crate::{
+    connections::Connection,
+    recording::{OpenRecord, Summary},
+};
 
 pub(super) struct Record<'a> {
     verifier: &'a Verifier,
@@ -16,26 +18,6 @@ pub(super) struct Record<'a> {
     pub(super) summary: Summary,
     open: Option<Box<OpenRecord>>,
     is_taken: bool,
-}
-
-/// How the call log and a refusal identify a request. The stages fill it in as they learn more.
-#[derive(Default)]
-pub(crate) struct Summary {
-    /// The HTTP method, `WEBSOCKET`, or the JSON-RPC method.
-    pub(crate) method: String,
-    /// The matched rule or the MCP tool, and never a path.
-    pub(crate) tool: String,
-    /// One of the connection's hosts, or empty.
-    pub(crate) host: String,
-    /// Empty unless the connection records paths.
-    pub(crate) path: String,
-    /// The operations of an HTTP request.
-    pub(crate) operations: Vec<Operation>,
-    pub(crate) is_anonymous: bool,
-    /// The short-lived credential to mask.
-    pub(crate) issued: Option<Arc<Issued>>,
-    /// The id of a JSON-RPC request, for its refusal.
-    pub(crate) request_id: Option<Box<Value>>,
 }
 
 impl<'a> Record<'a> {

@@ -5,6 +5,7 @@
 //! ```
 
 mod decoded;
+mod hang_up;
 mod inflate;
 pub(crate) mod links;
 mod messages;
@@ -27,12 +28,13 @@ use tokio::time::{Sleep, sleep_until};
 
 pub(crate) use self::{
     decoded::{AcceptedCodings, Decoded, Decoder},
+    hang_up::{LingeringBody, LingeringRequest, MustFinish},
     range::{RangeRequest, Trim},
 };
 use crate::{
     body::{Cut, Stream},
     hygiene,
-    metering::{BodyMeter, hang_up::LingeringBody},
+    metering::BodyMeter,
     recording::OutcomeReader,
     scrub::Held,
     upstream::Lease,

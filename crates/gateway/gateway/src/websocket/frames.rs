@@ -7,12 +7,12 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use crate::scrub::{Held, Scrubber};
 
-pub(super) const FINAL: u8 = 0x80;
-pub(super) const CONTINUATION: u8 = 0;
-pub(super) const TEXT: u8 = 1;
-pub(super) const CLOSE: u8 = 8;
-pub(super) const PING: u8 = 9;
-pub(super) const PONG: u8 = 10;
+pub(crate) const FINAL: u8 = 0x80;
+pub(crate) const CONTINUATION: u8 = 0;
+pub(crate) const TEXT: u8 = 1;
+pub(crate) const CLOSE: u8 = 8;
+pub(crate) const PING: u8 = 9;
+pub(crate) const PONG: u8 = 10;
 const MAX_CONTROL_BYTES: u64 = 125;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,16 +36,16 @@ pub(crate) enum Payload {
     Control(u8, Bytes),
 }
 
-pub(super) struct Header {
-    pub(super) is_final: bool,
-    pub(super) opcode: u8,
+pub(crate) struct Header {
+    pub(crate) is_final: bool,
+    pub(crate) opcode: u8,
     /// The bytes of payload that are still to come.
-    pub(super) length: u64,
+    pub(crate) length: u64,
 }
 
 impl Frames {
     /// Whether another message can be inserted into the output here.
-    pub(super) const fn is_between_messages(&self) -> bool {
+    pub(crate) const fn is_between_messages(&self) -> bool {
         self.current.is_none() && !self.is_within_message
     }
 
@@ -112,12 +112,12 @@ impl Frames {
     }
 }
 
-pub(super) const fn is_control(opcode: u8) -> bool {
+pub(crate) const fn is_control(opcode: u8) -> bool {
     opcode >= 8
 }
 
 /// The header and its size, or `None` if it is incomplete.
-pub(super) fn read_header(input: &[u8]) -> Result<Option<(Header, usize)>, InvalidFrame> {
+pub(crate) fn read_header(input: &[u8]) -> Result<Option<(Header, usize)>, InvalidFrame> {
     let [first, second, rest @ ..] = input else {
         return Ok(None);
     };
@@ -149,7 +149,7 @@ pub(super) fn read_header(input: &[u8]) -> Result<Option<(Header, usize)>, Inval
     is_valid.then_some(Some((header, size))).ok_or(InvalidFrame)
 }
 
-pub(super) fn write_header(output: &mut Vec<u8>, first: u8, length: u64) {
+pub(crate) fn write_header(output: &mut Vec<u8>, first: u8, length: u64) {
     output.push(first);
     match length {
         0..=125 => output.push(length as u8),

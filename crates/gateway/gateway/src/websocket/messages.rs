@@ -16,7 +16,7 @@ pub(crate) struct Message {
     pub(crate) opcode: u8,
     pub(crate) payload: Vec<u8>,
     /// Why the payload was discarded.
-    pub(super) refusal: Option<Refusal>,
+    pub(crate) refusal: Option<Refusal>,
     memory: Reservation,
 }
 
@@ -70,7 +70,7 @@ impl Messages {
 }
 
 impl Message {
-    pub(super) fn new(opcode: u8, payload: Vec<u8>) -> Self {
+    pub(crate) fn new(opcode: u8, payload: Vec<u8>) -> Self {
         Self {
             opcode,
             payload,

@@ -16,8 +16,8 @@ use super::JoinToken;
 use crate::{
     Admission, AdmissionError, NodeRequest, Root,
     document::{self, Document},
-    spki_from_pem,
 };
+use chancery_files::spki_from_pem;
 
 const REQUEST_DOMAIN: &[u8] = b"chancery join request v1";
 /// The domain separator of signed answers. No certificate or revocation list, which the root CA

@@ -7,14 +7,14 @@ use std::{
 
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+pub use chancery_credential::JOIN_TOKEN_PREFIX;
 use chancery_credential::{KeyThumbprint, PrincipalName};
+use chancery_files::spki_from_pem;
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use crate::{AdmissionError, Root, host_of, spki_from_pem};
+use crate::{AdmissionError, Root, host_of};
 
-/// How every join token begins.
-pub const JOIN_TOKEN_PREFIX: &str = "chancery-join-";
 const VERSION: &str = "v1";
 /// The length of a join token's checksum, which detects copying mistakes but not forgery.
 const CHECKSUM_BYTES: usize = 4;

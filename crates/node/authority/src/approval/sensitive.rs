@@ -67,7 +67,8 @@ impl<'a> Sensitivity<'a> {
                         .any(|it| self.state.is_model_api(&it.name) && is_at(&it.name))
                         || self.pending.iter().any(|command| match command {
                             Command::PutConnection { connection, .. } => {
-                                connection.is_model_api() && is_at(&connection.spec.name)
+                                connection.spec.kind().is_model_api()
+                                    && is_at(&connection.spec.name)
                             }
                             Command::PutPrices(list) => is_at(&list.connection),
                             _ => false,

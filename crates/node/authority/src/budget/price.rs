@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chancery_credential::{ConnectionName, Revision};
+use chancery_credential::{ApiKind, ConnectionName, Revision};
 
 use super::Dollars;
 use crate::command::details::Details;
@@ -265,7 +265,7 @@ impl Transition<'_> {
         let Some(connection) = self.state.current_connection(name) else {
             return refuse(Reason::ConnectionUnknown, name);
         };
-        if !connection.spec.mcp_path.is_empty() {
+        if connection.spec.kind() == ApiKind::Mcp {
             return refuse(
                 Reason::PricesInvalid,
                 "an MCP server reports no model tokens",

@@ -75,7 +75,7 @@ impl State {
         self.prices(name).is_some()
             || self
                 .current_connection(name)
-                .is_some_and(Connection::is_model_api)
+                .is_some_and(|connection| connection.spec.kind().is_model_api())
     }
 
     /// The requirements of every connection, in order.

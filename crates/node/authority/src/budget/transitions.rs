@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use chancery_credential::{ConnectionName, Subject};
+use chancery_credential::{ApiKind, ConnectionName, Subject};
 
 use crate::bounds::CAPABILITIES_SINCE;
 use crate::budget::{
@@ -35,7 +35,7 @@ impl Transition<'_> {
             let Some(connection) = self.state.current_connection(name) else {
                 return refuse(Reason::ConnectionUnknown, name);
             };
-            if key.unit != BudgetUnit::Calls && !connection.spec.mcp_path.is_empty() {
+            if key.unit != BudgetUnit::Calls && connection.spec.kind() == ApiKind::Mcp {
                 let why = "an MCP server reports no model tokens";
                 return refuse(Reason::BudgetInvalid, why);
             }

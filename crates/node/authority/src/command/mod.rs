@@ -410,6 +410,9 @@ impl Command {
     #[must_use]
     pub fn needs_version(&self) -> u32 {
         match self {
+            Self::PutConnection { connection, .. } if connection.spec.api_kind.is_some() => {
+                crate::API_KINDS_SINCE
+            }
             Self::UpdateAccount(_) => ACCOUNTS_SINCE,
             Self::PutConnection { connection, .. } if connection.has_account() => ACCOUNTS_SINCE,
             Self::PutRecording { .. } | Self::NoteCalls(_) => crate::RECORDING_SINCE,

@@ -16,8 +16,8 @@ impl Connection {
     #[must_use]
     pub fn required_capabilities(&self) -> Vec<&'static str> {
         let (spec, upstreams) = (&self.spec, &self.spec.upstreams);
-        // The presets for Gemini, Bedrock and Azure OpenAI.
-        let is_newer_model_api = spec.error_format == "gemini"
+        // Gateways before 0.2.0 do not understand these values.
+        let has_newer_value = spec.error_format == "gemini"
             || spec
                 .key_variables
                 .iter()
@@ -27,8 +27,9 @@ impl Connection {
             (upstreams.iter()).any(|it| it.credential == UpstreamCredential::Absent);
         let is_plain = upstreams.iter().any(|it| it.host_name() != it.host);
         let all = [
+            ("api-kinds", spec.api_kind.is_some()),
             ("mcp-query", spec.mcp_path.contains('?')),
-            ("model-formats", is_newer_model_api),
+            ("model-formats", has_newer_value),
             ("multiple-headers", has_repeated_server(upstreams)),
             ("no-secret", has_no_secret),
             ("oauth-accounts", self.has_account()),
@@ -37,26 +38,5 @@ impl Connection {
         all.into_iter()
             .filter_map(|(name, is_needed)| is_needed.then_some(name))
             .collect()
-    }
-
-    /// Whether the description is that of a model API.
-    #[must_use]
-    pub fn is_model_api(&self) -> bool {
-        let is_model_host = |host: &str| {
-            host.starts_with("bedrock-runtime")
-                || host.ends_with("aiplatform.googleapis.com")
-                || host.ends_with(".openai.azure.com")
-                || matches!(
-                    host,
-                    "api.openai.com"
-                        | "api.anthropic.com"
-                        | "generativelanguage.googleapis.com"
-                        | "openrouter.ai"
-                )
-        };
-        let spec = &self.spec;
-        spec.mcp_path.is_empty()
-            && (matches!(&*spec.error_format, "openai" | "anthropic" | "gemini")
-                || spec.upstreams.iter().any(|it| is_model_host(&it.host)))
     }
 }

@@ -4,9 +4,11 @@
 
 use std::net::Ipv4Addr;
 
+use chancery_credential::ApiKind;
+
 use super::{
-    Connection, ConnectionSpec, MAX_CIPHERTEXT_BYTES, MAX_UPSTREAMS, Provider, SealedSecret,
-    Upstream, UpstreamCredential,
+    API_KINDS_SINCE, Connection, ConnectionSpec, MAX_CIPHERTEXT_BYTES, MAX_UPSTREAMS, Provider,
+    SealedSecret, Upstream, UpstreamCredential,
 };
 use crate::CAPABILITIES_SINCE;
 use crate::command::rejection::{Reason, Rejection};
@@ -51,6 +53,7 @@ impl Connection {
                     base_url_variable,
                     base_url_path,
                     provider,
+                    api_kind,
                 },
             secret,
         } = self;
@@ -103,6 +106,23 @@ impl Connection {
         let is_base_path = is_path(base_url_path) || base_url_path == mcp_path;
         require(is_base_path, format_args!("the base URL path {PATH_RULE}"))?;
         provider.iter().try_for_each(check_provider)?;
+        if let Some(kind) = *api_kind {
+            require(
+                version >= API_KINDS_SINCE,
+                "an API kind needs cluster version 17",
+            )?;
+            require(
+                mcp_path.is_empty() != (kind == ApiKind::Mcp),
+                "its API kind must be `mcp` if it has an MCP path, and only then",
+            )?;
+            require(
+                matches!(kind, ApiKind::Aws | ApiKind::Bedrock)
+                    || provider
+                        .as_ref()
+                        .is_none_or(|provider| provider.kind != "aws"),
+                "with the provider `aws`, its API kind must be `aws` or `bedrock`",
+            )?;
+        }
         require(
             provider.is_none() || !has_repeated_server(upstreams),
             "a provider's credential goes into only one header",

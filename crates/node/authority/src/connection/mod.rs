@@ -15,7 +15,7 @@ mod transitions;
 use std::fmt;
 use std::sync::Arc;
 
-use chancery_credential::{ConnectionName, Grant, Revision};
+use chancery_credential::{ApiKind, ConnectionName, Grant, Revision};
 use sha2::{Digest as _, Sha256};
 
 use crate::command::details::Details;
@@ -23,6 +23,8 @@ use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::state::validate::{Broken, ensure};
 
+/// The cluster version from which a connection can state its kind.
+pub const API_KINDS_SINCE: u32 = 17;
 /// Maximum number of connections at a time. All of them fit into one gRPC message.
 pub const MAX_CONNECTIONS: usize = 256;
 /// Maximum number of connections ever created. A removed connection keeps a row, so that its name
@@ -55,6 +57,8 @@ pub struct ConnectionSpec {
     pub base_url_path: String,
     /// Where gateways get short-lived credentials; `None`: they attach the secret itself.
     pub provider: Option<Provider>,
+    /// The kind of API, if the other fields do not imply it. Read it with [`Self::kind`].
+    pub api_kind: Option<ApiKind>,
 }
 
 /// A source of short-lived credentials. Only gateways know the kinds and their settings.
@@ -189,6 +193,19 @@ impl fmt::Display for Upstream {
 }
 
 impl ConnectionSpec {
+    /// The kind of API.
+    #[must_use]
+    pub fn kind(&self) -> ApiKind {
+        self.api_kind.unwrap_or_else(|| {
+            let provider = self
+                .provider
+                .as_ref()
+                .map(|provider| provider.kind.as_str());
+            let hosts = self.upstreams.iter().map(|upstream| upstream.host.as_str());
+            ApiKind::implied_by(&self.mcp_path, &self.error_format, provider, hosts)
+        })
+    }
+
     /// The non-empty settings other than the name and the upstreams, as name-value pairs.
     pub(crate) fn options(&self) -> impl Iterator<Item = (&'static str, String)> {
         let Self {
@@ -201,6 +218,7 @@ impl ConnectionSpec {
             base_url_variable,
             base_url_path,
             provider,
+            api_kind,
         } = self;
         let single = [
             ("mcp-path", mcp_path),
@@ -218,7 +236,11 @@ impl ConnectionSpec {
             });
             std::iter::once(("provider", kind.clone())).chain(settings)
         });
-        texts.chain(provider).filter(|(_, value)| !value.is_empty())
+        let kind = api_kind.map(|kind| ("api-kind", kind.to_string()));
+        texts
+            .chain(kind)
+            .chain(provider)
+            .filter(|(_, value)| !value.is_empty())
     }
 }
 
@@ -247,6 +269,7 @@ impl Connection {
                     base_url_variable,
                     base_url_path,
                     provider,
+                    api_kind,
                 },
             secret,
         } = self;
@@ -257,6 +280,11 @@ impl Connection {
         out.text(placeholder_prefix);
         out.text(base_url_variable);
         out.text(base_url_path);
+        // The marker cannot be taken for the next flag, and a connection without a kind keeps its digest.
+        if let Some(kind) = api_kind {
+            out.u8(2);
+            out.text(kind.name());
+        }
         out.flag(provider.is_some());
         if let Some(Provider { kind, settings }) = provider {
             out.text(kind);

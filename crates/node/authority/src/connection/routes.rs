@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use chancery_credential::{ConnectionName, RuleKind, Subject};
+use chancery_credential::{ApiKind, ConnectionName, RuleKind, Subject};
 
 use super::ConnectionRecord;
 use crate::command::event::{Answer, Event};
@@ -21,7 +21,7 @@ impl ConnectionRecord {
     #[must_use]
     pub fn rule_kind(&self) -> RuleKind {
         match &self.current {
-            Some(connection) if connection.spec.mcp_path.is_empty() => RuleKind::Http,
+            Some(connection) if connection.spec.kind() != ApiKind::Mcp => RuleKind::Http,
             _ => RuleKind::Tools,
         }
     }

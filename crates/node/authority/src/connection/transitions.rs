@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use chancery_credential::{Audience, ConnectionName, PrincipalName, Revision, Subject};
+use chancery_credential::{ApiKind, Audience, ConnectionName, PrincipalName, Revision, Subject};
 
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::connection::gateway::{GatewaySpec, GatewayTerms, MAX_GATEWAY_ADDRESSES, MAX_GATEWAYS};
 use crate::connection::{
-    Connection, ConnectionRecord, ConnectionSpec, MAX_CONNECTION_NAMES, MAX_CONNECTIONS, Upstream,
+    API_KINDS_SINCE, Connection, ConnectionRecord, ConnectionSpec, MAX_CONNECTION_NAMES,
+    MAX_CONNECTIONS, Upstream,
 };
 use crate::principal::service::{ServiceRecord, ServiceSpec};
 use crate::state::key_holders::Holder;
@@ -120,7 +121,7 @@ impl Transition<'_> {
         next: &ConnectionSpec,
     ) -> Result<(), Rejection> {
         // As an HTTP rule, `tool=*` allows every method and path.
-        if former.mcp_path.is_empty() != next.mcp_path.is_empty() {
+        if (former.kind() == ApiKind::Mcp) != (next.kind() == ApiKind::Mcp) {
             let why = "a change between an MCP server and an HTTP API would change what its grants \
                        allow, and needs another name";
             return refuse(Reason::ConnectionInvalid, why);
@@ -139,7 +140,10 @@ impl Transition<'_> {
         // The query of an MCP endpoint can limit access, so open streams must not outlive it.
         let [before, after] =
             [former, next].map(|spec| spec.mcp_path.split_once('?').map(|it| it.1));
-        if !former.upstreams.iter().all(is_kept) || before != after {
+        // Another kind gives a token's rules another meaning.
+        let has_other_kind =
+            self.state.version() >= API_KINDS_SINCE && former.kind() != next.kind();
+        if !former.upstreams.iter().all(is_kept) || before != after || has_other_kind {
             self.revoke_tokens_of(Subject::GrantSet(next.name.set_name()));
         }
         Ok(())

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_wire::v1::{self, CallOutcome};
+use chancery_wire::api::{self, CallOutcome};
 use fastrand::Rng;
 use prost::Message as _;
 use tempfile::tempdir;
@@ -39,34 +39,34 @@ fn drain(tail: &mut Tail, logs: &[&Path], now_ms: u64) -> TailPage {
     }
 }
 
-async fn store(log: &CallLog, sequence: u64, is_open: bool, calls: Vec<v1::DetailedCall>) {
-    let token = Some(v1::CallToken {
+async fn store(log: &CallLog, sequence: u64, is_open: bool, calls: Vec<api::DetailedCall>) {
+    let token = Some(api::CallToken {
         audience: "connection:api".to_owned(),
         subject: "spiffe://test.example/a".to_owned(),
-        ..v1::CallToken::default()
+        ..api::CallToken::default()
     });
-    let mut report = v1::RecordCallsRequest::default();
+    let mut report = api::RecordCallsRequest::default();
     (report.sequence, report.time_ms, report.is_open) = (sequence, NOW_MS, is_open);
     if !calls.is_empty() {
-        report.tokens.push(v1::DetailedCalls { token, calls });
+        report.tokens.push(api::DetailedCalls { token, calls });
     }
     let (_, encoded) = Batch::encode_report("service:gateway".to_owned(), &report);
     log.append(encoded, NOW_MS).await.unwrap();
 }
 
-fn call(outcome: CallOutcome, fill: impl FnOnce(&mut v1::CallDetails)) -> v1::DetailedCall {
-    let mut details = v1::CallDetails::default();
+fn call(outcome: CallOutcome, fill: impl FnOnce(&mut api::CallDetails)) -> api::DetailedCall {
+    let mut details = api::CallDetails::default();
     fill(&mut details);
-    v1::DetailedCall {
+    api::DetailedCall {
         time_ms: NOW_MS,
         count: 1,
         outcome: outcome.into(),
         details: Some(details),
-        ..v1::DetailedCall::default()
+        ..api::DetailedCall::default()
     }
 }
 
-fn pending() -> v1::DetailedCall {
+fn pending() -> api::DetailedCall {
     call(CallOutcome::Accepted, |it| {
         (it.number, it.is_pending) = (1, true)
     })
@@ -100,7 +100,7 @@ async fn a_tail_yields_the_records_of_a_search_once_despite_copies_and_a_late_no
             .chain(late.records)
             .map(|it| it.id),
     );
-    let found = list(&[&logs[0], &logs[1]], v1::ListCallsRequest::default());
+    let found = list(&[&logs[0], &logs[1]], api::ListCallsRequest::default());
     let mut found = Vec::from_iter(found.records.into_iter().map(|it| it.id));
     read.sort();
     found.sort();
@@ -156,9 +156,9 @@ async fn a_result_replaces_its_pending_record_in_either_order() {
             store(&log, sequence, false, vec![call]).await;
         }
         let search = |outcome: CallOutcome| {
-            let request = v1::ListCallsRequest {
+            let request = api::ListCallsRequest {
                 outcomes: vec![outcome.into()],
-                ..v1::ListCallsRequest::default()
+                ..api::ListCallsRequest::default()
             };
             let query = Query::new(request, NOW_MS).unwrap();
             let mut records = log.find(&query).unwrap().page.records;
@@ -241,7 +241,7 @@ async fn totals_count_a_call_once_and_outlive_its_record_and_its_node() {
         assert!(new.adopt(file, &read(file)[1..]).is_err());
         new.adopt(file, &read(file)).unwrap();
     }
-    let mut request = v1::ListSpendingRequest::default();
+    let mut request = api::ListSpendingRequest::default();
     request.group_by.push("owner".to_owned());
     let sums = new.spending(&request);
     let groups = Vec::from_iter(
@@ -311,12 +311,14 @@ async fn another_log_under_the_same_node_number_is_read_after_a_restore() {
 fn a_second_loss_of_a_node_number_is_another_gap() {
     let mut tail = Tail::new(0);
     let mut gaps = |lost_ms, read_ms| {
-        let mut response = v1::ReadCallLogsResponse::default();
-        response.read_until_ms = read_ms;
-        response.gaps.push(v1::CallGap {
+        let mut response = api::ReadCallLogsResponse {
+            read_until_ms: read_ms,
+            ..Default::default()
+        };
+        response.gaps.push(api::CallGap {
             id: "removed-102".to_owned(),
             time_ms: lost_ms,
-            ..v1::CallGap::default()
+            ..api::CallGap::default()
         });
         tail.advance(response, MINUTE).gaps.len()
     };

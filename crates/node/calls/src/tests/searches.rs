@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use super::*;
 
-fn random_request(rng: &mut Rng) -> v1::ListCallsRequest {
+fn random_request(rng: &mut Rng) -> api::ListCallsRequest {
     let mut sometimes = |text: String| {
         if rng.u8(..4) == 0 {
             text
@@ -12,12 +12,12 @@ fn random_request(rng: &mut Rng) -> v1::ListCallsRequest {
             String::new()
         }
     };
-    let mut request = v1::ListCallsRequest {
+    let mut request = api::ListCallsRequest {
         principal: sometimes("spiffe://test.example/agent-1".to_owned()),
         token_id: sometimes("token-2".to_owned()),
         audience: sometimes("https://service-1.example".to_owned()),
         tool: sometimes("tool-3".to_owned()),
-        ..v1::ListCallsRequest::default()
+        ..api::ListCallsRequest::default()
     };
     let mut time = |range| {
         if rng.bool() {
@@ -34,9 +34,9 @@ fn random_request(rng: &mut Rng) -> v1::ListCallsRequest {
 }
 
 fn filtered(
-    reports: &[v1::ReportCallsRequest],
-    request: &v1::ListCallsRequest,
-) -> Vec<v1::CallRecord> {
+    reports: &[api::ReportCallsRequest],
+    request: &api::ListCallsRequest,
+) -> Vec<api::CallRecord> {
     let is = |filter: &String, value: &String| filter.is_empty() || filter == value;
     let mut found = Vec::new();
     for report in reports {
@@ -55,7 +55,7 @@ fn filtered(
                     && call.time_ms >= request.since_ms
                     && (request.until_ms == 0 || call.time_ms < request.until_ms)
                 {
-                    found.push(v1::CallRecord {
+                    found.push(api::CallRecord {
                         id: format!("{id:032x}{number:04x}{position:04x}"),
                         token: Some(token.clone()),
                         calls: Some(call.clone()),
@@ -98,7 +98,7 @@ async fn pages_from_three_nodes_list_each_matching_record_once() {
             let (found, expected) = (list(&logs, request.clone()), filtered(&reports, &request));
             assert!(found.records == expected, "seed {seed}: {request:?}");
         }
-        let gaps = list(&logs, v1::ListCallsRequest::default()).gaps;
+        let gaps = list(&logs, api::ListCallsRequest::default()).gaps;
         let counts = Vec::from_iter(gaps.iter().map(|gap| gap.count));
         assert_eq!(counts, [40, 35, 30, 25, 20, 15, 10, 5]);
     }
@@ -116,10 +116,10 @@ async fn the_index_spares_reading_and_a_long_search_ends_its_page_early() {
         append(&log, &report).await;
     }
     let first_page = |token_id: &str, tool: &str| {
-        let request = v1::ListCallsRequest {
+        let request = api::ListCallsRequest {
             token_id: token_id.to_owned(),
             tool: tool.to_owned(),
-            ..v1::ListCallsRequest::default()
+            ..api::ListCallsRequest::default()
         };
         let page = log
             .find(&Query::new(request, NOW_MS).unwrap())
@@ -133,9 +133,9 @@ async fn the_index_spares_reading_and_a_long_search_ends_its_page_early() {
 
 #[test]
 fn the_default_period_is_fixed_by_the_first_page() {
-    let request = |page_token: &str| v1::ListCallsRequest {
+    let request = |page_token: &str| api::ListCallsRequest {
         page_token: page_token.to_owned(),
-        ..v1::ListCallsRequest::default()
+        ..api::ListCallsRequest::default()
     };
     let since = |token| Query::new(request(token), NOW_MS).map(|query| query.request().since_ms);
     assert_eq!(since(""), Ok(NOW_MS - 3_600_000));

@@ -52,6 +52,10 @@ pub(super) fn read_connection(
 ) -> Result<Connection, Undecodable> {
     let spec = required(spec, "connection.spec")?;
     let upstreams = spec.upstreams.iter().map(read_upstream);
+    let api_kind = spec
+        .api_kind
+        .as_ref()
+        .map(|name| parse("an API kind", name));
     Ok(Connection {
         spec: ConnectionSpec {
             name: parse("a connection's name", &spec.name)?,
@@ -63,6 +67,7 @@ pub(super) fn read_connection(
             base_url_variable: spec.base_url_variable.clone(),
             base_url_path: spec.base_url_path.clone(),
             provider: spec.provider.clone().map(read_provider),
+            api_kind: api_kind.transpose()?,
         },
         secret: secret.map(read_sealed_secret),
     })
@@ -145,6 +150,7 @@ pub(super) fn connection_spec(spec: &ConnectionSpec) -> pb::ConnectionSpec {
         base_url_variable,
         base_url_path,
         provider,
+        api_kind,
     } = spec.clone();
     pb::ConnectionSpec {
         name: text(&name),
@@ -156,6 +162,7 @@ pub(super) fn connection_spec(spec: &ConnectionSpec) -> pb::ConnectionSpec {
         base_url_variable,
         base_url_path,
         provider: provider.map(provider_message),
+        api_kind: api_kind.as_ref().map(text),
     }
 }
 
@@ -268,8 +275,11 @@ pub(super) mod samples {
         let provider = (text(), vec(setting, 0..3));
         let provider =
             option::of(provider.prop_map(|(kind, settings)| Provider { kind, settings }));
-        (connection_name(), lists, texts, secret, provider).prop_map(
-            |(name, lists, texts, secret, provider)| Connection {
+        let kind = option::of(proptest::sample::select(
+            &chancery_credential::ApiKind::ALL[..],
+        ));
+        (connection_name(), lists, texts, secret, provider, kind).prop_map(
+            |(name, lists, texts, secret, provider, api_kind)| Connection {
                 spec: ConnectionSpec {
                     name,
                     upstreams: lists.0,
@@ -280,6 +290,7 @@ pub(super) mod samples {
                     base_url_variable: texts.3,
                     base_url_path: texts.4,
                     provider,
+                    api_kind,
                 },
                 secret: secret.map(|(key_id, ciphertext)| SealedSecret {
                     key_id,

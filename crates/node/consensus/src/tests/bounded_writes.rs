@@ -343,6 +343,7 @@ fn the_largest_connection_and_budget_commands_write_a_bounded_number_of_bytes() 
             placeholder_prefix: "p".repeat(32),
             base_url_variable: format!("V{:0>59}_URL", 0),
             base_url_path: format!("/{:0>255}", 0),
+            api_kind: None,
             provider: None,
         },
         secret: Some(SealedSecret {

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use chancery_activity::{CallKind, Calls};
 use chancery_credential::SpiffeId;
-use chancery_wire::{reasons, v1};
+use chancery_wire::{api, reasons};
 use foldhash::{HashMap, HashSet};
 
 /// The memory limit for callers' call counts. Delegators' counts have a separate limit of the same
@@ -56,7 +56,7 @@ struct Sum {
 }
 
 impl CallSums {
-    pub(crate) fn add(&mut self, batch: &v1::ReportCallsRequest) {
+    pub(crate) fn add(&mut self, batch: &api::ReportCallsRequest) {
         for entry in &batch.tokens {
             let Some(token) = &entry.token else {
                 continue;
@@ -68,7 +68,7 @@ impl CallSums {
     }
 
     /// Notes which audiences an agent has used, and leaves the counting to another node.
-    pub(crate) fn add_copy(&mut self, entry: &v1::TokenCalls) {
+    pub(crate) fn add_copy(&mut self, entry: &api::TokenCalls) {
         if let Some(token) = &entry.token {
             self.add_token(token, &entry.calls, false);
         }
@@ -84,15 +84,15 @@ impl CallSums {
     /// calls fit within the limits.
     fn add_token(
         &mut self,
-        token: &v1::CallToken,
-        calls: &[v1::CallCount],
+        token: &api::CallToken,
+        calls: &[api::CallCount],
         is_counted: bool,
     ) -> bool {
         let (mut accepted, mut refused, mut blocked) = (0_u32, 0_u32, 0_u32);
         for call in calls {
             let sum = match call.outcome() {
-                v1::CallOutcome::Accepted => &mut accepted,
-                v1::CallOutcome::Refused if is_caused_by_agent(&call.reason) => &mut refused,
+                api::CallOutcome::Accepted => &mut accepted,
+                api::CallOutcome::Refused if is_caused_by_agent(&call.reason) => &mut refused,
                 _ => &mut blocked,
             };
             *sum = sum.saturating_add(call.count);

@@ -1,6 +1,6 @@
+use api::CallOutcome::{Accepted, Refused, Throttled};
 use chancery_activity::{Activity, AgentActivity};
 use chancery_credential::NodeNumber;
-use v1::CallOutcome::{Accepted, Refused, Throttled};
 
 use super::*;
 use crate::{AgentsActivity, messages, outbox::Outbox};
@@ -13,26 +13,26 @@ fn id(name: &str) -> SpiffeId {
 }
 
 /// A call report for one token. `chain` lists the token's subject, then its actors.
-fn batch(chain: &[&str], calls: &[(v1::CallOutcome, &str, u32)]) -> v1::ReportCallsRequest {
+fn batch(chain: &[&str], calls: &[(api::CallOutcome, &str, u32)]) -> api::ReportCallsRequest {
     let mut chain = chain.iter().map(|name| id(name).to_string());
-    let token = v1::CallToken {
+    let token = api::CallToken {
         audience: LEDGER.to_owned(),
         subject: chain.next().unwrap_or_default(),
         actors: chain.collect(),
-        ..v1::CallToken::default()
+        ..api::CallToken::default()
     };
-    let calls = calls.iter().map(|(outcome, reason, count)| v1::CallCount {
+    let calls = calls.iter().map(|(outcome, reason, count)| api::CallCount {
         count: *count,
         outcome: (*outcome).into(),
         reason: (*reason).to_owned(),
-        ..v1::CallCount::default()
+        ..api::CallCount::default()
     });
-    v1::ReportCallsRequest {
-        tokens: vec![v1::TokenCalls {
+    api::ReportCallsRequest {
+        tokens: vec![api::TokenCalls {
             token: Some(token),
             calls: calls.collect(),
         }],
-        ..v1::ReportCallsRequest::default()
+        ..api::ReportCallsRequest::default()
     }
 }
 

@@ -9,7 +9,7 @@ use chancery_records::GrantUsed;
 use chancery_server_activity::AgentsActivity;
 use chancery_server_listener::{caller::QuotaKey, scheduler::FairScheduler};
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::v1::{self, activity_service_server::ActivityService};
+use chancery_wire::api::{self, activity_service_server::ActivityService};
 use tonic::{Request, Response, Status};
 
 use crate::{
@@ -40,8 +40,8 @@ struct Registered {
 impl ActivityService for Activities {
     async fn list(
         &self,
-        request: Request<v1::ListActivityRequest>,
-    ) -> Result<Response<v1::ListActivityResponse>, Status> {
+        request: Request<api::ListActivityRequest>,
+    ) -> Result<Response<api::ListActivityResponse>, Status> {
         let (caller, message) = split(request)?;
         let size = parse::page_size(message.page_size)?;
         let one: Option<SpiffeId> = optional("agent", &message.agent)?;
@@ -93,7 +93,7 @@ impl ActivityService for Activities {
             };
             unused_s == 0 || self.activity.read(is_unused)
         });
-        Ok(Response::new(v1::ListActivityResponse {
+        Ok(Response::new(api::ListActivityResponse {
             consistency_token: self.replica.token_for(revision),
             agents,
             next_page_token,
@@ -104,13 +104,13 @@ impl ActivityService for Activities {
 }
 
 impl Activities {
-    fn entry(&self, agent: &Registered, has_uses: bool, now: u64) -> v1::AgentActivity {
+    fn entry(&self, agent: &Registered, has_uses: bool, now: u64) -> api::AgentActivity {
         let known = self
             .activity
             .read(|table| table.agent(&agent.record.id).cloned());
         let known = known.unwrap_or_default();
         let at = |seconds: u64| (seconds != 0).then_some(seconds);
-        v1::AgentActivity {
+        api::AgentActivity {
             agent: agent.record.id.to_string(),
             owners: (agent.record.terms.owners.iter())
                 .map(ToString::to_string)
@@ -123,7 +123,7 @@ impl Activities {
             busiest_hour: known.pace.busiest(RateWindow::Hour),
             busiest_day: known.pace.busiest(RateWindow::Day),
             refused: known.refused,
-            calls: known.calls.as_deref().map(|calls| v1::CallActivity {
+            calls: known.calls.as_deref().map(|calls| api::CallActivity {
                 last_at: calls.last,
                 hour: calls.pace.present(RateWindow::Hour, now),
                 day: calls.pace.present(RateWindow::Day, now),
@@ -144,7 +144,7 @@ impl Activities {
         }
     }
 
-    fn nodes(&self) -> Vec<v1::ReportingNode> {
+    fn nodes(&self) -> Vec<api::ReportingNode> {
         let own = self.replica.consensus.node();
         let members = self.replica.consensus.read_state(|state| {
             let members = state
@@ -156,7 +156,7 @@ impl Activities {
             let ago = self.activity.reported(number)?;
             u64::try_from(ago.as_millis()).ok()
         };
-        let node = members.into_iter().map(|node| v1::ReportingNode {
+        let node = members.into_iter().map(|node| api::ReportingNode {
             number: node.number.0,
             name: node.name.to_string(),
             reported_ms: reported(node.number),
@@ -197,13 +197,13 @@ fn uses(
     known: &AgentActivity,
     held: &[UsedResource],
     evidence: impl Fn(&AudiencePattern) -> CallEvidence,
-) -> Vec<v1::AgentUse> {
-    let mut uses: BTreeMap<&UsedResource, v1::AgentUse> = BTreeMap::new();
-    let entry = |thing: &UsedResource| v1::AgentUse {
+) -> Vec<api::AgentUse> {
+    let mut uses: BTreeMap<&UsedResource, api::AgentUse> = BTreeMap::new();
+    let entry = |thing: &UsedResource| api::AgentUse {
         kind: thing.kind.as_str().to_owned(),
         name: thing.name.to_string(),
         held: held.contains(thing),
-        ..v1::AgentUse::default()
+        ..api::AgentUse::default()
     };
     for thing in held {
         uses.insert(thing, entry(thing));
@@ -244,13 +244,13 @@ fn uses(
         if let Some((since, until)) = evidence.reported
             && thing.kind == Kind::Grant
         {
-            periods.push(v1::AgentUse {
+            periods.push(api::AgentUse {
                 kind: REPORTING.to_owned(),
                 name: entry.name.clone(),
                 first_at: Some(since),
                 last_at: Some(until),
                 calls_reported: true,
-                ..v1::AgentUse::default()
+                ..api::AgentUse::default()
             });
         }
     }

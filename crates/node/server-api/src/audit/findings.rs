@@ -6,7 +6,7 @@ use chancery_authority::{Command, FindingRecord, Slowing, State};
 use chancery_credential::{Revision, SpiffeId};
 use chancery_server_activity::AgentsActivity;
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::v1::{self, finding_service_server::FindingService};
+use chancery_wire::api::{self, finding_service_server::FindingService};
 use tonic::{Request, Response, Status};
 
 use crate::split;
@@ -23,8 +23,8 @@ pub(crate) struct Findings {
 impl FindingService for Findings {
     async fn list(
         &self,
-        request: Request<v1::ListFindingsRequest>,
-    ) -> Result<Response<v1::ListFindingsResponse>, Status> {
+        request: Request<api::ListFindingsRequest>,
+    ) -> Result<Response<api::ListFindingsResponse>, Status> {
         let message = request.into_inner();
         self.replica
             .wait_for_min_revision(&message.min_revision)
@@ -35,7 +35,7 @@ impl FindingService for Findings {
             wanted.cloned().collect::<Vec<_>>()
         };
         let (findings, revision) = self.replica.read_state(list).await?;
-        Ok(Response::new(v1::ListFindingsResponse {
+        Ok(Response::new(api::ListFindingsResponse {
             consistency_token: self.replica.token_for(revision),
             findings: findings.iter().map(|finding| entry(finding)).collect(),
         }))
@@ -43,8 +43,8 @@ impl FindingService for Findings {
 
     async fn close(
         &self,
-        request: Request<v1::CloseFindingRequest>,
-    ) -> Result<Response<v1::CloseFindingResponse>, Status> {
+        request: Request<api::CloseFindingRequest>,
+    ) -> Result<Response<api::CloseFindingResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = Command::CloseFinding {
@@ -52,15 +52,15 @@ impl FindingService for Findings {
             safe: message.safe,
         };
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::CloseFindingResponse {
+        Ok(Response::new(api::CloseFindingResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn slow(
         &self,
-        request: Request<v1::SlowAgentRequest>,
-    ) -> Result<Response<v1::SlowAgentResponse>, Status> {
+        request: Request<api::SlowAgentRequest>,
+    ) -> Result<Response<api::SlowAgentResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let agent: SpiffeId = parse::field("agent", &message.agent)?;
@@ -83,15 +83,15 @@ impl FindingService for Findings {
         };
         let command = Command::SlowAgent { agent, slow };
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::SlowAgentResponse {
+        Ok(Response::new(api::SlowAgentResponse {
             committed: Some(self.replica.committed(&done)),
             tokens,
         }))
     }
 }
 
-fn entry(finding: &FindingRecord) -> v1::Finding {
-    v1::Finding {
+fn entry(finding: &FindingRecord) -> api::Finding {
+    api::Finding {
         number: finding.number.0,
         agent: (finding.agent.as_ref()).map_or_else(String::new, ToString::to_string),
         signal: finding.signal.to_string(),

@@ -14,7 +14,7 @@ use chancery_server_replica::{Replica, parse};
 use chancery_transparency::{
     Checkpoint, Hash, TreeHead, consistency_path, inclusion_path, origin, root,
 };
-use chancery_wire::v1::{self, proof_service_server::ProofService};
+use chancery_wire::api::{self, proof_service_server::ProofService};
 use tokio::sync::Semaphore;
 use tonic::{Code, Request, Response, Status};
 
@@ -58,8 +58,8 @@ struct Tree {
 impl ProofService for Proofs {
     async fn get_checkpoint(
         &self,
-        request: Request<v1::GetCheckpointRequest>,
-    ) -> Result<Response<v1::GetCheckpointResponse>, Status> {
+        request: Request<api::GetCheckpointRequest>,
+    ) -> Result<Response<api::GetCheckpointResponse>, Status> {
         let message = request.into_inner();
         self.replica
             .wait_for_min_revision(&message.min_revision)
@@ -115,7 +115,7 @@ impl ProofService for Proofs {
             refuse(Code::Unimplemented, "LOG_UNNAMED", why, remedy)
         })?;
         let path = |path: Vec<Hash>| path.into_iter().map(|hash| hash.to_vec()).collect();
-        Ok(Response::new(v1::GetCheckpointResponse {
+        Ok(Response::new(api::GetCheckpointResponse {
             consistency_token: self.replica.token_for(current.revision),
             checkpoint: note.to_string(),
             key: key.to_string(),
@@ -126,8 +126,8 @@ impl ProofService for Proofs {
 
     async fn prove_mint(
         &self,
-        request: Request<v1::ProveMintRequest>,
-    ) -> Result<Response<v1::ProveMintResponse>, Status> {
+        request: Request<api::ProveMintRequest>,
+    ) -> Result<Response<api::ProveMintResponse>, Status> {
         let token: TokenId = parse::field("token_id", &request.into_inner().token_id)?;
         self.replica.read(|| ())?;
         if self.replica.consensus.read_state(State::version) < ISSUANCE_LOG_HEADS_SINCE {
@@ -203,7 +203,7 @@ impl ProofService for Proofs {
             )
         })?;
         let ((), current) = self.replica.read(|| ())?;
-        Ok(Response::new(v1::ProveMintResponse {
+        Ok(Response::new(api::ProveMintResponse {
             consistency_token: self.replica.token_for(current.revision),
             head,
             proof: serde_json::to_string(&proof).map_err(|error| unreadable(&error.into()))?,

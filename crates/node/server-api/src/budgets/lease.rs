@@ -7,7 +7,7 @@ use chancery_authority::{BudgetRecord, Command, MAX_SLICE_REPORTS, SliceReport, 
 use chancery_credential::{ConsistencyToken, Revision};
 use chancery_server_listener::caller::Caller;
 use chancery_server_replica::parse;
-use chancery_wire::v1;
+use chancery_wire::api;
 use tonic::Status;
 
 use super::Budgets;
@@ -20,8 +20,8 @@ impl Budgets {
     pub(super) async fn lease(
         &self,
         caller: &Caller,
-        request: &v1::LeaseBudgetsRequest,
-    ) -> Result<Vec<v1::SliceLease>, Status> {
+        request: &api::LeaseBudgetsRequest,
+    ) -> Result<Vec<api::SliceLease>, Status> {
         let replica = &self.replica;
         gateway_key(replica, caller)?;
         let reports = read_reports(&request.reports)?;
@@ -35,7 +35,7 @@ impl Budgets {
         let command = Command::LeaseBudgets(reports);
         replica.command(caller, None, command).await?;
         let find = |state: &State| {
-            let budget = |it: &v1::SliceReport| state.budget_by_id(Revision(it.budget)).cloned();
+            let budget = |it: &api::SliceReport| state.budget_by_id(Revision(it.budget)).cloned();
             let budgets: Vec<_> = request.reports.iter().map(budget).collect();
             (budgets, state.calendar_ms())
         };
@@ -53,7 +53,7 @@ impl Budgets {
     }
 }
 
-fn read_reports(reports: &[v1::SliceReport]) -> Result<Vec<SliceReport>, Status> {
+fn read_reports(reports: &[api::SliceReport]) -> Result<Vec<SliceReport>, Status> {
     if reports.len() > MAX_SLICE_REPORTS {
         let why = format_args!("the list has more than {MAX_SLICE_REPORTS} entries");
         return Err(parse::invalid("reports", why));
@@ -78,11 +78,11 @@ fn read_reports(reports: &[v1::SliceReport]) -> Result<Vec<SliceReport>, Status>
 /// Builds the response for one leased slice. `now_ms` is the time of a log entry written after the
 /// gateway sent its request. The gateway counts `resets_in` from when it sent the request, so its
 /// slice ends no later than the period.
-fn lease_message(budget: &BudgetRecord, slice: u64, now_ms: u64) -> v1::SliceLease {
+fn lease_message(budget: &BudgetRecord, slice: u64, now_ms: u64) -> api::SliceLease {
     let lease = budget.ledger.lease(slice, now_ms);
     // Log time is rounded down to milliseconds.
     let resets_in = Duration::from_millis(lease.resets_ms.saturating_sub(now_ms).saturating_sub(1));
-    v1::SliceLease {
+    api::SliceLease {
         size: lease.size,
         sequence: lease.sequence,
         unleased: lease.unleased,
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_full_lease_request_fits_and_excess_or_duplicate_reports_are_rejected() {
-        let report = |number| v1::SliceReport {
+        let report = |number| api::SliceReport {
             budget: u64::MAX - number,
             slice: u64::MAX,
             sequence: u64::MAX,
@@ -109,7 +109,7 @@ mod tests {
             needed: u64::MAX,
             is_new: true,
         };
-        let mut request = v1::LeaseBudgetsRequest {
+        let mut request = api::LeaseBudgetsRequest {
             reports: (0..MAX_SLICE_REPORTS as u64).map(report).collect(),
             consistency_token: "0".repeat(100),
         };

@@ -8,7 +8,7 @@ use chancery_authority::{
 use chancery_credential::SpiffeId;
 use chancery_server_listener::caller::{Caller, QuotaKey};
 use chancery_server_replica::parse;
-use chancery_wire::v1;
+use chancery_wire::api;
 use prost::Message as _;
 use tonic::Status;
 
@@ -25,9 +25,9 @@ impl Budgets {
     pub(super) async fn list(
         &self,
         caller: &Caller,
-        request: &v1::ListBudgetsRequest,
+        request: &api::ListBudgetsRequest,
         has_unit: fn(BudgetUnit) -> bool,
-    ) -> Result<v1::ListBudgetStatusesResponse, Status> {
+    ) -> Result<api::ListBudgetStatusesResponse, Status> {
         let size = parse::page_size(request.page_size)?;
         let (after, filter) = (read_page_token(&request.page_token)?, Filter::of(request)?);
         let replica = &self.replica;
@@ -53,13 +53,12 @@ impl Budgets {
         };
         let ((found, now_ms), revision) = replica.read_state(find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
-        let entry = |record: &Arc<BudgetRecord>| {
-            let mut status = v1::BudgetStatus::default();
-            status.budget = Some(budget_message(record, Some(record.ledger.usage(now_ms))));
-            status.refused = record.blocked_amount(now_ms).unwrap_or(0);
-            status
+        let entry = |record: &Arc<BudgetRecord>| api::BudgetStatus {
+            budget: Some(budget_message(record, Some(record.ledger.usage(now_ms)))),
+            refused: record.blocked_amount(now_ms).unwrap_or(0),
+            ..Default::default()
         };
-        let mut response = v1::ListBudgetStatusesResponse::default();
+        let mut response = api::ListBudgetStatusesResponse::default();
         (response.statuses, response.next_page_token) = found.page(PAGE_BYTES, name, entry);
         response.consistency_token = replica.token_for(revision);
         Ok(response)
@@ -72,7 +71,7 @@ struct Filter {
 }
 
 impl Filter {
-    fn of(request: &v1::ListBudgetsRequest) -> Result<Self, Status> {
+    fn of(request: &api::ListBudgetsRequest) -> Result<Self, Status> {
         let connection = match request.connection.as_str() {
             "" => None,
             name => Some(parse::field("connection", name)?),
@@ -146,7 +145,7 @@ fn read_page_token(token: &str) -> Result<Option<BudgetKey>, Status> {
         return Ok(None);
     }
     let bytes = hex::decode(token).ok();
-    let message = bytes.and_then(|bytes| v1::BudgetKey::decode(&*bytes).ok());
+    let message = bytes.and_then(|bytes| api::BudgetKey::decode(&*bytes).ok());
     match message.and_then(|message| read_key(message).ok()) {
         None => Err(parse::invalid(
             "page_token",

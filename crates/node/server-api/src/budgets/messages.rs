@@ -5,10 +5,10 @@ use chancery_authority::{
 };
 use chancery_budget::Unit;
 use chancery_server_replica::parse;
-use chancery_wire::v1::{self, budget_key::Subject};
+use chancery_wire::api::{self, budget_key::Subject};
 use tonic::Status;
 
-pub(crate) fn read_key(key: v1::BudgetKey) -> Result<BudgetKey, Status> {
+pub(crate) fn read_key(key: api::BudgetKey) -> Result<BudgetKey, Status> {
     let unit = match Unit::of(&key) {
         Unit::Calls => BudgetUnit::Calls,
         Unit::Tokens => BudgetUnit::Tokens,
@@ -21,10 +21,10 @@ pub(crate) fn read_key(key: v1::BudgetKey) -> Result<BudgetKey, Status> {
         }
     };
     let period = match key.period() {
-        v1::BudgetPeriod::Hour => BudgetPeriod::Hour,
-        v1::BudgetPeriod::Day => BudgetPeriod::Day,
-        v1::BudgetPeriod::Month => BudgetPeriod::Month,
-        v1::BudgetPeriod::Unspecified => {
+        api::BudgetPeriod::Hour => BudgetPeriod::Hour,
+        api::BudgetPeriod::Day => BudgetPeriod::Day,
+        api::BudgetPeriod::Month => BudgetPeriod::Month,
+        api::BudgetPeriod::Unspecified => {
             return Err(parse::invalid("key.period", "expected hour, day or month"));
         }
     };
@@ -39,18 +39,18 @@ pub(crate) fn read_key(key: v1::BudgetKey) -> Result<BudgetKey, Status> {
     })
 }
 
-pub(super) fn key_message(key: &BudgetKey) -> v1::BudgetKey {
+pub(super) fn key_message(key: &BudgetKey) -> api::BudgetKey {
     let unit = match key.unit {
         BudgetUnit::Calls => Unit::Calls,
         BudgetUnit::Tokens => Unit::Tokens,
         BudgetUnit::Nanodollars => Unit::Nanodollars,
     };
     let period = match key.period {
-        BudgetPeriod::Hour => v1::BudgetPeriod::Hour,
-        BudgetPeriod::Day => v1::BudgetPeriod::Day,
-        BudgetPeriod::Month => v1::BudgetPeriod::Month,
+        BudgetPeriod::Hour => api::BudgetPeriod::Hour,
+        BudgetPeriod::Day => api::BudgetPeriod::Day,
+        BudgetPeriod::Month => api::BudgetPeriod::Month,
     };
-    v1::BudgetKey {
+    api::BudgetKey {
         connection: key.connection.to_string(),
         subject: Some(match &key.subject {
             BudgetSubject::Agent(id) => Subject::Agent(id.to_string()),
@@ -61,12 +61,12 @@ pub(super) fn key_message(key: &BudgetKey) -> v1::BudgetKey {
     }
 }
 
-pub(crate) fn budget_message(record: &BudgetRecord, usage: Option<BudgetUsage>) -> v1::Budget {
-    v1::Budget {
+pub(crate) fn budget_message(record: &BudgetRecord, usage: Option<BudgetUsage>) -> api::Budget {
+    api::Budget {
         key: Some(key_message(&record.key)),
         limit: record.ledger.limit,
         id: record.id.0,
-        usage: usage.map(|usage| v1::BudgetUsage {
+        usage: usage.map(|usage| api::BudgetUsage {
             spent: usage.spent,
             leased: usage.leased,
             left: usage.left,

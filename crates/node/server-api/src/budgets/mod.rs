@@ -8,7 +8,7 @@ mod prices;
 use chancery_authority::{BudgetUnit, Command};
 use chancery_server_listener::scheduler::FairScheduler;
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::v1::{self, budget_service_server::BudgetService};
+use chancery_wire::api::{self, budget_service_server::BudgetService};
 use tonic::{Request, Response, Status};
 
 use self::messages::read_key;
@@ -30,8 +30,8 @@ pub(crate) struct Budgets {
 impl BudgetService for Budgets {
     async fn put_budget(
         &self,
-        request: Request<v1::PutBudgetRequest>,
-    ) -> Result<Response<v1::PutBudgetResponse>, Status> {
+        request: Request<api::PutBudgetRequest>,
+    ) -> Result<Response<api::PutBudgetResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::PutBudget {
             key: read_key(parse::required("key", message.key)?)?,
@@ -39,29 +39,29 @@ impl BudgetService for Budgets {
         };
         let done = self.replica.command(&caller, message.meta, command).await?;
         let committed = Some(self.replica.committed(&done));
-        Ok(Response::new(v1::PutBudgetResponse { committed }))
+        Ok(Response::new(api::PutBudgetResponse { committed }))
     }
 
     async fn remove_budget(
         &self,
-        request: Request<v1::RemoveBudgetRequest>,
-    ) -> Result<Response<v1::RemoveBudgetResponse>, Status> {
+        request: Request<api::RemoveBudgetRequest>,
+    ) -> Result<Response<api::RemoveBudgetResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::RemoveBudget(read_key(parse::required("key", message.key)?)?);
         let done = self.replica.command(&caller, message.meta, command).await?;
         let committed = Some(self.replica.committed(&done));
-        Ok(Response::new(v1::RemoveBudgetResponse { committed }))
+        Ok(Response::new(api::RemoveBudgetResponse { committed }))
     }
 
     async fn list_budgets(
         &self,
-        request: Request<v1::ListBudgetsRequest>,
-    ) -> Result<Response<v1::ListBudgetsResponse>, Status> {
+        request: Request<api::ListBudgetsRequest>,
+    ) -> Result<Response<api::ListBudgetsResponse>, Status> {
         let (caller, message) = split(request)?;
         // A client of this method would misread a money budget, or remove it as unlisted.
         let is_known = |unit| matches!(unit, BudgetUnit::Calls | BudgetUnit::Tokens);
         let listed = self.list(&caller, &message, is_known).await?;
-        Ok(Response::new(v1::ListBudgetsResponse {
+        Ok(Response::new(api::ListBudgetsResponse {
             consistency_token: listed.consistency_token,
             budgets: listed
                 .statuses
@@ -74,8 +74,8 @@ impl BudgetService for Budgets {
 
     async fn list_budget_statuses(
         &self,
-        request: Request<v1::ListBudgetStatusesRequest>,
-    ) -> Result<Response<v1::ListBudgetStatusesResponse>, Status> {
+        request: Request<api::ListBudgetStatusesRequest>,
+    ) -> Result<Response<api::ListBudgetStatusesResponse>, Status> {
         let (caller, message) = split(request)?;
         let query = message.query.unwrap_or_default();
         self.list(&caller, &query, |_| true)
@@ -85,10 +85,10 @@ impl BudgetService for Budgets {
 
     async fn lease_budgets(
         &self,
-        request: Request<v1::LeaseBudgetsRequest>,
-    ) -> Result<Response<v1::LeaseBudgetsResponse>, Status> {
+        request: Request<api::LeaseBudgetsRequest>,
+    ) -> Result<Response<api::LeaseBudgetsResponse>, Status> {
         let (caller, message) = split(request)?;
         let leases = self.lease(&caller, &message).await?;
-        Ok(Response::new(v1::LeaseBudgetsResponse { leases }))
+        Ok(Response::new(api::LeaseBudgetsResponse { leases }))
     }
 }

@@ -7,7 +7,7 @@ use chancery_budget::prices::{Prices, amounts, set_amounts};
 use chancery_credential::{ConnectionName, Revision};
 use chancery_server_listener::caller::QuotaKey;
 use chancery_server_replica::parse;
-use chancery_wire::v1::{self, price_service_server::PriceService};
+use chancery_wire::api::{self, price_service_server::PriceService};
 use tonic::{Request, Response, Status};
 
 use super::Budgets;
@@ -20,21 +20,23 @@ pub(crate) const PRICES_REQUEST_BYTES: usize = 1 << 20;
 impl PriceService for Budgets {
     async fn put_prices(
         &self,
-        request: Request<v1::PutPricesRequest>,
-    ) -> Result<Response<v1::PutPricesResponse>, Status> {
+        request: Request<api::PutPricesRequest>,
+    ) -> Result<Response<api::PutPricesResponse>, Status> {
         let (caller, message) = split(request)?;
         let list = read_list(parse::required("prices", message.prices)?)?;
         let command = Command::PutPrices(Arc::new(list));
         let done = self.replica.command(&caller, message.meta, command).await?;
-        let mut response = v1::PutPricesResponse::default();
-        response.committed = Some(self.replica.committed(&done));
+        let response = api::PutPricesResponse {
+            committed: Some(self.replica.committed(&done)),
+            ..Default::default()
+        };
         Ok(Response::new(response))
     }
 
     async fn get_prices(
         &self,
-        request: Request<v1::GetPricesRequest>,
-    ) -> Result<Response<v1::GetPricesResponse>, Status> {
+        request: Request<api::GetPricesRequest>,
+    ) -> Result<Response<api::GetPricesResponse>, Status> {
         let (caller, message) = split(request)?;
         let name: ConnectionName = parse::field("connection", &message.connection)?;
         let replica = &self.replica;
@@ -45,23 +47,25 @@ impl PriceService for Budgets {
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let mut prices = list.as_deref().map(price_list_message).unwrap_or_default();
         prices.connection = message.connection;
-        let mut response = v1::GetPricesResponse::default();
-        response.consistency_token = replica.token_for(revision);
-        response.prices = Some(prices);
+        let response = api::GetPricesResponse {
+            consistency_token: replica.token_for(revision),
+            prices: Some(prices),
+            ..Default::default()
+        };
         Ok(Response::new(response))
     }
 }
 
-fn read_list(list: v1::PriceList) -> Result<PriceList, Status> {
+fn read_list(list: api::PriceList) -> Result<PriceList, Status> {
     Prices::new(&list.models).map_err(|why| parse::invalid("prices.models", why))?;
-    let rate = |it: v1::PriceRate| PriceRate {
+    let rate = |it: api::PriceRate| PriceRate {
         prices: amounts(&it),
         service_tier: it.service_tier,
         starts_at: it.starts_at,
         from_second_of_day: it.from_second_of_day,
         min_context: it.min_context,
     };
-    let model = |it: v1::ModelPrice| ModelPrice {
+    let model = |it: api::ModelPrice| ModelPrice {
         name: it.name,
         patterns: it.patterns,
         rates: it.rates.into_iter().map(rate).collect(),
@@ -74,9 +78,9 @@ fn read_list(list: v1::PriceList) -> Result<PriceList, Status> {
     })
 }
 
-pub(crate) fn price_list_message(list: &PriceList) -> v1::PriceList {
+pub(crate) fn price_list_message(list: &PriceList) -> api::PriceList {
     let rate = |rate: &PriceRate| {
-        let mut message = v1::PriceRate::default();
+        let mut message = api::PriceRate::default();
         message.service_tier.clone_from(&rate.service_tier);
         message.starts_at = rate.starts_at;
         message.from_second_of_day = rate.from_second_of_day;
@@ -85,16 +89,18 @@ pub(crate) fn price_list_message(list: &PriceList) -> v1::PriceList {
         message
     };
     let model = |model: &ModelPrice| {
-        let mut message = v1::ModelPrice::default();
+        let mut message = api::ModelPrice::default();
         message.name.clone_from(&model.name);
         message.patterns.clone_from(&model.patterns);
         message.rates = model.rates.iter().map(rate).collect();
         message.is_manual = model.is_manual;
         message
     };
-    let mut message = v1::PriceList::default();
-    message.connection = list.connection.to_string();
-    message.models = list.models.iter().map(model).collect();
-    message.revision = list.revision.0;
-    message
+
+    api::PriceList {
+        connection: list.connection.to_string(),
+        models: list.models.iter().map(model).collect(),
+        revision: list.revision.0,
+        ..Default::default()
+    }
 }

@@ -19,7 +19,7 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 use chancery_authority::{RECORDING_SINCE, State};
 use chancery_server_listener::{caller::refuse, scheduler::FairScheduler};
 use chancery_server_replica::Replica;
-use chancery_wire::v1::{self, call_service_server::CallService};
+use chancery_wire::api::{self, call_service_server::CallService};
 use futures::Stream;
 use tonic::{Code, Request, Response, Status};
 
@@ -133,15 +133,15 @@ async fn repeat<F: Future<Output = ()>>(work: impl Fn() -> F) {
 #[tonic::async_trait]
 impl CallService for Calls {
     type WatchCallPolicyStream =
-        Pin<Box<dyn Stream<Item = Result<v1::WatchCallPolicyResponse, Status>> + Send>>;
+        Pin<Box<dyn Stream<Item = Result<api::WatchCallPolicyResponse, Status>> + Send>>;
 
     async fn report_calls(
         &self,
-        request: Request<v1::ReportCallsRequest>,
-    ) -> Result<Response<v1::ReportCallsResponse>, Status> {
+        request: Request<api::ReportCallsRequest>,
+    ) -> Result<Response<api::ReportCallsResponse>, Status> {
         let (caller, report) = split(request)?;
         let stored = self.report(&caller, report::widen(report)).await?;
-        Ok(Response::new(v1::ReportCallsResponse {
+        Ok(Response::new(api::ReportCallsResponse {
             copies: stored.copies,
             refused_audiences: stored.refused_audiences,
         }))
@@ -149,19 +149,19 @@ impl CallService for Calls {
 
     async fn list_calls(
         &self,
-        request: Request<v1::ListCallsRequest>,
-    ) -> Result<Response<v1::ListCallsResponse>, Status> {
+        request: Request<api::ListCallsRequest>,
+    ) -> Result<Response<api::ListCallsResponse>, Status> {
         let (caller, request) = split(request)?;
         let page = self
-            .list(&caller, request, v1::CallFilter::default())
+            .list(&caller, request, api::CallFilter::default())
             .await?;
         Ok(Response::new(chancery_calls::without_details(page)))
     }
 
     async fn record_calls(
         &self,
-        request: Request<v1::RecordCallsRequest>,
-    ) -> Result<Response<v1::RecordCallsResponse>, Status> {
+        request: Request<api::RecordCallsRequest>,
+    ) -> Result<Response<api::RecordCallsResponse>, Status> {
         let (caller, request) = split(request)?;
         self.require_details()?;
         self.report(&caller, request).await.map(Response::new)
@@ -169,8 +169,8 @@ impl CallService for Calls {
 
     async fn search_calls(
         &self,
-        request: Request<v1::SearchCallsRequest>,
-    ) -> Result<Response<v1::SearchCallsResponse>, Status> {
+        request: Request<api::SearchCallsRequest>,
+    ) -> Result<Response<api::SearchCallsResponse>, Status> {
         let (caller, request) = split(request)?;
         let (query, filter) = (
             request.query.unwrap_or_default(),
@@ -187,8 +187,8 @@ impl CallService for Calls {
 
     async fn read_call_logs(
         &self,
-        request: Request<v1::ReadCallLogsRequest>,
-    ) -> Result<Response<v1::ReadCallLogsResponse>, Status> {
+        request: Request<api::ReadCallLogsRequest>,
+    ) -> Result<Response<api::ReadCallLogsResponse>, Status> {
         let (caller, request) = split(request)?;
         self.read_logs(&request, list::member_timeout(&caller))
             .await
@@ -197,15 +197,15 @@ impl CallService for Calls {
 
     async fn list_spending(
         &self,
-        request: Request<v1::ListSpendingRequest>,
-    ) -> Result<Response<v1::ListSpendingResponse>, Status> {
+        request: Request<api::ListSpendingRequest>,
+    ) -> Result<Response<api::ListSpendingResponse>, Status> {
         let (_, request) = split(request)?;
         self.spending(request).await.map(Response::new)
     }
 
     async fn watch_call_policy(
         &self,
-        _: Request<v1::WatchCallPolicyRequest>,
+        _: Request<api::WatchCallPolicyRequest>,
     ) -> Result<Response<Self::WatchCallPolicyStream>, Status> {
         Ok(Response::new(Box::pin(self.policy.watch()?)))
     }

@@ -2,7 +2,7 @@
 
 use chancery_credential::SpiffeId;
 use chancery_server_listener::caller::{Caller, refuse};
-use chancery_wire::v1;
+use chancery_wire::api;
 use tonic::{Code, Status};
 
 use super::Calls;
@@ -12,8 +12,8 @@ impl Calls {
         &self,
         caller: &Caller,
         agent: &SpiffeId,
-        query: v1::ListCallsRequest,
-    ) -> Result<v1::SearchCallsResponse, Status> {
+        query: api::ListCallsRequest,
+    ) -> Result<api::SearchCallsResponse, Status> {
         let instance = caller
             .identity
             .instance()
@@ -27,16 +27,16 @@ impl Calls {
             ));
         };
         // With further filters, page tokens would reveal what other instances did.
-        let query = v1::ListCallsRequest {
+        let query = api::ListCallsRequest {
             principal: query.principal,
             since_ms: query.since_ms,
             page_token: query.page_token,
             page_size: 2_000,
-            ..v1::ListCallsRequest::default()
+            ..api::ListCallsRequest::default()
         };
         let _turn = self.agents_search.lock().await;
-        let mut page = self.list(caller, query, v1::CallFilter::default()).await?;
-        let is_own = |it: &v1::CallToken| {
+        let mut page = self.list(caller, query, api::CallFilter::default()).await?;
+        let is_own = |it: &api::CallToken| {
             it.instance == instance.0
                 && it.actors.first().unwrap_or(&it.subject) == agent.as_str()
                 && it.audience.starts_with("connection:")

@@ -6,7 +6,7 @@ use chancery_authority::{Settings, Slowed};
 use chancery_credential::SpiffeId;
 use chancery_machine::SystemClock;
 use chancery_server_replica::{Replica, consistency::stale};
-use chancery_wire::v1;
+use chancery_wire::api;
 use futures::{Stream, StreamExt as _};
 use tokio::sync::watch;
 use tokio_stream::wrappers::WatchStream;
@@ -23,7 +23,7 @@ struct Published {
     settings: Arc<Settings>,
     /// When the earliest of the policy's throttles expires, in Unix milliseconds.
     until_ms: u64,
-    message: v1::WatchCallPolicyResponse,
+    message: api::WatchCallPolicyResponse,
 }
 
 pub(super) struct Policy {
@@ -42,7 +42,7 @@ impl Policy {
 
     pub(super) fn watch(
         &self,
-    ) -> Result<impl Stream<Item = Result<v1::WatchCallPolicyResponse, Status>> + use<>, Status>
+    ) -> Result<impl Stream<Item = Result<api::WatchCallPolicyResponse, Status>> + use<>, Status>
     {
         self.refresh();
         let changes = self.published.subscribe();
@@ -82,7 +82,7 @@ impl Policy {
             // The state is never behind the directory, and knows its revision.
             let (current, revision) =
                 (self.replica.consensus).read_state(|state| (state.slowed(), state.revision()));
-            let message = v1::WatchCallPolicyResponse {
+            let message = api::WatchCallPolicyResponse {
                 consistency_token: self.replica.token_for(revision),
                 throttles: in_force(&current, now_ms),
                 sensitive_audiences: settings.sensitive.iter().map(ToString::to_string).collect(),
@@ -101,12 +101,12 @@ impl Policy {
     }
 }
 
-fn in_force(throttles: &Throttles, now_ms: u64) -> Vec<v1::CallThrottle> {
+fn in_force(throttles: &Throttles, now_ms: u64) -> Vec<api::CallThrottle> {
     let of_agents = throttles.iter().flat_map(|(agent, all)| {
         let active = all
             .iter()
             .filter(move |throttle| throttle.until_ms > now_ms);
-        active.map(move |it| v1::CallThrottle {
+        active.map(move |it| api::CallThrottle {
             agent: agent.to_string(),
             calls: it.tokens,
             until_ms: it.until_ms,

@@ -7,7 +7,7 @@ use chancery_consensus::{PeerContext, PeerHandler};
 use chancery_credential::NodeNumber;
 use chancery_machine::SystemClock;
 use chancery_records::inherited_directory;
-use chancery_wire::{peer, v1};
+use chancery_wire::{api, peer};
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -25,16 +25,16 @@ impl Stragglers {
     async fn gather<F>(
         &self,
         members: Vec<(NodeNumber, F)>,
-    ) -> (Vec<v1::ReadCallLogsResponse>, BTreeSet<NodeNumber>)
+    ) -> (Vec<api::ReadCallLogsResponse>, BTreeSet<NodeNumber>)
     where
-        F: Future<Output = Option<Vec<v1::ReadCallLogsResponse>>>,
+        F: Future<Output = Option<Vec<api::ReadCallLogsResponse>>>,
     {
         let (mut reading, mut unanswered) = (FuturesUnordered::new(), BTreeSet::new());
         for (node, read) in members {
             unanswered.insert(node);
             reading.push(async move { (node, read.await) });
         }
-        let mut reads: Vec<v1::ReadCallLogsResponse> = Vec::new();
+        let mut reads: Vec<api::ReadCallLogsResponse> = Vec::new();
         while let Some((node, read)) = reading.next().await {
             let mut stragglers = self.0.lock();
             if let Some(logs) = read {
@@ -55,9 +55,9 @@ impl Stragglers {
 impl Calls {
     pub(super) async fn read_logs(
         &self,
-        request: &v1::ReadCallLogsRequest,
+        request: &api::ReadCallLogsRequest,
         timeout: Duration,
-    ) -> Result<v1::ReadCallLogsResponse, Status> {
+    ) -> Result<api::ReadCallLogsResponse, Status> {
         self.require_details()?;
         self.replica.read(|| ())?;
         let (now_ms, members) = (SystemClock::wall_ms(), self.peers.members());
@@ -93,7 +93,7 @@ impl Calls {
         node: NodeNumber,
         message: peer::ReadCallsRequest,
         timeout: Duration,
-    ) -> Option<Vec<v1::ReadCallLogsResponse>> {
+    ) -> Option<Vec<api::ReadCallLogsResponse>> {
         if node == self.replica.consensus.node() {
             return tokio::time::timeout(timeout, self.local.read(message))
                 .await
@@ -104,7 +104,7 @@ impl Calls {
         response
             .logs
             .into_iter()
-            .map(|it| v1::ReadCallLogsResponse::decode(it).ok())
+            .map(|it| api::ReadCallLogsResponse::decode(it).ok())
             .collect()
     }
 }
@@ -114,10 +114,10 @@ impl LocalCalls {
     async fn read(
         &self,
         message: peer::ReadCallsRequest,
-    ) -> io::Result<Vec<v1::ReadCallLogsResponse>> {
+    ) -> io::Result<Vec<api::ReadCallLogsResponse>> {
         self.on_disk(move |opened| {
             let request =
-                v1::ReadCallLogsRequest::decode(message.request).map_err(io::Error::other)?;
+                api::ReadCallLogsRequest::decode(message.request).map_err(io::Error::other)?;
             let mut reads = vec![read_log(&opened.directory, &request, true)?];
             for node in opened
                 .copies
@@ -174,8 +174,10 @@ mod tests {
         let stragglers = Stragglers::default();
         // The number of unanswered members, or `None` if the page waits.
         let gather = |has_more: bool, other| {
-            let mut read = v1::ReadCallLogsResponse::default();
-            read.has_more = has_more;
+            let read = api::ReadCallLogsResponse {
+                has_more,
+                ..Default::default()
+            };
             let members = vec![
                 (NodeNumber(1), ready(Some(vec![read])).boxed()),
                 (NodeNumber(2), other),

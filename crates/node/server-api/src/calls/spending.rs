@@ -15,7 +15,7 @@ use chancery_credential::NodeNumber;
 use chancery_machine::SystemClock;
 use chancery_server_listener::caller::refuse;
 use chancery_server_replica::parse::invalid;
-use chancery_wire::{peer, v1};
+use chancery_wire::{api, peer};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 use tracing::warn;
@@ -147,8 +147,8 @@ impl Calls {
 
     pub(super) async fn spending(
         &self,
-        request: v1::ListSpendingRequest,
-    ) -> Result<v1::ListSpendingResponse, Status> {
+        request: api::ListSpendingRequest,
+    ) -> Result<api::ListSpendingResponse, Status> {
         if request.group_by.len() > GROUPS.len()
             || request
                 .group_by

@@ -7,8 +7,8 @@ use chancery_consensus::{Export, ExportHead, Row};
 use chancery_server_listener::caller::{Refusal, refuse};
 use chancery_server_replica::Replica;
 use chancery_wire::{
+    api::{self, backup_part::Part, backup_service_server::BackupService},
     reasons,
-    v1::{self, backup_part::Part, backup_service_server::BackupService},
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -58,11 +58,11 @@ impl Backups {
 
 #[tonic::async_trait]
 impl BackupService for Backups {
-    type CreateStream = ReceiverStream<Result<v1::BackupPart, Status>>;
+    type CreateStream = ReceiverStream<Result<api::BackupPart, Status>>;
 
     async fn create(
         &self,
-        _: Request<v1::CreateBackupRequest>,
+        _: Request<api::CreateBackupRequest>,
     ) -> Result<Response<Self::CreateStream>, Status> {
         let turn = self.turn()?;
         let consensus = &self.replica.consensus;
@@ -106,10 +106,10 @@ impl BackupService for Backups {
 fn send(
     mut export: Export,
     calls: &Calls,
-    parts: &mpsc::Sender<Result<v1::BackupPart, Status>>,
+    parts: &mpsc::Sender<Result<api::BackupPart, Status>>,
 ) -> io::Result<()> {
     let send = |part| {
-        let part = v1::BackupPart { part: Some(part) };
+        let part = api::BackupPart { part: Some(part) };
         parts.blocking_send(Ok(part)).is_ok()
     };
     if !send(Part::Head(head(export.head()))) {
@@ -121,7 +121,7 @@ fn send(
             break;
         }
         let rows = rows.into_iter().map(row).collect();
-        if !send(Part::Rows(v1::BackupRows { rows })) {
+        if !send(Part::Rows(api::BackupRows { rows })) {
             return Ok(());
         }
     }
@@ -131,7 +131,7 @@ fn send(
         for file in ledger.backup() {
             let (number, bytes) = file?;
             for part in export.spending_rows(number, &bytes) {
-                if !send(Part::Rows(v1::BackupRows {
+                if !send(Part::Rows(api::BackupRows {
                     rows: vec![row(part)],
                 })) {
                     return Ok(());
@@ -140,15 +140,15 @@ fn send(
         }
     }
     let tally = export.tally();
-    send(Part::End(v1::BackupEnd {
+    send(Part::End(api::BackupEnd {
         rows: tally.rows,
         sha256: tally.digest.to_vec(),
     }));
     Ok(())
 }
 
-fn head(head: &ExportHead) -> v1::BackupHead {
-    v1::BackupHead {
+fn head(head: &ExportHead) -> api::BackupHead {
+    api::BackupHead {
         format: FORMAT,
         lineage_generation: head.lineage.generation,
         lineage_random: head.lineage.random,
@@ -161,8 +161,8 @@ fn head(head: &ExportHead) -> v1::BackupHead {
     }
 }
 
-fn row(row: Row) -> v1::BackupRow {
-    v1::BackupRow {
+fn row(row: Row) -> api::BackupRow {
+    api::BackupRow {
         table: u32::from(row.table),
         key: row.key.into(),
         value: row.value.into(),

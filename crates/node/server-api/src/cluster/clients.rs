@@ -6,7 +6,7 @@ use chancery_authority::{NodeRecord, State};
 use chancery_credential::{NodeNumber, Revision};
 use chancery_machine::SystemClock;
 use chancery_server_listener::caller::{Connection, Identity, MembershipReport};
-use chancery_wire::v1::{
+use chancery_wire::api::{
     self, dependent_client::Cause, membership_service_server::MembershipService,
 };
 use tonic::{Request, Response, Status};
@@ -26,8 +26,8 @@ pub(crate) struct Members(pub Arc<ThisNode>);
 impl MembershipService for Members {
     async fn list_members(
         &self,
-        request: Request<v1::ListMembersRequest>,
-    ) -> Result<Response<v1::ListMembersResponse>, Status> {
+        request: Request<api::ListMembersRequest>,
+    ) -> Result<Response<api::ListMembersResponse>, Status> {
         let node = &self.0;
         let read = |state: &State| (state.revision(), Vec::from_iter(state.nodes().cloned()));
         let (revision, nodes) = node.replica.consensus.read_state(read);
@@ -42,17 +42,17 @@ impl MembershipService for Members {
             unreachable: numbers(&request.get_ref().unreachable),
         };
         let health = node.status.health();
-        let mut response = v1::ListMembersResponse {
+        let mut response = api::ListMembersResponse {
             consistency_token: node.replica.token_for(revision),
             serving: health.serving(),
             ready: health.ready(),
-            ..v1::ListMembersResponse::default()
+            ..api::ListMembersResponse::default()
         };
         let connection = request.extensions().get::<Connection>();
         if connection.is_some_and(|it| node.callers.store_report(it, report)) {
             response
                 .members
-                .extend(members().map(|it| v1::MemberEndpoint {
+                .extend(members().map(|it| api::MemberEndpoint {
                     address: it.api_address.clone(),
                     voter: it.votes,
                     check_only: it.check_only,
@@ -68,8 +68,8 @@ impl MembershipService for Members {
 
     async fn list_dependent_clients(
         &self,
-        request: Request<v1::ListDependentClientsRequest>,
-    ) -> Result<Response<v1::ListDependentClientsResponse>, Status> {
+        request: Request<api::ListDependentClientsRequest>,
+    ) -> Result<Response<api::ListDependentClientsResponse>, Status> {
         let number = request.into_inner().number;
         self.0.dependent_clients_of(number).await.map(Response::new)
     }
@@ -80,11 +80,11 @@ const fn takes_clients(node: &NodeRecord) -> bool {
 }
 
 impl ThisNode {
-    pub(super) fn dependent_clients(&self) -> v1::ListDependentClientsResponse {
+    pub(super) fn dependent_clients(&self) -> api::ListDependentClientsResponse {
         let consensus = &self.replica.consensus;
         let Some(others) = consensus.read_state(|state| OtherMembers::of(state, consensus.node()))
         else {
-            return v1::ListDependentClientsResponse::default();
+            return api::ListDependentClientsResponse::default();
         };
         let connected = self.callers.connected().into_iter();
         let dependent = connected.filter_map(|(identity, address, client)| {
@@ -94,7 +94,7 @@ impl ThisNode {
             // Any other address may be that of a load balancer, which finds the other members.
             let is_direct = (client.authority.get()?).eq_ignore_ascii_case(&others.own_address);
             let cause = others.cause(report, &registered).filter(|_| is_direct)?;
-            Some(v1::DependentClient {
+            Some(api::DependentClient {
                 principal,
                 address: address.to_string(),
                 cause: cause.into(),
@@ -106,7 +106,7 @@ impl ThisNode {
         clients.dedup();
         let omitted = clients.len().saturating_sub(MAX_CLIENTS) as u64;
         clients.truncate(MAX_CLIENTS);
-        v1::ListDependentClientsResponse { clients, omitted }
+        api::ListDependentClientsResponse { clients, omitted }
     }
 }
 

@@ -11,8 +11,9 @@ use chancery_consensus::{PeerContext, PeerHandler, SendError};
 use chancery_credential::NodeNumber;
 use chancery_server_listener::caller::refuse;
 use chancery_wire::{
+    api,
     peer::{ForwardRequest, ForwardResponse, forward_request::Call},
-    reasons, v1,
+    reasons,
 };
 use prost::Message;
 use tokio::runtime::Handle;
@@ -68,7 +69,7 @@ impl ThisNode {
     pub(super) async fn inspect_member(
         &self,
         number: u64,
-    ) -> Result<v1::InspectNodeResponse, Status> {
+    ) -> Result<api::InspectNodeResponse, Status> {
         match self.other_member(number) {
             Some(node) => self.forward(node, Call::Inspect(true)).await,
             None => self.inspect().await,
@@ -79,7 +80,7 @@ impl ThisNode {
     pub(super) async fn dependent_clients_of(
         &self,
         number: u64,
-    ) -> Result<v1::ListDependentClientsResponse, Status> {
+    ) -> Result<api::ListDependentClientsResponse, Status> {
         match self.other_member(number) {
             Some(node) => self.forward(node, Call::ListDependentClients(true)).await,
             None => Ok(self.dependent_clients()),
@@ -91,7 +92,7 @@ impl ThisNode {
         &self,
         number: u64,
         chain: String,
-    ) -> Result<v1::RenewCertificateResponse, Status> {
+    ) -> Result<api::RenewCertificateResponse, Status> {
         match self.other_member(number) {
             Some(node) => self.forward(node, Call::RenewCertificate(chain)).await,
             None => self.renew_certificate(chain).await,

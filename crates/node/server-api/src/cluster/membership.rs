@@ -9,7 +9,7 @@ use chancery_consensus::{ChangeError, Departure, MembershipChange, Progress};
 use chancery_credential::NodeNumber;
 use chancery_server_listener::caller::{Caller, reason_of, refuse};
 use chancery_server_replica::{Replica, command::rejected};
-use chancery_wire::{reasons, v1};
+use chancery_wire::{api, reasons};
 use tonic::{Code, Status};
 
 use crate::handover::{self, Handover};
@@ -20,7 +20,7 @@ const MEMBERSHIP_WAIT: Duration = Duration::from_secs(10);
 /// The caller, command metadata and error prefix of a request to change the membership.
 pub(super) struct MembershipRequest<'a> {
     pub caller: &'a Caller,
-    pub(crate) meta: Option<v1::CommandMeta>,
+    pub(crate) meta: Option<api::CommandMeta>,
     /// The start of the error message for a refused change, which says what was not done.
     pub(super) not_done: &'static str,
 }
@@ -138,13 +138,13 @@ impl Membership {
         let reason = meta.as_ref().map(|meta| meta.reason.clone());
         let wait = meta
             .as_ref()
-            .map_or(v1::Wait::Unspecified, v1::CommandMeta::wait);
+            .map_or(api::Wait::Unspecified, api::CommandMeta::wait);
         // For the further commands of the same request, each under a request id of its own.
         let next_meta = || {
-            Some(v1::CommandMeta {
+            Some(api::CommandMeta {
                 wait: wait.into(),
                 reason: reason.clone().unwrap_or_default(),
-                ..v1::CommandMeta::default()
+                ..api::CommandMeta::default()
             })
         };
         if !begun {
@@ -224,7 +224,7 @@ impl Membership {
         &self,
         node: NodeNumber,
         caller: &Caller,
-        meta: Option<v1::CommandMeta>,
+        meta: Option<api::CommandMeta>,
     ) -> Result<(), Status> {
         if self.replica.consensus.status().leader != Some(node) {
             return Ok(());

@@ -19,7 +19,7 @@ use chancery_consensus::{
 use chancery_credential::{NodeNumber, PeerPublicKey, Revision};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::{Replica, command, enforcement, parse, reason};
-use chancery_wire::v1::{self, cluster_service_server::ClusterService};
+use chancery_wire::api::{self, cluster_service_server::ClusterService};
 use tonic::{Code, Request, Response, Status};
 
 use self::{
@@ -41,8 +41,8 @@ impl ClusterService for Clusters {
     /// `age_ms` report the staleness.
     async fn status(
         &self,
-        request: Request<v1::StatusRequest>,
-    ) -> Result<Response<v1::StatusResponse>, Status> {
+        request: Request<api::StatusRequest>,
+    ) -> Result<Response<api::StatusResponse>, Status> {
         let message = request.into_inner();
         self.replica
             .wait_for_min_revision(&message.min_revision)
@@ -52,8 +52,8 @@ impl ClusterService for Clusters {
 
     async fn inspect_node(
         &self,
-        request: Request<v1::InspectNodeRequest>,
-    ) -> Result<Response<v1::InspectNodeResponse>, Status> {
+        request: Request<api::InspectNodeRequest>,
+    ) -> Result<Response<api::InspectNodeResponse>, Status> {
         let number = request.into_inner().number;
         self.this_node
             .inspect_member(number)
@@ -63,8 +63,8 @@ impl ClusterService for Clusters {
 
     async fn renew_certificate(
         &self,
-        request: Request<v1::RenewCertificateRequest>,
-    ) -> Result<Response<v1::RenewCertificateResponse>, Status> {
+        request: Request<api::RenewCertificateRequest>,
+    ) -> Result<Response<api::RenewCertificateResponse>, Status> {
         let chain = request.into_inner().chain;
         self.this_node
             .renew_certificate(chain)
@@ -74,19 +74,19 @@ impl ClusterService for Clusters {
 
     async fn renew_member_certificate(
         &self,
-        request: Request<v1::RenewMemberCertificateRequest>,
-    ) -> Result<Response<v1::RenewMemberCertificateResponse>, Status> {
-        let v1::RenewMemberCertificateRequest { number, chain } = request.into_inner();
+        request: Request<api::RenewMemberCertificateRequest>,
+    ) -> Result<Response<api::RenewMemberCertificateResponse>, Status> {
+        let api::RenewMemberCertificateRequest { number, chain } = request.into_inner();
         let certificate = Some(self.this_node.renew_certificate_of(number, chain).await?);
-        Ok(Response::new(v1::RenewMemberCertificateResponse {
+        Ok(Response::new(api::RenewMemberCertificateResponse {
             certificate,
         }))
     }
 
     async fn relay_join(
         &self,
-        request: Request<v1::RelayJoinRequest>,
-    ) -> Result<Response<v1::RelayJoinResponse>, Status> {
+        request: Request<api::RelayJoinRequest>,
+    ) -> Result<Response<api::RelayJoinResponse>, Status> {
         join_relay::relay(request.into_inner())
             .await
             .map(Response::new)
@@ -96,8 +96,8 @@ impl ClusterService for Clusters {
     /// retry with the same name and key skips the first step.
     async fn add_node(
         &self,
-        request: Request<v1::AddNodeRequest>,
-    ) -> Result<Response<v1::AddNodeResponse>, Status> {
+        request: Request<api::AddNodeRequest>,
+    ) -> Result<Response<api::AddNodeResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let peer_key = PeerPublicKey::from_spki(&message.peer_public_key)
@@ -122,8 +122,8 @@ impl ClusterService for Clusters {
 
     async fn promote(
         &self,
-        request: Request<v1::PromoteRequest>,
-    ) -> Result<Response<v1::PromoteResponse>, Status> {
+        request: Request<api::PromoteRequest>,
+    ) -> Result<Response<api::PromoteResponse>, Status> {
         let (caller, message) = split(request)?;
         let change_request = MembershipRequest {
             caller: &caller,
@@ -135,13 +135,13 @@ impl ClusterService for Clusters {
             .seat(change_request, change, Seat::Voter)
             .await?;
         let committed = Some(self.committed_now().await?);
-        Ok(Response::new(v1::PromoteResponse { committed }))
+        Ok(Response::new(api::PromoteResponse { committed }))
     }
 
     async fn demote(
         &self,
-        request: Request<v1::DemoteRequest>,
-    ) -> Result<Response<v1::DemoteResponse>, Status> {
+        request: Request<api::DemoteRequest>,
+    ) -> Result<Response<api::DemoteResponse>, Status> {
         let (caller, message) = split(request)?;
         let change_request = MembershipRequest {
             caller: &caller,
@@ -153,13 +153,13 @@ impl ClusterService for Clusters {
             .seat(change_request, change, Seat::Learner)
             .await?;
         let committed = Some(self.committed_now().await?);
-        Ok(Response::new(v1::DemoteResponse { committed }))
+        Ok(Response::new(api::DemoteResponse { committed }))
     }
 
     async fn transfer(
         &self,
-        request: Request<v1::TransferRequest>,
-    ) -> Result<Response<v1::TransferResponse>, Status> {
+        request: Request<api::TransferRequest>,
+    ) -> Result<Response<api::TransferResponse>, Status> {
         let (caller, message) = split(request)?;
         let change_request = MembershipRequest {
             caller: &caller,
@@ -175,7 +175,7 @@ impl ClusterService for Clusters {
         // followed.
         let committed = Some(self.committed_now().await?);
         let leader = self.replica.consensus.status().leader;
-        Ok(Response::new(v1::TransferResponse {
+        Ok(Response::new(api::TransferResponse {
             committed,
             leader: leader.map_or(0, |leader| leader.0),
         }))
@@ -183,9 +183,9 @@ impl ClusterService for Clusters {
 
     async fn remove_node(
         &self,
-        request: Request<v1::RemoveNodeRequest>,
-    ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        use v1::remove_node_request::Departure as Wire;
+        request: Request<api::RemoveNodeRequest>,
+    ) -> Result<Response<api::RemoveNodeResponse>, Status> {
+        use api::remove_node_request::Departure as Wire;
         let (caller, message) = split(request)?;
         let how = match Wire::try_from(message.how) {
             Ok(Wire::Graceful) => Departure::Graceful,
@@ -204,7 +204,7 @@ impl ClusterService for Clusters {
         );
         let change_request = MembershipRequest {
             caller: &caller,
-            meta: message.meta.map(|meta| v1::CommandMeta { reason, ..meta }),
+            meta: message.meta.map(|meta| api::CommandMeta { reason, ..meta }),
             not_done: "the node was not removed",
         };
         let requested_wait = change_request.meta.as_ref().map_or(0, |meta| meta.wait);
@@ -217,8 +217,8 @@ impl ClusterService for Clusters {
             Progress::Waits(wait) => wait.try_into().ok(),
             Progress::Done | Progress::Possible(_) => None,
         };
-        Ok(Response::new(v1::RemoveNodeResponse {
-            committed: Some(v1::Committed {
+        Ok(Response::new(api::RemoveNodeResponse {
+            committed: Some(api::Committed {
                 reason_cut,
                 ..self.enforced_now(wait, &caller).await?
             }),
@@ -229,8 +229,8 @@ impl ClusterService for Clusters {
 
     async fn upgrade(
         &self,
-        request: Request<v1::UpgradeRequest>,
-    ) -> Result<Response<v1::UpgradeResponse>, Status> {
+        request: Request<api::UpgradeRequest>,
+    ) -> Result<Response<api::UpgradeResponse>, Status> {
         let (caller, message) = split(request)?;
         let version = match message.version {
             0 => CLUSTER_VERSION,
@@ -238,7 +238,7 @@ impl ClusterService for Clusters {
         };
         let command = Command::RaiseVersion(version);
         let done = self.replica.command(&caller, message.meta, command).await?;
-        Ok(Response::new(v1::UpgradeResponse {
+        Ok(Response::new(api::UpgradeResponse {
             committed: Some(self.replica.committed(&done)),
             version: self.replica.consensus.read_state(State::version),
         }))
@@ -248,8 +248,8 @@ impl ClusterService for Clusters {
     /// adopts the key. A retry skips the first step if it is done.
     async fn readmit_node(
         &self,
-        request: Request<v1::ReadmitNodeRequest>,
-    ) -> Result<Response<v1::ReadmitNodeResponse>, Status> {
+        request: Request<api::ReadmitNodeRequest>,
+    ) -> Result<Response<api::ReadmitNodeResponse>, Status> {
         let (caller, message) = split(request)?;
         let number = NodeNumber(message.number);
         let peer_key = PeerPublicKey::from_spki(&message.peer_public_key)
@@ -267,7 +267,7 @@ impl ClusterService for Clusters {
         let not_done = "the node is readmitted, but its peers do not know its new key yet";
         self.membership.enrol(number, not_done).await?;
         let committed = self.committed_now().await?;
-        Ok(Response::new(v1::ReadmitNodeResponse {
+        Ok(Response::new(api::ReadmitNodeResponse {
             admitted: Some(self.admitted(number, committed)),
         }))
     }
@@ -277,7 +277,7 @@ impl Clusters {
     async fn admit(
         &self,
         caller: &Caller,
-        meta: Option<v1::CommandMeta>,
+        meta: Option<api::CommandMeta>,
         spec: NodeSpec,
     ) -> Result<NodeNumber, Status> {
         let done = self
@@ -330,14 +330,14 @@ impl Clusters {
 
     /// The revision that is committed by now. It includes a membership change made before this
     /// call, since the read lease renewal begins after it.
-    async fn committed_now(&self) -> Result<v1::Committed, Status> {
+    async fn committed_now(&self) -> Result<api::Committed, Status> {
         self.replica.prove().await?;
         let revision = self.replica.consensus.view().revision();
         Ok(self.committed_message(revision, &Enforcement::only(EnforcementState::Committed)))
     }
 
     /// Like [`Self::committed_now`], and waits for the enforcement that `wait` requests.
-    async fn enforced_now(&self, wait: Wait, caller: &Caller) -> Result<v1::Committed, Status> {
+    async fn enforced_now(&self, wait: Wait, caller: &Caller) -> Result<api::Committed, Status> {
         self.replica.prove().await?;
         let revision = self.replica.consensus.view().revision();
         let within = command::answered_within(caller);
@@ -345,8 +345,8 @@ impl Clusters {
         Ok(self.committed_message(revision, &enforcement))
     }
 
-    fn committed_message(&self, revision: Revision, enforcement: &Enforcement) -> v1::Committed {
-        v1::Committed {
+    fn committed_message(&self, revision: Revision, enforcement: &Enforcement) -> api::Committed {
+        api::Committed {
             consistency_token: self.replica.token_for(revision),
             enforcement: Some(self.replica.enforcement_message(revision, enforcement)),
             reason_cut: false,
@@ -354,10 +354,10 @@ impl Clusters {
     }
 
     /// Builds the response for a joining node: its number, peers, cluster ID and trust domain.
-    fn admitted(&self, number: NodeNumber, committed: v1::Committed) -> v1::AddNodeResponse {
+    fn admitted(&self, number: NodeNumber, committed: api::Committed) -> api::AddNodeResponse {
         let lineage = self.replica.consensus.view().lineage();
         let settings = self.replica.consensus.directory().settings();
-        v1::AddNodeResponse {
+        api::AddNodeResponse {
             committed: Some(committed),
             number: number.0,
             peers: self.peers(number),
@@ -370,12 +370,12 @@ impl Clusters {
     }
 
     /// All other nodes but those that are revoked or being removed: their keys must not be trusted.
-    fn peers(&self, except: NodeNumber) -> Vec<v1::Peer> {
+    fn peers(&self, except: NodeNumber) -> Vec<api::Peer> {
         self.replica.consensus.read_state(|state| {
             state
                 .nodes()
                 .filter(|record| record.number != except && record.stands())
-                .map(|record| v1::Peer {
+                .map(|record| api::Peer {
                     number: record.number.0,
                     peer_address: record.peer_address.to_string(),
                     peer_public_key: record.peer_key.spki().to_vec(),

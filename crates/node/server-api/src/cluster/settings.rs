@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chancery_authority::{Command, Inequality, Settings, SettingsChange, WhenBehind};
 use chancery_credential::AudiencePattern;
 use chancery_server_replica::{Replica, consistency::stale, parse};
-use chancery_wire::v1::{self, settings_service_server::SettingsService};
+use chancery_wire::api::{self, settings_service_server::SettingsService};
 use tonic::{Request, Response, Status};
 
 use crate::split;
@@ -19,14 +19,14 @@ pub(crate) struct SettingsHandler {
 impl SettingsService for SettingsHandler {
     async fn get(
         &self,
-        request: Request<v1::GetSettingsRequest>,
-    ) -> Result<Response<v1::GetSettingsResponse>, Status> {
+        request: Request<api::GetSettingsRequest>,
+    ) -> Result<Response<api::GetSettingsResponse>, Status> {
         let message = request.into_inner();
         self.replica
             .wait_for_min_revision(&message.min_revision)
             .await?;
         let (settings, consistency_token) = self.current_settings()?;
-        Ok(Response::new(v1::GetSettingsResponse {
+        Ok(Response::new(api::GetSettingsResponse {
             consistency_token,
             settings: Some(settings_message(&settings)),
             spans: Some(spans(&settings)),
@@ -35,15 +35,15 @@ impl SettingsService for SettingsHandler {
 
     async fn explain(
         &self,
-        request: Request<v1::ExplainSettingsRequest>,
-    ) -> Result<Response<v1::ExplainSettingsResponse>, Status> {
+        request: Request<api::ExplainSettingsRequest>,
+    ) -> Result<Response<api::ExplainSettingsResponse>, Status> {
         let message = request.into_inner();
         self.replica
             .wait_for_min_revision(&message.min_revision)
             .await?;
         let (current_settings, consistency_token) = self.current_settings()?;
         let settings = change(message.change.unwrap_or_default())?.applied_to(&current_settings);
-        Ok(Response::new(v1::ExplainSettingsResponse {
+        Ok(Response::new(api::ExplainSettingsResponse {
             consistency_token,
             settings: Some(settings_message(&settings)),
             spans: Some(spans(&settings)),
@@ -53,8 +53,8 @@ impl SettingsService for SettingsHandler {
 
     async fn set(
         &self,
-        request: Request<v1::SetSettingsRequest>,
-    ) -> Result<Response<v1::SetSettingsResponse>, Status> {
+        request: Request<api::SetSettingsRequest>,
+    ) -> Result<Response<api::SetSettingsResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let change = change(parse::required("change", message.change)?)?;
@@ -69,7 +69,7 @@ impl SettingsService for SettingsHandler {
             .command(&caller, meta, Command::SetSettings(change))
             .await?;
         let settings = self.replica.consensus.directory().settings();
-        Ok(Response::new(v1::SetSettingsResponse {
+        Ok(Response::new(api::SetSettingsResponse {
             committed: Some(self.replica.committed(&done)),
             settings: settings.as_deref().map(settings_message),
             spans: settings.as_deref().map(spans),
@@ -89,12 +89,12 @@ impl SettingsHandler {
 
 macro_rules! convert {
     ($($(#[$_doc:meta])+ $name:ident = $_default:literal,)+) => {
-        fn settings_message(settings: &Settings) -> v1::Settings {
+        fn settings_message(settings: &Settings) -> api::Settings {
             let behind = match settings.records_when_behind {
-                WhenBehind::Refuse => v1::RecordsWhenBehind::Refuse,
-                WhenBehind::Drop => v1::RecordsWhenBehind::Drop,
+                WhenBehind::Refuse => api::RecordsWhenBehind::Refuse,
+                WhenBehind::Drop => api::RecordsWhenBehind::Drop,
             };
-            v1::Settings {
+            api::Settings {
                 trust_domain: settings.trust_domain.to_string(),
                 issuer_url: settings.issuer_url.clone(),
                 rho_percent: settings.rho_percent,
@@ -107,7 +107,7 @@ macro_rules! convert {
             }
         }
 
-        fn change(message: v1::SettingsChange) -> Result<SettingsChange, Status> {
+        fn change(message: api::SettingsChange) -> Result<SettingsChange, Status> {
             let behind = (message.records_when_behind)
                 .map(|_| when_behind(message.records_when_behind()))
                 .transpose()?;
@@ -126,32 +126,32 @@ macro_rules! convert {
 
 chancery_authority::number_settings!(convert);
 
-fn sensitive(all: v1::AudiencePatterns) -> Result<Vec<AudiencePattern>, Status> {
+fn sensitive(all: api::AudiencePatterns) -> Result<Vec<AudiencePattern>, Status> {
     let read = |pattern: &String| parse::field("change.sensitive", pattern);
     all.patterns.iter().map(read).collect()
 }
 
-fn when_behind(what: v1::RecordsWhenBehind) -> Result<WhenBehind, Status> {
+fn when_behind(what: api::RecordsWhenBehind) -> Result<WhenBehind, Status> {
     match what {
-        v1::RecordsWhenBehind::Refuse => Ok(WhenBehind::Refuse),
-        v1::RecordsWhenBehind::Drop => Ok(WhenBehind::Drop),
-        v1::RecordsWhenBehind::Unspecified => Err(parse::invalid(
+        api::RecordsWhenBehind::Refuse => Ok(WhenBehind::Refuse),
+        api::RecordsWhenBehind::Drop => Ok(WhenBehind::Drop),
+        api::RecordsWhenBehind::Unspecified => Err(parse::invalid(
             "change.records_when_behind",
             "this node does not recognize the value",
         )),
     }
 }
 
-fn spans(settings: &Settings) -> v1::Spans {
-    v1::Spans {
+fn spans(settings: &Settings) -> api::Spans {
+    api::Spans {
         w_ms: settings.w_ms(),
         rotation_lead_ms: settings.rotation_lead_ms(),
         issuer_expiry_ms: settings.issuer_expiry_ms(),
     }
 }
 
-fn rule(rule: Inequality) -> v1::Rule {
-    v1::Rule {
+fn rule(rule: Inequality) -> api::Rule {
+    api::Rule {
         setting: rule.setting.to_owned(),
         arithmetic: rule.arithmetic,
         holds: rule.holds,

@@ -16,7 +16,7 @@ use chancery_consensus::SnapshotProgress;
 use chancery_machine::{cpu_time, resident_bytes};
 use chancery_server_listener::caller::{Callers, refuse, route::METRICS_PATH};
 use chancery_server_replica::Replica;
-use chancery_wire::v1::{self, platform_service_server::PlatformService as _};
+use chancery_wire::api::{self, platform_service_server::PlatformService as _};
 use tonic::{Code, Request, Status};
 use tower::ServiceExt as _;
 
@@ -38,7 +38,7 @@ pub(crate) struct ThisNode {
 }
 
 impl ThisNode {
-    pub(super) fn status(&self) -> v1::StatusResponse {
+    pub(super) fn status(&self) -> api::StatusResponse {
         let raft = self.replica.consensus.status();
         let health = self.status.health();
         let settings = self.replica.consensus.directory().settings();
@@ -54,7 +54,7 @@ impl ThisNode {
             )
         });
         let (cluster_version, revision, digest, agents, epoch, nodes) = state;
-        v1::StatusResponse {
+        api::StatusResponse {
             cluster_version,
             consistency_token: self.replica.token_for(revision),
             node: self.replica.consensus.node().0,
@@ -92,11 +92,11 @@ impl ThisNode {
         }
     }
 
-    pub(super) async fn inspect(&self) -> Result<v1::InspectNodeResponse, Status> {
+    pub(super) async fn inspect(&self) -> Result<api::InspectNodeResponse, Status> {
         let status = self.status();
         let mut platforms = Vec::new();
         if status.fresh {
-            let request = Request::new(v1::ListPlatformsRequest::default());
+            let request = Request::new(api::ListPlatformsRequest::default());
             let listed = self.platforms.list(request).await;
             platforms.extend(
                 listed
@@ -104,7 +104,7 @@ impl ThisNode {
                     .flat_map(|response| response.into_inner().platforms),
             );
         }
-        Ok(v1::InspectNodeResponse {
+        Ok(api::InspectNodeResponse {
             status: Some(status),
             metrics: self.metrics().await?,
             platforms,
@@ -123,7 +123,7 @@ impl ThisNode {
     pub(super) async fn renew_certificate(
         &self,
         chain: String,
-    ) -> Result<v1::RenewCertificateResponse, Status> {
+    ) -> Result<api::RenewCertificateResponse, Status> {
         let directory = self.directory.clone();
         let renewing = tokio::task::spawn_blocking(move || renew(&directory, chain));
         let admission = renewing
@@ -137,7 +137,7 @@ impl ThisNode {
                     "issue a certificate from the cluster's root CA, for the same key and address",
                 )
             })?;
-        Ok(v1::RenewCertificateResponse {
+        Ok(api::RenewCertificateResponse {
             chain: admission.server_certificate_chain,
             name: admission.name.to_string(),
             api_address: admission.api_address,
@@ -158,8 +158,8 @@ fn renew(directory: &Path, chain: String) -> Result<Admission, AdmissionError> {
     Ok(renewed)
 }
 
-fn node(record: &NodeRecord, raft: &chancery_consensus::Status) -> v1::Node {
-    use v1::node::Standing;
+fn node(record: &NodeRecord, raft: &chancery_consensus::Status) -> api::Node {
+    use api::node::Standing;
     let member = raft
         .members
         .iter()
@@ -171,7 +171,7 @@ fn node(record: &NodeRecord, raft: &chancery_consensus::Status) -> v1::Node {
         None => Standing::Admitted,
     };
     let heard = member.and_then(|member| member.heard);
-    v1::Node {
+    api::Node {
         number: record.number.0,
         name: record.name.clone(),
         api_address: record.api_address.clone(),
@@ -190,8 +190,8 @@ fn node(record: &NodeRecord, raft: &chancery_consensus::Status) -> v1::Node {
     }
 }
 
-fn progress(progress: SnapshotProgress) -> v1::SnapshotProgress {
-    v1::SnapshotProgress {
+fn progress(progress: SnapshotProgress) -> api::SnapshotProgress {
+    api::SnapshotProgress {
         rows: progress.rows,
         bytes: progress.bytes,
         of_rows: progress.of_rows,

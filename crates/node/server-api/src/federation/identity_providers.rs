@@ -11,7 +11,7 @@ use chancery_server_federation::identity_providers::{
     ProviderJwks, ProviderKeys, join_roots, split_roots,
 };
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::v1::{self, platform::Keys, platform_service_server::PlatformService};
+use chancery_wire::api::{self, platform::Keys, platform_service_server::PlatformService};
 use tonic::{Request, Response, Status};
 
 use crate::{
@@ -35,8 +35,8 @@ pub(crate) struct Platforms {
 impl PlatformService for Platforms {
     async fn put(
         &self,
-        request: Request<v1::PutPlatformRequest>,
-    ) -> Result<Response<v1::PutPlatformResponse>, Status> {
+        request: Request<api::PutPlatformRequest>,
+    ) -> Result<Response<api::PutPlatformResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let platform = parse::required("platform", message.platform)?;
@@ -45,15 +45,15 @@ impl PlatformService for Platforms {
             .replica
             .command(&caller, meta, Command::PutPlatform(spec))
             .await?;
-        Ok(Response::new(v1::PutPlatformResponse {
+        Ok(Response::new(api::PutPlatformResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn list(
         &self,
-        request: Request<v1::ListPlatformsRequest>,
-    ) -> Result<Response<v1::ListPlatformsResponse>, Status> {
+        request: Request<api::ListPlatformsRequest>,
+    ) -> Result<Response<api::ListPlatformsResponse>, Status> {
         let message = request.into_inner();
         self.replica
             .wait_for_min_revision(&message.min_revision)
@@ -62,13 +62,13 @@ impl PlatformService for Platforms {
         let (platforms, revision) = self.replica.read_state(list).await?;
         let status = |record: &Arc<PlatformRecord>| {
             let (keys, problem) = self.provider_keys.status(&record.spec.name);
-            v1::PlatformStatus {
+            api::PlatformStatus {
                 platform: Some(platform_message(&record.spec)),
                 keys: u32::try_from(keys).unwrap_or(u32::MAX),
                 problem,
             }
         };
-        Ok(Response::new(v1::ListPlatformsResponse {
+        Ok(Response::new(api::ListPlatformsResponse {
             consistency_token: self.replica.token_for(revision),
             platforms: platforms.iter().map(status).collect(),
         }))
@@ -76,8 +76,8 @@ impl PlatformService for Platforms {
 
     async fn remove(
         &self,
-        request: Request<v1::RemovePlatformRequest>,
-    ) -> Result<Response<v1::RemovePlatformResponse>, Status> {
+        request: Request<api::RemovePlatformRequest>,
+    ) -> Result<Response<api::RemovePlatformResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let name = parse::field("name", &message.name)?;
@@ -85,14 +85,14 @@ impl PlatformService for Platforms {
             .replica
             .command(&caller, meta, Command::RemovePlatform(name))
             .await?;
-        Ok(Response::new(v1::RemovePlatformResponse {
+        Ok(Response::new(api::RemovePlatformResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 }
 
 impl Platforms {
-    fn spec(&self, platform: v1::Platform) -> Result<PlatformSpec, Status> {
+    fn spec(&self, platform: api::Platform) -> Result<PlatformSpec, Status> {
         let settings = self.replica.consensus.directory().settings();
         let audience = match platform.audience {
             empty if empty.is_empty() => settings.map_or(empty, |it| it.issuer_url.clone()),
@@ -126,7 +126,7 @@ impl Platforms {
     }
 }
 
-fn rule(rule: v1::PlatformRule) -> Result<PlatformRule, Status> {
+fn rule(rule: api::PlatformRule) -> Result<PlatformRule, Status> {
     let claims = rule.claims.into_iter();
     let mut claims: Vec<_> = claims
         .map(|(name, value)| PlatformClaim { name, value })
@@ -153,21 +153,21 @@ fn rule(rule: v1::PlatformRule) -> Result<PlatformRule, Status> {
     })
 }
 
-fn people(people: v1::People) -> Result<People, Status> {
+fn people(people: api::People) -> Result<People, Status> {
     Ok(People {
         grant_set: parse::field("platform.rules.people.grant_set", &people.grant_set)?,
         agents: parse::list("platform.rules.people.agents", &people.agents)?,
     })
 }
 
-fn operators(operators: v1::OperatorRule) -> Result<Operators, Status> {
+fn operators(operators: api::OperatorRule) -> Result<Operators, Status> {
     Ok(Operators {
         roles: roles(&operators.roles)?,
         owners: parse::list("platform.rules.operators.owners", &operators.owners)?,
     })
 }
 
-fn platform_message(spec: &PlatformSpec) -> v1::Platform {
+fn platform_message(spec: &PlatformSpec) -> api::Platform {
     let PlatformSpec {
         name,
         issuer,
@@ -186,7 +186,7 @@ fn platform_message(spec: &PlatformSpec) -> v1::Platform {
             (url.map(Keys::KeysUrl), roots.clone())
         }
     };
-    v1::Platform {
+    api::Platform {
         name: name.to_string(),
         issuer: issuer.clone(),
         audience: audience.clone(),
@@ -197,9 +197,9 @@ fn platform_message(spec: &PlatformSpec) -> v1::Platform {
     }
 }
 
-pub(crate) fn rule_message(rule: &PlatformRule) -> v1::PlatformRule {
+pub(crate) fn rule_message(rule: &PlatformRule) -> api::PlatformRule {
     let claim = |claim: &PlatformClaim| (claim.name.clone(), claim.value.clone());
-    v1::PlatformRule {
+    api::PlatformRule {
         claims: rule.claims.iter().map(claim).collect(),
         agent: rule.agent.clone(),
         like: rule
@@ -207,11 +207,11 @@ pub(crate) fn rule_message(rule: &PlatformRule) -> v1::PlatformRule {
             .as_ref()
             .map_or_else(String::new, SpiffeId::to_string),
         instance_lasts: Duration::from_millis(rule.lifetime_ms).try_into().ok(),
-        people: rule.people.as_ref().map(|people| v1::People {
+        people: rule.people.as_ref().map(|people| api::People {
             grant_set: people.grant_set.to_string(),
             agents: people.agents.iter().map(SpiffeId::to_string).collect(),
         }),
-        operators: rule.operators.as_ref().map(|operators| v1::OperatorRule {
+        operators: rule.operators.as_ref().map(|operators| api::OperatorRule {
             roles: (operators.roles.iter())
                 .map(|role| wire_role(role).into())
                 .collect(),

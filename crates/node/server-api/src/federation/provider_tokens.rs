@@ -15,7 +15,7 @@ use chancery_server_federation::identity_providers::{
 };
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::{Replica, command::rejected};
-use chancery_wire::v1;
+use chancery_wire::api;
 use tonic::{Code, Status};
 
 /// Validates the tokens of identity providers, for enrolment, sign-in and token exchange.
@@ -31,7 +31,7 @@ impl ProviderTokens {
         &self,
         caller: &Caller,
         key: KeyThumbprint,
-        message: v1::EnrolByPlatformRequest,
+        message: api::EnrolByPlatformRequest,
     ) -> Result<InstanceNumber, Status> {
         let shown = self.shown(message.token.trim(), Purpose::Enrolment).await?;
         self.enrol_validated(caller, key, shown, message).await
@@ -43,7 +43,7 @@ impl ProviderTokens {
         caller: &Caller,
         key: KeyThumbprint,
         (platform, shown): (Arc<PlatformRecord>, ProviderToken),
-        message: v1::EnrolByPlatformRequest,
+        message: api::EnrolByPlatformRequest,
     ) -> Result<InstanceNumber, Status> {
         let is_enrolled = |state: &State| {
             let used = state.platform_token(&shown.hash)?;
@@ -91,7 +91,7 @@ impl ProviderTokens {
         let (signed, _) = token.rsplit_once('.').unwrap_or_default();
         // This cannot collide with a real key, because DER begins with a different byte.
         let key = KeyThumbprint::of_spki(format!("platform token {signed}").as_bytes());
-        let message = v1::EnrolByPlatformRequest {
+        let message = api::EnrolByPlatformRequest {
             meta: None,
             token: token.to_owned(),
             description: "a client of the token endpoint".to_owned(),

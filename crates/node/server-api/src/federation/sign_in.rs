@@ -10,7 +10,7 @@ use chancery_authority::{
 use chancery_server_federation::identity_providers::{Purpose, roots_of};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::command::rejected;
-use chancery_wire::v1;
+use chancery_wire::api;
 use tonic::{Code, Status};
 
 use super::provider_tokens::{ProviderTokens, no_rule};
@@ -20,10 +20,10 @@ const LONGEST: Duration = Duration::from_millis(LONGEST_SIGN_IN_MS);
 
 impl ProviderTokens {
     /// Lists the identity providers at which operators can sign in.
-    pub(crate) async fn sign_in_providers(&self) -> Result<v1::ListSignInsResponse, Status> {
+    pub(crate) async fn sign_in_providers(&self) -> Result<api::ListSignInsResponse, Status> {
         let places = |state: &State| {
             let platforms = state.platforms().filter(|it| it.spec.has_operators());
-            let place = |platform: &Arc<PlatformRecord>| v1::SignInPlace {
+            let place = |platform: &Arc<PlatformRecord>| api::SignInPlace {
                 platform: platform.spec.name.to_string(),
                 issuer: platform.spec.issuer.clone(),
                 client_id: platform.spec.audience.clone(),
@@ -32,15 +32,15 @@ impl ProviderTokens {
             platforms.map(place).collect()
         };
         let (places, _) = self.replica.read_state(places).await?;
-        Ok(v1::ListSignInsResponse { places })
+        Ok(api::ListSignInsResponse { places })
     }
 
     /// Signs an operator in: validates the ID token, and registers the caller's key for them.
     pub(crate) async fn sign_in(
         &self,
         caller: &Caller,
-        message: v1::SignInRequest,
-    ) -> Result<v1::SignInResponse, Status> {
+        message: api::SignInRequest,
+    ) -> Result<api::SignInResponse, Status> {
         let key = *caller.evidence.key().ok_or_else(no_key)?;
         let lasts_ms = milliseconds("lasts", message.lasts, LONGEST)?;
         let (platform, shown) = self.shown(message.token.trim(), Purpose::SignIn).await?;
@@ -83,13 +83,13 @@ impl ProviderTokens {
         let (operator, revision) = self.replica.find_in_state(operator).await?;
         let committed = match &done {
             Some(done) => self.replica.committed(done),
-            None => v1::Committed {
+            None => api::Committed {
                 consistency_token: self.replica.token_for(revision),
                 enforcement: None,
                 reason_cut: false,
             },
         };
-        Ok(v1::SignInResponse {
+        Ok(api::SignInResponse {
             committed: Some(committed),
             operator,
         })

@@ -15,7 +15,7 @@ use chancery_server_federation::{
     trust_domains::PublishedBundle,
 };
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::v1::{self, trust_domain_service_server::TrustDomainService};
+use chancery_wire::api::{self, trust_domain_service_server::TrustDomainService};
 use serde_json::Value;
 use tonic::{Request, Response, Status};
 
@@ -31,27 +31,27 @@ pub(crate) struct TrustDomains {
 impl TrustDomainService for TrustDomains {
     async fn put(
         &self,
-        request: Request<v1::PutTrustDomainRequest>,
-    ) -> Result<Response<v1::PutTrustDomainResponse>, Status> {
+        request: Request<api::PutTrustDomainRequest>,
+    ) -> Result<Response<api::PutTrustDomainResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = Command::PutTrustDomain(spec(message)?);
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::PutTrustDomainResponse {
+        Ok(Response::new(api::PutTrustDomainResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn list(
         &self,
-        request: Request<v1::ListTrustDomainsRequest>,
-    ) -> Result<Response<v1::ListTrustDomainsResponse>, Status> {
+        request: Request<api::ListTrustDomainsRequest>,
+    ) -> Result<Response<api::ListTrustDomainsResponse>, Status> {
         let message = request.into_inner();
         self.replica
             .wait_for_min_revision(&message.min_revision)
             .await?;
         let (records, revision) = self.replica.read_state(records).await?;
-        Ok(Response::new(v1::ListTrustDomainsResponse {
+        Ok(Response::new(api::ListTrustDomainsResponse {
             consistency_token: self.replica.token_for(revision),
             trust_domains: records
                 .iter()
@@ -65,8 +65,8 @@ impl TrustDomainService for TrustDomains {
 
     async fn remove(
         &self,
-        request: Request<v1::RemoveTrustDomainRequest>,
-    ) -> Result<Response<v1::RemoveTrustDomainResponse>, Status> {
+        request: Request<api::RemoveTrustDomainRequest>,
+    ) -> Result<Response<api::RemoveTrustDomainResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let name = parse::field("name", &message.name)?;
@@ -74,22 +74,22 @@ impl TrustDomainService for TrustDomains {
             .replica
             .command(&caller, meta, Command::RemoveTrustDomain(name))
             .await?;
-        Ok(Response::new(v1::RemoveTrustDomainResponse {
+        Ok(Response::new(api::RemoveTrustDomainResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn bundles(
         &self,
-        request: Request<v1::BundlesRequest>,
-    ) -> Result<Response<v1::BundlesResponse>, Status> {
+        request: Request<api::BundlesRequest>,
+    ) -> Result<Response<api::BundlesResponse>, Status> {
         let known = request.into_inner().version;
         let (records, _) = self.replica.read_state(records).await?;
         let version = version_of(&records);
         let bundle = |record: &Arc<TrustDomainRecord>| {
             let bundle = record.bundle()?;
             let certificates = bundle.x509_authorities.iter();
-            Some(v1::TrustBundle {
+            Some(api::TrustBundle {
                 trust_domain: record.spec.name.to_string(),
                 x509_authorities: certificates.map(|it| it.to_vec()).collect(),
                 jwt_authorities: bundle.jwt_authorities.clone(),
@@ -99,7 +99,7 @@ impl TrustDomainService for TrustDomains {
             true => Vec::new(),
             false => records.iter().filter_map(bundle).collect(),
         };
-        Ok(Response::new(v1::BundlesResponse { version, bundles }))
+        Ok(Response::new(api::BundlesResponse { version, bundles }))
     }
 }
 
@@ -122,8 +122,8 @@ fn version_of(records: &[Arc<TrustDomainRecord>]) -> u64 {
     hasher.finish().max(1)
 }
 
-fn spec(message: v1::PutTrustDomainRequest) -> Result<TrustDomainSpec, Status> {
-    let v1::TrustDomain {
+fn spec(message: api::PutTrustDomainRequest) -> Result<TrustDomainSpec, Status> {
+    let api::TrustDomain {
         name,
         bundle_url,
         endpoint_id,
@@ -154,7 +154,7 @@ fn spec(message: v1::PutTrustDomainRequest) -> Result<TrustDomainSpec, Status> {
     })
 }
 
-fn status(record: &TrustDomainRecord, heard: Option<LastPoll>) -> v1::TrustDomainStatus {
+fn status(record: &TrustDomainRecord, heard: Option<LastPoll>) -> api::TrustDomainStatus {
     let TrustDomainSpec {
         name,
         bundle_url,
@@ -168,8 +168,8 @@ fn status(record: &TrustDomainRecord, heard: Option<LastPoll>) -> v1::TrustDomai
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     let certificates = |bundle: &TrustBundle| count(bundle.x509_authorities.len());
     let failure = record.failure.as_ref();
-    v1::TrustDomainStatus {
-        trust_domain: Some(v1::TrustDomain {
+    api::TrustDomainStatus {
+        trust_domain: Some(api::TrustDomain {
             name: name.to_string(),
             bundle_url: bundle_url.clone(),
             endpoint_id,
@@ -187,7 +187,7 @@ fn status(record: &TrustDomainRecord, heard: Option<LastPoll>) -> v1::TrustDomai
             u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)
         }),
         agents: (heard.into_iter().flat_map(|heard| heard.agents))
-            .map(|(agent, stopped)| v1::AgentElsewhere { agent, stopped })
+            .map(|(agent, stopped)| api::AgentElsewhere { agent, stopped })
             .collect(),
     }
 }

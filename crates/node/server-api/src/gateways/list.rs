@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use chancery_authority::{ConnectionRecord, State};
+use chancery_authority::{API_KINDS_SINCE, ConnectionRecord, State};
 use chancery_credential::SpiffeId;
 use chancery_server_listener::caller::{Caller, QuotaKey};
-use chancery_wire::v1;
+use chancery_wire::api;
 use tonic::Status;
 
 use super::{
@@ -17,8 +17,8 @@ impl Gateways {
     pub(super) async fn list(
         &self,
         caller: &Caller,
-        request: &v1::ListConnectionsRequest,
-    ) -> Result<v1::ListConnectionsResponse, Status> {
+        request: &api::ListConnectionsRequest,
+    ) -> Result<api::ListConnectionsResponse, Status> {
         let replica = &self.replica;
         replica.wait_for_min_revision(&request.min_revision).await?;
         let find = |state: &State| {
@@ -27,17 +27,19 @@ impl Gateways {
                 None => state.connections().cloned().collect(),
             };
             let gateways: Vec<_> = state.gateways().cloned().collect();
-            (connections, gateways, trust_domain(state))
+            (connections, gateways, trust_domain(state), state.version())
         };
-        let ((connections, gateways, trust_domain), revision) = replica.read_state(find).await?;
+        let ((connections, gateways, trust_domain, version), revision) =
+            replica.read_state(find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
-        Ok(v1::ListConnectionsResponse {
+        Ok(api::ListConnectionsResponse {
             consistency_token: replica.token_for(revision),
             connections: (connections.iter())
                 .filter_map(|record| connection_message(record))
                 .collect(),
             gateways: gateways.iter().map(|it| gateway_message(it)).collect(),
             trust_domain,
+            supports_api_kind: Some(version >= API_KINDS_SINCE),
         })
     }
 }

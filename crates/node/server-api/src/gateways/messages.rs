@@ -6,16 +6,16 @@ use chancery_authority::{
     ServiceRecord, State, Upstream, UpstreamCredential,
 };
 use chancery_server_replica::parse;
-use chancery_wire::v1::{self, upstream::Credential};
+use chancery_wire::api::{self, upstream::Credential};
 use tonic::Status;
 
 /// Parses a connection and its sealed secret. Most values are validated later, by the state
 /// machine.
 pub(crate) fn read_connection(
-    spec: Option<v1::ConnectionSpec>,
-    secret: Option<v1::SealedSecret>,
+    spec: Option<api::ConnectionSpec>,
+    secret: Option<api::SealedSecret>,
 ) -> Result<Connection, Status> {
-    let v1::ConnectionSpec {
+    let api::ConnectionSpec {
         name,
         upstreams,
         mcp_path,
@@ -25,6 +25,7 @@ pub(crate) fn read_connection(
         base_url_variable,
         base_url_path,
         provider,
+        api_kind,
     } = parse::required("spec", spec)?;
     let upstreams = upstreams.into_iter().map(read_upstream);
     Ok(Connection {
@@ -38,22 +39,25 @@ pub(crate) fn read_connection(
             base_url_variable,
             base_url_path,
             provider: provider.map(read_provider),
+            api_kind: api_kind
+                .map(|name| parse::field("spec.api_kind", &name))
+                .transpose()?,
         },
-        secret: secret.map(|v1::SealedSecret { key_id, ciphertext }| SealedSecret {
+        secret: secret.map(|api::SealedSecret { key_id, ciphertext }| SealedSecret {
             key_id,
             ciphertext: ciphertext.into(),
         }),
     })
 }
 
-fn read_provider(v1::Provider { kind, settings }: v1::Provider) -> Provider {
-    let setting = |v1::ProviderSetting { name, value }| ProviderSetting { name, value };
+fn read_provider(api::Provider { kind, settings }: api::Provider) -> Provider {
+    let setting = |api::ProviderSetting { name, value }| ProviderSetting { name, value };
     let settings = settings.into_iter().map(setting).collect();
     Provider { kind, settings }
 }
 
-fn read_upstream(upstream: v1::Upstream) -> Result<Upstream, Status> {
-    let v1::Upstream {
+fn read_upstream(upstream: api::Upstream) -> Result<Upstream, Status> {
+    let api::Upstream {
         host,
         port,
         credential,
@@ -63,7 +67,7 @@ fn read_upstream(upstream: v1::Upstream) -> Result<Upstream, Status> {
         port: u16::try_from(port)
             .map_err(|_| parse::invalid("spec.upstreams.port", "expected 1 to 65535"))?,
         credential: match credential {
-            Some(Credential::Header(v1::HeaderCredential { name, prefix })) => {
+            Some(Credential::Header(api::HeaderCredential { name, prefix })) => {
                 UpstreamCredential::Header { name, prefix }
             }
             Some(Credential::BasicUser(user)) => UpstreamCredential::BasicUser(user),
@@ -74,11 +78,11 @@ fn read_upstream(upstream: v1::Upstream) -> Result<Upstream, Status> {
 }
 
 /// A connection without its ciphertext; `None` if it was removed.
-pub(super) fn connection_message(record: &ConnectionRecord) -> Option<v1::Connection> {
+pub(super) fn connection_message(record: &ConnectionRecord) -> Option<api::Connection> {
     let Connection { spec, secret } = record.current.as_ref()?;
-    Some(v1::Connection {
+    Some(api::Connection {
         spec: Some(spec_message(spec.clone())),
-        secret: secret.as_ref().map(|secret| v1::SealedSecret {
+        secret: secret.as_ref().map(|secret| api::SealedSecret {
             key_id: secret.key_id.clone(),
             ciphertext: Vec::new(),
         }),
@@ -90,7 +94,7 @@ pub(super) fn connection_message(record: &ConnectionRecord) -> Option<v1::Connec
 }
 
 /// Like [`connection_message`], with the ciphertext, for a gateway.
-pub(super) fn connection_with_ciphertext(record: &ConnectionRecord) -> Option<v1::Connection> {
+pub(super) fn connection_with_ciphertext(record: &ConnectionRecord) -> Option<api::Connection> {
     let mut message = connection_message(record)?;
     if let (Some(sent), Some(stored)) = (&mut message.secret, &record.current.as_ref()?.secret) {
         sent.ciphertext = stored.ciphertext.to_vec();
@@ -98,7 +102,7 @@ pub(super) fn connection_with_ciphertext(record: &ConnectionRecord) -> Option<v1
     Some(message)
 }
 
-pub(super) fn spec_message(spec: ConnectionSpec) -> v1::ConnectionSpec {
+pub(super) fn spec_message(spec: ConnectionSpec) -> api::ConnectionSpec {
     let ConnectionSpec {
         name,
         upstreams,
@@ -109,8 +113,9 @@ pub(super) fn spec_message(spec: ConnectionSpec) -> v1::ConnectionSpec {
         base_url_variable,
         base_url_path,
         provider,
+        api_kind,
     } = spec;
-    v1::ConnectionSpec {
+    api::ConnectionSpec {
         name: name.to_string(),
         upstreams: upstreams.into_iter().map(upstream_message).collect(),
         mcp_path,
@@ -120,27 +125,28 @@ pub(super) fn spec_message(spec: ConnectionSpec) -> v1::ConnectionSpec {
         base_url_variable,
         base_url_path,
         provider: provider.map(provider_message),
+        api_kind: api_kind.map(|kind| kind.to_string()),
     }
 }
 
-fn provider_message(Provider { kind, settings }: Provider) -> v1::Provider {
-    let setting = |ProviderSetting { name, value }| v1::ProviderSetting { name, value };
+fn provider_message(Provider { kind, settings }: Provider) -> api::Provider {
+    let setting = |ProviderSetting { name, value }| api::ProviderSetting { name, value };
     let settings = settings.into_iter().map(setting).collect();
-    v1::Provider { kind, settings }
+    api::Provider { kind, settings }
 }
 
-fn upstream_message(upstream: Upstream) -> v1::Upstream {
+fn upstream_message(upstream: Upstream) -> api::Upstream {
     let Upstream {
         host,
         port,
         credential,
     } = upstream;
-    v1::Upstream {
+    api::Upstream {
         host,
         port: port.into(),
         credential: match credential {
             UpstreamCredential::Header { name, prefix } => {
-                Some(Credential::Header(v1::HeaderCredential { name, prefix }))
+                Some(Credential::Header(api::HeaderCredential { name, prefix }))
             }
             UpstreamCredential::BasicUser(user) => Some(Credential::BasicUser(user)),
             UpstreamCredential::QueryParameter(name) => Some(Credential::QueryParameter(name)),
@@ -149,8 +155,8 @@ fn upstream_message(upstream: Upstream) -> v1::Upstream {
     }
 }
 
-pub(super) fn gateway_message(record: &ServiceRecord) -> v1::Gateway {
-    v1::Gateway {
+pub(super) fn gateway_message(record: &ServiceRecord) -> api::Gateway {
+    api::Gateway {
         name: record.name.to_string(),
         key_thumbprints: record.keys.iter().map(ToString::to_string).collect(),
         addresses: record.addresses().to_vec(),

@@ -11,13 +11,13 @@ mod watch;
 use std::{pin::Pin, sync::Arc};
 
 use chancery_authority::{Command, GatewaySpec};
-use chancery_credential::{KeyThumbprint, Revision};
+use chancery_credential::{ConnectionName, KeyThumbprint, Revision};
 use chancery_server_listener::{
     caller::{Caller, refuse},
     scheduler::FairScheduler,
 };
 use chancery_server_replica::{Replica, feed::recent::Recent, parse};
-use chancery_wire::v1::{self, gateway_service_server::GatewayService};
+use chancery_wire::api::{self, gateway_service_server::GatewayService};
 use futures::{Stream, TryStreamExt as _};
 use tonic::{Code, Request, Response, Status};
 
@@ -62,25 +62,57 @@ impl Gateways {
     async fn commit(
         &self,
         caller: &Caller,
-        meta: Option<v1::CommandMeta>,
+        meta: Option<api::CommandMeta>,
         command: Command,
-    ) -> Result<Option<v1::Committed>, Status> {
+    ) -> Result<Option<api::Committed>, Status> {
         let done = self.replica.command(caller, meta, command).await?;
         Ok(Some(self.replica.committed(&done)))
+    }
+
+    /// Refuses to replace a connection that states its kind. The state machine refuses any revision
+    /// but the current one, so only that one needs to be checked.
+    async fn refuse_to_drop_api_kind(
+        &self,
+        name: &ConnectionName,
+        replaces: u64,
+    ) -> Result<(), Status> {
+        let stated_kind = || {
+            self.replica.consensus.read_state(|state| {
+                let record = state.connection(name.as_str());
+                let record = record.filter(|record| record.changed_at.0 >= replaces)?;
+                Some(
+                    record
+                        .current
+                        .as_ref()
+                        .and_then(|current| current.spec.api_kind),
+                )
+            })
+        };
+        match self.replica.find(stated_kind).await?.flatten() {
+            None => Ok(()),
+            Some(kind) => Err(refuse(
+                Code::FailedPrecondition,
+                "CONNECTION_INVALID",
+                format!(
+                    "connection {name} has the API kind `{kind}`, which this request would remove"
+                ),
+                "use a client of 0.4.0 or later, or set `spec.api_kind` or `may_unset_api_kind`",
+            )),
+        }
     }
 }
 
 #[tonic::async_trait]
 impl GatewayService for Gateways {
     type WatchConfigurationStream =
-        Pin<Box<dyn Stream<Item = Result<v1::WatchConfigurationResponse, Status>> + Send>>;
+        Pin<Box<dyn Stream<Item = Result<api::WatchConfigurationResponse, Status>> + Send>>;
     type WatchConnectionsStream =
-        Pin<Box<dyn Stream<Item = Result<v1::WatchConnectionsResponse, Status>> + Send>>;
+        Pin<Box<dyn Stream<Item = Result<api::WatchConnectionsResponse, Status>> + Send>>;
 
     async fn put_gateway(
         &self,
-        request: Request<v1::PutGatewayRequest>,
-    ) -> Result<Response<v1::PutGatewayResponse>, Status> {
+        request: Request<api::PutGatewayRequest>,
+    ) -> Result<Response<api::PutGatewayResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::PutGateway(GatewaySpec {
             name: parse::field("name", &message.name)?,
@@ -88,46 +120,55 @@ impl GatewayService for Gateways {
             addresses: message.addresses,
         });
         let committed = self.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(v1::PutGatewayResponse { committed }))
+        Ok(Response::new(api::PutGatewayResponse { committed }))
     }
 
     async fn remove_gateway(
         &self,
-        request: Request<v1::RemoveGatewayRequest>,
-    ) -> Result<Response<v1::RemoveGatewayResponse>, Status> {
+        request: Request<api::RemoveGatewayRequest>,
+    ) -> Result<Response<api::RemoveGatewayResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::RemoveGateway(parse::field("name", &message.name)?);
         let committed = self.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(v1::RemoveGatewayResponse { committed }))
+        Ok(Response::new(api::RemoveGatewayResponse { committed }))
     }
 
     async fn put_connection(
         &self,
-        request: Request<v1::PutConnectionRequest>,
-    ) -> Result<Response<v1::PutConnectionResponse>, Status> {
+        request: Request<api::PutConnectionRequest>,
+    ) -> Result<Response<api::PutConnectionResponse>, Status> {
         let (caller, message) = split(request)?;
+        let may_unset_api_kind = message.may_unset_api_kind();
+        let connection = Box::new(messages::read_connection(message.spec, message.secret)?);
+        if connection.spec.api_kind.is_none()
+            && !may_unset_api_kind
+            && message.replaces_revision != 0
+        {
+            self.refuse_to_drop_api_kind(&connection.spec.name, message.replaces_revision)
+                .await?;
+        }
         let command = Command::PutConnection {
-            connection: Box::new(messages::read_connection(message.spec, message.secret)?),
+            connection,
             replaces: Some(Revision(message.replaces_revision)).filter(|revision| revision.0 != 0),
         };
         let committed = self.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(v1::PutConnectionResponse { committed }))
+        Ok(Response::new(api::PutConnectionResponse { committed }))
     }
 
     async fn remove_connection(
         &self,
-        request: Request<v1::RemoveConnectionRequest>,
-    ) -> Result<Response<v1::RemoveConnectionResponse>, Status> {
+        request: Request<api::RemoveConnectionRequest>,
+    ) -> Result<Response<api::RemoveConnectionResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::RemoveConnection(parse::field("name", &message.name)?);
         let committed = self.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(v1::RemoveConnectionResponse { committed }))
+        Ok(Response::new(api::RemoveConnectionResponse { committed }))
     }
 
     async fn put_recording(
         &self,
-        request: Request<v1::PutRecordingRequest>,
-    ) -> Result<Response<v1::PutRecordingResponse>, Status> {
+        request: Request<api::PutRecordingRequest>,
+    ) -> Result<Response<api::PutRecordingResponse>, Status> {
         let (caller, message) = split(request)?;
         let settings = message
             .recording
@@ -140,36 +181,40 @@ impl GatewayService for Gateways {
                 required: settings.required,
             },
         };
-        let mut response = v1::PutRecordingResponse::default();
-        response.committed = self.commit(&caller, message.meta, command).await?;
+        let response = api::PutRecordingResponse {
+            committed: self.commit(&caller, message.meta, command).await?,
+            ..Default::default()
+        };
         Ok(Response::new(response))
     }
 
     async fn put_routes(
         &self,
-        request: Request<v1::PutRoutesRequest>,
-    ) -> Result<Response<v1::PutRoutesResponse>, Status> {
+        request: Request<api::PutRoutesRequest>,
+    ) -> Result<Response<api::PutRoutesResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::PutRoutes {
             connection: parse::field("connection", &message.connection)?,
             routes: message.routes,
         };
-        let mut response = v1::PutRoutesResponse::default();
-        response.committed = self.commit(&caller, message.meta, command).await?;
+        let response = api::PutRoutesResponse {
+            committed: self.commit(&caller, message.meta, command).await?,
+            ..Default::default()
+        };
         Ok(Response::new(response))
     }
 
     async fn list_connections(
         &self,
-        request: Request<v1::ListConnectionsRequest>,
-    ) -> Result<Response<v1::ListConnectionsResponse>, Status> {
+        request: Request<api::ListConnectionsRequest>,
+    ) -> Result<Response<api::ListConnectionsResponse>, Status> {
         let (caller, message) = split(request)?;
         self.list(&caller, &message).await.map(Response::new)
     }
 
     async fn watch_connections(
         &self,
-        request: Request<v1::WatchConnectionsRequest>,
+        request: Request<api::WatchConnectionsRequest>,
     ) -> Result<Response<Self::WatchConnectionsStream>, Status> {
         let (caller, _) = split(request)?;
         let stream = watch::configuration(self, caller, Vec::new()).await?;
@@ -179,7 +224,7 @@ impl GatewayService for Gateways {
 
     async fn watch_configuration(
         &self,
-        request: Request<v1::WatchConfigurationRequest>,
+        request: Request<api::WatchConfigurationRequest>,
     ) -> Result<Response<Self::WatchConfigurationStream>, Status> {
         let (caller, message) = split(request)?;
         let stream = watch::configuration(self, caller, message.capabilities).await?;
@@ -188,8 +233,8 @@ impl GatewayService for Gateways {
 
     async fn list_requirements(
         &self,
-        request: Request<v1::ListRequirementsRequest>,
-    ) -> Result<Response<v1::ListRequirementsResponse>, Status> {
+        request: Request<api::ListRequirementsRequest>,
+    ) -> Result<Response<api::ListRequirementsResponse>, Status> {
         let (caller, message) = split(request)?;
         self.requirements(&caller, &message)
             .await
@@ -198,16 +243,16 @@ impl GatewayService for Gateways {
 
     async fn list_accounts(
         &self,
-        request: Request<v1::ListAccountsRequest>,
-    ) -> Result<Response<v1::ListAccountsResponse>, Status> {
+        request: Request<api::ListAccountsRequest>,
+    ) -> Result<Response<api::ListAccountsResponse>, Status> {
         let (caller, message) = split(request)?;
         self.accounts(&caller, &message).await.map(Response::new)
     }
 
     async fn update_account(
         &self,
-        request: Request<v1::UpdateAccountRequest>,
-    ) -> Result<Response<v1::UpdateAccountResponse>, Status> {
+        request: Request<api::UpdateAccountRequest>,
+    ) -> Result<Response<api::UpdateAccountResponse>, Status> {
         let (caller, message) = split(request)?;
         self.change_account(&caller, message)
             .await
@@ -216,25 +261,25 @@ impl GatewayService for Gateways {
 
     async fn mint_assertion(
         &self,
-        request: Request<v1::MintAssertionRequest>,
-    ) -> Result<Response<v1::MintAssertionResponse>, Status> {
+        request: Request<api::MintAssertionRequest>,
+    ) -> Result<Response<api::MintAssertionResponse>, Status> {
         let (caller, message) = split(request)?;
         let assertion = self.tokens.assertion_for(&caller, &message.token).await?;
-        Ok(Response::new(v1::MintAssertionResponse { assertion }))
+        Ok(Response::new(api::MintAssertionResponse { assertion }))
     }
 
     async fn authorize_streams(
         &self,
-        request: Request<v1::AuthorizeStreamsRequest>,
-    ) -> Result<Response<v1::AuthorizeStreamsResponse>, Status> {
+        request: Request<api::AuthorizeStreamsRequest>,
+    ) -> Result<Response<api::AuthorizeStreamsResponse>, Status> {
         let (caller, message) = split(request)?;
         self.authorize(&caller, &message).await.map(Response::new)
     }
 
     async fn await_gateways(
         &self,
-        request: Request<v1::AwaitGatewaysRequest>,
-    ) -> Result<Response<v1::AwaitGatewaysResponse>, Status> {
+        request: Request<api::AwaitGatewaysRequest>,
+    ) -> Result<Response<api::AwaitGatewaysResponse>, Status> {
         let response = enforcement::await_gateways(&self.replica, request.into_inner());
         response.await.map(Response::new)
     }

@@ -3,7 +3,7 @@
 use chancery_authority::{MONEY_BUDGETS, Requirements, State};
 use chancery_budget::Unit;
 use chancery_server_listener::caller::Caller;
-use chancery_wire::v1;
+use chancery_wire::api;
 use tonic::Status;
 
 use super::{Gateways, named_by_grants};
@@ -12,8 +12,8 @@ impl Gateways {
     pub(super) async fn requirements(
         &self,
         caller: &Caller,
-        request: &v1::ListRequirementsRequest,
-    ) -> Result<v1::ListRequirementsResponse, Status> {
+        request: &api::ListRequirementsRequest,
+    ) -> Result<api::ListRequirementsResponse, Status> {
         self.replica
             .wait_for_min_revision(&request.min_revision)
             .await?;
@@ -26,23 +26,27 @@ impl Gateways {
             all
         };
         let (all, revision) = self.replica.read_state(read).await?;
-        let mut response = v1::ListRequirementsResponse::default();
-        response.consistency_token = self.replica.token_for(revision);
-        response.requirements = all.iter().map(requirements_message).collect();
+        let response = api::ListRequirementsResponse {
+            consistency_token: self.replica.token_for(revision),
+            requirements: all.iter().map(requirements_message).collect(),
+            ..Default::default()
+        };
         Ok(response)
     }
 }
 
-pub(super) fn requirements_message(requirements: &Requirements) -> v1::ConnectionRequirements {
-    let mut message = v1::ConnectionRequirements::default();
-    message.connection = requirements.connection.to_string();
-    message.capabilities = requirements
-        .capabilities
-        .iter()
-        .map(|&it| it.to_owned())
-        .collect();
-    message.is_model_api = requirements.is_model_api;
-    message.routes = requirements.routes.to_string();
+pub(super) fn requirements_message(requirements: &Requirements) -> api::ConnectionRequirements {
+    let mut message = api::ConnectionRequirements {
+        connection: requirements.connection.to_string(),
+        capabilities: requirements
+            .capabilities
+            .iter()
+            .map(|&it| it.to_owned())
+            .collect(),
+        is_model_api: requirements.is_model_api,
+        routes: requirements.routes.to_string(),
+        ..Default::default()
+    };
     let recording = message.recording.get_or_insert_default();
     recording.resources = requirements.recording.resources;
     recording.paths = requirements.recording.paths;
@@ -51,8 +55,8 @@ pub(super) fn requirements_message(requirements: &Requirements) -> v1::Connectio
 }
 
 /// Removes what a gateway with these capabilities cannot enforce.
-pub(super) fn withhold(message: &mut v1::WatchConfigurationResponse, capabilities: &[String]) {
-    let is_met = |it: &v1::ConnectionRequirements| {
+pub(super) fn withhold(message: &mut api::WatchConfigurationResponse, capabilities: &[String]) {
+    let is_met = |it: &api::ConnectionRequirements| {
         it.capabilities.iter().all(|it| capabilities.contains(it))
     };
     let unmet = message.requirements.iter().filter(|it| !is_met(it));

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use chancery_authority::{CAPABILITIES_SINCE, Connections, Holder, State};
 use chancery_server_listener::{caller::Caller, spawn_abort_on_drop::spawn_abort_on_drop};
 use chancery_server_replica::Replica;
-use chancery_wire::v1;
+use chancery_wire::api;
 use futures::{Stream, StreamExt as _, stream};
 use tokio::{sync::Mutex, time::Instant};
 use tonic::Status;
@@ -34,7 +34,7 @@ struct Snapshot {
     seen: Arc<Connections>,
     taken_at: Instant,
     cluster_version: u32,
-    message: v1::WatchConfigurationResponse,
+    message: api::WatchConfigurationResponse,
 }
 
 struct Watcher {
@@ -55,7 +55,7 @@ pub(super) async fn configuration(
     service: &Gateways,
     caller: Caller,
     capabilities: Vec<String>,
-) -> Result<impl Stream<Item = Result<v1::WatchConfigurationResponse, Status>> + use<>, Status> {
+) -> Result<impl Stream<Item = Result<api::WatchConfigurationResponse, Status>> + use<>, Status> {
     // A gateway that comes from another node must not go back to an older secret.
     service.replica.next_read_lease().await?;
     let mut watcher = Watcher {
@@ -119,7 +119,7 @@ impl Snapshot {
             (connections, accounts, budgets, prices, requirements, (trust_domain, cluster_version)),
             revision,
         ) = replica.read_state(read).await?;
-        let registry = v1::WatchConnectionsResponse {
+        let registry = api::WatchConnectionsResponse {
             consistency_token: replica.token_for(revision),
             connections: (connections.iter())
                 .filter_map(|record| connection_with_ciphertext(record))
@@ -127,11 +127,13 @@ impl Snapshot {
             trust_domain,
             budgets: budgets.iter().map(|it| budget_message(it, None)).collect(),
         };
-        let mut message = v1::WatchConfigurationResponse::default();
-        message.registry = Some(registry);
-        message.accounts = accounts;
-        message.prices = prices.iter().map(|it| price_list_message(it)).collect();
-        message.requirements = requirements.iter().map(requirements_message).collect();
+        let message = api::WatchConfigurationResponse {
+            registry: Some(registry),
+            accounts,
+            prices: prices.iter().map(|it| price_list_message(it)).collect(),
+            requirements: requirements.iter().map(requirements_message).collect(),
+            ..Default::default()
+        };
         Ok(Self {
             cluster_version,
             seen,
@@ -142,7 +144,7 @@ impl Snapshot {
 }
 
 impl Watcher {
-    async fn read(&mut self) -> Result<v1::WatchConfigurationResponse, Status> {
+    async fn read(&mut self) -> Result<api::WatchConfigurationResponse, Status> {
         // A stream is polled only while its gateway reads, so it must not hold the lock itself.
         let (replica, latest) = (self.replica.clone(), self.latest.clone());
         let seen = self.seen.take();

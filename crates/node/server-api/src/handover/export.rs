@@ -9,8 +9,8 @@ use chancery_machine::SystemClock;
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::parse;
 use chancery_wire::{
+    api::{self, LogState, export_service_server::ExportService},
     peer::{self, log_file::Kind},
-    v1::{self, LogState, export_service_server::ExportService},
 };
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tonic::{Code, Request, Response, Status};
@@ -35,26 +35,28 @@ pub(crate) struct Exports {
 impl ExportService for Exports {
     async fn report_exporter(
         &self,
-        request: Request<v1::ReportExporterRequest>,
-    ) -> Result<Response<v1::ReportExporterResponse>, Status> {
+        request: Request<api::ReportExporterRequest>,
+    ) -> Result<Response<api::ReportExporterResponse>, Status> {
         self.exporters
             .report(request.into_inner(), SystemClock::boot())?;
-        Ok(Response::new(v1::ReportExporterResponse::default()))
+        Ok(Response::new(api::ReportExporterResponse::default()))
     }
 
     async fn list_exporters(
         &self,
-        _: Request<v1::ListExportersRequest>,
-    ) -> Result<Response<v1::ListExportersResponse>, Status> {
-        let mut response = v1::ListExportersResponse::default();
-        response.exporters = self.exporters.list(SystemClock::boot());
+        _: Request<api::ListExportersRequest>,
+    ) -> Result<Response<api::ListExportersResponse>, Status> {
+        let response = api::ListExportersResponse {
+            exporters: self.exporters.list(SystemClock::boot()),
+            ..Default::default()
+        };
         Ok(Response::new(response))
     }
 
     async fn list_log_writers(
         &self,
-        _: Request<v1::ListLogWritersRequest>,
-    ) -> Result<Response<v1::ListLogWritersResponse>, Status> {
+        _: Request<api::ListLogWritersRequest>,
+    ) -> Result<Response<api::ListLogWritersResponse>, Status> {
         let replica = &self.handover.replica;
         replica.read(|| ())?;
         let mut nodes = BTreeSet::from_iter(self.handover.store.receipts().into_keys());
@@ -66,30 +68,34 @@ impl ExportService for Exports {
             .consensus
             .read_state(State::lineage)
             .unwrap_or_default();
-        let mut response = v1::ListLogWritersResponse::default();
-        response.nodes = nodes.into_iter().map(|node| node.0).collect();
-        response.lineage_generation = lineage.generation;
-        response.lineage_random = lineage.random;
+        let response = api::ListLogWritersResponse {
+            nodes: nodes.into_iter().map(|node| node.0).collect(),
+            lineage_generation: lineage.generation,
+            lineage_random: lineage.random,
+            ..Default::default()
+        };
         Ok(Response::new(response))
     }
 
     async fn list_log_segments(
         &self,
-        request: Request<v1::ListLogSegmentsRequest>,
-    ) -> Result<Response<v1::ListLogSegmentsResponse>, Status> {
+        request: Request<api::ListLogSegmentsRequest>,
+    ) -> Result<Response<api::ListLogSegmentsResponse>, Status> {
         let (caller, request) = split(request)?;
         let (handover, node) = (&self.handover, NodeNumber(request.node));
         handover.replica.read(|| ())?;
         let (holder, state) = in_time(&caller, node, handover.holder_of(node)).await?;
         let mut files = in_time(&caller, node, handover.list_at(holder, node)).await?;
         files.retain(|file| matches!(file.kind(), Kind::Segment | Kind::Compressed));
-        let mut response = v1::ListLogSegmentsResponse::default();
-        response.newest = files.last().map_or(0, |file| file.number);
-        response.holder = holder.0;
+        let mut response = api::ListLogSegmentsResponse {
+            newest: files.last().map_or(0, |file| file.number),
+            holder: holder.0,
+            ..Default::default()
+        };
         response.set_state(state);
         files.retain(|file| file.number >= request.first);
         for file in files.iter().take(PAGE_SEGMENTS) {
-            let mut segment = v1::LogSegment::default();
+            let mut segment = api::LogSegment::default();
             (segment.number, segment.bytes) = (file.number, file.bytes);
             segment.compressed = file.kind() == Kind::Compressed;
             response.segments.push(segment);
@@ -99,8 +105,8 @@ impl ExportService for Exports {
 
     async fn read_log_segment(
         &self,
-        request: Request<v1::ReadLogSegmentRequest>,
-    ) -> Result<Response<v1::ReadLogSegmentResponse>, Status> {
+        request: Request<api::ReadLogSegmentRequest>,
+    ) -> Result<Response<api::ReadLogSegmentResponse>, Status> {
         let (caller, request) = split(request)?;
         let Some(segment) = &request.segment else {
             return Err(parse::invalid("segment", "the field is required"));
@@ -117,15 +123,17 @@ impl ExportService for Exports {
         self.handover.replica.read(|| ())?;
         let (holder, node) = (NodeNumber(request.holder), NodeNumber(request.node));
         let reading = self.handover.read_at(holder, node, file, request.offset);
-        let mut response = v1::ReadLogSegmentResponse::default();
-        response.chunk = in_time(&caller, node, reading).await?;
+        let response = api::ReadLogSegmentResponse {
+            chunk: in_time(&caller, node, reading).await?,
+            ..Default::default()
+        };
         Ok(Response::new(response))
     }
 
     async fn read_audit_log(
         &self,
-        request: Request<v1::ReadAuditLogRequest>,
-    ) -> Result<Response<v1::ReadAuditLogResponse>, Status> {
+        request: Request<api::ReadAuditLogRequest>,
+    ) -> Result<Response<api::ReadAuditLogResponse>, Status> {
         let (caller, request) = split(request)?;
         let replica = &self.handover.replica;
         replica.read(|| ())?;
@@ -134,11 +142,13 @@ impl ExportService for Exports {
             .consensus
             .history_from(Revision(request.first_revision));
         let page = page.await.map_err(history::unreadable)?;
-        let mut response = v1::ReadAuditLogResponse::default();
-        response.entries = page.entries.iter().map(history::entry).collect();
-        response.has_more = page.has_more;
-        response.evicted_before_revision = page.evicted_before.map_or(0, |revision| revision.0);
-        response.retention_ms = u64::try_from(page.retention.as_millis()).unwrap_or(u64::MAX);
+        let response = api::ReadAuditLogResponse {
+            entries: page.entries.iter().map(history::entry).collect(),
+            has_more: page.has_more,
+            evicted_before_revision: page.evicted_before.map_or(0, |revision| revision.0),
+            retention_ms: u64::try_from(page.retention.as_millis()).unwrap_or(u64::MAX),
+            ..Default::default()
+        };
         Ok(Response::new(response))
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use chancery_revocation::BootTime;
 use chancery_server_replica::parse;
-use chancery_wire::v1;
+use chancery_wire::api;
 use parking_lot::Mutex;
 use tonic::Status;
 
@@ -15,12 +15,12 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(7 * 86_400);
 
 /// The reports with their times, oldest first.
 #[derive(Default)]
-pub(crate) struct Exporters(Mutex<VecDeque<(v1::ReportExporterRequest, BootTime)>>);
+pub(crate) struct Exporters(Mutex<VecDeque<(api::ReportExporterRequest, BootTime)>>);
 
 impl Exporters {
     pub(super) fn report(
         &self,
-        report: v1::ReportExporterRequest,
+        report: api::ReportExporterRequest,
         now: BootTime,
     ) -> Result<(), Status> {
         if !(1..=MAX_DESTINATION_BYTES).contains(&report.destination.len()) {
@@ -42,12 +42,12 @@ impl Exporters {
         Ok(())
     }
 
-    pub(super) fn list(&self, now: BootTime) -> Vec<v1::ExporterStatus> {
+    pub(super) fn list(&self, now: BootTime) -> Vec<api::ExporterStatus> {
         let mut listed = Vec::new();
         for (report, at) in self.0.lock().iter() {
             let age = now.since(*at).unwrap_or_default();
             if age < REMEMBERED_FOR {
-                let mut status = v1::ExporterStatus::default();
+                let mut status = api::ExporterStatus::default();
                 (status.destination, status.delay_ms) =
                     (report.destination.clone(), report.delay_ms);
                 status.state.clone_from(&report.state);
@@ -67,8 +67,10 @@ mod tests {
     fn reports_are_limited_in_size_number_and_age() {
         let exporters = Exporters::default();
         let report = |destination: String| {
-            let mut report = v1::ReportExporterRequest::default();
-            report.destination = destination;
+            let report = api::ReportExporterRequest {
+                destination,
+                ..Default::default()
+            };
             exporters.report(report, BootTime(0))
         };
         assert!(report("x".repeat(MAX_DESTINATION_BYTES + 1)).is_err());

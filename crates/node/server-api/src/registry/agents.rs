@@ -17,8 +17,8 @@ use chancery_server_listener::{
 use chancery_server_minting::tokens::authorize;
 use chancery_server_replica::{Replica, consistency::stale, feed::watch::wire_subject, parse};
 use chancery_wire::{
+    api::{self, agent_service_server::AgentService},
     reasons,
-    v1::{self, agent_service_server::AgentService},
 };
 use tonic::{Code, Request, Response, Status};
 
@@ -43,8 +43,8 @@ pub(crate) struct Agents {
 impl AgentService for Agents {
     async fn register(
         &self,
-        request: Request<v1::RegisterRequest>,
-    ) -> Result<Response<v1::RegisterResponse>, Status> {
+        request: Request<api::RegisterRequest>,
+    ) -> Result<Response<api::RegisterResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let spec = agent_messages::spec("agent", message.agent.take())?;
@@ -53,7 +53,7 @@ impl AgentService for Agents {
             .replica
             .command(&caller, meta, Command::RegisterAgent(spec))
             .await?;
-        Ok(Response::new(v1::RegisterResponse {
+        Ok(Response::new(api::RegisterResponse {
             committed: Some(self.replica.committed(&done)),
             agent: self
                 .replica
@@ -64,22 +64,22 @@ impl AgentService for Agents {
 
     async fn batch_register(
         &self,
-        request: Request<v1::BatchRegisterRequest>,
-    ) -> Result<Response<v1::BatchRegisterResponse>, Status> {
+        request: Request<api::BatchRegisterRequest>,
+    ) -> Result<Response<api::BatchRegisterResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let specs = agent_messages::specs("agents", &message.agents)?;
         let command = Command::RegisterAgents(specs);
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::BatchRegisterResponse {
+        Ok(Response::new(api::BatchRegisterResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn get(
         &self,
-        request: Request<v1::GetRequest>,
-    ) -> Result<Response<v1::GetResponse>, Status> {
+        request: Request<api::GetRequest>,
+    ) -> Result<Response<api::GetResponse>, Status> {
         let message = request.into_inner();
         let id: SpiffeId = parse::field("id", &message.id)?;
         self.replica
@@ -90,7 +90,7 @@ impl AgentService for Agents {
             .find_in_state(|state| agent_message(state, &id))
             .await?;
         let agent = agent.ok_or_else(|| not_registered(&id))?;
-        Ok(Response::new(v1::GetResponse {
+        Ok(Response::new(api::GetResponse {
             consistency_token: self.replica.token_for(revision),
             agent: Some(agent),
         }))
@@ -98,8 +98,8 @@ impl AgentService for Agents {
 
     async fn keep_public_key(
         &self,
-        request: Request<v1::KeepPublicKeyRequest>,
-    ) -> Result<Response<v1::KeepPublicKeyResponse>, Status> {
+        request: Request<api::KeepPublicKeyRequest>,
+    ) -> Result<Response<api::KeepPublicKeyResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let key = parse::public_key(&message.public_key);
@@ -115,15 +115,15 @@ impl AgentService for Agents {
         }
         let command = Command::KeepPublicKey(message.public_key.into());
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::KeepPublicKeyResponse {
+        Ok(Response::new(api::KeepPublicKeyResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn can(
         &self,
-        request: Request<v1::CanRequest>,
-    ) -> Result<Response<v1::CanResponse>, Status> {
+        request: Request<api::CanRequest>,
+    ) -> Result<Response<api::CanResponse>, Status> {
         let message = request.into_inner();
         let id: SpiffeId = parse::field("agent", &message.agent)?;
         let mut wanted = parse::required("request", message.request)?;
@@ -140,9 +140,9 @@ impl AgentService for Agents {
             })
         };
         let (entry, revision) = self.replica.find_in_state(entry).await?;
-        let mut answer = v1::CanResponse {
+        let mut answer = api::CanResponse {
             consistency_token: self.replica.token_for(revision),
-            ..v1::CanResponse::default()
+            ..api::CanResponse::default()
         };
         let Some(entry) = entry else {
             if !(self.replica.consensus).read_state(|state| state.has_recently_expired(&id)) {
@@ -175,8 +175,8 @@ impl AgentService for Agents {
 
     async fn find_removed_keys(
         &self,
-        request: Request<v1::FindRemovedKeysRequest>,
-    ) -> Result<Response<v1::FindRemovedKeysResponse>, Status> {
+        request: Request<api::FindRemovedKeysRequest>,
+    ) -> Result<Response<api::FindRemovedKeysResponse>, Status> {
         let wanted = request.into_inner().key_thumbprints;
         if wanted.len() > MAX_KEYS_TO_FIND {
             let why = format_args!("the list has more than {MAX_KEYS_TO_FIND} entries");
@@ -188,7 +188,7 @@ impl AgentService for Agents {
         let wanted: Vec<KeyThumbprint> = wanted.collect::<Result<_, _>>()?;
         let find = |state: &State| {
             let removed = |key| {
-                Some(v1::RemovedKey {
+                Some(api::RemovedKey {
                     agent: state.removed_key_of(key)?.to_string(),
                     key_thumbprint: key.to_string(),
                 })
@@ -196,13 +196,13 @@ impl AgentService for Agents {
             wanted.iter().filter_map(removed).collect()
         };
         let (keys, _) = self.replica.read_state(find).await?;
-        Ok(Response::new(v1::FindRemovedKeysResponse { keys }))
+        Ok(Response::new(api::FindRemovedKeysResponse { keys }))
     }
 
     async fn list(
         &self,
-        request: Request<v1::ListRequest>,
-    ) -> Result<Response<v1::ListResponse>, Status> {
+        request: Request<api::ListRequest>,
+    ) -> Result<Response<api::ListResponse>, Status> {
         let (caller, message) = split(request)?;
         let size = parse::page_size(message.page_size)?;
         let after = match message.page_token.as_str() {
@@ -238,7 +238,7 @@ impl AgentService for Agents {
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let name = |status: &AgentStatus| status.record.id.to_string();
         let (agents, next_page_token) = found.page(PAGE_BYTES, name, AgentStatus::message);
-        Ok(Response::new(v1::ListResponse {
+        Ok(Response::new(api::ListResponse {
             consistency_token: self.replica.token_for(revision),
             agents,
             next_page_token,
@@ -247,8 +247,8 @@ impl AgentService for Agents {
 
     async fn update(
         &self,
-        request: Request<v1::UpdateRequest>,
-    ) -> Result<Response<v1::UpdateResponse>, Status> {
+        request: Request<api::UpdateRequest>,
+    ) -> Result<Response<api::UpdateResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let spec = agent_messages::spec("agent", message.agent.take())?;
@@ -270,7 +270,7 @@ impl AgentService for Agents {
         };
         let done = self.replica.command(&caller, meta, command).await?;
         consensus.read_state(|state| left.retain(|subject| state.is_suspended(subject)));
-        Ok(Response::new(v1::UpdateResponse {
+        Ok(Response::new(api::UpdateResponse {
             committed: Some(self.replica.committed(&done)),
             agent: self
                 .replica
@@ -283,8 +283,8 @@ impl AgentService for Agents {
 
     async fn suspend(
         &self,
-        request: Request<v1::SuspendRequest>,
-    ) -> Result<Response<v1::SuspendResponse>, Status> {
+        request: Request<api::SuspendRequest>,
+    ) -> Result<Response<api::SuspendResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let subject = parse::subject(message.subject.clone())?;
@@ -310,7 +310,7 @@ impl AgentService for Agents {
         let has_ended = !is_known && matches!(&subject, Subject::GrantSet(it) if it.is_reserved());
         let is_lifted =
             |state: &State| state.revision() > done.revision && !state.is_suspended(&subject);
-        Ok(Response::new(v1::SuspendResponse {
+        Ok(Response::new(api::SuspendResponse {
             resumed: self.replica.consensus.read_state(is_lifted) && !has_ended,
             derived_agents,
             unknown: !is_known,
@@ -320,8 +320,8 @@ impl AgentService for Agents {
 
     async fn resume(
         &self,
-        request: Request<v1::ResumeRequest>,
-    ) -> Result<Response<v1::ResumeResponse>, Status> {
+        request: Request<api::ResumeRequest>,
+    ) -> Result<Response<api::ResumeResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let subject = parse::subject(message.subject.clone())?;
@@ -339,11 +339,11 @@ impl AgentService for Agents {
         // A repeated request gets its first response, which a later suspension may have outdated.
         let is_suspended =
             (self.replica.consensus).read_state(|state| state.is_suspended(&subject));
-        let lifted = lifted.into_iter().map(|by| v1::SuspendedBy {
+        let lifted = lifted.into_iter().map(|by| api::SuspendedBy {
             actor: by.actor.to_string(),
             reason: by.reason,
         });
-        Ok(Response::new(v1::ResumeResponse {
+        Ok(Response::new(api::ResumeResponse {
             lifted: lifted.collect(),
             was_not_suspended,
             committed: Some(self.replica.committed(&done)),
@@ -353,8 +353,8 @@ impl AgentService for Agents {
 
     async fn remove(
         &self,
-        request: Request<v1::RemoveRequest>,
-    ) -> Result<Response<v1::RemoveResponse>, Status> {
+        request: Request<api::RemoveRequest>,
+    ) -> Result<Response<api::RemoveResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let id: SpiffeId = parse::field("id", &message.id)?;
@@ -369,7 +369,7 @@ impl AgentService for Agents {
         });
         let may_return =
             |state: &State| !state.is_removed(&id) && state.templates_for(&id).count() > 0;
-        Ok(Response::new(v1::RemoveResponse {
+        Ok(Response::new(api::RemoveResponse {
             may_return: consensus.read_state(may_return),
             committed: Some(self.replica.committed(&done)),
             suspensions: suspensions.iter().map(wire_subject).collect(),
@@ -437,7 +437,7 @@ fn not_registered(id: &SpiffeId) -> Status {
     )
 }
 
-fn agent_message(state: &State, id: &SpiffeId) -> Option<v1::Agent> {
+fn agent_message(state: &State, id: &SpiffeId) -> Option<api::Agent> {
     let record = state.agent(id)?;
     Some(AgentStatus::of(state, record.clone()).message())
 }
@@ -458,7 +458,7 @@ impl AgentStatus {
         }
     }
 
-    fn message(&self) -> v1::Agent {
+    fn message(&self) -> api::Agent {
         agent_messages::agent(&self.record, &self.suspensions)
     }
 }

@@ -3,7 +3,7 @@
 use chancery_authority::{Command, PendingRecord, Sensitivity, State};
 use chancery_credential::Revision;
 use chancery_server_replica::Replica;
-use chancery_wire::v1::{self, approval_service_server::ApprovalService};
+use chancery_wire::api::{self, approval_service_server::ApprovalService};
 use tonic::{Request, Response, Status};
 
 use super::gain_messages::gain_messages;
@@ -18,8 +18,8 @@ pub(crate) struct Approvals {
 impl ApprovalService for Approvals {
     async fn list(
         &self,
-        request: Request<v1::ListPendingRequest>,
-    ) -> Result<Response<v1::ListPendingResponse>, Status> {
+        request: Request<api::ListPendingRequest>,
+    ) -> Result<Response<api::ListPendingResponse>, Status> {
         let message = request.into_inner();
         self.replica
             .wait_for_min_revision(&message.min_revision)
@@ -33,7 +33,7 @@ impl ApprovalService for Approvals {
             (waiting.map(|pending| entry(state, &sensitivity, pending))).collect()
         };
         let (commands, revision) = self.replica.read_state(list).await?;
-        Ok(Response::new(v1::ListPendingResponse {
+        Ok(Response::new(api::ListPendingResponse {
             consistency_token: self.replica.token_for(revision),
             commands,
         }))
@@ -41,26 +41,26 @@ impl ApprovalService for Approvals {
 
     async fn approve(
         &self,
-        request: Request<v1::ApproveRequest>,
-    ) -> Result<Response<v1::ApproveResponse>, Status> {
+        request: Request<api::ApproveRequest>,
+    ) -> Result<Response<api::ApproveResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = Command::Approve(Revision(message.number));
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::ApproveResponse {
+        Ok(Response::new(api::ApproveResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn decline(
         &self,
-        request: Request<v1::DeclineRequest>,
-    ) -> Result<Response<v1::DeclineResponse>, Status> {
+        request: Request<api::DeclineRequest>,
+    ) -> Result<Response<api::DeclineResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = Command::Decline(Revision(message.number));
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::DeclineResponse {
+        Ok(Response::new(api::DeclineResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
@@ -70,10 +70,10 @@ fn entry(
     state: &State,
     sensitivity: &Sensitivity<'_>,
     pending: &PendingRecord,
-) -> v1::PendingCommand {
+) -> api::PendingCommand {
     let effects = state.gains(&pending.meta.actor, &pending.command);
     let (gains, gains_omitted) = gain_messages(state, sensitivity, &effects);
-    v1::PendingCommand {
+    api::PendingCommand {
         gains,
         gains_omitted,
         number: pending.number.0,

@@ -2,7 +2,7 @@
 
 use chancery_authority::{AudienceRecord, Command, State};
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::v1::{self, audience_service_server::AudienceService};
+use chancery_wire::api::{self, audience_service_server::AudienceService};
 use tonic::{Request, Response, Status};
 
 use crate::split;
@@ -16,8 +16,8 @@ pub(crate) struct Audiences {
 impl AudienceService for Audiences {
     async fn put(
         &self,
-        request: Request<v1::PutAudienceRequest>,
-    ) -> Result<Response<v1::PutAudienceResponse>, Status> {
+        request: Request<api::PutAudienceRequest>,
+    ) -> Result<Response<api::PutAudienceResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = match message.change {
@@ -25,22 +25,22 @@ impl AudienceService for Audiences {
             None => chosen(&parse::required("settings", message.settings)?)?,
         };
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::PutAudienceResponse {
+        Ok(Response::new(api::PutAudienceResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn list(
         &self,
-        request: Request<v1::ListAudiencesRequest>,
-    ) -> Result<Response<v1::ListAudiencesResponse>, Status> {
+        request: Request<api::ListAudiencesRequest>,
+    ) -> Result<Response<api::ListAudiencesResponse>, Status> {
         let message = request.into_inner();
         self.replica
             .wait_for_min_revision(&message.min_revision)
             .await?;
         let list = |state: &State| state.audiences().map(settings).collect();
         let (audiences, revision) = self.replica.read_state(list).await?;
-        Ok(Response::new(v1::ListAudiencesResponse {
+        Ok(Response::new(api::ListAudiencesResponse {
             consistency_token: self.replica.token_for(revision),
             audiences,
         }))
@@ -48,8 +48,8 @@ impl AudienceService for Audiences {
 
     async fn remove(
         &self,
-        request: Request<v1::RemoveAudienceRequest>,
-    ) -> Result<Response<v1::RemoveAudienceResponse>, Status> {
+        request: Request<api::RemoveAudienceRequest>,
+    ) -> Result<Response<api::RemoveAudienceResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let audience = parse::field("audience", &message.audience)?;
@@ -57,13 +57,13 @@ impl AudienceService for Audiences {
             .replica
             .command(&caller, meta, Command::RemoveAudience(audience))
             .await?;
-        Ok(Response::new(v1::RemoveAudienceResponse {
+        Ok(Response::new(api::RemoveAudienceResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 }
 
-fn changed(change: &v1::AudienceChange) -> Result<Command, Status> {
+fn changed(change: &api::AudienceChange) -> Result<Command, Status> {
     let algorithm = Some(&*change.algorithm).filter(|algorithm| !algorithm.is_empty());
     if algorithm.is_none() && change.status_list.is_none() {
         return Err(parse::invalid(
@@ -80,7 +80,7 @@ fn changed(change: &v1::AudienceChange) -> Result<Command, Status> {
     })
 }
 
-fn chosen(settings: &v1::AudienceSettings) -> Result<Command, Status> {
+fn chosen(settings: &api::AudienceSettings) -> Result<Command, Status> {
     if settings.status_list {
         let why = "set `change.status_list` instead; the `change` field supersedes `settings`";
         return Err(parse::invalid("settings.status_list", why));
@@ -92,8 +92,8 @@ fn chosen(settings: &v1::AudienceSettings) -> Result<Command, Status> {
     })
 }
 
-fn settings(record: &AudienceRecord) -> v1::AudienceSettings {
-    v1::AudienceSettings {
+fn settings(record: &AudienceRecord) -> api::AudienceSettings {
+    api::AudienceSettings {
         audience: record.audience.to_string(),
         algorithm: record.algorithm.to_string(),
         status_list: record.status_list,

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use chancery_authority::{Effect, Gain, Grantee, Roles, Sensitivity, State};
-use chancery_wire::v1;
+use chancery_wire::api;
 use prost::Message;
 
 use super::agent_messages::grant_message;
@@ -19,7 +19,7 @@ pub(super) fn gain_messages(
     state: &State,
     sensitivity: &Sensitivity<'_>,
     effects: &[Effect],
-) -> (Vec<v1::Gain>, u32) {
+) -> (Vec<api::Gain>, u32) {
     let all = effects.iter().flat_map(|Effect { grantee, gains }| {
         (gains.iter()).map(move |gain| (is_sensitive(sensitivity, grantee, gain), grantee, gain))
     });
@@ -35,7 +35,7 @@ pub(super) fn gain_messages(
         let mut seen = HashSet::new();
         let grants = reach.into_iter().map(grant_message);
         let grants = grants.filter(|grant| seen.insert(grant.encode_to_vec()));
-        let message = v1::Gain {
+        let message = api::Gain {
             subject: grantee.to_string(),
             kind: kind.to_owned(),
             value,

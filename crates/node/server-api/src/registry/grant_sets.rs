@@ -10,8 +10,8 @@ use chancery_server_listener::{
 };
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::{
+    api::{self, grant_set_service_server::GrantSetService},
     reasons,
-    v1::{self, grant_set_service_server::GrantSetService},
 };
 use tonic::{Code, Request, Response, Status};
 
@@ -31,8 +31,8 @@ pub(crate) struct GrantSets {
 impl GrantSetService for GrantSets {
     async fn put(
         &self,
-        request: Request<v1::PutGrantSetRequest>,
-    ) -> Result<Response<v1::PutGrantSetResponse>, Status> {
+        request: Request<api::PutGrantSetRequest>,
+    ) -> Result<Response<api::PutGrantSetResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let name: GrantSetName = parse::field("name", &message.name)?;
@@ -42,7 +42,7 @@ impl GrantSetService for GrantSets {
             keep_tokens: message.keep_held,
         };
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::PutGrantSetResponse {
+        Ok(Response::new(api::PutGrantSetResponse {
             committed: Some(self.replica.committed(&done)),
             grant_set: self.current(&name),
             held_killed: matches!(done.answer, Answer::TokensRevoked(true)),
@@ -51,8 +51,8 @@ impl GrantSetService for GrantSets {
 
     async fn get(
         &self,
-        request: Request<v1::GetGrantSetRequest>,
-    ) -> Result<Response<v1::GetGrantSetResponse>, Status> {
+        request: Request<api::GetGrantSetRequest>,
+    ) -> Result<Response<api::GetGrantSetResponse>, Status> {
         let message = request.into_inner();
         let name: GrantSetName = parse::field("name", &message.name)?;
         self.replica
@@ -68,7 +68,7 @@ impl GrantSetService for GrantSets {
                 "check the name; `chancery grant-set list` shows all grant sets",
             )
         })?;
-        Ok(Response::new(v1::GetGrantSetResponse {
+        Ok(Response::new(api::GetGrantSetResponse {
             consistency_token: self.replica.token_for(revision),
             grant_set: Some(set.message()),
         }))
@@ -76,8 +76,8 @@ impl GrantSetService for GrantSets {
 
     async fn list(
         &self,
-        request: Request<v1::ListGrantSetsRequest>,
-    ) -> Result<Response<v1::ListGrantSetsResponse>, Status> {
+        request: Request<api::ListGrantSetsRequest>,
+    ) -> Result<Response<api::ListGrantSetsResponse>, Status> {
         let (caller, message) = split(request)?;
         let size = parse::page_size(message.page_size)?;
         let after = match message.page_token.as_str() {
@@ -96,7 +96,7 @@ impl GrantSetService for GrantSets {
         let (found, revision) = self.replica.read_state(find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let (grant_sets, next_page_token) = found.page(PAGE_BYTES, name, GrantSetStatus::message);
-        Ok(Response::new(v1::ListGrantSetsResponse {
+        Ok(Response::new(api::ListGrantSetsResponse {
             consistency_token: self.replica.token_for(revision),
             grant_sets,
             next_page_token,
@@ -105,22 +105,22 @@ impl GrantSetService for GrantSets {
 
     async fn remove(
         &self,
-        request: Request<v1::RemoveGrantSetRequest>,
-    ) -> Result<Response<v1::RemoveGrantSetResponse>, Status> {
+        request: Request<api::RemoveGrantSetRequest>,
+    ) -> Result<Response<api::RemoveGrantSetResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let name: GrantSetName = parse::field("name", &message.name)?;
         let command = Command::RemoveGrantSet(name);
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::RemoveGrantSetResponse {
+        Ok(Response::new(api::RemoveGrantSetResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn share(
         &self,
-        request: Request<v1::ShareGrantSetRequest>,
-    ) -> Result<Response<v1::ShareGrantSetResponse>, Status> {
+        request: Request<api::ShareGrantSetRequest>,
+    ) -> Result<Response<api::ShareGrantSetResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = Command::ShareGrantSet {
@@ -128,14 +128,14 @@ impl GrantSetService for GrantSets {
             owners: parse::list("owners", &message.owners)?,
         };
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::ShareGrantSetResponse {
+        Ok(Response::new(api::ShareGrantSetResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 }
 
 impl GrantSets {
-    fn current(&self, name: &GrantSetName) -> Option<v1::GrantSet> {
+    fn current(&self, name: &GrantSetName) -> Option<api::GrantSet> {
         let find = |state: &State| Some(GrantSetStatus::of(state, state.grant_set(name)?));
         let set = self.replica.consensus.read_state(find)?;
         Some(set.message())
@@ -158,9 +158,9 @@ impl GrantSetStatus {
         }
     }
 
-    fn message(&self) -> v1::GrantSet {
+    fn message(&self) -> api::GrantSet {
         let grants = self.record.grants.iter();
-        v1::GrantSet {
+        api::GrantSet {
             name: self.record.name.to_string(),
             grants: grants.map(agent_messages::grant_message).collect(),
             suspended: self.suspended,

@@ -12,7 +12,7 @@ use chancery_server_listener::{
     scheduler::FairScheduler,
 };
 use chancery_server_replica::{Replica, command, parse};
-use chancery_wire::v1::{self, instance_service_server::InstanceService};
+use chancery_wire::api::{self, instance_service_server::InstanceService};
 use tonic::{Code, Request, Response, Status};
 use tracing::warn;
 
@@ -39,8 +39,8 @@ pub(crate) struct Instances {
 impl InstanceService for Instances {
     async fn add_enrolment(
         &self,
-        request: Request<v1::AddEnrolmentRequest>,
-    ) -> Result<Response<v1::AddEnrolmentResponse>, Status> {
+        request: Request<api::AddEnrolmentRequest>,
+    ) -> Result<Response<api::AddEnrolmentResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let secret = message.secret_sha256.as_slice().try_into();
@@ -54,15 +54,15 @@ impl InstanceService for Instances {
         };
         let command = Command::AddEnrolment(spec);
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::AddEnrolmentResponse {
+        Ok(Response::new(api::AddEnrolmentResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn enrol(
         &self,
-        request: Request<v1::EnrolRequest>,
-    ) -> Result<Response<v1::EnrolResponse>, Status> {
+        request: Request<api::EnrolRequest>,
+    ) -> Result<Response<api::EnrolResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let key = *caller.evidence.key().ok_or_else(no_key)?;
@@ -85,8 +85,8 @@ impl InstanceService for Instances {
         let agent = match found {
             // The response to an earlier attempt was lost.
             Some(Enrolling::Done(record)) => {
-                return Ok(Response::new(v1::EnrolResponse {
-                    committed: Some(v1::Committed {
+                return Ok(Response::new(api::EnrolResponse {
+                    committed: Some(api::Committed {
                         consistency_token: self.replica.token_for(revision),
                         enforcement: None,
                         reason_cut: false,
@@ -121,7 +121,7 @@ impl InstanceService for Instances {
                 "the enrolment command returned no instance",
             ));
         };
-        Ok(Response::new(v1::EnrolResponse {
+        Ok(Response::new(api::EnrolResponse {
             committed: Some(self.replica.committed(&done)),
             agent: agent.to_string(),
             instance: self.instance(number),
@@ -130,8 +130,8 @@ impl InstanceService for Instances {
 
     async fn enrol_by_platform(
         &self,
-        request: Request<v1::EnrolByPlatformRequest>,
-    ) -> Result<Response<v1::EnrolResponse>, Status> {
+        request: Request<api::EnrolByPlatformRequest>,
+    ) -> Result<Response<api::EnrolResponse>, Status> {
         let (caller, message) = split(request)?;
         let key = *caller.evidence.key().ok_or_else(no_key)?;
         let number = self
@@ -142,8 +142,8 @@ impl InstanceService for Instances {
         let (record, revision) = self.replica.find_in_state(find).await?;
         let record = record
             .ok_or_else(|| Status::internal("the instance was enrolled, but has already ended"))?;
-        Ok(Response::new(v1::EnrolResponse {
-            committed: Some(v1::Committed {
+        Ok(Response::new(api::EnrolResponse {
+            committed: Some(api::Committed {
                 consistency_token: self.replica.token_for(revision),
                 enforcement: None,
                 reason_cut: false,
@@ -155,8 +155,8 @@ impl InstanceService for Instances {
 
     async fn list(
         &self,
-        request: Request<v1::ListInstancesRequest>,
-    ) -> Result<Response<v1::ListInstancesResponse>, Status> {
+        request: Request<api::ListInstancesRequest>,
+    ) -> Result<Response<api::ListInstancesResponse>, Status> {
         let (caller, message) = split(request)?;
         let agent: SpiffeId = parse::field("agent", &message.agent)?;
         let size = parse::page_size(message.page_size)?;
@@ -174,9 +174,9 @@ impl InstanceService for Instances {
         };
         let (found, revision) = self.replica.read_state(find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
-        let name = |instance: &v1::Instance| instance.number.to_string();
+        let name = |instance: &api::Instance| instance.number.to_string();
         let (instances, next_page_token) = found.page(PAGE_BYTES, name, Clone::clone);
-        Ok(Response::new(v1::ListInstancesResponse {
+        Ok(Response::new(api::ListInstancesResponse {
             consistency_token: self.replica.token_for(revision),
             instances,
             next_page_token,
@@ -185,8 +185,8 @@ impl InstanceService for Instances {
 
     async fn begin_run(
         &self,
-        request: Request<v1::BeginRunRequest>,
-    ) -> Result<Response<v1::BeginRunResponse>, Status> {
+        request: Request<api::BeginRunRequest>,
+    ) -> Result<Response<api::BeginRunResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let Some(instance) = caller.identity.instance() else {
             return Err(refuse(
@@ -223,7 +223,7 @@ impl InstanceService for Instances {
         let done = self.replica.command(&caller, Some(meta), command).await?;
         let Answer::KeyCopied(other) = done.answer else {
             let exclusive = exclusive.is_some();
-            return Ok(Response::new(v1::BeginRunResponse { exclusive }));
+            return Ok(Response::new(api::BeginRunResponse { exclusive }));
         };
         warn!(agent = %caller.identity, %instance, %other, %from, "suspended an instance because \
             its key was copied");
@@ -244,13 +244,13 @@ impl InstanceService for Instances {
 
     async fn end(
         &self,
-        request: Request<v1::EndInstanceRequest>,
-    ) -> Result<Response<v1::EndInstanceResponse>, Status> {
+        request: Request<api::EndInstanceRequest>,
+    ) -> Result<Response<api::EndInstanceResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = Command::EndInstance(InstanceNumber(message.number));
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::EndInstanceResponse {
+        Ok(Response::new(api::EndInstanceResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
@@ -280,7 +280,7 @@ enum Enrolling {
 }
 
 impl Instances {
-    fn instance(&self, number: InstanceNumber) -> Option<v1::Instance> {
+    fn instance(&self, number: InstanceNumber) -> Option<api::Instance> {
         let find = |state: &State| Some(message_of(state, state.instance(number)?));
         self.replica.consensus.read_state(find)
     }
@@ -293,10 +293,10 @@ fn instance_of_key(state: &State, key: &KeyThumbprint) -> Option<Arc<InstanceRec
     }
 }
 
-fn message_of(state: &State, record: &InstanceRecord) -> v1::Instance {
+fn message_of(state: &State, record: &InstanceRecord) -> api::Instance {
     let left = record.ends_ms.saturating_sub(state.log_time_ms());
     let name = record.number.set_name();
-    v1::Instance {
+    api::Instance {
         number: record.number.0,
         description: record.description.to_string(),
         key_thumbprint: record.key.to_string(),

@@ -12,7 +12,7 @@ use chancery_server_listener::{
     scheduler::FairScheduler,
 };
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::v1::{
+use chancery_wire::api::{
     self, principal_service_server::PrincipalService, remove_principal_request::Principal,
 };
 use tonic::{Request, Response, Status};
@@ -35,8 +35,8 @@ pub(crate) struct Principals {
 impl PrincipalService for Principals {
     async fn add_operator(
         &self,
-        request: Request<v1::AddOperatorRequest>,
-    ) -> Result<Response<v1::AddOperatorResponse>, Status> {
+        request: Request<api::AddOperatorRequest>,
+    ) -> Result<Response<api::AddOperatorResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = Command::AddOperator(OperatorSpec {
@@ -47,15 +47,15 @@ impl PrincipalService for Principals {
             owners: parse::list("owners", &message.owners)?,
         });
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::AddOperatorResponse {
+        Ok(Response::new(api::AddOperatorResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn add_service(
         &self,
-        request: Request<v1::AddServiceRequest>,
-    ) -> Result<Response<v1::AddServiceResponse>, Status> {
+        request: Request<api::AddServiceRequest>,
+    ) -> Result<Response<api::AddServiceResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = Command::AddService(ServiceSpec {
@@ -64,15 +64,15 @@ impl PrincipalService for Principals {
             keys: parse::public_keys("public_keys", &message.public_keys)?,
         });
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::AddServiceResponse {
+        Ok(Response::new(api::AddServiceResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn update_operator(
         &self,
-        request: Request<v1::UpdateOperatorRequest>,
-    ) -> Result<Response<v1::UpdateOperatorResponse>, Status> {
+        request: Request<api::UpdateOperatorRequest>,
+    ) -> Result<Response<api::UpdateOperatorResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = Command::UpdateOperator(OperatorChange {
@@ -92,28 +92,28 @@ impl PrincipalService for Principals {
             require_responder(&self.replica, &command).await?;
         }
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::UpdateOperatorResponse {
+        Ok(Response::new(api::UpdateOperatorResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn update_service(
         &self,
-        request: Request<v1::UpdateServiceRequest>,
-    ) -> Result<Response<v1::UpdateServiceResponse>, Status> {
+        request: Request<api::UpdateServiceRequest>,
+    ) -> Result<Response<api::UpdateServiceResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = Command::UpdateService(service_change(&message)?);
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::UpdateServiceResponse {
+        Ok(Response::new(api::UpdateServiceResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn list(
         &self,
-        request: Request<v1::ListPrincipalsRequest>,
-    ) -> Result<Response<v1::ListPrincipalsResponse>, Status> {
+        request: Request<api::ListPrincipalsRequest>,
+    ) -> Result<Response<api::ListPrincipalsResponse>, Status> {
         let (caller, message) = split(request)?;
         let size = parse::page_size(message.page_size)?;
         let after = PageCursor::parse(&message.page_token)?;
@@ -130,7 +130,7 @@ impl PrincipalService for Principals {
                 .read_state(|state| record.message(state))
         };
         let (principals, next_page_token) = found.page(PAGE_BYTES, PrincipalRecord::name, message);
-        Ok(Response::new(v1::ListPrincipalsResponse {
+        Ok(Response::new(api::ListPrincipalsResponse {
             consistency_token: self.replica.token_for(revision),
             principals,
             next_page_token,
@@ -139,8 +139,8 @@ impl PrincipalService for Principals {
 
     async fn remove(
         &self,
-        request: Request<v1::RemovePrincipalRequest>,
-    ) -> Result<Response<v1::RemovePrincipalResponse>, Status> {
+        request: Request<api::RemovePrincipalRequest>,
+    ) -> Result<Response<api::RemovePrincipalResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = match parse::required("principal", message.principal.clone())? {
@@ -151,15 +151,15 @@ impl PrincipalService for Principals {
             require_responder(&self.replica, &command).await?;
         }
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::RemovePrincipalResponse {
+        Ok(Response::new(api::RemovePrincipalResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn add_owner(
         &self,
-        request: Request<v1::AddOwnerRequest>,
-    ) -> Result<Response<v1::AddOwnerResponse>, Status> {
+        request: Request<api::AddOwnerRequest>,
+    ) -> Result<Response<api::AddOwnerResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = Command::AddOwner {
@@ -167,15 +167,15 @@ impl PrincipalService for Principals {
             description: message.description.clone(),
         };
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::AddOwnerResponse {
+        Ok(Response::new(api::AddOwnerResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn list_owners(
         &self,
-        request: Request<v1::ListOwnersRequest>,
-    ) -> Result<Response<v1::ListOwnersResponse>, Status> {
+        request: Request<api::ListOwnersRequest>,
+    ) -> Result<Response<api::ListOwnersResponse>, Status> {
         let (caller, message) = split(request)?;
         let size = parse::page_size(message.page_size)?;
         let after = match message.page_token.as_str() {
@@ -196,7 +196,7 @@ impl PrincipalService for Principals {
         let (found, revision) = self.replica.read_state(find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let (owners, next_page_token) = found.page(PAGE_BYTES, name, owner);
-        Ok(Response::new(v1::ListOwnersResponse {
+        Ok(Response::new(api::ListOwnersResponse {
             consistency_token: self.replica.token_for(revision),
             owners,
             next_page_token,
@@ -205,12 +205,12 @@ impl PrincipalService for Principals {
 
     async fn who_am_i(
         &self,
-        request: Request<v1::WhoAmIRequest>,
-    ) -> Result<Response<v1::WhoAmIResponse>, Status> {
+        request: Request<api::WhoAmIRequest>,
+    ) -> Result<Response<api::WhoAmIResponse>, Status> {
         let (caller, _) = split(request)?;
         // The identity comes from this node's state too, which has to be recent.
         self.replica.read(|| ())?;
-        Ok(Response::new(v1::WhoAmIResponse {
+        Ok(Response::new(api::WhoAmIResponse {
             principal: caller.identity.to_string(),
             roles: caller
                 .identity
@@ -234,8 +234,8 @@ impl PrincipalService for Principals {
 
     async fn list_sign_ins(
         &self,
-        _: Request<v1::ListSignInsRequest>,
-    ) -> Result<Response<v1::ListSignInsResponse>, Status> {
+        _: Request<api::ListSignInsRequest>,
+    ) -> Result<Response<api::ListSignInsResponse>, Status> {
         self.provider_tokens
             .sign_in_providers()
             .await
@@ -244,8 +244,8 @@ impl PrincipalService for Principals {
 
     async fn sign_in(
         &self,
-        request: Request<v1::SignInRequest>,
-    ) -> Result<Response<v1::SignInResponse>, Status> {
+        request: Request<api::SignInRequest>,
+    ) -> Result<Response<api::SignInResponse>, Status> {
         let (caller, message) = split(request)?;
         self.provider_tokens
             .sign_in(&caller, message)
@@ -255,14 +255,14 @@ impl PrincipalService for Principals {
 
     async fn sign_out(
         &self,
-        request: Request<v1::SignOutRequest>,
-    ) -> Result<Response<v1::SignOutResponse>, Status> {
+        request: Request<api::SignOutRequest>,
+    ) -> Result<Response<api::SignOutResponse>, Status> {
         let (caller, message) = split(request)?;
         let done = self
             .replica
             .command(&caller, message.meta, Command::SignOut)
             .await?;
-        Ok(Response::new(v1::SignOutResponse {
+        Ok(Response::new(api::SignOutResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
@@ -311,7 +311,7 @@ impl Principals {
         run.map_or(0, |run| run.number)
     }
 
-    fn operator_of(&self, caller: &Caller) -> Option<v1::Operator> {
+    fn operator_of(&self, caller: &Caller) -> Option<api::Operator> {
         let directory = self.replica.consensus.directory();
         match directory.principal(caller.evidence.key()?) {
             Some(chancery_authority::Principal::Operator(record)) => {
@@ -323,7 +323,7 @@ impl Principals {
 
     /// The calling agent's own grants and those of its unsuspended grant sets; empty for other
     /// callers.
-    fn grants_of(&self, caller: &Caller) -> Vec<v1::Grant> {
+    fn grants_of(&self, caller: &Caller) -> Vec<api::Grant> {
         let directory = self.replica.consensus.directory();
         let principal = caller
             .evidence
@@ -340,7 +340,7 @@ impl Principals {
         let grants = agent.terms.grants.iter().cloned().chain(of_sets);
         // Clients never write these grants back, so they can use the plain audience that older
         // releases understand.
-        let message = |grant: chancery_credential::Grant| v1::Grant {
+        let message = |grant: chancery_credential::Grant| api::Grant {
             audience: grant.audience.to_string(),
             limited_audience: String::new(),
             ..agent_messages::grant_message(&grant)
@@ -408,7 +408,7 @@ impl PrincipalRecord {
         }
     }
 
-    fn message(&self, state: &State) -> v1::Principal {
+    fn message(&self, state: &State) -> api::Principal {
         match self {
             Self::Operator(record) => operator(state, record),
             Self::Service(record) => service(record),
@@ -416,26 +416,26 @@ impl PrincipalRecord {
     }
 }
 
-fn owner((record, suspended): &(Arc<OwnerRecord>, bool)) -> v1::Owner {
-    v1::Owner {
+fn owner((record, suspended): &(Arc<OwnerRecord>, bool)) -> api::Owner {
+    api::Owner {
         name: record.name.to_string(),
         suspended: *suspended,
         description: record.description.to_string(),
     }
 }
 
-fn operator(state: &State, record: &OperatorRecord) -> v1::Principal {
-    v1::Principal {
-        kind: Some(v1::principal::Kind::Operator(operator_message(
+fn operator(state: &State, record: &OperatorRecord) -> api::Principal {
+    api::Principal {
+        kind: Some(api::principal::Kind::Operator(operator_message(
             state, record,
         ))),
         key_thumbprints: record.keys.iter().map(ToString::to_string).collect(),
     }
 }
 
-pub(crate) fn operator_message(state: &State, record: &OperatorRecord) -> v1::Operator {
+pub(crate) fn operator_message(state: &State, record: &OperatorRecord) -> api::Operator {
     let signed_in = record.signed_in.as_ref();
-    let limit = |role| v1::RoleLimit {
+    let limit = |role| api::RoleLimit {
         role: wire_role(role).into(),
         owners: (state
             .owner_limit(record, role)
@@ -446,7 +446,7 @@ pub(crate) fn operator_message(state: &State, record: &OperatorRecord) -> v1::Op
     let mut role_limits: Vec<_> = record.roles.iter().map(limit).collect();
     role_limits.retain(|limit| !limit.owners.is_empty());
     let owners: BTreeSet<_> = role_limits.iter().flat_map(|it| &it.owners).collect();
-    v1::Operator {
+    api::Operator {
         name: record.name.to_string(),
         roles: record
             .roles
@@ -460,9 +460,9 @@ pub(crate) fn operator_message(state: &State, record: &OperatorRecord) -> v1::Op
     }
 }
 
-fn service(record: &ServiceRecord) -> v1::Principal {
-    v1::Principal {
-        kind: Some(v1::principal::Kind::Service(v1::Service {
+fn service(record: &ServiceRecord) -> api::Principal {
+    api::Principal {
+        kind: Some(api::principal::Kind::Service(api::Service {
             name: record.name.to_string(),
             audiences: record.audiences.iter().map(ToString::to_string).collect(),
         })),
@@ -472,28 +472,28 @@ fn service(record: &ServiceRecord) -> v1::Principal {
 
 pub(crate) fn roles(wire: &[i32]) -> Result<Roles, Status> {
     wire.iter()
-        .map(|role| match v1::Role::try_from(*role) {
-            Ok(v1::Role::Registrar) => Ok(Role::Registrar),
-            Ok(v1::Role::Responder) => Ok(Role::Responder),
-            Ok(v1::Role::Keeper) => Ok(Role::Admin),
-            Ok(v1::Role::Auditor) => Ok(Role::Auditor),
-            Ok(v1::Role::Unspecified) | Err(_) => {
+        .map(|role| match api::Role::try_from(*role) {
+            Ok(api::Role::Registrar) => Ok(Role::Registrar),
+            Ok(api::Role::Responder) => Ok(Role::Responder),
+            Ok(api::Role::Keeper) => Ok(Role::Admin),
+            Ok(api::Role::Auditor) => Ok(Role::Auditor),
+            Ok(api::Role::Unspecified) | Err(_) => {
                 Err(parse::invalid("roles", format!("{role} is not a role")))
             }
         })
         .collect()
 }
 
-pub(crate) const fn wire_role(role: Role) -> v1::Role {
+pub(crate) const fn wire_role(role: Role) -> api::Role {
     match role {
-        Role::Registrar => v1::Role::Registrar,
-        Role::Responder => v1::Role::Responder,
-        Role::Admin => v1::Role::Keeper,
-        Role::Auditor => v1::Role::Auditor,
+        Role::Registrar => api::Role::Registrar,
+        Role::Responder => api::Role::Responder,
+        Role::Admin => api::Role::Keeper,
+        Role::Auditor => api::Role::Auditor,
     }
 }
 
-pub(super) fn service_change(message: &v1::UpdateServiceRequest) -> Result<ServiceChange, Status> {
+pub(super) fn service_change(message: &api::UpdateServiceRequest) -> Result<ServiceChange, Status> {
     let audiences = parse::list("audiences", &message.audiences)?;
     Ok(ServiceChange {
         name: parse::field("name", &message.name)?,

@@ -8,7 +8,7 @@ use chancery_revocation::{
 };
 use chancery_server_listener::{caller::Caller, scheduler::PermitBudget};
 use chancery_server_replica::{consistency::stale, parse};
-use chancery_wire::v1::{self, credential::Credential};
+use chancery_wire::api::{self, credential::Credential};
 use tonic::Status;
 
 use super::{
@@ -33,9 +33,9 @@ const TOKEN_PIECES: usize = PermitBudget::PIECES / 8;
 pub(super) async fn check_batch(
     checker: &Checker,
     caller: &Caller,
-    message: v1::CheckStreamRequest,
+    message: api::CheckStreamRequest,
     pace: &mut StreamPacer,
-) -> Result<v1::CheckedBatch, Status> {
+) -> Result<api::CheckedBatch, Status> {
     caller.hear()?;
     let count = message.credentials.len();
     if count == 0 || count > MAX_CREDENTIALS {
@@ -51,7 +51,7 @@ pub(super) async fn check_batch(
             .await?;
     }
     let expected = checker.expectations(None)?;
-    let is_token = |it: &v1::Credential| matches!(it.credential, Some(Credential::Token(_)));
+    let is_token = |it: &api::Credential| matches!(it.credential, Some(Credential::Token(_)));
     let each = if message.credentials.iter().any(is_token) {
         TOKEN_PIECES
     } else {
@@ -192,7 +192,7 @@ impl ParsedCredential {
     fn read(
         checker: &Checker,
         caller: &Caller,
-        credential: v1::Credential,
+        credential: api::Credential,
         set_aside: impl FnOnce(String, Audience),
     ) -> Result<Self, Status> {
         match parse::required("credential", credential.credential)? {
@@ -242,7 +242,7 @@ impl ParsedCredential {
     }
 }
 
-fn batch_message(checker: &Checker, verdicts: Vec<Judged<'_>>) -> v1::CheckedBatch {
+fn batch_message(checker: &Checker, verdicts: Vec<Judged<'_>>) -> api::CheckedBatch {
     let count = |is: fn(&Judged<'_>) -> bool| verdicts.iter().filter(|it| is(it)).count();
     count_checks(
         count(|judged| matches!(judged, Ok(Verdict::Valid(..)))),
@@ -266,7 +266,7 @@ fn batch_message(checker: &Checker, verdicts: Vec<Judged<'_>>) -> v1::CheckedBat
             (checker.replica.consensus.view().revision(), age_ms)
         }
     };
-    v1::CheckedBatch {
+    api::CheckedBatch {
         results,
         consistency_token: checker.replica.token_for(revision),
         age_ms,
@@ -281,20 +281,20 @@ fn weaker(one: Option<Standing>, other: Standing) -> Standing {
     })
 }
 
-fn result(judged: Judged<'_>) -> v1::Checked {
-    let refused = |status: &Status| v1::Checked {
+fn result(judged: Judged<'_>) -> api::Checked {
+    let refused = |status: &Status| api::Checked {
         refusal: Some(refusal(status)),
-        ..v1::Checked::default()
+        ..api::Checked::default()
     };
     match judged {
-        Ok(Verdict::Valid((), _)) => v1::Checked {
+        Ok(Verdict::Valid((), _)) => api::Checked {
             in_force: true,
-            ..v1::Checked::default()
+            ..api::Checked::default()
         },
-        Ok(Verdict::Refused(reason)) => v1::Checked {
+        Ok(Verdict::Refused(reason)) => api::Checked {
             reason: reason.code().to_owned(),
             message: reason.to_string(),
-            ..v1::Checked::default()
+            ..api::Checked::default()
         },
         Err(status) => refused(status),
         // `Behind` was replaced before, and no other verdict means that the credential is valid.

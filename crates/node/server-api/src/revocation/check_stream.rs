@@ -18,7 +18,7 @@ use chancery_server_listener::{
     scheduler::PermitBudget,
     spawn_abort_on_drop::spawn_abort_on_drop,
 };
-use chancery_wire::v1::{self, check_stream_response::Outcome};
+use chancery_wire::api::{self, check_stream_response::Outcome};
 use futures::{Stream, StreamExt, stream};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
@@ -26,7 +26,7 @@ use tonic::{Status, Streaming};
 use super::{batch, checker::Checker};
 use crate::stream_refusal::refusal;
 
-type Answer = Result<v1::CheckStreamResponse, Status>;
+type Answer = Result<api::CheckStreamResponse, Status>;
 
 const CHECK_STREAM: &str = "/chancery.v1.RevocationService/CheckStream";
 
@@ -37,7 +37,7 @@ const READY_BATCHES: usize = 32;
 pub(crate) fn answers(
     checker: Arc<Checker>,
     caller: Caller,
-    requests: Streaming<v1::CheckStreamRequest>,
+    requests: Streaming<api::CheckStreamRequest>,
 ) -> impl Stream<Item = Answer> + Send {
     let (out, sent) = mpsc::channel(1);
     let pace = StreamPacer {
@@ -61,7 +61,7 @@ pub(crate) fn answers(
 async fn answer_all(
     checker: &Checker,
     caller: &Caller,
-    requests: Streaming<v1::CheckStreamRequest>,
+    requests: Streaming<api::CheckStreamRequest>,
     mut pace: StreamPacer,
 ) {
     let mut requests = requests.ready_chunks(READY_BATCHES);
@@ -92,7 +92,7 @@ async fn answer_all(
 async fn answer(
     checker: &Checker,
     caller: &Caller,
-    message: v1::CheckStreamRequest,
+    message: api::CheckStreamRequest,
     pace: &mut StreamPacer,
 ) -> Answer {
     caller.check_still_authorized()?;
@@ -104,7 +104,7 @@ async fn answer(
             Outcome::Refusal(refusal(&status))
         }
     };
-    Ok(v1::CheckStreamResponse {
+    Ok(api::CheckStreamResponse {
         sequence,
         outcome: Some(outcome),
     })
@@ -153,12 +153,12 @@ mod tests {
             out,
         };
         pace.acquire_permit(1).await;
-        pace.answered.push(Ok(v1::CheckStreamResponse::default()));
+        pace.answered.push(Ok(api::CheckStreamResponse::default()));
         pace.acquire_permit(1).await;
         assert!(sent.try_recv().is_err(), "its turn still lasts");
         pace.acquire_permit(PermitBudget::PIECES).await;
         assert_eq!(sent.try_recv().unwrap().len(), 1, "it waits for a turn");
-        pace.answered.push(Ok(v1::CheckStreamResponse::default()));
+        pace.answered.push(Ok(api::CheckStreamResponse::default()));
         pace.pause().await;
         assert_eq!(sent.try_recv().unwrap().len(), 1);
         pace.budget.acquire(1).await;

@@ -14,7 +14,7 @@ use chancery_server_listener::{
     scheduler::FairScheduler,
 };
 use chancery_server_replica::{Replica, consistency::stale, parse};
-use chancery_wire::v1;
+use chancery_wire::api;
 use tonic::{Code, Status};
 
 use super::check_metrics::count_checks;
@@ -225,7 +225,7 @@ pub(super) fn alarm(behind: Behind) {
     }
 }
 
-pub(crate) fn claims(claims: &Claims, key_id: String) -> v1::TokenClaims {
+pub(crate) fn claims(claims: &Claims, key_id: String) -> api::TokenClaims {
     // Every field is named, so that a new one does not compile until the API has it.
     let Restrictions {
         key,
@@ -235,7 +235,7 @@ pub(crate) fn claims(claims: &Claims, key_id: String) -> v1::TokenClaims {
         transaction,
         svid,
     } = claims.restrictions();
-    v1::TokenClaims {
+    api::TokenClaims {
         issuer: claims.iss.clone(),
         subject: claims.sub.to_string(),
         audience: claims.aud.to_string(),

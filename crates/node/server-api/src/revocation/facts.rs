@@ -3,7 +3,7 @@
 use chancery_credential::{GrantSetName, KeyId, OwnerName, Revision, SpiffeId, TokenId};
 use chancery_revocation::Facts;
 use chancery_server_replica::parse;
-use chancery_wire::v1;
+use chancery_wire::api;
 use tonic::Status;
 
 /// The maximum number of owners, grant sets, ancestors and actors of a token, each.
@@ -24,7 +24,7 @@ pub(crate) struct StatedFacts {
 }
 
 impl StatedFacts {
-    pub(crate) fn parse(message: &v1::TokenFacts) -> Result<Self, Status> {
+    pub(crate) fn parse(message: &api::TokenFacts) -> Result<Self, Status> {
         let mut agents =
             parse::short_list("facts.agents", &message.agents, 1 + MAX_NAMES)?.into_iter();
         let subject = agents.next().ok_or_else(|| {

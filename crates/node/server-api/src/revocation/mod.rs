@@ -28,7 +28,7 @@ use chancery_server_replica::{
     feed::{RevocationFeed, watch},
     parse,
 };
-use chancery_wire::v1::{
+use chancery_wire::api::{
     self, check_request, revocation_service_server::RevocationService, revoke_request,
 };
 use futures::Stream;
@@ -55,8 +55,8 @@ pub(crate) struct Revocations {
 impl RevocationService for Revocations {
     async fn revoke(
         &self,
-        request: Request<v1::RevokeRequest>,
-    ) -> Result<Response<v1::RevokeResponse>, Status> {
+        request: Request<api::RevokeRequest>,
+    ) -> Result<Response<api::RevokeResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let credential = parse::required("credential", message.credential.clone())?;
@@ -86,7 +86,7 @@ impl RevocationService for Revocations {
             _ => (String::new(), None),
         };
         let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(v1::RevokeResponse {
+        Ok(Response::new(api::RevokeResponse {
             committed: Some(self.replica.committed(&done)),
             token_id,
             issuer: by_id.and_then(|number| self.issuer(number)),
@@ -95,8 +95,8 @@ impl RevocationService for Revocations {
 
     async fn revoke_held(
         &self,
-        request: Request<v1::RevokeHeldRequest>,
-    ) -> Result<Response<v1::RevokeHeldResponse>, Status> {
+        request: Request<api::RevokeHeldRequest>,
+    ) -> Result<Response<api::RevokeHeldResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let subject: Subject = parse::subject(message.subject.clone())?;
@@ -104,7 +104,7 @@ impl RevocationService for Revocations {
             .replica
             .command(&caller, meta, Command::RevokeTokens(subject))
             .await?;
-        Ok(Response::new(v1::RevokeHeldResponse {
+        Ok(Response::new(api::RevokeHeldResponse {
             committed: Some(self.replica.committed(&done)),
             may_mint_anew: matches!(done.answer, Answer::MayMintAnew(true)),
         }))
@@ -112,8 +112,8 @@ impl RevocationService for Revocations {
 
     async fn check(
         &self,
-        request: Request<v1::CheckRequest>,
-    ) -> Result<Response<v1::CheckResponse>, Status> {
+        request: Request<api::CheckRequest>,
+    ) -> Result<Response<api::CheckResponse>, Status> {
         let (caller, message) = split(request)?;
         self.replica
             .wait_for_min_revision(&message.min_revision)
@@ -129,8 +129,8 @@ impl RevocationService for Revocations {
     /// enforced. Any node can answer.
     async fn await_enforced(
         &self,
-        request: Request<v1::AwaitEnforcedRequest>,
-    ) -> Result<Response<v1::AwaitEnforcedResponse>, Status> {
+        request: Request<api::AwaitEnforcedRequest>,
+    ) -> Result<Response<api::AwaitEnforcedResponse>, Status> {
         let (caller, message) = split(request)?;
         let began = SystemClock.now().boot;
         let within =
@@ -152,7 +152,7 @@ impl RevocationService for Revocations {
             Some(unknown) => unknown,
             None => self.replica.wait_enforced(token.revision, wait, left).await,
         };
-        Ok(Response::new(v1::AwaitEnforcedResponse {
+        Ok(Response::new(api::AwaitEnforcedResponse {
             consistency_token: message.consistency_token,
             enforcement: Some(
                 self.replica
@@ -162,22 +162,22 @@ impl RevocationService for Revocations {
     }
 
     type CheckStreamStream =
-        Pin<Box<dyn Stream<Item = Result<v1::CheckStreamResponse, Status>> + Send>>;
+        Pin<Box<dyn Stream<Item = Result<api::CheckStreamResponse, Status>> + Send>>;
 
     async fn check_stream(
         &self,
-        request: Request<Streaming<v1::CheckStreamRequest>>,
+        request: Request<Streaming<api::CheckStreamRequest>>,
     ) -> Result<Response<Self::CheckStreamStream>, Status> {
         let (caller, requests) = split(request)?;
         let answers = check_stream::answers(self.checker.clone(), caller, requests);
         Ok(Response::new(Box::pin(answers)))
     }
 
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<v1::WatchResponse, Status>> + Send>>;
+    type WatchStream = Pin<Box<dyn Stream<Item = Result<api::WatchResponse, Status>> + Send>>;
 
     async fn watch(
         &self,
-        request: Request<Streaming<v1::WatchRequest>>,
+        request: Request<Streaming<api::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let (caller, requests) = split(request)?;
         let responses = self.feed.watch(&caller.identity, requests).await?;
@@ -186,14 +186,14 @@ impl RevocationService for Revocations {
 
     async fn list_changes(
         &self,
-        request: Request<v1::ListChangesRequest>,
-    ) -> Result<Response<v1::ListChangesResponse>, Status> {
+        request: Request<api::ListChangesRequest>,
+    ) -> Result<Response<api::ListChangesResponse>, Status> {
         let (caller, message) = split(request)?;
         let page = self
             .feed
             .changes(&caller.identity, &message.since, PAGE_BYTES)
             .await?;
-        Ok(Response::new(v1::ListChangesResponse {
+        Ok(Response::new(api::ListChangesResponse {
             resync: page.resync,
             changes: page.changes.iter().map(watch::change).collect(),
             next: page.next,
@@ -234,12 +234,12 @@ impl Revocations {
     }
 
     /// Describes the signing key `number` for a revocation response; `None` if unknown or expired.
-    fn issuer(&self, number: IssuerNumber) -> Option<v1::TokenIssuer> {
+    fn issuer(&self, number: IssuerNumber) -> Option<api::TokenIssuer> {
         let now = SystemClock.now().wall;
         self.replica.consensus.read_state(|state| {
             let issuer = state.issuer(number)?;
             let node = state.node(issuer.node);
-            Some(v1::TokenIssuer {
+            Some(api::TokenIssuer {
                 number: number.0,
                 node: issuer.node.0,
                 node_name: node.map_or_else(String::new, |node| node.name.to_string()),
@@ -270,20 +270,20 @@ impl Revocations {
         })
     }
 
-    async fn check_facts(&self, message: &v1::TokenFacts) -> Result<Checked, Status> {
+    async fn check_facts(&self, message: &api::TokenFacts) -> Result<Checked, Status> {
         let stated = StatedFacts::parse(message)?;
         self.checker.judge_facts(&stated.facts()).await
     }
 
-    fn checked(&self, judgement: Checked) -> v1::CheckResponse {
+    fn checked(&self, judgement: Checked) -> api::CheckResponse {
         match judgement {
-            CheckOutcome::Valid(_, standing) => v1::CheckResponse {
+            CheckOutcome::Valid(_, standing) => api::CheckResponse {
                 in_force: true,
                 consistency_token: self.replica.token_for(standing.revision),
                 age_ms: u64::try_from(standing.age.as_millis()).unwrap_or(u64::MAX),
-                ..v1::CheckResponse::default()
+                ..api::CheckResponse::default()
             },
-            CheckOutcome::Refused(reason, message) => v1::CheckResponse {
+            CheckOutcome::Refused(reason, message) => api::CheckResponse {
                 in_force: false,
                 reason: reason.to_owned(),
                 message,

@@ -7,7 +7,7 @@ use chancery_server_federation::identity_providers::{MAY_ACT, ProviderToken, Pur
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_minting::tokens::{Delegator, SignedIn, TokenRequest};
 use chancery_server_replica::{command::rejected, parse};
-use chancery_wire::v1;
+use chancery_wire::api;
 use tonic::{Code, Status};
 
 use super::{
@@ -41,8 +41,8 @@ impl Tokens {
     pub(super) async fn exchange_one(
         &self,
         caller: &Caller,
-        message: v1::ExchangeRequest,
-    ) -> Result<v1::MintResponse, Status> {
+        message: api::ExchangeRequest,
+    ) -> Result<api::MintResponse, Status> {
         let mut request = parse::required("request", message.request)?;
         requester(caller, &request.agent)?;
         self.0
@@ -68,7 +68,7 @@ impl Tokens {
         token: &str,
         proof: Option<&str>,
         wanted: impl FnOnce(SubjectDefaults) -> Result<TokenRequest, Status>,
-    ) -> Result<v1::MintResponse, Status> {
+    ) -> Result<api::MintResponse, Status> {
         let requester = requester(caller, "")?;
         let Ok(unverified) = UnverifiedToken::parse(token) else {
             let shown = self.0.provider_tokens.shown(token, Purpose::Delegation);

@@ -30,8 +30,8 @@ use chancery_server_listener::{
 use chancery_server_minting::tokens::{Delegator, MintError, Minter, Requester, TokenRequest};
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::{
+    api::{self, token_service_server::TokenService},
     headers, reasons,
-    v1::{self, token_service_server::TokenService},
 };
 use futures::Stream;
 use metrics::{Counter, counter};
@@ -66,7 +66,7 @@ pub(crate) struct TokenContext {
 
 /// A mint response that may have to wait until its record is synced.
 struct Signed {
-    response: v1::MintResponse,
+    response: api::MintResponse,
     is_listed: bool,
 }
 
@@ -82,19 +82,19 @@ async fn synced_in_time(minter: &Minter<SystemClock>, caller: &Caller) -> Result
 impl TokenService for Tokens {
     async fn mint(
         &self,
-        request: Request<v1::MintRequest>,
-    ) -> Result<Response<v1::MintResponse>, Status> {
+        request: Request<api::MintRequest>,
+    ) -> Result<Response<api::MintResponse>, Status> {
         let is_prefetch = request.metadata().contains_key(headers::PREFETCH);
         let (caller, message) = split(request)?;
         counted(self.mint_one(&caller, message, is_prefetch).await).map(Response::new)
     }
 
     type MintStreamStream =
-        Pin<Box<dyn Stream<Item = Result<v1::MintStreamResponse, Status>> + Send>>;
+        Pin<Box<dyn Stream<Item = Result<api::MintStreamResponse, Status>> + Send>>;
 
     async fn mint_stream(
         &self,
-        request: Request<Streaming<v1::MintStreamRequest>>,
+        request: Request<Streaming<api::MintStreamRequest>>,
     ) -> Result<Response<Self::MintStreamStream>, Status> {
         let (caller, requests) = split(request)?;
         let answers = self.clone().serve_stream(caller, requests);
@@ -103,31 +103,31 @@ impl TokenService for Tokens {
 
     async fn exchange(
         &self,
-        request: Request<v1::ExchangeRequest>,
-    ) -> Result<Response<v1::MintResponse>, Status> {
+        request: Request<api::ExchangeRequest>,
+    ) -> Result<Response<api::MintResponse>, Status> {
         let (caller, message) = split(request)?;
         counted(self.exchange_one(&caller, message).await).map(Response::new)
     }
 
     async fn nonce(
         &self,
-        _: Request<v1::NonceRequest>,
-    ) -> Result<Response<v1::NonceResponse>, Status> {
+        _: Request<api::NonceRequest>,
+    ) -> Result<Response<api::NonceResponse>, Status> {
         dpop::nonce(&self.0.replica, &self.0.minter.signer).map(Response::new)
     }
 
     async fn redeem(
         &self,
-        request: Request<v1::RedeemRequest>,
-    ) -> Result<Response<v1::VerifyResponse>, Status> {
+        request: Request<api::RedeemRequest>,
+    ) -> Result<Response<api::VerifyResponse>, Status> {
         let (caller, message) = split(request)?;
         self.redeem_one(&caller, message).await.map(Response::new)
     }
 
     async fn verify(
         &self,
-        request: Request<v1::VerifyRequest>,
-    ) -> Result<Response<v1::VerifyResponse>, Status> {
+        request: Request<api::VerifyRequest>,
+    ) -> Result<Response<api::VerifyResponse>, Status> {
         let (caller, message) = split(request)?;
         let audience: Audience = parse::field("audience", &message.audience)?;
         self.0.checker.may_check(&caller, &audience).await?;
@@ -159,9 +159,9 @@ impl Tokens {
     async fn mint_one(
         &self,
         caller: &Caller,
-        message: v1::MintRequest,
+        message: api::MintRequest,
         is_prefetch: bool,
-    ) -> Result<v1::MintResponse, Status> {
+    ) -> Result<api::MintResponse, Status> {
         let requester = Requester {
             is_prefetch,
             ..requester(caller, &message.agent)?
@@ -180,7 +180,7 @@ impl Tokens {
         &self,
         caller: &Caller,
         wanted: &TokenRequest,
-    ) -> Result<v1::MintResponse, Status> {
+    ) -> Result<api::MintResponse, Status> {
         let requester = requester(caller, "")?;
         counted(self.mint_with_permit(caller, requester, wanted, None).await)
     }
@@ -193,7 +193,7 @@ impl Tokens {
         requester: Requester<'_>,
         wanted: &TokenRequest,
         delegator: Option<Delegator<'_>>,
-    ) -> Result<v1::MintResponse, Status> {
+    ) -> Result<api::MintResponse, Status> {
         let turn = self
             .0
             .scheduler
@@ -245,7 +245,7 @@ impl Tokens {
             .minter
             .mint_for(requester, wanted, delegator)
             .map_err(|error| self.mint_refusal(&error))?;
-        let response = v1::MintResponse {
+        let response = api::MintResponse {
             token: minted.token,
             expires_at: minted.expires_at,
             expires_in: u32::try_from(minted.expires_in).unwrap_or(u32::MAX),
@@ -262,29 +262,29 @@ impl Tokens {
     pub(crate) fn verified(
         &self,
         judgement: checker::CheckOutcome<Arc<SignedToken>>,
-    ) -> v1::VerifyResponse {
+    ) -> api::VerifyResponse {
         let current = self.0.replica.consensus.view().revision();
         match judgement {
-            checker::CheckOutcome::Valid(token, standing) => v1::VerifyResponse {
-                verdict: v1::verify_response::Verdict::Valid.into(),
+            checker::CheckOutcome::Valid(token, standing) => api::VerifyResponse {
+                verdict: api::verify_response::Verdict::Valid.into(),
                 claims: Some(checker::claims(token.claims(), token.key_id().to_string())),
                 consistency_token: self.0.replica.token_for(standing.revision),
                 age_ms: u64::try_from(standing.age.as_millis()).unwrap_or(u64::MAX),
-                ..v1::VerifyResponse::default()
+                ..api::VerifyResponse::default()
             },
-            checker::CheckOutcome::Refused(reason, message) => v1::VerifyResponse {
-                verdict: v1::verify_response::Verdict::Refused.into(),
+            checker::CheckOutcome::Refused(reason, message) => api::VerifyResponse {
+                verdict: api::verify_response::Verdict::Refused.into(),
                 reason: reason.to_owned(),
                 message,
                 consistency_token: self.0.replica.token_for(current),
                 age_ms: self.0.replica.age_ms().unwrap_or(u64::MAX),
-                ..v1::VerifyResponse::default()
+                ..api::VerifyResponse::default()
             },
         }
     }
 }
 
-fn counted(minted: Result<v1::MintResponse, Status>) -> Result<v1::MintResponse, Status> {
+fn counted(minted: Result<api::MintResponse, Status>) -> Result<api::MintResponse, Status> {
     match &minted {
         Ok(_) => MINTS.increment(1),
         Err(status) => count_refusal(status),

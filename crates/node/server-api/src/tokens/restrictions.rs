@@ -2,14 +2,17 @@
 
 use chancery_credential::{ArgumentLimit, ArgumentValues, ToolCalls, Transaction};
 use chancery_server_replica::parse;
-use chancery_wire::v1;
+use chancery_wire::api;
 use tonic::Status;
 
 /// Reads the tool calls in the field `name`.
-pub(crate) fn tool_calls(name: &str, messages: &[v1::ToolCalls]) -> Result<Vec<ToolCalls>, Status> {
-    let read = |(position, message): (usize, &v1::ToolCalls)| {
+pub(crate) fn tool_calls(
+    name: &str,
+    messages: &[api::ToolCalls],
+) -> Result<Vec<ToolCalls>, Status> {
+    let read = |(position, message): (usize, &api::ToolCalls)| {
         let at = |field: &str| format!("{name}[{position}].{field}");
-        let has_both = |limit: &v1::ArgumentLimit| {
+        let has_both = |limit: &api::ArgumentLimit| {
             !limit.one_of.is_empty() && (limit.minimum, limit.maximum) != (0, 0)
         };
         if message.arguments.iter().any(has_both) {
@@ -38,7 +41,7 @@ pub(crate) fn tool_calls(name: &str, messages: &[v1::ToolCalls]) -> Result<Vec<T
     messages.iter().enumerate().map(read).collect()
 }
 
-fn argument(message: &v1::ArgumentLimit) -> ArgumentLimit {
+fn argument(message: &api::ArgumentLimit) -> ArgumentLimit {
     ArgumentLimit {
         name: message.name.clone(),
         values: match &*message.one_of {
@@ -48,7 +51,7 @@ fn argument(message: &v1::ArgumentLimit) -> ArgumentLimit {
     }
 }
 
-pub(crate) fn tool_calls_message(calls: &ToolCalls) -> v1::ToolCalls {
+pub(crate) fn tool_calls_message(calls: &ToolCalls) -> api::ToolCalls {
     let ToolCalls {
         tool,
         actions,
@@ -60,14 +63,14 @@ pub(crate) fn tool_calls_message(calls: &ToolCalls) -> v1::ToolCalls {
             ArgumentValues::OneOf(values) => (values.clone(), 0, 0),
             ArgumentValues::Between(least, most) => (Vec::new(), *least, *most),
         };
-        v1::ArgumentLimit {
+        api::ArgumentLimit {
             name: limit.name.clone(),
             one_of,
             minimum,
             maximum,
         }
     };
-    v1::ToolCalls {
+    api::ToolCalls {
         tool: tool.to_string(),
         actions: actions.iter().map(ToString::to_string).collect(),
         locations: locations.iter().map(ToString::to_string).collect(),
@@ -77,7 +80,7 @@ pub(crate) fn tool_calls_message(calls: &ToolCalls) -> v1::ToolCalls {
 
 /// Parses the method, target and body hash that a transaction token is bound to. `name` is the
 /// field's name for errors.
-pub(crate) fn transaction(name: &str, message: v1::Transaction) -> Result<Transaction, Status> {
+pub(crate) fn transaction(name: &str, message: api::Transaction) -> Result<Transaction, Status> {
     let body = <[u8; 32]>::try_from(&*message.body_sha256);
     let transaction = Transaction {
         method: message.method,
@@ -95,8 +98,8 @@ pub(crate) fn transaction(name: &str, message: v1::Transaction) -> Result<Transa
     Ok(transaction)
 }
 
-pub(crate) fn transaction_message(transaction: &Transaction) -> v1::Transaction {
-    v1::Transaction {
+pub(crate) fn transaction_message(transaction: &Transaction) -> api::Transaction {
+    api::Transaction {
         method: transaction.method.clone(),
         target: transaction.target.clone(),
         body_sha256: transaction.body_sha256.to_vec(),

@@ -147,7 +147,7 @@ impl Files {
 
     /// Reads the encrypted copies of the private key with the id `key`.
     pub(super) fn read(&self, key: KeyId) -> Vec<Sealed> {
-        let text = chancery_admission::read_private(&self.path(key));
+        let text = chancery_files::read_secret(&self.path(key));
         text.map(|text| parse(&text)).unwrap_or_default()
     }
 

@@ -81,6 +81,7 @@ fn create_with(node: &mut MinterFixture, provider: Option<Provider>) {
             placeholder_prefix: String::new(),
             base_url_variable: String::new(),
             base_url_path: String::new(),
+            api_kind: None,
             provider,
         },
         secret,

@@ -9,7 +9,7 @@ use chancery_server_listener::{
     caller::{Identity, QuotaKey, refuse},
     spawn_abort_on_drop::spawn_abort_on_drop,
 };
-use chancery_wire::v1;
+use chancery_wire::api;
 use futures::{Stream, StreamExt, stream};
 use tonic::{Code, Status, Streaming};
 
@@ -29,7 +29,7 @@ impl RevocationFeed {
     pub async fn watch(
         self: &Arc<Self>,
         watcher: &Identity,
-        mut requests: Streaming<v1::WatchRequest>,
+        mut requests: Streaming<api::WatchRequest>,
     ) -> Result<Responses, Status> {
         let first = first(&mut requests).await?;
         check_max_age(self, first.max_age_ms)?;
@@ -39,7 +39,7 @@ impl RevocationFeed {
 }
 
 /// The message that a watch begins with.
-async fn first(requests: &mut Streaming<v1::WatchRequest>) -> Result<v1::WatchRequest, Status> {
+async fn first(requests: &mut Streaming<api::WatchRequest>) -> Result<api::WatchRequest, Status> {
     let first = parse::required("max_age_ms, since", requests.message().await?)?;
     match first.ping {
         None => Ok(first),
@@ -87,7 +87,7 @@ async fn since(context: &RevocationFeed, text: &str) -> Result<Option<Revision>,
     Ok(Some(token.revision))
 }
 
-type Responses = Pin<Box<dyn Stream<Item = Result<v1::WatchResponse, Status>> + Send>>;
+type Responses = Pin<Box<dyn Stream<Item = Result<api::WatchResponse, Status>> + Send>>;
 
 /// Everything that a watcher is sent: the terms that apply to it; then what it missed, if those
 /// changes are still kept, or else a snapshot; then every change, and the answers to its pings. A
@@ -98,7 +98,7 @@ fn responses(
     watcher: &Identity,
     max_age_ms: u64,
     since: Option<Revision>,
-    requests: Streaming<v1::WatchRequest>,
+    requests: Streaming<api::WatchRequest>,
 ) -> Result<Responses, Status> {
     let kept = since.filter(|since| context.recent.after(*since, *since, 0).is_some());
     let ((), current) = context.replica.read(|| ())?;
@@ -198,14 +198,14 @@ fn resync() -> Status {
     )
 }
 
-fn response(context: &RevocationFeed, update: Update) -> v1::WatchResponse {
-    use v1::watch_response::Event;
+fn response(context: &RevocationFeed, update: Update) -> api::WatchResponse {
+    use api::watch_response::Event;
     let event = match update {
-        Update::SnapshotPart(changes) => Event::Snapshot(v1::ViewSnapshot {
+        Update::SnapshotPart(changes) => Event::Snapshot(api::ViewSnapshot {
             changes: changes.iter().map(change).collect(),
-            ..v1::ViewSnapshot::default()
+            ..api::ViewSnapshot::default()
         }),
-        Update::SnapshotEnd(revision) => Event::Snapshot(v1::ViewSnapshot {
+        Update::SnapshotEnd(revision) => Event::Snapshot(api::ViewSnapshot {
             changes: Vec::new(),
             last: true,
             revision: revision.0,
@@ -215,7 +215,7 @@ fn response(context: &RevocationFeed, update: Update) -> v1::WatchResponse {
             previous,
             revision,
             changes,
-        } => Event::Delta(v1::ViewDelta {
+        } => Event::Delta(api::ViewDelta {
             previous: previous.0,
             revision: revision.0,
             changes: changes.iter().map(change).collect(),
@@ -223,14 +223,14 @@ fn response(context: &RevocationFeed, update: Update) -> v1::WatchResponse {
         }),
         Update::Event(event) => event,
     };
-    v1::WatchResponse {
+    api::WatchResponse {
         event: Some(event),
         policy: Some(context.subscriptions.policy_revisions()),
     }
 }
 
-pub fn change(change: &Change) -> v1::ViewChange {
-    use v1::view_change::Change as Wire;
+pub fn change(change: &Change) -> api::ViewChange {
+    use api::view_change::Change as Wire;
     let wire = match change {
         Change::IssuerOpened {
             number,
@@ -238,7 +238,7 @@ pub fn change(change: &Change) -> v1::ViewChange {
             epoch,
             opened_at,
             keys,
-        } => Wire::IssuerOpened(v1::IssuerOpened {
+        } => Wire::IssuerOpened(api::IssuerOpened {
             number: number.0,
             node: node.0,
             epoch: epoch.0,
@@ -248,13 +248,13 @@ pub fn change(change: &Change) -> v1::ViewChange {
                 .p256
                 .map_or_else(Vec::new, |key| key.as_bytes().to_vec()),
         }),
-        Change::IssuerRetired { number, retired_at } => Wire::IssuerRetired(v1::IssuerRetired {
+        Change::IssuerRetired { number, retired_at } => Wire::IssuerRetired(api::IssuerRetired {
             number: number.0,
             retired_at: retired_at.0,
         }),
         Change::IssuerExpired(number) => Wire::IssuerExpired(number.0),
         Change::IssuerRevoked(number) => Wire::IssuerRevoked(number.0),
-        Change::Watermark { subject, revision } => Wire::Watermark(v1::Watermark {
+        Change::Watermark { subject, revision } => Wire::Watermark(api::Watermark {
             subject: Some(wire_subject(subject)),
             revision: revision.0,
         }),
@@ -262,12 +262,12 @@ pub fn change(change: &Change) -> v1::ViewChange {
         Change::Floor(revision) => Wire::Floor(revision.0),
         Change::Time(seconds) => Wire::Time(*seconds),
     };
-    v1::ViewChange { change: Some(wire) }
+    api::ViewChange { change: Some(wire) }
 }
 
-pub fn wire_subject(subject: &Subject) -> v1::Subject {
-    use v1::subject::Subject as Wire;
-    v1::Subject {
+pub fn wire_subject(subject: &Subject) -> api::Subject {
+    use api::subject::Subject as Wire;
+    api::Subject {
         subject: Some(match subject {
             Subject::Agent(id) => Wire::Agent(id.to_string()),
             Subject::Owner(name) => Wire::Owner(name.to_string()),

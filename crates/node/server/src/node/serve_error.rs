@@ -4,6 +4,7 @@ use std::io;
 
 use chancery_admission::AdmissionError;
 use chancery_consensus::StartError;
+use chancery_files::FileError;
 use chancery_records::RecordsError;
 use chancery_server_api::ReflectionError;
 use chancery_server_listener::tls;
@@ -75,7 +76,7 @@ pub enum ServeError {
 impl From<CheckpointKeyError> for ServeError {
     fn from(error: CheckpointKeyError) -> Self {
         match error {
-            CheckpointKeyError::File(error) => Self::Admission(error),
+            CheckpointKeyError::File(error) => Self::Admission(error.into()),
             CheckpointKeyError::System { what, source } => Self::System { what, source },
             CheckpointKeyError::Invalid(_) => Self::CheckpointKey(error),
         }
@@ -88,7 +89,9 @@ impl ServeError {
     #[must_use]
     pub fn is_final(&self) -> bool {
         match self {
-            Self::Admission(AdmissionError::Read { .. } | AdmissionError::Write { .. }) => false,
+            Self::Admission(AdmissionError::File(
+                FileError::Read { .. } | FileError::Write { .. },
+            )) => false,
             Self::Admission(AdmissionError::Storage(error)) | Self::Start(error) => is_final(error),
             Self::Config(_)
             | Self::Admission(_)

@@ -2,7 +2,7 @@
 
 pub mod syntax;
 
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 
 use crate::{Failure, is_unsupported, pages, write::WriteRequest};
 
@@ -11,8 +11,8 @@ const PAGE: u32 = 1_000;
 /// Lists all matching budgets. The list is empty if the node's release predates budgets.
 pub async fn list_budgets(
     client: &Client,
-    mut request: v1::ListBudgetsRequest,
-) -> Result<Vec<v1::BudgetStatus>, Failure> {
+    mut request: api::ListBudgetsRequest,
+) -> Result<Vec<api::BudgetStatus>, Failure> {
     request.page_size = PAGE;
     let mut budgets = Vec::new();
     match pages::for_each(client, request, |budget| budgets.push(budget)).await {
@@ -25,18 +25,27 @@ pub async fn list_budgets(
 pub async fn send_budget(
     client: &Client,
     write: &WriteRequest,
-    key: v1::BudgetKey,
+    key: api::BudgetKey,
     limit: Option<u64>,
-) -> Result<v1::Committed, Failure> {
+) -> Result<api::Committed, Failure> {
     let (meta, key) = (write.meta(), Some(key));
     let committed = match limit {
         Some(limit) => {
-            let request = v1::PutBudgetRequest { meta, key, limit };
-            write.send(client.put_budget(request)).await?.committed
+            let request = api::PutBudgetRequest {
+                meta,
+                key,
+                limit,
+                ..Default::default()
+            };
+            write.send(client.send(request)).await?.committed
         }
         None => {
-            let request = v1::RemoveBudgetRequest { meta, key };
-            write.send(client.remove_budget(request)).await?.committed
+            let request = api::RemoveBudgetRequest {
+                meta,
+                key,
+                ..Default::default()
+            };
+            write.send(client.send(request)).await?.committed
         }
     };
     committed.ok_or_else(|| Failure::unexpected("commitment"))

@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use chancery_budget::{ALL_CONNECTIONS, DOLLAR, Unit};
-use chancery_client::v1::{self, BudgetPeriod, budget_key::Subject};
+use chancery_client::api::{self, BudgetPeriod, budget_key::Subject};
 
 const MAX_LIMIT: u64 = 1_000_000_000_000_000;
 
@@ -61,15 +61,15 @@ pub struct Measure {
 }
 
 impl Measure {
-    pub fn of(key: &v1::BudgetKey) -> Self {
+    pub fn of(key: &api::BudgetKey) -> Self {
         Self {
             unit: Unit::of(key),
             period: key.period(),
         }
     }
 
-    pub fn key(self, subject: Subject, connection: &str) -> v1::BudgetKey {
-        v1::BudgetKey {
+    pub fn key(self, subject: Subject, connection: &str) -> api::BudgetKey {
+        api::BudgetKey {
             connection: connection.to_owned(),
             subject: Some(subject),
             unit: self.unit.number(),
@@ -135,7 +135,7 @@ impl fmt::Display for Measure {
 }
 
 /// Formats a budget's subject as `agent:ID` or `owner:NAME`.
-pub fn subject_of(key: &v1::BudgetKey) -> String {
+pub fn subject_of(key: &api::BudgetKey) -> String {
     match &key.subject {
         Some(Subject::Agent(id)) => format!("agent:{id}"),
         Some(Subject::Owner(name)) => format!("owner:{name}"),
@@ -144,7 +144,7 @@ pub fn subject_of(key: &v1::BudgetKey) -> String {
 }
 
 /// A unique name for a budget, such as `owner:research openai tokens/month`.
-pub fn describe(key: &v1::BudgetKey) -> String {
+pub fn describe(key: &api::BudgetKey) -> String {
     format!(
         "{} {} {}",
         subject_of(key),

@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use chancery_client::{
     Client,
-    v1::{self, AccountState},
+    api::{self, AccountState},
 };
 pub use chancery_connection::account::has_account;
 use serde::Serialize;
@@ -20,12 +20,12 @@ pub async fn list(
     client: &Client,
     connection: &str,
     min_revision: &str,
-) -> Result<v1::ListAccountsResponse, Failure> {
-    let mut request = v1::ListAccountsRequest::default();
+) -> Result<api::ListAccountsResponse, Failure> {
+    let mut request = api::ListAccountsRequest::default();
     connection.clone_into(&mut request.connection);
     min_revision.clone_into(&mut request.min_revision);
-    match client.list_accounts(request).await {
-        Err(error) if is_unsupported(&error) => Ok(v1::ListAccountsResponse::default()),
+    match client.send(request).await {
+        Err(error) if is_unsupported(&error) => Ok(api::ListAccountsResponse::default()),
         response => Ok(response?),
     }
 }

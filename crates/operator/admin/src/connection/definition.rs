@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use chancery_client::v1::{self, upstream::Credential};
+use chancery_client::api::{self, upstream::Credential};
 use chancery_connection::{
-    Authority, PLAIN_HTTP_PREFIX,
+    ApiKind, Authority, PLAIN_HTTP_PREFIX,
     account::has_account,
-    has_credential, is_plain_http,
+    api_kind, has_credential, is_plain_http,
     provider::{Kind, Settings},
-    secret_count, secret_indexes,
+    secret_count, secret_indexes, set_api_kind,
 };
 use prost::Message;
 use reqwest::header::HeaderName;
@@ -19,10 +19,13 @@ use sha2::{Digest, Sha256};
 /// The placeholder for the secret in a header template.
 const SECRET: &str = "{}";
 
-/// The fields of [`v1::ConnectionSpec`], and the sealed secret.
+/// The fields of [`api::ConnectionSpec`], and the sealed secret.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Definition {
+    /// The name of the API's kind. If it is empty, the other fields imply the kind.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub api_kind: String,
     /// The kind of provider of short-lived credentials, if there is one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub provider: String,
@@ -78,7 +81,7 @@ pub fn presets() -> Result<BTreeMap<String, Preset>, toml::de::Error> {
 impl Definition {
     /// Validates the definition and converts it to a spec. Errors never quote a header or user
     /// name, which may contain a secret by mistake.
-    pub fn spec(&self, name: &str) -> Result<v1::ConnectionSpec, String> {
+    pub fn spec(&self, name: &str) -> Result<api::ConnectionSpec, String> {
         let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
         let begins_with_letter = name.starts_with(|it: char| it.is_ascii_lowercase());
         if !begins_with_letter || name.len() > 48 || !name.bytes().all(is_allowed) {
@@ -90,7 +93,7 @@ impl Definition {
         }
         let provider = self.checked_provider()?;
         let upstreams = self.upstreams.iter().map(|it| it.message(self.no_secret));
-        let spec = v1::ConnectionSpec {
+        let mut spec = api::ConnectionSpec {
             name: name.to_owned(),
             upstreams: upstreams.collect::<Result<_, _>>()?,
             mcp_path: self.mcp_path.clone(),
@@ -100,7 +103,20 @@ impl Definition {
             base_url_variable: self.base_url_variable.clone(),
             base_url_path: self.base_url_path.clone(),
             provider,
+            api_kind: None,
         };
+        if !self.api_kind.is_empty() {
+            let kind = self
+                .api_kind
+                .parse::<ApiKind>()
+                .map_err(|why| why.to_string())?;
+            if (kind == ApiKind::Mcp) == self.mcp_path.is_empty() {
+                return Err(
+                    "the API kind must be `mcp` if there is an MCP path, and only then".to_owned(),
+                );
+            }
+            set_api_kind(&mut spec, kind);
+        }
         if spec.provider.is_some() && (self.no_secret || secret_count(&spec) > 1) {
             return Err("with a provider, each host takes exactly one credential".to_owned());
         }
@@ -117,9 +133,20 @@ impl Definition {
         Ok(spec)
     }
 
+    /// The kind that the other fields would imply with this error format.
+    pub fn kind_with(&self, error_format: &str) -> ApiKind {
+        let upstreams = self
+            .upstreams
+            .iter()
+            .flat_map(|it| it.message(self.no_secret));
+        let hosts: Vec<String> = upstreams.map(|upstream| upstream.host).collect();
+        let hosts = hosts.iter().map(String::as_str);
+        ApiKind::implied_by(&self.mcp_path, error_format, Some(&self.provider), hosts)
+    }
+
     /// Validates the provider's settings, and returns the provider, if any, with its settings
     /// sorted by name.
-    pub fn checked_provider(&self) -> Result<Option<v1::Provider>, String> {
+    pub fn checked_provider(&self) -> Result<Option<api::Provider>, String> {
         if self.provider.is_empty() {
             return match self.settings.is_empty() {
                 true => Ok(None),
@@ -127,8 +154,8 @@ impl Definition {
             };
         }
         let settings = (self.settings.clone().into_iter())
-            .map(|(name, value)| v1::ProviderSetting { name, value });
-        let provider = v1::Provider {
+            .map(|(name, value)| api::ProviderSetting { name, value });
+        let provider = api::Provider {
             kind: self.provider.clone(),
             settings: settings.collect(),
         };
@@ -140,8 +167,8 @@ impl Definition {
     pub fn set_secret(
         &mut self,
         trust_domain: &str,
-        spec: &v1::ConnectionSpec,
-        secret: &v1::SealedSecret,
+        spec: &api::ConnectionSpec,
+        secret: &api::SealedSecret,
     ) {
         let checksum = checksum(trust_domain, spec, secret);
         let ciphertext = URL_SAFE_NO_PAD.encode(&secret.ciphertext);
@@ -154,8 +181,8 @@ impl Definition {
     pub fn secret(
         &self,
         trust_domain: &str,
-        spec: &v1::ConnectionSpec,
-    ) -> Result<Option<v1::SealedSecret>, &'static str> {
+        spec: &api::ConnectionSpec,
+    ) -> Result<Option<api::SealedSecret>, &'static str> {
         if !has_secret(spec) {
             return match self.sealed_secret.is_empty() {
                 true => Ok(None),
@@ -165,7 +192,7 @@ impl Definition {
         let split = || {
             let (key_id, rest) = self.sealed_secret.split_once('.')?;
             let (checksum, ciphertext) = rest.split_once('.')?;
-            let secret = v1::SealedSecret {
+            let secret = api::SealedSecret {
                 key_id: key_id.to_owned(),
                 ciphertext: URL_SAFE_NO_PAD.decode(ciphertext).ok()?,
             };
@@ -183,17 +210,17 @@ impl Definition {
 
 /// Whether the connection needs a sealed secret. An account's tokens do not count: they are never
 /// in a file, from which `apply` could replay them.
-pub fn has_secret(spec: &v1::ConnectionSpec) -> bool {
+pub fn has_secret(spec: &api::ConnectionSpec) -> bool {
     has_credential(spec) && !uses_assertions(spec) && !has_account(spec)
 }
 
 /// Whether gateways present an assertion to the connection's provider, instead of a secret.
-pub fn uses_assertions(spec: &v1::ConnectionSpec) -> bool {
+pub fn uses_assertions(spec: &api::ConnectionSpec) -> bool {
     Kind::of(spec).is_some_and(|kind| !kind.has_secret() && kind != Kind::Account)
 }
 
 /// An unkeyed checksum of a connection's entry. It detects accidental edits, not forgery.
-fn checksum(trust_domain: &str, spec: &v1::ConnectionSpec, secret: &v1::SealedSecret) -> String {
+fn checksum(trust_domain: &str, spec: &api::ConnectionSpec, secret: &api::SealedSecret) -> String {
     let digest = Sha256::new()
         .chain_update(spec.encode_length_delimited_to_vec())
         .chain_update(secret.encode_length_delimited_to_vec())
@@ -203,7 +230,7 @@ fn checksum(trust_domain: &str, spec: &v1::ConnectionSpec, secret: &v1::SealedSe
 }
 
 impl Upstream {
-    fn message(&self, no_secret: bool) -> Result<v1::Upstream, String> {
+    fn message(&self, no_secret: bool) -> Result<api::Upstream, String> {
         let (prefix, authority) = match self.host.strip_prefix(PLAIN_HTTP_PREFIX) {
             Some(host) if host.contains(':') => (PLAIN_HTTP_PREFIX, host.parse::<Authority>()),
             Some(host) => (PLAIN_HTTP_PREFIX, format!("{host}:80").parse()),
@@ -235,7 +262,7 @@ impl Upstream {
                 ));
             }
         };
-        Ok(v1::Upstream {
+        Ok(api::Upstream {
             host: format!("{prefix}{}", authority.host()),
             port: authority.port().into(),
             credential,
@@ -243,13 +270,13 @@ impl Upstream {
     }
 }
 
-fn header(template: &str) -> Result<v1::HeaderCredential, &'static str> {
+fn header(template: &str) -> Result<api::HeaderCredential, &'static str> {
     let split = || {
         let (name, value) = template.split_once(':')?;
         let prefix = value.trim().strip_suffix(SECRET)?;
         let is_text = prefix.bytes().all(|byte| matches!(byte, b' '..=b'~'));
         let name = name.trim().parse::<HeaderName>().ok()?;
-        (is_text && !prefix.contains(SECRET)).then(|| v1::HeaderCredential {
+        (is_text && !prefix.contains(SECRET)).then(|| api::HeaderCredential {
             name: name.as_str().to_owned(),
             prefix: prefix.to_owned(),
         })
@@ -261,7 +288,7 @@ fn header(template: &str) -> Result<v1::HeaderCredential, &'static str> {
 }
 
 /// The name of the header that carries the secret, if a header does.
-pub fn header_name(upstream: &v1::Upstream) -> Option<&str> {
+pub fn header_name(upstream: &api::Upstream) -> Option<&str> {
     match &upstream.credential {
         Some(Credential::Header(header)) => Some(&header.name),
         _ => None,
@@ -269,20 +296,20 @@ pub fn header_name(upstream: &v1::Upstream) -> Option<&str> {
 }
 
 /// `host`, or `host:port` if the port is not 443. A plain HTTP server is `http://host:port`.
-pub fn host_of(upstream: &v1::Upstream) -> String {
+pub fn host_of(upstream: &api::Upstream) -> String {
     match upstream.port {
         443 if !is_plain_http(upstream) => upstream.host.clone(),
         port => format!("{}:{port}", upstream.host),
     }
 }
 
-pub fn hosts_of(spec: &v1::ConnectionSpec) -> Vec<String> {
+pub fn hosts_of(spec: &api::ConnectionSpec) -> Vec<String> {
     let first_entries = secret_indexes(spec).filter(|(_, index)| *index == 0);
     first_entries.map(|(it, _)| host_of(it)).collect()
 }
 
 /// Where the secret goes in a request.
-pub fn credential_of(upstream: &v1::Upstream) -> String {
+pub fn credential_of(upstream: &api::Upstream) -> String {
     match &upstream.credential {
         Some(Credential::Header(it)) => format!("header {}: {}{SECRET}", it.name, it.prefix),
         Some(Credential::BasicUser(user)) if user.is_empty() => format!("basic {SECRET}"),
@@ -294,10 +321,11 @@ pub fn credential_of(upstream: &v1::Upstream) -> String {
 
 /// Describes a connection for display: each host and how it receives the secret, then the non-empty
 /// settings.
-pub fn settings_of(spec: &v1::ConnectionSpec) -> Vec<String> {
+pub fn settings_of(spec: &api::ConnectionSpec) -> Vec<String> {
     let upstreams = spec.upstreams.iter();
     let upstreams = upstreams.map(|it| format!("{} ({})", host_of(it), credential_of(it)));
     let settings = [
+        ("api-kind", &api_kind(spec).to_string()),
         ("mcp-path", &spec.mcp_path),
         ("error-format", &spec.error_format),
         ("key-variables", &spec.key_variables.join(" ")),
@@ -312,7 +340,7 @@ pub fn settings_of(spec: &v1::ConnectionSpec) -> Vec<String> {
 }
 
 /// A provider with the URL that receives the secret or the assertion, and then its settings.
-fn provider_settings(provider: &v1::Provider) -> Vec<String> {
+fn provider_settings(provider: &api::Provider) -> Vec<String> {
     let kind = match Settings::parse(provider) {
         Ok(settings) => format!("provider {} at {}", provider.kind, settings.token_url()),
         Err(_) => format!("provider {}", provider.kind),
@@ -330,7 +358,7 @@ mod tests {
     fn a_connection_entry_round_trips_through_toml_and_edits_fail_its_checksum() {
         let mut entry = presets().unwrap().remove("github").unwrap().connection;
         let spec = entry.spec("github").unwrap();
-        let secret = v1::SealedSecret {
+        let secret = api::SealedSecret {
             key_id: "0123456789abcdef".to_owned(),
             ciphertext: vec![7; 60],
         };

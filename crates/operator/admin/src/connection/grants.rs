@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use chancery_client::{Client, v1};
-use chancery_connection::{AUDIENCE_PREFIX, Authority, rule_from_message};
+use chancery_client::{Client, api};
+use chancery_connection::{AUDIENCE_PREFIX, ApiKind, Authority, api_kind, rule_from_message};
 use chancery_credential::{Alternatives, ToolCalls, are_extended_rules};
 
 use super::{Registry, definition::hosts_of, delivery, operations::Catalog};
@@ -17,7 +17,7 @@ use crate::{
 const SEARCHED: u32 = 1_000;
 
 /// The name of the connection that a grant is for.
-pub fn connection_of(grant: &v1::Grant) -> Option<&str> {
+pub fn connection_of(grant: &api::Grant) -> Option<&str> {
     audience(grant).strip_prefix(AUDIENCE_PREFIX)
 }
 
@@ -26,7 +26,7 @@ pub fn connection_of(grant: &v1::Grant) -> Option<&str> {
 /// grant names a connection.
 pub async fn resolve(
     client: &Client,
-    grants: &mut [v1::Grant],
+    grants: &mut [api::Grant],
     notes: Notes,
 ) -> Result<(), Failure> {
     let registry = match grants.iter().any(|it| connection_of(it).is_some()) {
@@ -47,7 +47,7 @@ pub async fn resolve(
 /// Names the reachable gateways that would refuse the calls that these grants allow.
 pub async fn warn_of_old_gateways<'a>(
     registry: &Registry,
-    mut grants: impl Iterator<Item = &'a v1::Grant>,
+    mut grants: impl Iterator<Item = &'a api::Grant>,
     notes: Notes,
 ) {
     let needs_operations = grants.any(|grant| {
@@ -59,7 +59,7 @@ pub async fn warn_of_old_gateways<'a>(
         let spec = connection_of(grant).and_then(|name| registry.spec(name).ok());
         spec.is_some_and(|spec| {
             are_extended_rules(&rules)
-                || spec.mcp_path.is_empty() && rules.iter().any(ToolCalls::is_operation_rule)
+                || api_kind(spec) != ApiKind::Mcp && rules.iter().any(ToolCalls::is_operation_rule)
         })
     });
     if !needs_operations {
@@ -82,7 +82,7 @@ pub async fn warn_of_old_gateways<'a>(
 /// Refuses grants that cannot work with the connections of `catalog`, and warns about other ones.
 pub fn check_against<'a>(
     catalog: &Catalog,
-    grants: impl IntoIterator<Item = &'a v1::Grant>,
+    grants: impl IntoIterator<Item = &'a api::Grant>,
     notes: Notes,
 ) -> Result<(), Failure> {
     let mut unknown = BTreeSet::new();
@@ -145,13 +145,13 @@ pub fn check_against<'a>(
 }
 
 /// A warning about a literal value that probably matches no call.
-fn likely_mistake(spec: &v1::ConnectionSpec, name: &str, value: &str) -> Option<String> {
+fn likely_mistake(spec: &api::ConnectionSpec, name: &str, value: &str) -> Option<String> {
     if value.contains('*') {
         return Some(format!(
             "the `*` in `{name}={value}` is literal; for a pattern, write `{name}~{value}`"
         ));
     }
-    let is_repository = spec.error_format == "github" && spec.mcp_path.is_empty() && name == "repo";
+    let is_repository = api_kind(spec) == ApiKind::GitHub && name == "repo";
     let is_full_name = value.split('/').count() == 2 && !value.ends_with(".git");
     (is_repository && !is_full_name)
         .then(|| format!("`repo={value}` matches no repository; write `repo=OWNER/NAME`"))
@@ -180,10 +180,10 @@ fn near_miss(scopes: &[String]) -> Option<String> {
 }
 
 /// Explains why the grant's rules do not fit the connection, or returns `None` if they do.
-fn mismatch(spec: &v1::ConnectionSpec, grant: &v1::Grant) -> Option<String> {
+fn mismatch(spec: &api::ConnectionSpec, grant: &api::Grant) -> Option<String> {
     let rules = &grant.tool_calls;
     if rules.is_empty() {
-        let hint = near_miss(&grant.scopes).filter(|_| spec.mcp_path.is_empty());
+        let hint = near_miss(&grant.scopes).filter(|_| api_kind(spec) != ApiKind::Mcp);
         let hint = hint.map(|it| format!(": {it}")).unwrap_or_default();
         return Some(format!("needs a grant with at least one rule{hint}"));
     }
@@ -199,7 +199,7 @@ fn mismatch(spec: &v1::ConnectionSpec, grant: &v1::Grant) -> Option<String> {
     };
     rules.iter().find_map(|rule| {
         let is_path = rule.tool.starts_with('/');
-        if !spec.mcp_path.is_empty() {
+        if api_kind(spec) == ApiKind::Mcp {
             let why = "is an MCP server, so its grants name tools, not methods and paths";
             let is_http = is_path || !rule.actions.is_empty() || !rule.locations.is_empty();
             return is_http.then(|| why.to_owned());
@@ -211,13 +211,15 @@ fn mismatch(spec: &v1::ConnectionSpec, grant: &v1::Grant) -> Option<String> {
 }
 
 /// An example grant for this connection, for hints.
-pub fn example(spec: &v1::ConnectionSpec) -> String {
+pub fn example(spec: &api::ConnectionSpec) -> String {
     let audience = chancery_connection::audience(&spec.name);
-    match spec.error_format.as_str() {
-        _ if !spec.mcp_path.is_empty() => format!("{audience} tool=NAME"),
-        "github" => format!("{audience} tool=@contribute(repo=OWNER/NAME)"),
-        "slack" => format!("{audience} tool=chat.postMessage(channel=ID)"),
-        "openai" | "anthropic" | "gemini" => format!("{audience} tool=generate(model=NAME)"),
+    match api_kind(spec) {
+        ApiKind::Mcp => format!("{audience} tool=NAME"),
+        ApiKind::GitHub => format!("{audience} tool=@contribute(repo=OWNER/NAME)"),
+        ApiKind::Slack => format!("{audience} tool=chat.postMessage(channel=ID)"),
+        ApiKind::OpenAi | ApiKind::Anthropic | ApiKind::Gemini => {
+            format!("{audience} tool=generate(model=NAME)")
+        }
         _ => format!("{audience} GET,POST {}/PATH/", spec.base_url_path),
     }
 }
@@ -225,13 +227,13 @@ pub fn example(spec: &v1::ConnectionSpec) -> String {
 /// The agents and grant sets that have a grant for this audience. Searches only the first page of
 /// each.
 pub async fn holders(client: &Client, wanted: &str) -> Vec<String> {
-    let agents = client.list_agents(v1::ListRequest {
+    let agents = client.send(api::ListRequest {
         page_size: SEARCHED,
-        ..v1::ListRequest::default()
+        ..api::ListRequest::default()
     });
-    let sets = client.list_grant_sets(v1::ListGrantSetsRequest {
+    let sets = client.send(api::ListGrantSetsRequest {
         page_size: SEARCHED,
-        ..v1::ListGrantSetsRequest::default()
+        ..api::ListGrantSetsRequest::default()
     });
     let agents = agents.await.unwrap_or_default().agents.into_iter();
     let agents = agents.filter_map(|it| it.spec);
@@ -251,7 +253,7 @@ mod tests {
     #[test]
     fn a_rule_must_fit_the_kind_and_the_hosts_of_its_connection() {
         let http = presets().unwrap()["github"].connection.spec("x").unwrap();
-        let mcp = v1::ConnectionSpec {
+        let mcp = api::ConnectionSpec {
             mcp_path: "/mcp".to_owned(),
             ..http.clone()
         };

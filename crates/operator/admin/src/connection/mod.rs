@@ -8,7 +8,7 @@ pub mod operations;
 
 use std::{net::IpAddr, num::NonZeroU16};
 
-use chancery_client::{Client, v1};
+use chancery_client::{Client, api};
 use chancery_connection::{GatewayStatus, account::has_account};
 
 use crate::{Failure, is_unsupported};
@@ -16,11 +16,12 @@ use crate::{Failure, is_unsupported};
 /// A cluster's connections and gateways.
 #[derive(Debug, Default)]
 pub struct Registry {
-    pub connections: Vec<v1::Connection>,
-    pub gateways: Vec<v1::Gateway>,
+    pub connections: Vec<api::Connection>,
+    pub gateways: Vec<api::Gateway>,
     pub trust_domain: String,
-    pub requirements: Vec<v1::ConnectionRequirements>,
-    pub accounts: Vec<v1::Account>,
+    pub requirements: Vec<api::ConnectionRequirements>,
+    pub accounts: Vec<api::Account>,
+    pub supports_api_kind: bool,
 }
 
 impl Registry {
@@ -38,11 +39,15 @@ impl Registry {
         client: &Client,
         min_revision: String,
     ) -> Result<Option<Self>, Failure> {
-        let request = v1::ListConnectionsRequest { min_revision };
-        match client.list_connections(request).await {
+        let request = api::ListConnectionsRequest {
+            min_revision,
+            ..Default::default()
+        };
+        match client.send(request).await {
             Ok(listed) => Ok(Some(Self {
                 requirements: requirements(client, &listed).await?,
                 accounts: accounts_of(client, &listed).await?,
+                supports_api_kind: listed.supports_api_kind(),
                 connections: listed.connections,
                 gateways: listed.gateways,
                 trust_domain: listed.trust_domain,
@@ -52,25 +57,37 @@ impl Registry {
         }
     }
 
-    pub fn find(&self, name: &str) -> Option<&v1::Connection> {
+    /// Refuses a connection that the cluster would store without its kind.
+    pub fn check_supports(&self, spec: &api::ConnectionSpec) -> Result<(), Failure> {
+        match &spec.api_kind {
+            Some(kind) if !self.supports_api_kind => Err(Failure::refused(format_args!(
+                "connection {}: the API kind `{kind}` with this error format needs cluster version 17",
+                spec.name
+            ))
+            .next("upgrade every node and gateway, and then run `chancery cluster upgrade`")),
+            _ => Ok(()),
+        }
+    }
+
+    pub fn find(&self, name: &str) -> Option<&api::Connection> {
         self.connections.iter().find(|it| name_of(it) == name)
     }
 
-    pub fn get(&self, name: &str) -> Result<&v1::Connection, Failure> {
+    pub fn get(&self, name: &str) -> Result<&api::Connection, Failure> {
         self.find(name).ok_or_else(|| {
             Failure::refused(format_args!("there is no connection `{name}`"))
                 .next("`chancery connection list` shows the connections")
         })
     }
 
-    pub fn spec(&self, name: &str) -> Result<&v1::ConnectionSpec, Failure> {
+    pub fn spec(&self, name: &str) -> Result<&api::ConnectionSpec, Failure> {
         self.get(name)?
             .spec
             .as_ref()
             .ok_or_else(|| Failure::unexpected("connection"))
     }
 
-    pub fn account(&self, name: &str) -> Option<&v1::Account> {
+    pub fn account(&self, name: &str) -> Option<&api::Account> {
         self.accounts.iter().find(|it| it.connection == name)
     }
 
@@ -102,7 +119,7 @@ impl Registry {
     }
 
     /// A connection's recording settings; `None` if it does not exist.
-    pub fn recording(&self, name: &str) -> Option<v1::RecordingSettings> {
+    pub fn recording(&self, name: &str) -> Option<api::RecordingSettings> {
         let found = self.requirements.iter().find(|it| it.connection == name);
         found.map(|it| it.recording.unwrap_or_default())
     }
@@ -129,19 +146,19 @@ impl Registry {
     }
 
     /// The connections that have a secret.
-    pub fn sealed(&self) -> impl Iterator<Item = &v1::Connection> {
+    pub fn sealed(&self) -> impl Iterator<Item = &api::Connection> {
         self.connections.iter().filter(|it| it.secret.is_some())
     }
 
-    pub fn specs(&self) -> impl Iterator<Item = &v1::ConnectionSpec> {
+    pub fn specs(&self) -> impl Iterator<Item = &api::ConnectionSpec> {
         self.connections.iter().filter_map(|it| it.spec.as_ref())
     }
 }
 
 async fn accounts_of(
     client: &Client,
-    listed: &v1::ListConnectionsResponse,
-) -> Result<Vec<v1::Account>, Failure> {
+    listed: &api::ListConnectionsResponse,
+) -> Result<Vec<api::Account>, Failure> {
     if !listed
         .connections
         .iter()
@@ -158,25 +175,25 @@ async fn accounts_of(
 /// A cluster with a node of an earlier release has no requirements.
 async fn requirements(
     client: &Client,
-    listed: &v1::ListConnectionsResponse,
-) -> Result<Vec<v1::ConnectionRequirements>, Failure> {
+    listed: &api::ListConnectionsResponse,
+) -> Result<Vec<api::ConnectionRequirements>, Failure> {
     if listed.connections.is_empty() {
         return Ok(Vec::new());
     }
-    let mut request = v1::ListRequirementsRequest::default();
+    let mut request = api::ListRequirementsRequest::default();
     request.min_revision.clone_from(&listed.consistency_token);
-    match client.list_requirements(request).await {
+    match client.send(request).await {
         Err(error) if is_unsupported(&error) => Ok(Vec::new()),
         response => Ok(response?.requirements),
     }
 }
 
-pub fn name_of(connection: &v1::Connection) -> &str {
+pub fn name_of(connection: &api::Connection) -> &str {
     connection.spec.as_ref().map_or("", |spec| &spec.name)
 }
 
 /// The id of the key that a connection's secret is sealed to. Empty if it has no secret.
-pub fn key_id_of(connection: &v1::Connection) -> &str {
+pub fn key_id_of(connection: &api::Connection) -> &str {
     connection.secret.as_ref().map_or("", |it| &it.key_id)
 }
 

@@ -2,8 +2,8 @@
 
 use std::{cell::OnceCell, collections::BTreeMap, path::Path, sync::Arc};
 
-use chancery_client::{rule_message, v1};
-use chancery_connection::{operations::Api, rule_from_message};
+use chancery_client::{api, current_rule_message};
+use chancery_connection::{ApiKind, api_kind, operations::Api, rule_from_message};
 use chancery_credential::{MAX_TOKEN_BYTES, MAX_TOOL_CALLS, ToolCalls};
 
 use super::{Registry, grants::connection_of};
@@ -18,9 +18,9 @@ pub fn read_routes(path: &Path) -> Result<String, Failure> {
 }
 
 /// The built-in operations of an HTTP connection, together with those of a route file.
-pub fn api_of(spec: &v1::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Failure> {
+pub fn api_of(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Failure> {
     let name = &spec.name;
-    if !spec.mcp_path.is_empty() {
+    if api_kind(spec) == ApiKind::Mcp {
         return Err(Failure::usage(format_args!(
             "connection `{name}` is an MCP server, which has tools instead of operations and routes"
         ))
@@ -41,7 +41,7 @@ pub fn api_of(spec: &v1::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Failu
 pub struct Catalog(BTreeMap<String, Entry>);
 
 struct Entry {
-    spec: v1::ConnectionSpec,
+    spec: api::ConnectionSpec,
     routes: String,
     api: OnceCell<Arc<Api>>,
 }
@@ -56,27 +56,30 @@ impl Catalog {
     }
 
     /// Adds or replaces a connection.
-    pub fn insert(&mut self, spec: v1::ConnectionSpec, routes: &str) {
+    pub fn insert(&mut self, spec: api::ConnectionSpec, routes: &str) {
         let (routes, api) = (routes.to_owned(), OnceCell::new());
         self.0
             .insert(spec.name.clone(), Entry { spec, routes, api });
     }
 
-    pub fn spec(&self, name: &str) -> Option<&v1::ConnectionSpec> {
+    pub fn spec(&self, name: &str) -> Option<&api::ConnectionSpec> {
         self.0.get(name).map(|entry| &entry.spec)
     }
 
     /// The operations of a connection. `None` unless it exists and is an HTTP API.
     pub fn api(&self, name: &str) -> Result<Option<Arc<Api>>, Failure> {
-        let entry = self.0.get(name).filter(|it| it.spec.mcp_path.is_empty());
+        let entry = self
+            .0
+            .get(name)
+            .filter(|it| api_kind(&it.spec) != ApiKind::Mcp);
         entry.map(|it| it.api().cloned()).transpose()
     }
 
     /// Replaces a grant's bundles with their rules, and normalizes values. Fails, without changing
     /// the grant, if a rule names no operation or has a limit that gateways cannot enforce.
-    pub fn expand(&self, grant: &mut v1::Grant) -> Result<(), Failure> {
+    pub fn expand(&self, grant: &mut api::Grant) -> Result<(), Failure> {
         let entry = connection_of(grant).and_then(|name| self.0.get(name));
-        let Some(entry) = entry.filter(|it| it.spec.mcp_path.is_empty()) else {
+        let Some(entry) = entry.filter(|it| api_kind(&it.spec) != ApiKind::Mcp) else {
             return Ok(());
         };
         let name = &entry.spec.name;
@@ -111,7 +114,7 @@ impl Catalog {
             }
         }
         check_size(&rules)?;
-        grant.tool_calls = rules.iter().map(rule_message).collect();
+        grant.tool_calls = rules.iter().map(current_rule_message).collect();
         Ok(())
     }
 }

@@ -4,14 +4,14 @@ use super::{Verdict::*, call::RecordedOperation, *};
 use crate::grant::{Grant, GrantView};
 
 fn api(format: &str) -> Enforcer {
-    let spec = v1::ConnectionSpec {
+    let spec = api::ConnectionSpec {
         error_format: format.to_owned(),
-        ..v1::ConnectionSpec::default()
+        ..api::ConnectionSpec::default()
     };
     Enforcer::Http(Api::of(&spec, "").unwrap())
 }
 
-fn grant(rules: &str) -> v1::Grant {
+fn grant(rules: &str) -> api::Grant {
     format!("connection:a {rules}").parse::<Grant>().unwrap().0
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use chancery_client::{Client, Error, Refusal, v1};
+use chancery_client::{Client, Error, Refusal, api};
 use tonic::Code;
 
 use super::{WriteRequest, at_most, milliseconds};
@@ -82,9 +82,10 @@ impl<'a> GatewayWait<'a> {
                 Progress::Unknown => Duration::ZERO,
                 _ => left().min(ROUND),
             };
-            let call = client.await_gateways(v1::AwaitGatewaysRequest {
+            let call = client.send(api::AwaitGatewaysRequest {
                 consistency_token: self.consistency_token.clone(),
                 wait_at_most: wait.try_into().ok(),
+                ..Default::default()
             });
             match tokio::time::timeout(left() + FAILOVER, call).await {
                 Ok(Ok(answer)) => self.record(&answer),
@@ -98,7 +99,7 @@ impl<'a> GatewayWait<'a> {
         Ok(())
     }
 
-    fn record(&mut self, answer: &v1::AwaitGatewaysResponse) {
+    fn record(&mut self, answer: &api::AwaitGatewaysResponse) {
         // A node stops counting a removed gateway once it has stopped forwarding.
         let has_gateways = answer.has_gateways || self.progress != Progress::Unknown;
         self.progress = match (has_gateways, answer.enforced) {
@@ -164,14 +165,14 @@ pub async fn await_gateways_after_steps(client: &Client, notes: Notes) -> Result
 }
 
 /// Builds a `Committed` from a node's current revision, as a substitute for a lost response.
-pub async fn present_state(client: &Client) -> Result<v1::Committed, Failure> {
-    let status = client.status(v1::StatusRequest::default()).await?;
-    Ok(v1::Committed {
+pub async fn present_state(client: &Client) -> Result<api::Committed, Failure> {
+    let status = client.send(api::StatusRequest::default()).await?;
+    Ok(api::Committed {
         consistency_token: status.consistency_token,
-        enforcement: Some(v1::Enforcement {
-            state: v1::EnforcementState::Committed.into(),
+        enforcement: Some(api::Enforcement {
+            state: api::EnforcementState::Committed.into(),
             may_have_gateways: true,
-            ..v1::Enforcement::default()
+            ..api::Enforcement::default()
         }),
         reason_cut: false,
     })
@@ -188,8 +189,8 @@ mod tests {
         }
     }
 
-    fn answer(has_gateways: bool, enforced: bool) -> v1::AwaitGatewaysResponse {
-        v1::AwaitGatewaysResponse {
+    fn answer(has_gateways: bool, enforced: bool) -> api::AwaitGatewaysResponse {
+        api::AwaitGatewaysResponse {
             enforced,
             has_gateways,
             at_most: Duration::from_millis(3_250).try_into().ok(),

@@ -6,8 +6,9 @@ use std::{
 };
 
 use chancery_client::{
-    Client, Error, meta,
-    v1::{self, subject::Subject},
+    Client, Error,
+    api::{self, subject::Subject},
+    meta,
 };
 
 use super::Progress;
@@ -166,16 +167,17 @@ impl OperatorAction {
             true => ControlFlow::Continue(()),
             false => ControlFlow::Break(()),
         };
-        let meta = meta(reason)?;
+        let meta = meta(reason)?.map(Into::into);
         let done: Result<String, Problem> = match self {
             Self::Slow { agent, seconds } => {
-                let request = v1::SlowAgentRequest {
+                let request = api::SlowAgentRequest {
                     meta,
                     agent: agent.clone(),
                     tokens: 0,
                     lasts: Duration::from_secs(*seconds).try_into().ok(),
+                    ..Default::default()
                 };
-                let slowed = client.slow_agent(request).until_answered(waits);
+                let slowed = client.send(request).until_answered(waits);
                 Ok(format!(
                     "{} is limited to {} tokens at each node, and as many calls at each enforcement \
                      point, per five minutes. The throttle lasts {}.",
@@ -185,11 +187,12 @@ impl OperatorAction {
                 ))
             }
             Self::Suspend { agent } => {
-                let request = v1::SuspendRequest {
+                let request = api::SuspendRequest {
                     meta,
                     subject: subject(agent),
+                    ..Default::default()
                 };
-                let suspended = client.suspend(request).until_answered(waits).await?;
+                let suspended = client.send(request).until_answered(waits).await?;
                 let committed = suspended.committed.unwrap_or_default();
                 let (is_enforced, gateways) = tokio::join!(
                     is_enforced(client, &committed),
@@ -212,12 +215,13 @@ impl OperatorAction {
                 return Ok(suspension_outcome(agent, is_enforced, gateways));
             }
             Self::Resume { agent } => {
-                let request = v1::ResumeRequest {
+                let request = api::ResumeRequest {
                     meta,
                     subject: subject(agent),
                     guarded: true,
+                    ..Default::default()
                 };
-                let resumed = client.resume(request).until_answered(waits);
+                let resumed = client.send(request).until_answered(waits);
                 Ok(match resumed.await?.may_mint_anew {
                     true => format!("{} can get tokens again.", short(agent)),
                     false => format!(
@@ -228,18 +232,23 @@ impl OperatorAction {
                 })
             }
             Self::Safe { finding } => {
-                let request = v1::CloseFindingRequest {
+                let request = api::CloseFindingRequest {
                     meta,
                     number: *finding,
                     safe: true,
+                    ..Default::default()
                 };
-                let closed = client.close_finding(request).until_answered(waits);
+                let closed = client.send(request).until_answered(waits);
                 closed.await?;
                 Ok(format!("Finding {finding} is closed as safe."))
             }
             Self::Approve { pending } => {
                 let number = *pending;
-                let approved = client.approve(v1::ApproveRequest { meta, number });
+                let approved = client.send(api::ApproveRequest {
+                    meta,
+                    number,
+                    ..Default::default()
+                });
                 approved.until_answered(waits).await?;
                 Ok(format!(
                     "Change {pending} is approved and has been applied."
@@ -247,7 +256,11 @@ impl OperatorAction {
             }
             Self::Decline { pending } => {
                 let number = *pending;
-                let declined = client.decline(v1::DeclineRequest { meta, number });
+                let declined = client.send(api::DeclineRequest {
+                    meta,
+                    number,
+                    ..Default::default()
+                });
                 declined.until_answered(waits).await?;
                 Ok(format!("Change {pending} is declined."))
             }
@@ -256,22 +269,24 @@ impl OperatorAction {
     }
 }
 
-fn subject(agent: &str) -> Option<v1::Subject> {
-    Some(v1::Subject {
+fn subject(agent: &str) -> Option<api::Subject> {
+    Some(api::Subject {
         subject: Some(Subject::Agent(agent.to_owned())),
     })
 }
 
 /// Waits for all nodes to enforce a change. Returns whether they do.
-async fn is_enforced(client: &Client, committed: &v1::Committed) -> bool {
+async fn is_enforced(client: &Client, committed: &api::Committed) -> bool {
     let is_enforced =
-        |enforcement: &v1::Enforcement| enforcement.state() == v1::EnforcementState::Enforced;
+        |enforcement: &api::Enforcement| enforcement.state() == api::EnforcementState::Enforced;
     if committed.enforcement.as_ref().is_some_and(is_enforced) {
         return true;
     }
-    let (token, nodes) = (&committed.consistency_token, v1::Wait::Nodes);
-    let enforced = client.await_enforced(token, nodes, ENFORCED_WITHIN).await;
-    enforced.is_ok_and(|enforcement| is_enforced(&enforcement))
+    let (token, nodes) = (&committed.consistency_token, api::Wait::Nodes);
+    let enforced = client
+        .await_enforced(token, nodes.to_released(), ENFORCED_WITHIN)
+        .await;
+    enforced.is_ok_and(|enforcement| is_enforced(&enforcement.into()))
 }
 
 /// Whether the gateways enforce a change.
@@ -283,18 +298,19 @@ enum Gateways {
     Unconfirmed,
 }
 
-async fn await_gateways(client: &Client, committed: &v1::Committed) -> Gateways {
+async fn await_gateways(client: &Client, committed: &api::Committed) -> Gateways {
     // A release without gateways leaves the field unset.
     if (committed.enforcement.as_ref()).is_some_and(|it| !it.may_have_gateways) {
         return Gateways::Absent;
     }
-    let request = v1::AwaitGatewaysRequest {
+    let request = api::AwaitGatewaysRequest {
         consistency_token: committed.consistency_token.clone(),
         wait_at_most: GATEWAY_POLL.try_into().ok(),
+        ..Default::default()
     };
     let began = Instant::now();
     while began.elapsed() < ENFORCED_WITHIN {
-        match client.await_gateways(request.clone()).await {
+        match client.send(request.clone()).await {
             Ok(answer) if !answer.has_gateways => return Gateways::Absent,
             Ok(answer) if answer.enforced => return Gateways::Enforced,
             Ok(_) | Err(Error::Unavailable { .. } | Error::Unknown { .. }) => {}

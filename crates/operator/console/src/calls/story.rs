@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use chancery_client::v1::{self, CallOutcome};
+use chancery_client::api::{self, CallOutcome};
 use chancery_connection::digest::Digest;
 
 use super::{Calls, MAX_ENTRIES, MAX_PAGES, PAGE_SIZE};
@@ -36,14 +36,16 @@ pub(crate) async fn scan(
         ("changes", true, vec![CallOutcome::Accepted as i32]),
         ("refusals", false, refused),
     ] {
-        let mut filter = v1::CallFilter::default();
-        filter.only_changes = only_changes;
-        let mut query = v1::ListCallsRequest {
+        let filter = api::CallFilter {
+            only_changes,
+            ..Default::default()
+        };
+        let mut query = api::ListCallsRequest {
             principal: agent.clone(),
             since_ms,
             outcomes,
             page_size: PAGE_SIZE,
-            ..v1::ListCallsRequest::default()
+            ..api::ListCallsRequest::default()
         };
         let limit = seen.len() + MAX_ENTRIES;
         for _ in 0..MAX_PAGES {
@@ -73,7 +75,7 @@ pub(crate) async fn scan(
 }
 
 impl Story {
-    fn add(&mut self, record: &v1::DetailedRecord) {
+    fn add(&mut self, record: &api::DetailedRecord) {
         self.all.add(record);
         if let Some(token) = record.token.as_ref().filter(|it| it.instance != 0) {
             let caller = token.actors.first().unwrap_or(&token.subject);

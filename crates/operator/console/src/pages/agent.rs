@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use askama::Template;
 use axum::{extract::State, response::Response};
-use chancery_client::v1;
+use chancery_client::api;
 use futures::future::try_join_all;
 use http::StatusCode;
 
@@ -108,8 +108,8 @@ async fn read(
     context: &Context,
     fields: &Fields,
     frame: Frame,
-    agent: v1::Agent,
-    activity: v1::AgentActivity,
+    agent: api::Agent,
+    activity: api::AgentActivity,
 ) -> Agent {
     let (cluster, now, id) = (&context.cluster, frame.now, activity.agent.as_str());
     let spec = agent.spec.clone().unwrap_or_default();
@@ -195,7 +195,7 @@ async fn read(
 type Terms = BTreeMap<String, Vec<String>>;
 
 /// Formats the scopes and limits of an agent's own grants, and of those in its grant sets.
-async fn grant_terms(cluster: &Cluster, spec: &v1::AgentSpec) -> Result<Terms, Problem> {
+async fn grant_terms(cluster: &Cluster, spec: &api::AgentSpec) -> Result<Terms, Problem> {
     let sets = try_join_all(spec.grant_sets.iter().map(|name| cluster.grant_set(name))).await?;
     let shared = sets
         .iter()
@@ -215,12 +215,12 @@ async fn grant_terms(cluster: &Cluster, spec: &v1::AgentSpec) -> Result<Terms, P
 }
 
 /// Builds the table of the agent's grants, audiences, keys or networks (`label`), last used first.
-fn used(uses: &[v1::AgentUse], label: &'static str, terms: &Terms, now: u64) -> Table {
+fn used(uses: &[api::AgentUse], label: &'static str, terms: &Terms, now: u64) -> Table {
     let kind = label.to_lowercase();
-    let last = |used: &v1::AgentUse| used.last_at.max(used.last_call_at);
+    let last = |used: &api::AgentUse| used.last_at.max(used.last_call_at);
     let mut uses: Vec<_> = uses.iter().filter(|used| used.kind == kind).collect();
     uses.sort_by_key(|used| std::cmp::Reverse(last(used)));
-    let row = |used: &v1::AgentUse| {
+    let row = |used: &api::AgentUse| {
         let mut name = Cell::text(&used.name);
         if matches!(kind.as_str(), "grant" | "key") && !used.held {
             name = name.and(Cell::faint("(removed)"));
@@ -249,7 +249,7 @@ fn used(uses: &[v1::AgentUse], label: &'static str, terms: &Terms, now: u64) -> 
 }
 
 impl Instance {
-    fn of(instance: v1::Instance) -> Self {
+    fn of(instance: api::Instance) -> Self {
         let ends_in = instance
             .ends_in
             .and_then(|span| Duration::try_from(span).ok());

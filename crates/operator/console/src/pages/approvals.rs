@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use askama::{Template, filters::HtmlSafe};
 use axum::{extract::State, response::Response};
-use chancery_client::v1;
+use chancery_client::api;
 use http::StatusCode;
 
 use super::{
@@ -58,7 +58,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>) -> Response {
 }
 
 impl Pending {
-    pub(super) fn of(pending: &v1::PendingCommand, frame: &Frame) -> Self {
+    pub(super) fn of(pending: &api::PendingCommand, frame: &Frame) -> Self {
         let omitted = (pending.gains_omitted > 0).then(|| {
             let omitted = counted(pending.gains_omitted as usize, "more gain", "more gains");
             format!("The table omits {omitted}. The parameters show the whole change.")
@@ -81,7 +81,7 @@ impl Pending {
     }
 }
 
-fn row(gain: &v1::Gain) -> Vec<Cell> {
+fn row(gain: &api::Gain) -> Vec<Cell> {
     let mut who = Cell::object(&gain.subject);
     if gain.agents > 0 {
         who = who.line(counted(gain.agents as usize, "agent", "agents"));
@@ -104,7 +104,7 @@ fn row(gain: &v1::Gain) -> Vec<Cell> {
     vec![who, what, sensitive, access]
 }
 
-fn value(gain: &v1::Gain) -> String {
+fn value(gain: &api::Gain) -> String {
     match (&gain.rule, gain.kind.as_str(), gain.value.parse()) {
         (Some(rule), ..) => grant::rule(rule),
         (_, "rate", Ok(0)) => "unlimited".to_owned(),

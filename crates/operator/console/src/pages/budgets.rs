@@ -6,7 +6,7 @@ use std::sync::Arc;
 use askama::Template;
 use axum::{extract::State, response::Response};
 use chancery_budget::{ALL_CONNECTIONS, DOLLAR, Unit};
-use chancery_client::v1::{self, BudgetPeriod, budget_key::Subject};
+use chancery_client::api::{self, BudgetPeriod, budget_key::Subject};
 use futures::future::try_join_all;
 use http::StatusCode;
 
@@ -44,13 +44,13 @@ struct BudgetsPage {
 
 pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) -> Response {
     let frame = context.frame("Budgets").await;
-    let request = v1::ListBudgetsRequest {
+    let request = api::ListBudgetsRequest {
         page_size: PAGE_ROWS,
         page_token: fields.get("after").to_owned(),
         connection: fields.get("connection").to_owned(),
         agent: frame.spiffe_id(fields.get("agent")),
         owner: fields.get("owner").to_owned(),
-        ..v1::ListBudgetsRequest::default()
+        ..api::ListBudgetsRequest::default()
     };
     let budgets = match context.cluster.budgets(request).await {
         Ok(listed) => {
@@ -73,15 +73,15 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
 impl Context {
     /// The budgets of an agent, and those of its owners.
     pub(super) async fn budgets_of(&self, id: &str, owners: &[String], now: u64) -> Table {
-        let own = v1::ListBudgetsRequest {
+        let own = api::ListBudgetsRequest {
             agent: id.to_owned(),
-            ..v1::ListBudgetsRequest::default()
+            ..api::ListBudgetsRequest::default()
         };
         let mut filters = vec![(own, href("/budgets", "agent", id))];
         for owner in owners {
-            let shared = v1::ListBudgetsRequest {
+            let shared = api::ListBudgetsRequest {
                 owner: owner.clone(),
-                ..v1::ListBudgetsRequest::default()
+                ..api::ListBudgetsRequest::default()
             };
             filters.push((shared, href("/budgets", "owner", owner)));
         }
@@ -90,9 +90,9 @@ impl Context {
 
     /// The budgets at a connection.
     pub(super) async fn budgets_at(&self, connection: &str, now: u64) -> Table {
-        let filter = v1::ListBudgetsRequest {
+        let filter = api::ListBudgetsRequest {
             connection: connection.to_owned(),
-            ..v1::ListBudgetsRequest::default()
+            ..api::ListBudgetsRequest::default()
         };
         let filters = vec![(filter, href("/budgets", "connection", connection))];
         let table = self.budget_summary(filters, now).await;
@@ -103,12 +103,12 @@ impl Context {
     /// the URL of its full list, for the "More budgets" link.
     async fn budget_summary(
         &self,
-        filters: Vec<(v1::ListBudgetsRequest, String)>,
+        filters: Vec<(api::ListBudgetsRequest, String)>,
         now: u64,
     ) -> Table {
         let (filters, addresses): (Vec<_>, Vec<_>) = filters.into_iter().unzip();
         let requests = filters.into_iter().map(|filter| {
-            self.cluster.budgets(v1::ListBudgetsRequest {
+            self.cluster.budgets(api::ListBudgetsRequest {
                 page_size: SUMMARY_ROWS,
                 ..filter
             })
@@ -124,12 +124,12 @@ impl Context {
     }
 }
 
-fn table<'a>(budgets: impl IntoIterator<Item = &'a v1::BudgetStatus>, now: u64) -> Table {
+fn table<'a>(budgets: impl IntoIterator<Item = &'a api::BudgetStatus>, now: u64) -> Table {
     let rows = budgets.into_iter().filter_map(|budget| row(budget, now));
     Table::new("Budgets", &HEADINGS, rows)
 }
 
-fn row(status: &v1::BudgetStatus, now: u64) -> Option<Vec<Cell>> {
+fn row(status: &api::BudgetStatus, now: u64) -> Option<Vec<Cell>> {
     let budget = status.budget.as_ref()?;
     let (key, usage) = (budget.key.as_ref()?, budget.usage.as_ref()?);
     let subject = match &key.subject {
@@ -202,22 +202,24 @@ mod tests {
 
     #[test]
     fn a_money_budget_shows_dollars_and_the_call_that_it_blocks() {
-        let mut status = v1::BudgetStatus::default();
-        status.refused = 2_000 * DOLLAR;
-        status.budget = Some(v1::Budget {
-            key: Some(v1::BudgetKey {
-                connection: ALL_CONNECTIONS.to_owned(),
-                unit: Unit::Nanodollars.number(),
-                ..v1::BudgetKey::default()
+        let status = api::BudgetStatus {
+            refused: 2_000 * DOLLAR,
+            budget: Some(api::Budget {
+                key: Some(api::BudgetKey {
+                    connection: ALL_CONNECTIONS.to_owned(),
+                    unit: Unit::Nanodollars.number(),
+                    ..api::BudgetKey::default()
+                }),
+                limit: 1_500 * DOLLAR,
+                id: 1,
+                usage: Some(api::BudgetUsage {
+                    spent: 4_200,
+                    left: 1_500 * DOLLAR - 4_200,
+                    ..api::BudgetUsage::default()
+                }),
             }),
-            limit: 1_500 * DOLLAR,
-            id: 1,
-            usage: Some(v1::BudgetUsage {
-                spent: 4_200,
-                left: 1_500 * DOLLAR - 4_200,
-                ..v1::BudgetUsage::default()
-            }),
-        });
+            ..Default::default()
+        };
         let html = table([&status], 0).to_string();
         for text in [
             "all model APIs",

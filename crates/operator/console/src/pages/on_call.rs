@@ -4,7 +4,7 @@ use std::{cmp::Reverse, sync::Arc};
 
 use askama::Template;
 use axum::{extract::State, response::Response};
-use chancery_client::v1;
+use chancery_client::api;
 use futures::future::join_all;
 use http::StatusCode;
 
@@ -58,7 +58,7 @@ pub(super) struct Finding {
 }
 
 impl Finding {
-    pub(super) fn of(finding: v1::Finding, now: u64) -> Self {
+    pub(super) fn of(finding: api::Finding, now: u64) -> Self {
         let slowed = finding.slowed_until_ms.map(|until| until / 1_000);
         Self {
             number: finding.number,
@@ -82,10 +82,10 @@ impl Finding {
 pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) -> Response {
     let frame = context.frame("On call").await;
     let now = frame.now;
-    let history = v1::ListHistoryRequest {
+    let history = api::ListHistoryRequest {
         since_ms: now.saturating_sub(REACH_S) * 1_000,
         page_size: READ,
-        ..v1::ListHistoryRequest::default()
+        ..api::ListHistoryRequest::default()
     };
     let history = async {
         match frame.may_audit() {
@@ -98,12 +98,12 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         history,
         context.cluster.pending(),
         context.cluster.accounts(),
-        context.calls(v1::ListCallsRequest::default()),
+        context.calls(api::ListCallsRequest::default()),
         context.connection_specs(),
         samples(&context, &frame),
     );
     let changes = history.map(|history| {
-        let by_people = |it: &v1::HistoryEntry| it.done && it.actor.starts_with("operator:");
+        let by_people = |it: &api::HistoryEntry| it.done && it.actor.starts_with("operator:");
         history.map(|page| {
             page.entries
                 .into_iter()
@@ -138,7 +138,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         signed_out: accounts
             .iter()
             .flatten()
-            .filter(|it| it.state() == v1::AccountState::SignInNeeded)
+            .filter(|it| it.state() == api::AccountState::SignInNeeded)
             .count(),
         latest: story::latest(&calls.value, &connections, now),
         calls: RecentCalls::of(&calls, Table::default(), now),
@@ -174,7 +174,7 @@ async fn samples(context: &Context, frame: &Frame) -> Vec<Sample> {
 
 /// Sets `outside_team` on the findings whose agents the operator's responder role does not cover.
 async fn check_team(context: &Context, frame: &Frame, findings: &mut [Finding]) {
-    if frame.who.team(v1::Role::Responder).is_empty() {
+    if frame.who.team(api::Role::Responder).is_empty() {
         return;
     }
     let mut checks = Vec::new();
@@ -191,7 +191,7 @@ async fn check_team(context: &Context, frame: &Frame, findings: &mut [Finding]) 
 }
 
 /// Sorts findings with alerts first, then newest first, and keeps the first `shown`.
-fn by_severity(mut findings: Vec<v1::Finding>, shown: usize, now: u64) -> Vec<Finding> {
+fn by_severity(mut findings: Vec<api::Finding>, shown: usize, now: u64) -> Vec<Finding> {
     findings.sort_by_key(|finding| (!finding.alert, Reverse(finding.raised_ms)));
     let findings = findings.into_iter().take(shown);
     findings.map(|finding| Finding::of(finding, now)).collect()
@@ -203,11 +203,11 @@ mod tests {
 
     #[test]
     fn an_alert_comes_before_a_newer_notice() {
-        let finding = |number, alert, raised_ms| v1::Finding {
+        let finding = |number, alert, raised_ms| api::Finding {
             number,
             alert,
             raised_ms,
-            ..v1::Finding::default()
+            ..api::Finding::default()
         };
         let findings = vec![
             finding(1, false, 9_000),

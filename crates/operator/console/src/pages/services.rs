@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{extract::State, response::Response};
-use chancery_client::v1::{self, principal::Kind};
+use chancery_client::api::{self, principal::Kind};
 
 use super::{
     Context, calls,
@@ -38,10 +38,10 @@ async fn table(context: &Context, frame: &Frame, fields: &Fields) -> Result<Tabl
     }
     let (principals, scanned) = tokio::join!(
         context.cluster.principals(),
-        context.calls(v1::ListCallsRequest::default()),
+        context.calls(api::ListCallsRequest::default()),
     );
     let (principals, cut) = principals?;
-    let row = |principal: &v1::Principal| {
+    let row = |principal: &api::Principal| {
         let Some(Kind::Service(service)) = &principal.kind else {
             return None;
         };

@@ -1,6 +1,6 @@
 //! An agent's spending by day and by model, from the totals that outlive the call log.
 
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_connection::digest::{cost, dollars};
 
 use super::Context;
@@ -36,7 +36,7 @@ impl Context {
     ) -> Result<Option<Spending>, Problem> {
         let first_day = (now / DAY_S).saturating_sub(DAYS - 1);
         let by = |keys: &[&str]| {
-            let mut request = v1::ListSpendingRequest::default();
+            let mut request = api::ListSpendingRequest::default();
             (request.agent, request.since_ms) = (id.to_owned(), first_day * DAY_S * 1_000);
             request.group_by = keys.iter().map(|it| (*it).to_owned()).collect();
             self.cluster.spending(request)
@@ -45,7 +45,7 @@ impl Context {
         let Some(total) = models.total.as_ref().filter(|it| it.calls > 0) else {
             return Ok(None);
         };
-        let position = |day: &v1::Spending| (day.day_ms / 1_000 / DAY_S).saturating_sub(first_day);
+        let position = |day: &api::Spending| (day.day_ms / 1_000 / DAY_S).saturating_sub(first_day);
         let peak = days
             .groups
             .iter()
@@ -96,11 +96,11 @@ impl Context {
     }
 }
 
-fn amount(group: &v1::Spending) -> String {
+fn amount(group: &api::Spending) -> String {
     cost(group.cost_nanodollars, group.unpriced_calls)
 }
 
-fn row(group: &v1::Spending) -> Vec<Cell> {
+fn row(group: &api::Spending) -> Vec<Cell> {
     let estimated = (group.estimated_calls > 0)
         .then(|| format!("{} estimated", grouped(group.estimated_calls)));
     vec![

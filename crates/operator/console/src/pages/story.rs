@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_connection::{
     AUDIENCE_PREFIX,
     digest::{Digest, Effect, Group, Totals, cost},
@@ -50,7 +50,7 @@ pub(super) struct StoryView {
 
 impl Context {
     /// Empty if they cannot be read. Operations then have no descriptions.
-    pub(super) async fn connection_specs(&self) -> Vec<v1::ConnectionSpec> {
+    pub(super) async fn connection_specs(&self) -> Vec<api::ConnectionSpec> {
         let listed = self.cluster.connections().await.ok().flatten();
         let connections = listed.unwrap_or_default().connections;
         connections.into_iter().filter_map(|it| it.spec).collect()
@@ -113,7 +113,7 @@ impl Context {
 }
 
 /// The latest changes and refusals of all agents.
-pub(super) fn latest(calls: &Calls, connections: &[v1::ConnectionSpec], now: u64) -> Table {
+pub(super) fn latest(calls: &Calls, connections: &[api::ConnectionSpec], now: u64) -> Table {
     let mut groups = Vec::new();
     for (agent, digest) in &calls.callers {
         for effect in [Effect::Change, Effect::Refusal] {
@@ -153,14 +153,14 @@ fn seconds(time_ms: u64, now: u64) -> u64 {
 }
 
 /// The first sentence of the description of a call's first operation, if that is built in.
-fn description(group: &Group, connections: &[v1::ConnectionSpec]) -> Option<String> {
+fn description(group: &Group, connections: &[api::ConnectionSpec]) -> Option<String> {
     let name = group.audience.strip_prefix(AUDIENCE_PREFIX)?;
     let api = Api::of(connections.iter().find(|it| it.name == name)?, "").ok()?;
     let definition = api.definition(group.action.split(['(', ' ']).next()?)?;
     definition.description.split(". ").next().map(str::to_owned)
 }
 
-fn row(group: &Group, totals: &Totals, connections: &[v1::ConnectionSpec], now: u64) -> Vec<Cell> {
+fn row(group: &Group, totals: &Totals, connections: &[api::ConnectionSpec], now: u64) -> Vec<Cell> {
     let result = if group.result.starts_with("HTTP ") {
         group.result.clone()
     } else {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chancery_client::v1::{self, node::Standing};
+use chancery_client::api::{self, node::Standing};
 
 use super::Asked;
 use crate::text::{counted, sentence};
@@ -117,8 +117,8 @@ impl Nodes {
 /// The nodes that do not respond, have no read lease, or are unreachable from the leader.
 fn away(
     asked: &[Asked],
-    newest: &v1::StatusResponse,
-    answers: &[&v1::StatusResponse],
+    newest: &api::StatusResponse,
+    answers: &[&api::StatusResponse],
 ) -> BTreeSet<String> {
     let named = |endpoint: &str| {
         let node = newest
@@ -144,7 +144,7 @@ fn away(
         .collect()
 }
 
-fn stands(node: &v1::Node) -> bool {
+fn stands(node: &api::Node) -> bool {
     matches!(node.standing(), Standing::Voter | Standing::Learner)
 }
 
@@ -155,7 +155,7 @@ mod tests {
     /// The status of node `number`, whose leader is `leader`. `unheard_ms` is the time since the
     /// leader heard from node 3.
     fn answer(number: u64, leader: u64, fresh: bool, unheard_ms: u64) -> Asked {
-        let node = |number| v1::Node {
+        let node = |number| api::Node {
             number,
             name: format!("n{number}"),
             api_address: format!("10.0.0.{number}:7411"),
@@ -165,16 +165,16 @@ mod tests {
                 3 => unheard_ms,
                 _ => 10,
             }),
-            ..v1::Node::default()
+            ..api::Node::default()
         };
         Asked {
             endpoint: format!("10.0.0.{number}:7411"),
-            status: Some(v1::StatusResponse {
+            status: Some(api::StatusResponse {
                 node: number,
                 leader,
                 fresh,
                 nodes: (1..=3).map(node).collect(),
-                ..v1::StatusResponse::default()
+                ..api::StatusResponse::default()
             }),
         }
     }

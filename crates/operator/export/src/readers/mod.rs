@@ -5,7 +5,7 @@ mod calls;
 mod exported;
 mod mints;
 
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_records::Found;
 
 pub(crate) use self::{
@@ -31,7 +31,7 @@ pub(crate) struct LogId {
 pub(crate) struct Page {
     pub calls: Vec<Call>,
     pub mints: Vec<Found>,
-    pub audit: Vec<v1::HistoryEntry>,
+    pub audit: Vec<api::HistoryEntry>,
     pub gaps: Vec<Gap>,
     /// Whether more can be read at once.
     pub has_more: bool,

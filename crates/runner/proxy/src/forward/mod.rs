@@ -4,7 +4,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chancery_client::{Error, reasons};
 use chancery_connection::{
-    Authority, HttpCall, MAX_REPLAY_BYTES, REASON_HEADER, Refusal, Replay, Route, Target, WEBSOCKET,
+    ApiKind, Authority, HttpCall, MAX_REPLAY_BYTES, REASON_HEADER, Refusal, Replay, Route, Target,
+    WEBSOCKET,
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header,
@@ -152,7 +153,7 @@ impl Prepared {
             aws::pass_scope(&shared.secret, &mut head.headers, target)?;
         }
         if placements.is_empty()
-            && (table.serving(to.upstream)).all(|it| it.spec.error_format == "openai")
+            && (table.serving(to.upstream)).all(|it| it.kind == ApiKind::OpenAi)
         {
             shared.secret.remove_dummy_key(&mut head.headers);
         }

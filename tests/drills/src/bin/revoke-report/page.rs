@@ -108,15 +108,10 @@ impl Report {
             page,
             "## The cost of waiting for enforcement\n\nThis test sends {} revocations that wait \
              for enforcement on every node. They alternate with the same number of revocations \
-             that wait only for the commit. The median latency is {} ms with enforcement and {} \
-             ms without, a ratio of {:.2} (the target is at most {RATIO}). The p99 latency is {} \
-             ms with enforcement and {} ms without.\n",
+             that wait only for the commit. The median latency with enforcement is {:.2} times \
+             the median without (the target is at most {RATIO}).\n",
             commits.enforced.all().len(),
-            ms(commits.enforced.at(50)),
-            ms(commits.plain.at(50)),
             commits.ratio(),
-            ms(commits.enforced.at(99)),
-            ms(commits.plain.at(99)),
         );
         let failovers = &self.failovers;
         let _ = writeln!(

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, fs, process::Command, sync::Arc};
 
 use chancery_budget::{Usage, prices::Prices};
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_tests::{cluster::Cluster, gateway::Deployment, interop::tool};
 use serde_json::Value;
 
@@ -39,9 +39,11 @@ async fn import(deployment: &Deployment, provider: &str) -> Arc<Prices> {
         "--connection=api",
         &provider,
     ]);
-    let mut request = v1::GetPricesRequest::default();
-    request.connection = "api".to_owned();
-    let response = deployment.cluster.operator().get_prices(request).await;
+    let request = api::GetPricesRequest {
+        connection: "api".to_owned(),
+        ..Default::default()
+    };
+    let response = deployment.cluster.operator().send(request).await;
     Arc::new(Prices::new(&response.unwrap().prices.unwrap().models).unwrap())
 }
 

@@ -6,7 +6,7 @@ mod registration;
 use std::path::PathBuf;
 
 use chancery_admin::{Failure, connection::definition::hosts_of};
-use chancery_client::v1;
+use chancery_client::api;
 use chancery_connection::{
     account::{OAuthClient, Tokens, error_code, loopback_port, now_ms},
     provider::Settings,
@@ -45,7 +45,7 @@ pub struct ProviderRootsArgs {
 impl ProviderRootsArgs {
     fn fetcher(&self) -> Result<Fetcher, Failure> {
         match &self.roots {
-            Some(file) => Fetcher::new(&chancery_admission::read(file)?),
+            Some(file) => Fetcher::new(&chancery_files::managed::read(file)?),
             None => Fetcher::new(""),
         }
         .map_err(Failure::local)
@@ -66,7 +66,7 @@ impl BrowserArgs {
     /// Signs in at the endpoints that `spec` pins.
     pub async fn sign_in(
         &self,
-        spec: &v1::ConnectionSpec,
+        spec: &api::ConnectionSpec,
         secret: &SecretArgs,
         output: Output,
     ) -> Result<Tokens, Failure> {
@@ -147,7 +147,7 @@ impl BrowserArgs {
     }
 }
 
-fn summary(spec: &v1::ConnectionSpec, provider: &v1::Provider) -> String {
+fn summary(spec: &api::ConnectionSpec, provider: &api::Provider) -> String {
     let mut lines = vec![format!(
         "gateways will send this account's access token to {}",
         hosts_of(spec).join(", ")

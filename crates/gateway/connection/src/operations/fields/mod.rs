@@ -10,6 +10,7 @@ use std::str::FromStr;
 
 use serde_json::Value;
 
+pub use self::multipart::multipart_text;
 use super::{Request, Unclassified, operation::invalid};
 
 pub(super) const JSON: &str = "application/json";

@@ -34,6 +34,16 @@ pub(super) fn read(content_type: &str, body: &[u8], fields: &[Field]) -> Result<
     Ok(found)
 }
 
+/// The text of a form's field `name`, which is empty if the form lacks it.
+///
+/// # Errors
+/// Why servers could read the form in different ways.
+pub fn multipart_text(content_type: &str, body: &[u8], name: &str) -> Result<String, String> {
+    let found = read(content_type, body, &[format!("body.{name}").parse()?])?;
+    let text = found.first().and_then(|(_, value)| value.as_str());
+    Ok(text.unwrap_or_default().to_owned())
+}
+
 fn boundary(content_type: &str) -> Option<&str> {
     let mut parameters = content_type.split(';').map(str::trim);
     let value = unquoted(parameters.find_map(|it| it.strip_prefix("boundary="))?);
@@ -69,14 +79,16 @@ fn split(part: &[u8]) -> Option<(&str, bool, &[u8])> {
                 let mut parameters = value.strip_prefix("form-data;")?.split(';').map(str::trim);
                 name = Some(unquoted(parameters.next()?.strip_prefix("name=")?));
                 for parameter in parameters {
-                    parameter.strip_prefix("filename")?;
+                    // A file's name may have a semicolon, but not what looks like another parameter.
+                    let continues_name = !is_plain && !parameter.contains('=');
+                    (continues_name || parameter.starts_with("filename")).then_some(())?;
                     is_plain = false;
                 }
             }
             "content-type" => {
-                is_plain &= ["text/plain", "text/plain; charset=utf-8"]
+                is_plain &= ["text/plain", "text/plain;charset=utf-8"]
                     .iter()
-                    .any(|it| value.eq_ignore_ascii_case(it));
+                    .any(|plain| value.replace(' ', "").eq_ignore_ascii_case(plain));
             }
             "content-transfer-encoding" => is_plain &= matches!(value, "binary" | "8bit"),
             "content-length" => {}

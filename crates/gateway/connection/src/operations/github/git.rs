@@ -1,6 +1,7 @@
 //! Git's smart HTTP protocol, Git LFS, and downloads of files and archives.
 
 use super::{Classified, Operation, Request, Unclassified, invalid, names};
+use crate::pkt_line::{self, Unfinished};
 
 /// The limits on the commands of a push. The pack that follows them is streamed.
 const MAX_COMMAND_BYTES: usize = 512 << 10;
@@ -116,24 +117,25 @@ fn push(request: &Request<'_>) -> Classified {
 
 /// The pkt-lines before the first flush packet.
 fn command_lines(body: &[u8]) -> Result<Vec<&[u8]>, Unclassified> {
-    let (mut lines, mut at) = (Vec::new(), 0);
-    loop {
-        let digits = body.get(at..at + 4).ok_or(Unclassified::NeedsMore)?;
-        let mut length = [0; 2];
-        hex::decode_to_slice(digits, &mut length).map_err(|_| malformed())?;
-        let end = match u16::from_be_bytes(length) {
-            0 => return Ok(lines),
-            1..=4 => return Err(malformed()),
-            length => at + usize::from(length),
-        };
-        if end > MAX_COMMAND_BYTES || lines.len() == MAX_COMMAND_LINES {
-            return Err(invalid(format!(
-                "a push may list at most {MAX_COMMAND_LINES} refs in {MAX_COMMAND_BYTES} bytes: push fewer at a time"
-            )));
+    let mut lines = Vec::new();
+    for packet in pkt_line::lines(body) {
+        match packet {
+            Ok((line, end)) if end <= MAX_COMMAND_BYTES && lines.len() < MAX_COMMAND_LINES => {
+                lines.push(line)
+            }
+            // The flush packet may follow the limit.
+            Err(Unfinished::Incomplete { needed }) if needed <= MAX_COMMAND_BYTES + 4 => {
+                return Err(Unclassified::NeedsMore);
+            }
+            Err(Unfinished::Malformed) => return Err(malformed()),
+            _ => {
+                return Err(invalid(format!(
+                    "a push may list at most {MAX_COMMAND_LINES} refs in {MAX_COMMAND_BYTES} bytes: push fewer at a time"
+                )));
+            }
         }
-        lines.push(body.get(at + 4..end).ok_or(Unclassified::NeedsMore)?);
-        at = end;
     }
+    Ok(lines)
 }
 
 /// Parses `OLD NEW REF`. Git accepts capabilities after any command, not only after the first.

@@ -4,25 +4,11 @@ use chancery_budget::Usage;
 use chancery_connection::Refusal;
 use serde_json::Value;
 
-use super::{Api, Endpoint, Kind, Requested, count, list, text};
+use super::{Requested, count, list, text};
 use crate::metering::object::Object;
 
 /// Fast mode has its own prices, so it is treated as a service tier.
 const FAST: &str = "fast";
-
-pub(super) fn endpoint<'a>(path: &[&'a str]) -> Option<Endpoint<'a>> {
-    let model = match path {
-        [.., "v1", "messages"] | ["messages"] => "",
-        [.., "messages", "count_tokens"] => return Some(Endpoint::Free),
-        [.., "anthropic", "models", last] => match last.rsplit_once(':')? {
-            ("count-tokens", "rawPredict") => return Some(Endpoint::Free),
-            (model, "rawPredict" | "streamRawPredict") => model,
-            _ => return None,
-        },
-        _ => return None,
-    };
-    Some(Endpoint::countable(Api::Anthropic, Kind::Generation, model))
-}
 
 pub(in crate::metering) fn requested(body: &Object<'_>) -> Result<Requested, Refusal> {
     Ok(Requested {

@@ -10,7 +10,7 @@ use memchr::memmem;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Api, Endpoint, Kind, Requested, count, list, text};
+use super::{Requested, count, list, text};
 use crate::metering::object::Object;
 
 /// An event begins with its total length, the length of its headers, and a checksum.
@@ -18,19 +18,6 @@ const PRELUDE_BYTES: usize = 12;
 const CHECKSUM_BYTES: usize = 4;
 /// Larger events are skipped. Those with usage are far smaller.
 const MAX_EVENT_BYTES: usize = 256 << 10;
-
-pub(super) fn endpoint<'a>(path: &[&'a str]) -> Option<Endpoint<'a>> {
-    match path {
-        [
-            ..,
-            "model",
-            model,
-            "converse" | "converse-stream" | "invoke" | "invoke-with-response-stream",
-        ] => Some(Endpoint::countable(Api::Bedrock, Kind::Generation, model)),
-        [.., "model", _, "count-tokens"] => Some(Endpoint::Free),
-        _ => None,
-    }
-}
 
 /// Whether the host is an AWS service that is not billed in tokens, such as S3. One connection can
 /// cover both it and Bedrock.

@@ -7,36 +7,11 @@ use chancery_connection::Refusal;
 use http::HeaderMap;
 use serde_json::Value;
 
-use super::{Api, Endpoint, Kind, Requested, count, list, text};
+use super::{Requested, count, list, text};
 use crate::{
     hygiene::parameter_name,
     metering::{object::Object, uncountable},
 };
-
-pub(super) fn endpoint<'a>(path: &[&'a str]) -> Option<Endpoint<'a>> {
-    let last = match path {
-        // OpenAI's decisions have the same path, and name their model in the same way.
-        [
-            ..,
-            "v1" | "v1alpha" | "v1beta" | "v1beta1",
-            "interactions" | "decisions",
-        ]
-        | [.., "locations", _, "interactions" | "decisions"] => {
-            return Some(Endpoint::countable(Api::Gemini, Kind::Generation, ""));
-        }
-        [.., "interactions", _, "cancel"] => return Some(Endpoint::Free),
-        [.., "models" | "tunedModels" | "endpoints", last] => *last,
-        _ => return None,
-    };
-    let (model, method) = last.rsplit_once(':').or_else(|| last.rsplit_once("%3A"))?;
-    let kind = match method {
-        "generateContent" | "streamGenerateContent" => Kind::Generation,
-        "embedContent" | "batchEmbedContents" => Kind::Embedding,
-        "countTokens" | "computeTokens" => return Some(Endpoint::Free),
-        _ => return None,
-    };
-    Some(Endpoint::countable(Api::Gemini, kind, model))
-}
 
 /// Refuses Google's system parameters that would remove the usage from the response, or encode it.
 pub(in crate::metering) fn check_response_format(

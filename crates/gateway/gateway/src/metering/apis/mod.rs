@@ -1,5 +1,4 @@
-//! The model APIs. An endpoint is recognized by the end of its path, because compatible servers
-//! mount the same API under many prefixes.
+//! The formats of the model APIs. `chancery_connection::operations::models` lists their endpoints.
 
 pub(super) mod anthropic;
 pub(super) mod bedrock;
@@ -7,8 +6,11 @@ pub(super) mod gemini;
 pub(super) mod openai;
 
 use chancery_budget::Usage;
+use chancery_connection::operations::{
+    Api,
+    models::{Format, Metered, Metering},
+};
 use http::{HeaderMap, Method};
-use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
 use crate::hygiene::decoded;
@@ -17,40 +19,13 @@ use crate::hygiene::decoded;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint<'a> {
     /// It runs a model, and its response reports the usage.
-    Countable(Operation<'a>),
+    Countable(Metered<'a>),
     /// The Responses API over a WebSocket, in which each response is counted.
     ResponsesSocket,
     /// It uses no model tokens.
     Free,
     /// It may use tokens that no response reports, so it is refused.
     Uncountable,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Operation<'a> {
-    pub(super) api: Api,
-    pub(super) kind: Kind,
-    /// The percent-encoded model or deployment in the path, or empty.
-    pub(super) model: &'a str,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Api {
-    OpenAi,
-    Anthropic,
-    Gemini,
-    Bedrock,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    Generation,
-    /// A generation whose stream reports usage only on request.
-    Completion,
-    /// A call without output tokens.
-    Embedding,
-    /// An image or a transcription, whose request may be a form.
-    Media,
 }
 
 /// The settings of a request that decide its cost.
@@ -63,7 +38,21 @@ pub(super) struct Requested {
 }
 
 impl<'a> Endpoint<'a> {
-    pub(crate) fn of(method: &Method, host: &str, path: &'a str, is_websocket: bool) -> Self {
+    /// A message of the Responses API that starts a response.
+    pub(crate) const RESPONSE: Metered<'static> = Metered {
+        format: Format::OpenAi,
+        metering: Metering::Generation,
+        model: "",
+        has_socket: true,
+    };
+
+    pub(crate) fn of(
+        api: &Api,
+        method: &Method,
+        host: &str,
+        path: &'a str,
+        is_websocket: bool,
+    ) -> Self {
         if !is_websocket
             && matches!(
                 *method,
@@ -72,50 +61,16 @@ impl<'a> Endpoint<'a> {
         {
             return Self::Free;
         }
-        let known = Self::by_path(host, path).and_then(|endpoint| match endpoint {
-            _ if is_websocket => path
-                .trim_end_matches('/')
-                .ends_with("/responses")
-                .then_some(Self::ResponsesSocket),
-            Self::Countable(_) if method != Method::POST => None,
-            _ => Some(endpoint),
-        });
-        known.unwrap_or_else(|| match bedrock::is_other_aws_service(host) {
-            true => Self::Free,
-            false => Self::Uncountable,
-        })
-    }
-
-    fn by_path(host: &str, path: &'a str) -> Option<Self> {
         // Some servers end the path at one of these, and would serve another endpoint.
-        if path.contains([';', '%']) && decoded(path).contains([';', '?', '#', '\0']) {
-            return None;
+        let is_ambiguous =
+            path.contains([';', '%']) && decoded(path).contains([';', '?', '#', '\0']);
+        match api.metering(host, path).filter(|_| !is_ambiguous) {
+            Some(call) if is_websocket && call.has_socket => Self::ResponsesSocket,
+            Some(call) if !is_websocket && call.metering == Metering::Free => Self::Free,
+            Some(call) if !is_websocket && method == Method::POST => Self::Countable(call),
+            _ if bedrock::is_other_aws_service(host) => Self::Free,
+            _ => Self::Uncountable,
         }
-        let segments: Vec<_> = path.split('/').filter(|it| !it.is_empty()).collect();
-        bedrock::endpoint(&segments)
-            .or_else(|| gemini::endpoint(&segments))
-            .or_else(|| anthropic::endpoint(&segments))
-            .or_else(|| openai::endpoint(host, &segments))
-    }
-
-    const fn countable(api: Api, kind: Kind, model: &'a str) -> Self {
-        Self::Countable(Operation { api, kind, model })
-    }
-}
-
-impl Operation<'_> {
-    pub(crate) const RESPONSE: Self = Self {
-        api: Api::OpenAi,
-        kind: Kind::Generation,
-        model: "",
-    };
-
-    pub(super) fn model_in_path(&self) -> Option<String> {
-        (!self.model.is_empty()).then(|| {
-            percent_decode_str(self.model)
-                .decode_utf8_lossy()
-                .into_owned()
-        })
     }
 }
 
@@ -149,13 +104,13 @@ pub(super) fn usage(object: &Value) -> Option<Usage> {
 }
 
 /// The service tier that a request asks for in a header.
-pub(super) fn requested_tier(api: Api, headers: &HeaderMap) -> Option<String> {
-    match api {
-        Api::Bedrock => tier_in(headers, "x-amzn-bedrock-service-tier"),
-        Api::Gemini => tier_in(headers, "x-vertex-ai-llm-shared-request-type")
+pub(super) fn requested_tier(format: Format, headers: &HeaderMap) -> Option<String> {
+    match format {
+        Format::Bedrock => tier_in(headers, "x-amzn-bedrock-service-tier"),
+        Format::Gemini => tier_in(headers, "x-vertex-ai-llm-shared-request-type")
             // The Gemini API ignores this header of Vertex AI, so it must not lower the price.
             .filter(|tier| tier == "priority"),
-        Api::OpenAi | Api::Anthropic => None,
+        Format::OpenAi | Format::Anthropic => None,
     }
 }
 

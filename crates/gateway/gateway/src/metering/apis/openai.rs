@@ -1,63 +1,27 @@
 //! OpenAI's API, which Azure OpenAI and many other servers also implement.
 
 use chancery_budget::Usage;
-use chancery_connection::Refusal;
+use chancery_connection::{Refusal, operations::models::Metering};
 use serde_json::Value;
 
-use super::{Api, Endpoint, Kind, Requested, count};
+use super::{Requested, count};
 use crate::metering::object::Object;
-
-pub(super) fn endpoint<'a>(host: &str, path: &[&'a str]) -> Option<Endpoint<'a>> {
-    let kind = match path {
-        [.., "completions"] => Kind::Completion,
-        [.., "responses"] | [.., "responses", "compact"] => Kind::Generation,
-        [.., "embeddings" | "rerank"] => Kind::Embedding,
-        [.., "images", "generations" | "edits"] | [.., "audio", "transcriptions"] => Kind::Media,
-        // Mistral's conversations run a model, whereas OpenAI's only store messages.
-        [_, "conversations", ..] if is_mistral(host) => Kind::Generation,
-        [
-            ..,
-            "moderations" | "files" | "uploads" | "conversations" | "vector_stores" | "tokenize"
-            | "detokenize",
-        ]
-        | [.., "responses", "input_tokens"]
-        | [
-            ..,
-            "responses" | "batches" | "jobs" | "runs" | "uploads",
-            _,
-            "cancel",
-        ]
-        | [.., "uploads", _, "parts" | "complete"]
-        | [.., "v1", "conversations" | "vector_stores", _]
-        | [.., "conversations", _, "items"]
-        | [.., "vector_stores", _, "file_batches" | "search"]
-        | [.., "traces", "ingest"]
-        | ["api", "show"] => return Some(Endpoint::Free),
-        _ => return None,
-    };
-    let deployment = match path {
-        ["openai", "deployments", name, _, ..] => *name,
-        _ => "",
-    };
-    Some(Endpoint::countable(Api::OpenAi, kind, deployment))
-}
 
 /// Whether a server's streams have usage without `stream_options`, so that its clients expect it.
 pub(in crate::metering) fn always_streams_usage(host: &str) -> bool {
-    host == "openrouter.ai" || is_mistral(host)
+    host == "openrouter.ai" || host.ends_with(".mistral.ai")
 }
 
-fn is_mistral(host: &str) -> bool {
-    host.ends_with(".mistral.ai")
-}
-
-pub(in crate::metering) fn requested(kind: Kind, body: &Object<'_>) -> Result<Requested, Refusal> {
-    let max_output = match kind {
-        Kind::Completion => body.largest(&["max_tokens", "max_completion_tokens"])?,
+pub(in crate::metering) fn requested(
+    metering: Metering,
+    body: &Object<'_>,
+) -> Result<Requested, Refusal> {
+    let max_output = match metering {
+        Metering::Completion => body.largest(&["max_tokens", "max_completion_tokens"])?,
         // A WebSocket's warm-up request.
-        Kind::Generation if body.flag("generate")? == Some(false) => Some(0),
-        Kind::Generation => body.largest(&["max_output_tokens"])?,
-        Kind::Embedding | Kind::Media => None,
+        Metering::Generation if body.flag("generate")? == Some(false) => Some(0),
+        Metering::Generation => body.largest(&["max_output_tokens"])?,
+        _ => None,
     };
     Ok(Requested {
         model: body.string("model")?,

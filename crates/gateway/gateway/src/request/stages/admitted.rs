@@ -2,24 +2,27 @@
 
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use chancery_connection::{
-    Protocol, Received, Refusal, Route, WEBSOCKET, provider::AWS_SCOPE_HEADER,
+    ApiKind, Received, Refusal, Route, WEBSOCKET, provider::AWS_SCOPE_HEADER,
 };
-use http::{HeaderMap, Uri, header, request::Parts};
+use http::{HeaderMap, HeaderValue, Method, Request, Uri, header, request::Parts};
 use http_body::Body;
 use hyper::upgrade::OnUpgrade;
 use tokio::time::Instant;
 
-use super::state::{AwsHeaders, Context, State};
+use super::{
+    socket::Socket,
+    state::{AwsHeaders, Context, Form, State},
+};
 use crate::{
-    agents::Reservation,
     body::{RequestBody, Stream},
     connections::{Secret, Upstream},
     hygiene,
     metering::Endpoint,
+    recording::Summary,
     refusals::{HEADERS_TOO_LARGE, HOST, INVALID_TARGET},
-    request::{authenticate, record::Summary},
-    response::AcceptedCodings,
+    request::authenticate,
     websocket,
 };
 
@@ -31,7 +34,7 @@ impl<'a> Admitted<'a> {
     pub(super) fn new(
         context: Context<'a>,
         uri: &'a Uri,
-        mut head: Parts,
+        head: Parts,
         body: Received,
         summary: &mut Summary,
     ) -> Result<Self, Refusal> {
@@ -39,8 +42,7 @@ impl<'a> Admitted<'a> {
         authenticate::check_minted_for(token, connection)?;
         check_header_size(&head.headers, context.limits.header_bytes)?;
         hygiene::check_method(&head.method)?;
-        let route = Route::parse(uri.path_and_query().map_or("", |target| target.as_str()));
-        let route = route.map_err(|why| INVALID_TARGET.because(why.to_string()))?;
+        let route = parse_route(uri)?;
         let agent = context.agents.get(token.acting_agent());
         let secret = connection.usable_secret()?;
         let stream = Arc::new(Stream {
@@ -66,60 +68,59 @@ impl<'a> Admitted<'a> {
         if let Some(provider) = provider {
             provider.check_path(route.target.path())?;
         }
-        let budgets = context
-            .connections
-            .budgets
-            .covering(route.connection, token)
-            .at_host(route.upstream.host());
-        let endpoint = match connection.protocol {
-            Protocol::Http => Endpoint::of(
-                &head.method,
-                route.upstream.host(),
-                route.target.path(),
-                is_websocket,
-            ),
-            Protocol::Mcp { .. } => Endpoint::Free,
-        };
-
+        let body = RequestBody::Streamed(body, stream.clone());
+        let mut state = State::new(context, route, upstream, head, body, agent, stream);
+        let (head, route) = (&mut state.head, &state.route);
+        if connection.kind != ApiKind::Mcp {
+            let (host, path) = (route.upstream.host(), route.target.path());
+            state.endpoint = Endpoint::of(&connection.api, &head.method, host, path, is_websocket);
+        }
         let upgrade = head.extensions.remove::<OnUpgrade>();
+        if is_websocket {
+            (state.form, state.upgrade) = (Form::Handshake, upgrade);
+        }
         let headers = &mut head.headers;
-        let accepts_trailers = hygiene::members(headers, &header::TE).any(|te| te == b"trailers");
-        let accepted_codings = AcceptedCodings::of(headers);
+        state.accepts_trailers = hygiene::members(headers, &header::TE).any(|te| te == b"trailers");
         let is_signed = provider.is_some_and(|provider| provider.signs());
-        let aws = is_signed.then(|| AwsHeaders {
+        state.provider = provider;
+        state.aws = is_signed.then(|| AwsHeaders {
             scope: headers.get(AWS_SCOPE_HEADER).cloned(),
         });
         headers.remove(header::AUTHORIZATION);
         // The later stages check exactly the headers that are sent.
         hygiene::clean_request(headers);
-        Ok(Self(Box::new(State {
-            context,
-            route,
-            upstream,
-            provider,
-            budgets,
-            endpoint,
-            is_unbounded: false,
-            original_body: None,
-            head,
-            body: RequestBody::Streamed(body, stream.clone()),
-            memory: Reservation::default(),
-            agent,
-            stream,
-            is_websocket,
-            checks_messages: false,
-            is_anonymous: false,
-            upgrade: upgrade.filter(|_| is_websocket),
-            accepts_trailers,
-            accepted_codings,
-            aws,
-            session: None,
-        })))
+        Ok(Self(state))
+    }
+
+    /// Admits a message on a WebSocket whose handshake has been through every stage.
+    pub(super) fn message(
+        context: Context<'a>,
+        socket: &'a Socket,
+        payload: Bytes,
+        endpoint: Endpoint<'a>,
+    ) -> Result<Self, Refusal> {
+        let route = parse_route(&socket.uri)?;
+        let upstream = find_upstream(&socket.stream.secret, &route)?;
+        let (mut head, ()) = Request::new(()).into_parts();
+        head.method = Method::POST;
+        let json = HeaderValue::from_static("application/json");
+        head.headers.insert(header::CONTENT_TYPE, json);
+        let (agent, stream) = (socket.agent.clone(), socket.stream.clone());
+        let body = RequestBody::Buffered(payload);
+        let mut state = State::new(context, route, upstream, head, body, agent, stream);
+        (state.form, state.endpoint) = (Form::Message, endpoint);
+        state.checks_messages = socket.checks_messages;
+        Ok(Self(state))
     }
 
     pub(super) fn into_state(self) -> Box<State<'a>> {
         self.0
     }
+}
+
+fn parse_route(uri: &Uri) -> Result<Route<'_>, Refusal> {
+    let route = Route::parse(uri.path_and_query().map_or("", |target| target.as_str()));
+    route.map_err(|why| INVALID_TARGET.because(why.to_string()))
 }
 
 fn check_header_size(headers: &HeaderMap, limit: usize) -> Result<(), Refusal> {

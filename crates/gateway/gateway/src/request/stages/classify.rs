@@ -9,7 +9,7 @@ use chancery_credential::ToolCalls;
 use futures::future::BoxFuture;
 use http_body::Body;
 
-use super::state::{BodyNeed, State};
+use super::state::{BodyNeed, Form, State};
 use crate::{
     body::RequestBody, connections::Connection, github, metering::Endpoint, providers::Caller,
     shared::Shared,
@@ -46,6 +46,19 @@ impl ResolveIds for UpstreamResolver<'_> {
             route,
             operations,
         ))
+    }
+}
+
+/// For calls that have no opaque IDs. An operation with one would be refused.
+pub(super) struct NoIds;
+
+impl ResolveIds for NoIds {
+    fn resolve<'a>(
+        &'a self,
+        _: &'a Route<'_>,
+        _: &'a mut Vec<Operation>,
+    ) -> BoxFuture<'a, Result<(), Refusal>> {
+        Box::pin(std::future::ready(Ok(())))
     }
 }
 
@@ -114,6 +127,12 @@ async fn classify(state: &mut State<'_>, ids: &dyn ResolveIds) -> Result<Inspect
         };
         state.read_body(need).await?;
     };
+    if state.form == Form::Message && continues_response(state) {
+        let operations = inspection.operations.iter_mut().flatten();
+        for operation in operations.filter(|operation| operation.arguments.is_empty()) {
+            operation.any.push("model".to_owned());
+        }
+    }
     // IDs are resolved even for a call that will be refused, so that the advice names the repository.
     if has_operation_rules
         && let Some(assumed) = inspection.assuming_lookups()
@@ -127,6 +146,15 @@ async fn classify(state: &mut State<'_>, ids: &dyn ResolveIds) -> Result<Inspect
         return is_denied.then_some(assumed).ok_or(refusal);
     }
     Ok(inspection)
+}
+
+/// Whether a message of the Responses API is about a response whose model has been checked.
+fn continues_response(state: &State<'_>) -> bool {
+    let kind = request(state).field("body.type").ok().flatten();
+    matches!(
+        kind.unwrap_or_default().as_str(),
+        Some("response.cancel" | "response.inject" | "response.steer")
+    )
 }
 
 fn is_model_call(state: &State<'_>, inspection: &Inspection) -> bool {

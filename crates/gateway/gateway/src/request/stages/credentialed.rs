@@ -12,7 +12,8 @@ use crate::{
     budgets::Charge,
     connections::Upstream,
     credential::Credential,
-    providers::{Caller, Issued, Provider, aws},
+    issued::Issued,
+    providers::{Caller, Provider, aws},
     refusals::{INVALID_TARGET, PROVIDER_REFUSED},
     upstream::Head,
     websocket,
@@ -51,7 +52,7 @@ impl<'a> Reserved<'a> {
     ) -> Result<Credentialed<'a>, Refusal> {
         let (mut state, charge) = self.into_parts();
         let mut target = state.route.target.as_str().to_owned();
-        if state.is_websocket {
+        if state.is_handshake() {
             websocket::announce(&mut state.head.headers);
         }
         if !state.is_anonymous {
@@ -141,7 +142,7 @@ impl Credential {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::v1::upstream::Credential as Placement;
+    use chancery_client::api::upstream::Credential as Placement;
     use http::header::AUTHORIZATION;
 
     use super::*;

@@ -1,7 +1,7 @@
-//! Stage 2: finds out which call a request makes, according to the connection's protocol.
+//! Stage 2: finds out which call a request makes, according to the connection's kind.
 
 use chancery_connection::{
-    Call, Protocol, Refusal, Target,
+    ApiKind, Call, Refusal, Target,
     mcp::Message,
     operations::{Inspection, Operation},
 };
@@ -12,7 +12,7 @@ use super::{
     classify::{self, ResolveIds},
     state::{BodyNeed, State},
 };
-use crate::{mcp, refusals::INVALID_MCP, request::record::Summary};
+use crate::{mcp, recording::Summary, refusals::INVALID_MCP};
 
 /// A request whose [`Call`] is known. Its body has been read only if the rules need it.
 pub(super) struct Inspected<'a> {
@@ -36,9 +36,12 @@ impl<'a> Admitted<'a> {
     ) -> Result<Inspected<'a>, Refusal> {
         let mut state = self.into_state();
         let connection = state.context.connection;
-        let content = match &connection.protocol {
-            Protocol::Http => Content::Http(classify::inspect(&mut state, ids).await?),
-            Protocol::Mcp { path } => Content::Mcp(read_mcp(&mut state, path, summary).await?),
+        let content = match connection.kind {
+            ApiKind::Mcp => {
+                Content::Mcp(read_mcp(&mut state, &connection.spec.mcp_path, summary).await?)
+            }
+            _ if state.is_allowed_by_handshake() => Content::Http(None),
+            _ => Content::Http(classify::inspect(&mut state, ids).await?),
         };
         Ok(Inspected { state, content })
     }
@@ -75,7 +78,7 @@ async fn read_mcp<'a>(
     path: &'a str,
     summary: &mut Summary,
 ) -> Result<Option<Message>, Refusal> {
-    mcp::check_endpoint(path, state.route.target, &state.head, state.is_websocket)?;
+    mcp::check_endpoint(path, state.route.target, &state.head, state.is_handshake())?;
     if state.route.target.as_str() != path {
         // The server might read the client's spelling of the query differently.
         state.route.target =

@@ -4,8 +4,10 @@
 //! Admitted ─► Inspected ─► Permitted ─► Reserved ─► Credentialed ─► Sent ─► the agent's response
 //! ```
 //!
-//! Each stage is a struct with private fields in a module of its own. Its only constructor is in
-//! that module, and consumes the previous stage, so code that skips or reorders a stage does not
+//! A message on a WebSocket goes from `Admitted` to `Reserved` too (`socket`).
+//!
+//! Each stage is a struct with private fields in a module of its own. Its constructors are in
+//! that module, and consume the previous stage, so code that skips or reorders a stage does not
 //! compile. A request can be dropped at any stage, which releases what it holds. Once it has been
 //! sent, its `Charge` is settled when the response ends.
 
@@ -19,6 +21,7 @@ mod permitted;
 mod resend;
 mod reserved;
 mod sent;
+mod socket;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -28,13 +31,15 @@ use std::sync::Arc;
 use chancery_connection::{Received, Refusal};
 use http::{Response, request::Parts};
 
+pub(super) use self::socket::{Socket, Upgraded};
 use self::{admitted::Admitted, classify::UpstreamResolver, state::Context};
 use super::{record::Record, second_token::SecondToken};
 use crate::{
     connections::Connection, peers::Peer, providers::Caller, response::ResponseBody, shared::Shared,
 };
 
-/// Takes an authenticated request through every stage, and returns the agent's response.
+/// Takes an authenticated request through every stage, and returns the agent's response. A
+/// WebSocket has yet to be relayed.
 pub(super) async fn forward(
     shared: &Arc<Shared>,
     peer: &Arc<Peer>,
@@ -43,7 +48,7 @@ pub(super) async fn forward(
     record: &mut Record<'_>,
     mut head: Parts,
     body: Received,
-) -> Result<Response<ResponseBody>, Refusal> {
+) -> Result<(Response<ResponseBody>, Option<Box<Upgraded>>), Refusal> {
     let uri = std::mem::take(&mut head.uri);
     let second = match SecondToken::find(connection, &head.headers) {
         // Boxed, so that other requests carry neither the future nor its result.
@@ -52,15 +57,7 @@ pub(super) async fn forward(
         )),
         None => None,
     };
-    let context = Context {
-        limits: &shared.limits,
-        agents: &shared.agents,
-        connections: &shared.connections,
-        connection,
-        peer,
-        token: caller.token,
-        second: second.as_deref(),
-    };
+    let context = Context::new(shared, connection, peer, caller.token, second.as_deref());
     let admitted = Admitted::new(context, &uri, head, body, &mut record.summary)?;
     let ids = UpstreamResolver {
         shared,
@@ -73,5 +70,5 @@ pub(super) async fn forward(
     let reserved = permitted.reserve().await?;
     let credentialed = reserved.attach_credential(caller).await?;
     let sent = credentialed.send(shared, caller, record).await?;
-    sent.respond(shared, caller, record)
+    sent.respond(shared, caller, record, &uri)
 }

@@ -2,7 +2,7 @@
 //! body that breaks off fails the request.
 
 use chancery_connection::{
-    Protocol, Refusal,
+    ApiKind, Refusal,
     operations::{Inspection, Operation},
     provider::AWS_SCOPE_HEADER,
 };
@@ -28,7 +28,7 @@ pub(super) async fn complete(
     let connection = state.context.connection;
     let has_resources = connection.recording.resources;
     let is_partial = has_resources && operations.iter().any(|it| !it.unknown.is_empty());
-    if !matches!(connection.protocol, Protocol::Http) || !(operations.is_empty() || is_partial) {
+    if connection.kind == ApiKind::Mcp || !(operations.is_empty() || is_partial) {
         return Ok(());
     }
     let mut inspection = inspect(state);

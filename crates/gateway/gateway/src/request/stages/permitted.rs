@@ -1,7 +1,7 @@
 //! Stage 3: checks the call against the token's rules, and refuses what no rule may allow: another
 //! agent's MCP session, or an AWS call that returns credentials.
 
-use chancery_connection::{Call, Decision, Protocol, Refusal, decide};
+use chancery_connection::{ApiKind, Call, Decision, Refusal, decide};
 use chancery_credential::SpiffeId;
 
 use super::{
@@ -14,8 +14,8 @@ use super::{
 use crate::{
     mcp::Session,
     metering::Endpoint,
+    recording::Summary,
     refusals::{self, UPGRADE},
-    request::record::Summary,
 };
 
 /// A request that the agent may make. Its body is in memory if a rule, a token budget or a signer
@@ -29,16 +29,19 @@ impl<'a> Inspected<'a> {
         summary.operations = operations;
         state.is_anonymous = checked?;
         summary.is_anonymous = state.is_anonymous;
-        state.checks_messages =
-            state.is_websocket && summary.operations.iter().any(|it| !it.any.is_empty());
-        if state.checks_messages && state.endpoint != Endpoint::ResponsesSocket {
-            return Err(UPGRADE.because("the models of this WebSocket cannot be checked: use HTTP"));
+        if state.is_handshake() && summary.operations.iter().any(|it| !it.any.is_empty()) {
+            if state.endpoint != Endpoint::ResponsesSocket {
+                return Err(
+                    UPGRADE.because("the models of this WebSocket cannot be checked: use HTTP")
+                );
+            }
+            state.checks_messages = true;
         }
         let connection = state.context.connection;
         if state.budgeted_operation().is_some() {
             state.read_body(BodyNeed::ModelRequest).await?;
         }
-        if let Protocol::Mcp { .. } = connection.protocol {
+        if connection.kind == ApiKind::Mcp {
             state.session = Some(open_session(&mut state)?);
         }
         match state.aws.is_some() {
@@ -68,6 +71,9 @@ impl<'a> Permitted<'a> {
 
 /// Returns whether the call must be sent without a credential.
 fn check_rules(state: &State<'_>, call: &Call<'_>, summary: &mut Summary) -> Result<bool, Refusal> {
+    if state.is_allowed_by_handshake() {
+        return Ok(false);
+    }
     let decision = decide(state.rules(), call);
     // The call log gets the operation or the rule instead of the path, which may contain a secret.
     match (&decision, call) {

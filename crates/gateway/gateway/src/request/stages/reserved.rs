@@ -3,7 +3,10 @@
 use chancery_budget::Usage;
 use chancery_connection::Refusal;
 
-use super::{permitted::Permitted, state::State};
+use super::{
+    permitted::Permitted,
+    state::{Form, State},
+};
 use crate::{
     budgets::Charge,
     metering::{Endpoint, Estimate, uncountable},
@@ -13,14 +16,26 @@ use crate::{
 pub(super) struct Reserved<'a> {
     state: Box<State<'a>>,
     charge: Charge,
+    /// What a token or money budget has reserved for.
+    pub(super) estimate: Option<Box<Usage>>,
 }
 
 impl<'a> Permitted<'a> {
     pub(super) async fn reserve(self) -> Result<Reserved<'a>, Refusal> {
         let mut state = self.into_state();
         let estimate = prepare(&mut state)?;
-        let charge = state.budgets.reserve(estimate.as_ref()).await?;
-        Ok(Reserved { state, charge })
+        // A message that starts no response is part of an earlier call.
+        let charge = match state.form == Form::Message
+            && !matches!(state.endpoint, Endpoint::Countable(_))
+        {
+            true => Charge::default(),
+            false => state.budgets.reserve(estimate.as_deref()).await?,
+        };
+        Ok(Reserved {
+            state,
+            charge,
+            estimate,
+        })
     }
 }
 
@@ -31,10 +46,15 @@ impl<'a> Reserved<'a> {
 }
 
 /// Estimates a model call that a budget covers, and makes sure that its response will have usage.
-fn prepare(state: &mut State<'_>) -> Result<Option<Usage>, Refusal> {
+fn prepare(state: &mut State<'_>) -> Result<Option<Box<Usage>>, Refusal> {
     if state.endpoint == Endpoint::Uncountable && state.budgets.counts_tokens() {
+        let what = if state.form == Form::Message {
+            "message"
+        } else {
+            "endpoint"
+        };
         return Err(uncountable(&format!(
-            "this endpoint is refused, because the gateway cannot count what it uses: call it \
+            "this {what} is refused, because the gateway cannot count what it uses: call it \
              through a connection without such a budget, or lift the limit with `{}`",
             state.budgets.commands_to_stop_counting_tokens()
         )));
@@ -54,5 +74,5 @@ fn prepare(state: &mut State<'_>) -> Result<Option<Usage>, Refusal> {
     if let Some(body) = estimate.replacement {
         state.ask_for_usage(body);
     }
-    Ok(Some(estimate.usage))
+    Ok(Some(Box::new(estimate.usage)))
 }

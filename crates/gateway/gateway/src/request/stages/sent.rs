@@ -3,28 +3,33 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chancery_connection::{Call, Denial, Received, Refusal, has_credential};
-use http::{Method, Response, StatusCode, response::Parts};
+use chancery_connection::{
+    ApiKind, Call, Denial, Received, Refusal, has_credential, operations::Operation,
+};
+use http::{Method, Response, StatusCode, Uri, response::Parts};
 use http_body::Body;
 use http_body_util::{Either, Full};
 use hyper::{body::Incoming, upgrade::OnUpgrade};
 use tokio::time::{Instant, timeout_at};
 
-use super::{credentialed::Credentialed, resend, state::State};
+use super::{
+    credentialed::Credentialed,
+    resend,
+    socket::{Socket, Upgraded},
+    state::State,
+};
 use crate::{
     body::RequestBody,
     budgets::Charge,
     hygiene,
-    metering::{
-        BodyMeter, Endpoint, Meter,
-        hang_up::{LingeringBody, MustFinish},
-        stream_usage,
-    },
+    metering::{BodyMeter, Endpoint, Meter, stream_usage},
     providers::Caller,
     recording::{OutcomeFormat, OutcomeReader},
     refusals::{self, STREAM_TOO_OLD},
     request::{record::Record, second_token::SecondToken},
-    response::{Decoded, Decoder, RangeRequest, Relayed, ResponseBody, links},
+    response::{
+        Decoded, Decoder, LingeringBody, MustFinish, RangeRequest, Relayed, ResponseBody, links,
+    },
     shared::Shared,
     upstream::{Destination, Head, Lease},
     websocket,
@@ -68,7 +73,7 @@ impl<'a> Credentialed<'a> {
             method: state.head.method.clone(),
             target,
             headers: std::mem::take(&mut state.head.headers),
-            is_websocket: state.is_websocket,
+            is_websocket: state.is_handshake(),
             accepts_trailers: state.accepts_trailers,
         };
         let body = std::mem::replace(&mut state.body, RequestBody::Buffered(Bytes::new()));
@@ -138,20 +143,7 @@ impl<'a> Credentialed<'a> {
         caller.meters.upstream_seconds.record(sent_at.elapsed());
         // The resource is not public. At 401, git would ask for a password.
         if state.is_anonymous && response.status() == StatusCode::UNAUTHORIZED {
-            let operations = &record.summary.operations;
-            let name = operations.first().map(|it| it.name.clone());
-            let call = Call::Operations {
-                http: None,
-                api: &state.context.connection.api,
-                operations,
-            };
-            let why = Denial::Operation(name.unwrap_or_default());
-            let mut refusal =
-                refusals::denied(state.context.token, state.route.connection, &call, &why);
-            refusal
-                .message
-                .insert_str(0, "the repository is private or does not exist, and ");
-            return Err(refusal);
+            return Err(not_public(&state, &record.summary.operations));
         }
         Ok(Sent {
             state,
@@ -171,7 +163,8 @@ impl Sent<'_> {
         shared: &Arc<Shared>,
         caller: &Caller<'_>,
         record: &mut Record<'_>,
-    ) -> Result<Response<ResponseBody>, Refusal> {
+        uri: &Uri,
+    ) -> Result<(Response<ResponseBody>, Option<Box<Upgraded>>), Refusal> {
         let (mut head, body) = self.response.into_parts();
         let state = self.state;
         let connection = state.context.connection;
@@ -205,45 +198,40 @@ impl Sent<'_> {
         }
         hygiene::clean_response(&mut head.headers);
         state.stream.scrubber().headers(&mut head.headers);
-        if connection.spec.error_format == "github"
-            || state.route.upstream.host() == "api.github.com"
-        {
+        if connection.kind == ApiKind::GitHub || state.route.upstream.host() == "api.github.com" {
             links::rewrite(&mut head.headers, &state.route);
         }
         if let Some(session) = state.session {
             session.bind(&state.stream.secret.key_id(), &mut head.headers);
         }
+        let mut upgraded = None;
         let body = if is_switching {
             let both = state.upgrade.zip(head.extensions.remove::<OnUpgrade>());
             let (agent, server) = both.ok_or_else(websocket::unrequested)?;
             websocket::announce(&mut head.headers);
-            let session = websocket::Session {
+            let socket = Socket {
                 shared: shared.clone(),
-                connection: connection.clone(),
-                agent: state.agent.clone(),
                 token: caller.token.clone(),
-                issued: state.stream.issued.get().cloned(),
+                agent: state.agent,
+                stream: state.stream,
                 host: state.route.upstream.host().to_owned(),
                 is_uncountable: state.endpoint == Endpoint::Uncountable,
                 has_responses: state.endpoint == Endpoint::ResponsesSocket,
-                rules: state
-                    .checks_messages
-                    .then(|| websocket::MessageRules::new(&state.route)),
-                responses: Default::default(),
+                peer: state.context.peer.clone(),
+                uri: uri.clone(),
+                checks_messages: state.checks_messages,
             };
-            let relay = Box::pin(websocket::relay(
+            let lease = self.lease;
+            upgraded = Some(Box::new(Upgraded {
+                socket,
                 agent,
                 server,
-                self.lease,
-                state.stream,
-                session,
-            ));
-            let closing = shared.closing.child_token();
-            shared.tasks.spawn(closing.run_until_cancelled_owned(relay));
+                lease,
+            }));
             Either::Left(Full::default())
         } else {
             let body = Decoded::new(Received::new(body, head.version), decoder);
-            let outcome = OutcomeFormat::of(&connection.protocol, state.route.target.path())
+            let outcome = OutcomeFormat::of(connection.kind, state.route.target.path())
                 .filter(|_| {
                     meter.is_none() && head.status == StatusCode::OK && record.open().is_change()
                 })
@@ -255,8 +243,24 @@ impl Sent<'_> {
         let mut response = Response::new(body);
         *response.status_mut() = head.status;
         *response.headers_mut() = head.headers;
-        Ok(response)
+        Ok((response, upgraded))
     }
+}
+
+/// The refusal of a call that was sent without a credential, and needs one.
+fn not_public(state: &State<'_>, operations: &[Operation]) -> Refusal {
+    let name = operations.first().map(|it| it.name.clone());
+    let call = Call::Operations {
+        http: None,
+        api: &state.context.connection.api,
+        operations,
+    };
+    let why = Denial::Operation(name.unwrap_or_default());
+    let mut refusal = refusals::denied(state.context.token, state.route.connection, &call, &why);
+    refusal
+        .message
+        .insert_str(0, "the repository is private or does not exist, and ");
+    refusal
 }
 
 /// Returns the decoder that a response's body needs, or refuses a body that cannot be scrubbed.

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chancery_connection::{Call, HttpCall, Refusal, Route, WEBSOCKET, operations::Inspection};
+use chancery_connection::{
+    Call, HttpCall, Refusal, Route, WEBSOCKET,
+    operations::{Inspection, models::Metered},
+};
 use chancery_credential::{Claims, ToolCalls};
 use http::{HeaderValue, request::Parts};
 use http_body::Body;
@@ -16,12 +19,13 @@ use crate::{
     budgets::CoveringBudgets,
     connections::{Connection, Connections, Upstream},
     mcp::Session,
-    metering::{Endpoint, Operation},
+    metering::Endpoint,
     peers::Peer,
     providers::Provider,
     refusals::{BODY_TOO_LARGE, INVALID_MCP},
     request::second_token::SecondToken,
     response::AcceptedCodings,
+    shared::Shared,
 };
 
 /// A body of at most this declared length is read before the request is sent. It then goes out in
@@ -39,6 +43,26 @@ pub(super) struct Context<'a> {
     /// The claims of the request's token, which the verifier has accepted.
     pub(super) token: &'a Claims,
     pub(super) second: Option<&'a SecondToken>,
+}
+
+impl<'a> Context<'a> {
+    pub(super) fn new(
+        shared: &'a Shared,
+        connection: &'a Arc<Connection>,
+        peer: &'a Arc<Peer>,
+        token: &'a Claims,
+        second: Option<&'a SecondToken>,
+    ) -> Self {
+        Self {
+            limits: &shared.limits,
+            agents: &shared.agents,
+            connections: &shared.connections,
+            connection,
+            peer,
+            token,
+            second,
+        }
+    }
 }
 
 /// A request in progress. The stages keep it in a box, so that their futures do not each copy it.
@@ -60,8 +84,8 @@ pub(super) struct State<'a> {
     pub(super) memory: Reservation,
     pub(super) agent: Arc<Agent>,
     pub(super) stream: Arc<Stream>,
-    pub(super) is_websocket: bool,
-    /// Whether the rules have yet to see the arguments in a WebSocket's messages.
+    pub(super) form: Form,
+    /// Whether the rules have to see the arguments in a WebSocket's messages.
     pub(super) checks_messages: bool,
     /// Whether the rules allow the request only without a credential.
     pub(super) is_anonymous: bool,
@@ -72,6 +96,16 @@ pub(super) struct State<'a> {
     pub(super) aws: Option<AwsHeaders>,
     /// Set once a request to an MCP server has been permitted.
     pub(super) session: Option<Session>,
+}
+
+/// How a call has arrived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    Request,
+    /// A request that opens a WebSocket.
+    Handshake,
+    /// A message on a WebSocket. It stands for a `POST` to the socket's URL.
+    Message,
 }
 
 /// The headers that are removed from every request at admission, but that an AWS request needs.
@@ -93,6 +127,54 @@ pub(super) enum BodyNeed {
 }
 
 impl<'a> State<'a> {
+    /// The state of a plain request, before any stage has examined it.
+    pub(super) fn new(
+        context: Context<'a>,
+        route: Route<'a>,
+        upstream: &'a Upstream,
+        head: Parts,
+        body: RequestBody,
+        agent: Arc<Agent>,
+        stream: Arc<Stream>,
+    ) -> Box<Self> {
+        let budgets = context
+            .connections
+            .budgets
+            .covering(route.connection, context.token);
+        Box::new(Self {
+            context,
+            budgets: budgets.at_host(route.upstream.host()),
+            route,
+            upstream,
+            provider: None,
+            endpoint: Endpoint::Free,
+            is_unbounded: false,
+            original_body: None,
+            accepted_codings: AcceptedCodings::of(&head.headers),
+            head,
+            body,
+            memory: Reservation::default(),
+            agent,
+            stream,
+            form: Form::Request,
+            checks_messages: false,
+            is_anonymous: false,
+            upgrade: None,
+            accepts_trailers: false,
+            aws: None,
+            session: None,
+        })
+    }
+
+    pub(super) fn is_handshake(&self) -> bool {
+        self.form == Form::Handshake
+    }
+
+    /// Whether the rule that allowed a WebSocket's handshake also allows this message, whatever it is.
+    pub(super) fn is_allowed_by_handshake(&self) -> bool {
+        self.form == Form::Message && !self.checks_messages
+    }
+
     pub(super) fn rules(&self) -> &'a [ToolCalls] {
         match self.context.second {
             Some(second) => &second.both_rules,
@@ -102,7 +184,7 @@ impl<'a> State<'a> {
 
     pub(super) fn http(&self) -> HttpCall<'_> {
         HttpCall {
-            method: if self.is_websocket {
+            method: if self.is_handshake() {
                 WEBSOCKET
             } else {
                 self.head.method.as_str()
@@ -193,7 +275,7 @@ impl<'a> State<'a> {
     }
 
     /// The model call that the request makes, if a token or money budget covers it.
-    pub(super) fn budgeted_operation(&self) -> Option<Operation<'a>> {
+    pub(super) fn budgeted_operation(&self) -> Option<Metered<'a>> {
         match self.endpoint {
             Endpoint::Countable(operation) if self.budgets.counts_tokens() => Some(operation),
             _ => None,

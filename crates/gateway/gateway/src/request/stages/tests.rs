@@ -8,8 +8,8 @@ use std::{
 
 use chancery_budget::Usage;
 use chancery_client::{
-    ToolLimit,
-    v1::{self, BudgetUnit},
+    RuleText,
+    api::{self, BudgetUnit},
 };
 use chancery_connection::{Route, operations::Operation, rule_from_message};
 use chancery_credential::{Claims, Restrictions, Revision};
@@ -31,10 +31,11 @@ use crate::{
     agents::Agents,
     body::RequestBody,
     connections::{self, Connections},
+    issued::{FetchedCredential, Issued},
     peers::Peers,
-    providers::{FetchedCredential, Issued, Provider},
+    providers::Provider,
+    recording::Summary,
     refusals::PROVIDER_UNAVAILABLE,
-    request::record::Summary,
     scrub::Scrubber,
 };
 
@@ -106,7 +107,7 @@ impl Fixture {
         spec.mcp_path = if api == Mcp { "/responses" } else { "" }.to_owned();
         spec.provider = provider(source);
         spec.upstreams[0].credential =
-            Some(v1::upstream::Credential::Header(v1::HeaderCredential {
+            Some(api::upstream::Credential::Header(api::HeaderCredential {
                 name: "authorization".to_owned(),
                 prefix: "Bearer ".to_owned(),
             }));
@@ -117,15 +118,15 @@ impl Fixture {
             Calls(left) => (Some(BudgetUnit::Calls), left),
             Tokens(left) => (Some(BudgetUnit::Tokens), left),
         };
-        message.budgets.extend(unit.map(|unit| v1::Budget {
-            key: Some(v1::BudgetKey {
+        message.budgets.extend(unit.map(|unit| api::Budget {
+            key: Some(api::BudgetKey {
                 connection: "api".to_owned(),
-                subject: Some(v1::budget_key::Subject::Agent(AGENT.to_owned())),
+                subject: Some(api::budget_key::Subject::Agent(AGENT.to_owned())),
                 unit: unit.into(),
-                period: v1::BudgetPeriod::Day.into(),
+                period: api::BudgetPeriod::Day.into(),
             }),
             limit: PLENTY,
-            ..v1::Budget::default()
+            ..api::Budget::default()
         }));
         connections.update(message).await;
         connections.budgets.lease_all(left);
@@ -216,7 +217,7 @@ impl FetchCredential for Fixture {
     }
 }
 
-fn provider(source: Source) -> Option<v1::Provider> {
+fn provider(source: Source) -> Option<api::Provider> {
     let (kind, settings) = match source {
         Stored => return None,
         OAuth => (
@@ -231,18 +232,18 @@ fn provider(source: Source) -> Option<v1::Provider> {
             ],
         ),
     };
-    let settings = settings.map(|(name, value)| v1::ProviderSetting {
+    let settings = settings.map(|(name, value)| api::ProviderSetting {
         name: name.to_owned(),
         value: value.to_owned(),
     });
-    Some(v1::Provider {
+    Some(api::Provider {
         kind: kind.to_owned(),
         settings: settings.into(),
     })
 }
 
 fn claims(rules: &str) -> Claims {
-    let rule = |text: &str| rule_from_message(&text.parse::<ToolLimit>().unwrap().0).unwrap();
+    let rule = |text: &str| rule_from_message(&text.parse::<RuleText>().unwrap().0).unwrap();
     Claims {
         iss: "https://ca.test".to_owned(),
         sub: AGENT.parse().unwrap(),

@@ -35,6 +35,7 @@ pub fn connection(name: &str) -> Connection {
             placeholder_prefix: "sk-".to_owned(),
             base_url_variable: "API_URL".to_owned(),
             base_url_path: "/v1".to_owned(),
+            api_kind: None,
             provider: None,
         },
         secret: Some(SealedSecret {

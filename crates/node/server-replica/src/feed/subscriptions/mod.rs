@@ -28,7 +28,7 @@ use chancery_consensus::{Consumer, VerifierLevel, Verifiers};
 use chancery_credential::Revision;
 use chancery_revocation::{BootTime, View};
 use chancery_server_listener::caller::QuotaKey;
-use chancery_wire::v1;
+use chancery_wire::api;
 use gateways::Gateways;
 use parking_lot::Mutex;
 use table::{Entry, VerifierList};
@@ -164,8 +164,8 @@ impl Subscriptions {
     }
 
     /// The revisions at which throttles and connections (with budgets) last changed.
-    pub(crate) fn policy_revisions(&self) -> v1::PolicyRevisions {
-        v1::PolicyRevisions {
+    pub(crate) fn policy_revisions(&self) -> api::PolicyRevisions {
+        api::PolicyRevisions {
             throttles: self.throttles_at.load(Ordering::Acquire),
             connections: self.connections_at.load(Ordering::Acquire),
         }

@@ -9,13 +9,15 @@ use tokio::{
     time::timeout,
 };
 
-use super::{
-    CLOSE_TIMEOUT, Session,
-    frames::{CLOSE, FINAL, Frames, PING, PONG, Payload, TEXT, is_control, write_header},
-    messages::{Message, Messages},
-    read_more, write_flushed,
+use super::{CLOSE_TIMEOUT, Session, read_more, write_flushed};
+use crate::{
+    metering::scanner::Scanner,
+    scrub::Scrubber,
+    websocket::{
+        frames::{CLOSE, FINAL, Frames, PING, PONG, Payload, TEXT, is_control, write_header},
+        messages::{Message, Messages},
+    },
 };
-use crate::{metering::scanner::Scanner, scrub::Scrubber};
 
 pub(super) async fn relay(
     agent: impl AsyncRead + AsyncWrite,
@@ -75,16 +77,16 @@ async fn copy_requests(
 ) -> io::Result<Message> {
     let (mut agent, mut messages) = (BufReader::new(agent), Messages::default());
     loop {
-        let message = messages
+        let mut message = messages
             .read(&mut agent, |memory, read, next| {
                 session.buffer(memory, read, next)
             })
             .await?;
         let admitted = match &message.refusal {
-            Some(refusal) => Err(session.refuse(refusal, "", "")),
+            Some(refusal) => Err(session.refuse(refusal, "", session.summary())),
             None if message.opcode == CLOSE => return Ok(message),
             None if is_control(message.opcode) => Ok(()),
-            None => session.admit(&message.payload).await,
+            None => session.admit(&mut message.payload).await,
         };
         match admitted {
             Ok(()) => message.send(server).await?,
@@ -153,7 +155,7 @@ async fn copy_events(
                     while let Some(event) = scanner.scan(&mut part) {
                         let observed = session.observe(event).await;
                         observed.map_err(|refusal| {
-                            io::Error::other(session.refuse(&refusal, "", ""))
+                            io::Error::other(session.refuse(&refusal, "", session.summary()))
                         })?;
                     }
                     if is_last {

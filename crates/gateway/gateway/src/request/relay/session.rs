@@ -1,52 +1,37 @@
-//! Applies budgets to an open WebSocket. They are looked up at each use, so a new one applies too.
+//! The responses in progress on a WebSocket. Budgets are looked up at each use, so a new one applies too.
 //!
 //! In the Responses API, each `response.create` is a call with its own reservation. The server
 //! answers those with the same `stream_id` in order.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, time::Duration};
 
-use chancery_client::Accepted;
-use chancery_connection::{Refusal, WEBSOCKET, operations};
+use bytes::Bytes;
+use chancery_connection::{Refusal, WEBSOCKET, operations::Operation};
 use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::{
-    agents::{Agent, Reservation},
-    budgets::CoveringBudgets,
-    connections::Connection,
+    agents::Reservation,
+    budgets::{Charge, CoveringBudgets},
     metering::{
-        Estimate, Meter, Operation,
+        Endpoint, Estimate, Meter,
         object::Object,
         scanner::{Document, Field},
-        uncountable,
     },
-    providers::Issued,
-    recording::OpenRecord,
+    recording::{OpenRecord, Summary},
     refusals::{BODY_TOO_LARGE, BUDGET_EXHAUSTED, TOO_MANY_STREAMS},
-    request::Summary,
-    shared::Shared,
+    request::stages::Socket,
 };
 
 const MAX_OPEN_RESPONSES: usize = 128;
 
-pub(crate) struct Session {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) connection: Arc<Connection>,
-    pub(crate) agent: Arc<Agent>,
-    pub(crate) token: Accepted,
-    pub(crate) issued: Option<Arc<Issued>>,
-    pub(crate) host: String,
-    /// Whether a token or money budget would have refused the handshake.
-    pub(crate) is_uncountable: bool,
-    /// Whether this is the Responses API.
-    pub(crate) has_responses: bool,
-    /// Set if an operation rule allowed the handshake.
-    pub(crate) rules: Option<super::MessageRules>,
-    pub(crate) responses: Mutex<Responses>,
+pub(super) struct Session {
+    pub(super) socket: Socket,
+    responses: Mutex<Responses>,
 }
 
 #[derive(Default)]
-pub(crate) struct Responses {
+struct Responses {
     /// In the order in which they were requested.
     open: Vec<OpenResponse>,
     /// The estimate of the latest request, for a response that the server starts by itself.
@@ -67,17 +52,31 @@ impl Responses {
     }
 }
 
+fn generate(model: &str) -> Operation {
+    match model {
+        "" => Operation::new("generate").with_any("model"),
+        model => Operation::new("generate").with("model", model),
+    }
+}
+
 impl Session {
+    pub(super) fn new(socket: Socket) -> Self {
+        Self {
+            socket,
+            responses: Mutex::default(),
+        }
+    }
+
     fn budgets(&self) -> CoveringBudgets<'_> {
-        let budgets = &self.shared.connections.budgets;
+        let budgets = &self.socket.shared.connections.budgets;
         budgets
-            .covering(&self.connection.spec.name, &self.token)
-            .at_host(&self.host)
+            .covering(&self.socket.stream.connection.spec.name, &self.socket.token)
+            .at_host(&self.socket.host)
     }
 
     /// Fails if a budget has been set under which the handshake would have been refused.
     pub(super) fn check_countable(&self) -> io::Result<()> {
-        match self.is_uncountable && self.budgets().counts_tokens() {
+        match self.socket.is_uncountable && self.budgets().counts_tokens() {
             true => Err(io::ErrorKind::PermissionDenied.into()),
             false => Ok(()),
         }
@@ -90,86 +89,78 @@ impl Session {
         read: usize,
         next: usize,
     ) -> Result<(), Refusal> {
-        let limit = self.shared.limits.model_request_bytes();
+        let limit = self.socket.shared.limits.model_request_bytes();
         if read + next > limit {
             return Err(BODY_TOO_LARGE.because(format!(
                 "a message may have at most {limit} bytes: send less, or raise `--max-buffered-body-bytes`"
             )));
         }
-        self.agent.reserve(memory, next)
+        self.socket.agent.reserve(memory, next)
     }
 
-    /// Reserves for an agent's message that is about to be sent. The error is the event to answer
-    /// with instead.
-    pub(super) async fn admit(&self, message: &[u8]) -> Result<(), String> {
-        let permitted = self
-            .rules
-            .as_ref()
-            .map(|it| it.check(&self.connection, &self.token, message));
-        let message = Object::parse(message);
-        let stream_id = message
-            .as_ref()
-            .ok()
-            .and_then(|it| it.string("stream_id").ok());
-        let stream_id = stream_id.unwrap_or_default();
-        let model = message.as_ref().ok().and_then(|it| it.string("model").ok());
-        let model = model.unwrap_or_default();
-        if let Some(Err(refusal)) = permitted {
-            return Err(self.refuse(&refusal, &stream_id, &model));
-        }
-        let kind = message.as_ref().ok().and_then(|it| it.string("type").ok());
-        let estimate = match kind.as_deref() {
-            Some("response.create") | None => message.and_then(|message| {
-                message.string("type")?;
-                message.string("stream_id")?;
-                Estimate::of_object(Operation::RESPONSE, &message)
-            }),
+    /// Takes an agent's message through the stages. The error is the event to answer with instead.
+    pub(super) async fn admit(&self, payload: &mut Vec<u8>) -> Result<(), String> {
+        let message = Bytes::from(std::mem::take(payload));
+        let envelope = Object::parse(&message).and_then(|object| {
+            let model = object.string("model").unwrap_or_default();
+            Ok((object.string("type")?, object.string("stream_id")?, model))
+        });
+        let endpoint = match envelope.as_ref().map(|(kind, ..)| kind.as_str()) {
+            Ok("response.create") => Endpoint::Countable(Endpoint::RESPONSE),
             // If this leads to a response, as steering does, that reserves when it starts.
-            Some(kind) if kind.starts_with("response.") => return Ok(()),
-            Some(_) if !self.budgets().counts_tokens() => return Ok(()),
-            Some(_) => Err(uncountable(
-                "a message must be an event of the Responses API",
-            )),
+            Ok(kind) if kind.starts_with("response.") => Endpoint::Free,
+            // The server may read it as a request, so it is counted as a call.
+            Err(_) if !self.budgets().counts_tokens() => Endpoint::Countable(Endpoint::RESPONSE),
+            _ => Endpoint::Uncountable,
         };
-        self.open(&stream_id, estimate)
-            .await
-            .map_err(|refusal| self.refuse(&refusal, &stream_id, &model))
+        let (_, stream_id, model) = envelope.unwrap_or_default();
+        let mut summary = self.summary();
+        let admitted = self
+            .socket
+            .admit(message.clone(), endpoint, &mut summary)
+            .await;
+        *payload = message.into();
+        // A connection without built-in operations has none for it.
+        if summary.operations.is_empty() {
+            summary.operations.push(generate(&model));
+        }
+        let opened = admitted.and_then(|(charge, mut estimate)| match endpoint {
+            Endpoint::Countable(_) => {
+                estimate.usage.model = model;
+                self.open(&stream_id, charge, estimate, &summary)
+            }
+            _ => Ok(()),
+        });
+        opened.map_err(|refusal| self.refuse(&refusal, &stream_id, summary))
     }
 
-    async fn open(
+    /// Begins to meter a response that has been reserved for.
+    fn open(
         &self,
         stream_id: &str,
-        estimate: Result<Estimate, Refusal>,
+        mut charge: Charge,
+        estimate: Estimate,
+        summary: &Summary,
     ) -> Result<(), Refusal> {
-        let budgets = self.budgets();
-        let estimate = match budgets.counts_tokens() {
-            true => estimate?,
-            false => estimate.unwrap_or_default(),
-        };
-        if self.responses.lock().open.len() >= MAX_OPEN_RESPONSES {
+        let mut responses = self.responses.lock();
+        if responses.open.len() >= MAX_OPEN_RESPONSES {
             return Err(TOO_MANY_STREAMS.because(format!(
                 "this WebSocket has {MAX_OPEN_RESPONSES} unfinished responses: wait for one, or open another WebSocket"
             )));
         }
-        let mut charge = budgets.reserve(Some(&estimate.usage)).await?;
         charge.sent();
-        let mut record = self.record(&estimate.usage.model);
+        let (shared, connection) = (&self.socket.shared, &self.socket.stream.connection);
+        let mut record = self.record(summary);
         record.accept();
         record.set_status(http::StatusCode::OK);
-        record.expect_usage(
-            self.shared
-                .connections
-                .budgets
-                .prices(&self.connection.spec.name),
-            charge.reserved_money(),
-        );
-        let mut responses = self.responses.lock();
+        let prices = shared.connections.budgets.prices(&connection.spec.name);
+        record.expect_usage(prices, charge.reserved_money());
         responses.open.push(OpenResponse {
             stream_id: stream_id.to_owned(),
             has_started: false,
             meter: Meter::new(
-                Operation::RESPONSE,
-                self.connection.clone(),
+                Endpoint::RESPONSE,
+                connection.clone(),
                 charge,
                 estimate.is_bounded,
                 record,
@@ -203,7 +194,10 @@ impl Session {
             if let Some(mut estimate) = unrequested {
                 estimate.usage.input = estimate.usage.input.max(1);
                 estimate.usage.model = event.string(Field::Model).unwrap_or(estimate.usage.model);
-                self.open(&stream_id, Ok(estimate)).await?;
+                let charge = self.budgets().reserve(Some(&estimate.usage)).await?;
+                let mut summary = self.summary();
+                summary.operations.push(generate(&estimate.usage.model));
+                self.open(&stream_id, charge, estimate, &summary)?;
             }
         }
         let mut responses = self.responses.lock();
@@ -244,33 +238,38 @@ impl Session {
             .max()
     }
 
-    /// The record of one response.
-    fn record(&self, model: &str) -> OpenRecord {
-        let generate = operations::Operation::new("generate");
-        let operation = if model.is_empty() {
-            generate.with_any("model")
-        } else {
-            generate.with("model", model)
-        };
-        let summary = Summary {
+    /// What the records of all messages have in common.
+    pub(super) fn summary(&self) -> Summary {
+        Summary {
             method: WEBSOCKET.to_owned(),
-            host: self.host.clone(),
-            operations: vec![operation],
-            issued: self.issued.clone(),
+            host: self.socket.host.clone(),
+            issued: self.socket.stream.issued.get().cloned(),
             ..Summary::default()
-        };
-        OpenRecord::new(
-            &self.shared.verifier,
-            &self.token,
-            Some(&self.connection),
-            &summary,
-        )
+        }
+    }
+
+    fn record(&self, summary: &Summary) -> OpenRecord {
+        let Socket {
+            shared,
+            token,
+            stream,
+            ..
+        } = &self.socket;
+        OpenRecord::new(&shared.verifier, token, Some(&stream.connection), summary)
     }
 
     /// Records a refusal, and returns it as an `error` event of the Responses API.
-    pub(super) fn refuse(&self, refusal: &Refusal, stream_id: &str, model: &str) -> String {
-        self.connection.meters.count_refusal(refusal);
-        self.record(model).fail(&refusal.reason);
+    pub(super) fn refuse(
+        &self,
+        refusal: &Refusal,
+        stream_id: &str,
+        mut summary: Summary,
+    ) -> String {
+        if summary.operations.is_empty() {
+            summary.operations.push(generate(""));
+        }
+        self.socket.stream.connection.meters.count_refusal(refusal);
+        self.record(&summary).fail(&refusal.reason);
         let (status, kind) = match refusal.status.as_u16() {
             // Codex does not show the message of a 429.
             _ if refusal.reason == BUDGET_EXHAUSTED.as_str() => (402, "invalid_request_error"),

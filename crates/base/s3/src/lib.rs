@@ -3,6 +3,8 @@
 //! The account and the server come from the `AWS_*` variables that other tools use. Without an access
 //! key, `object_store` tries a web identity token (IRSA), container credentials and the instance's role.
 
+#![forbid(unsafe_code)]
+
 mod documents;
 mod encryption;
 mod transport;
@@ -26,7 +28,6 @@ use object_store::{
 use tokio::runtime::Handle;
 
 use self::transport::Transport;
-use crate::error::BackupError;
 
 /// The part size of a multipart upload. S3 allows 10,000 parts.
 const PART: usize = 16 << 20;
@@ -47,6 +48,16 @@ const CREDENTIALS: [Key; 10] = [
 
 const EXISTS: &str = "the S3 object already exists, and is never overwritten: choose another object key, or end \
      the key with a slash to name each backup after the time it is taken";
+
+/// Why a location cannot be read or written.
+#[derive(Debug, thiserror::Error)]
+#[error("`{place}`: {why}")]
+pub struct LocationError {
+    /// The location's URL.
+    pub place: String,
+    /// What went wrong.
+    pub why: String,
+}
 
 /// An S3 location: a bucket, and an object key or key prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,8 +99,8 @@ impl Object {
         format!("s3://{}/{}", self.bucket, self.key)
     }
 
-    fn fault(&self, why: impl ToString) -> BackupError {
-        BackupError::BackupLocation {
+    fn fault(&self, why: impl ToString) -> LocationError {
+        LocationError {
             place: self.place(),
             why: why.to_string(),
         }
@@ -174,7 +185,7 @@ fn explained(error: &Error) -> String {
 }
 
 impl Connection {
-    fn new(object: Object, runtime: Handle) -> Result<Self, BackupError> {
+    fn new(object: Object, runtime: Handle) -> Result<Self, LocationError> {
         if variable("AWS_ACCESS_KEY_ID").is_some() != variable("AWS_SECRET_ACCESS_KEY").is_some() {
             return Err(object.fault("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"));
         }
@@ -229,14 +240,14 @@ impl Connection {
         })
     }
 
-    fn wait<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Result<T, BackupError> {
+    fn wait<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Result<T, LocationError> {
         let result = self.runtime.block_on(request);
         result.map_err(|error| self.object.fault(explained(&error)))
     }
 
     /// Fails if the object exists. Returns true if it is absent, and false if the account lacks the
     /// permission to check.
-    fn check_absent(&self) -> Result<bool, BackupError> {
+    fn check_absent(&self) -> Result<bool, LocationError> {
         match self.runtime.block_on(self.store.head(&self.path)) {
             Ok(_) => Err(self.object.fault(EXISTS)),
             Err(Error::NotFound { .. }) => Ok(true),
@@ -247,7 +258,7 @@ impl Connection {
 
     /// A client for the request that creates an object. S3 rejects the encryption headers on other
     /// requests, and `object_store` would send them when it aborts an upload.
-    fn creator(&self) -> Result<AmazonS3, BackupError> {
+    fn creator(&self) -> Result<AmazonS3, LocationError> {
         let builder = builder(&self.object.bucket, &self.transport, HeaderMap::new());
         let store = encryption::configure(builder)
             .map_err(|why| self.object.fault(why))?
@@ -256,13 +267,13 @@ impl Connection {
         store.map_err(|error| self.object.fault(error))
     }
 
-    fn upload_fault(&self, error: &Error) -> BackupError {
+    fn upload_fault(&self, error: &Error) -> LocationError {
         self.object.fault(encryption::with_remedy(explained(error)))
     }
 
     /// A client that adds `If-None-Match: *`, for which `object_store` has no option in an upload of
     /// parts.
-    fn conditional(&self) -> Result<AmazonS3, BackupError> {
+    fn conditional(&self) -> Result<AmazonS3, LocationError> {
         let header = HeaderMap::from_iter([(IF_NONE_MATCH, HeaderValue::from_static("*"))]);
         let builder = builder(&self.object.bucket, &self.transport, header);
         let store = builder
@@ -286,7 +297,7 @@ pub struct Uploader {
 
 impl Uploader {
     /// Begins to write `place`, or the object `name` below it if it is a prefix.
-    pub(crate) fn begin(place: &Object, name: &str, runtime: Handle) -> Result<Self, BackupError> {
+    pub fn begin(place: &Object, name: &str, runtime: Handle) -> Result<Self, LocationError> {
         let connection = Connection::new(place.named(name), runtime)?;
         let creator = connection.creator()?;
         connection.check_absent()?;
@@ -302,7 +313,7 @@ impl Uploader {
         })
     }
 
-    fn send_part(&mut self) -> Result<(), BackupError> {
+    fn send_part(&mut self) -> Result<(), LocationError> {
         let Connection { store, path, .. } = &self.connection;
         let part = std::mem::take(&mut self.part).into();
         let sending = store.put_part(path, &self.upload, self.sent.len(), part);
@@ -312,7 +323,7 @@ impl Uploader {
         Ok(())
     }
 
-    pub(crate) fn finish(mut self) -> Result<String, BackupError> {
+    pub fn finish(mut self) -> Result<String, LocationError> {
         if !self.part.is_empty() || self.sent.is_empty() {
             self.send_part()?;
         }
@@ -380,14 +391,14 @@ impl Drop for Uploader {
 }
 
 /// An object that is being read. An interrupted download resumes.
-pub(crate) struct Reader {
+pub struct Reader {
     connection: Connection,
     chunks: BoxStream<'static, Result<Bytes, Error>>,
     chunk: Bytes,
 }
 
 impl Reader {
-    pub(crate) fn open(object: Object, runtime: Handle) -> Result<Self, BackupError> {
+    pub fn open(object: Object, runtime: Handle) -> Result<Self, LocationError> {
         let connection = Connection::new(object, runtime)?;
         let found = connection.wait(connection.store.get(&connection.path))?;
         Ok(Self {

@@ -3,13 +3,13 @@
 use object_store::{Attribute, Attributes, ObjectStore as _, ObjectStoreExt as _};
 use tokio::runtime::Handle;
 
-use super::{Connection, Object, explained};
-use crate::error::BackupError;
+use crate::LocationError;
+use crate::{Connection, Object, explained};
 
 const MAX_BYTES: u64 = 256 << 10;
 
 impl Object {
-    fn connect_below(&self, path: &str) -> Result<Connection, BackupError> {
+    fn connect_below(&self, path: &str) -> Result<Connection, LocationError> {
         let key = match self.key.trim_end_matches('/') {
             "" => path.to_owned(),
             prefix => format!("{prefix}/{path}"),
@@ -27,7 +27,7 @@ impl Object {
         path: &str,
         json: String,
         cache_control: &'static str,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), LocationError> {
         let to = self.connect_below(path)?;
         let mut attributes = Attributes::new();
         attributes.insert(Attribute::ContentType, "application/json".into());
@@ -42,7 +42,7 @@ impl Object {
     ///
     /// # Errors
     /// The request to the bucket fails.
-    pub async fn put_file(&self, path: &str, contents: Vec<u8>) -> Result<(), BackupError> {
+    pub async fn put_file(&self, path: &str, contents: Vec<u8>) -> Result<(), LocationError> {
         let to = self.connect_below(path)?;
         let written = to.creator()?.put(&to.path, contents.into()).await.map(drop);
         written.map_err(|error| to.upload_fault(&error))
@@ -52,7 +52,7 @@ impl Object {
     ///
     /// # Errors
     /// The request to the bucket fails, or the document exceeds 256 KiB.
-    pub async fn get_json(&self, path: &str) -> Result<String, BackupError> {
+    pub async fn get_json(&self, path: &str) -> Result<String, LocationError> {
         let from = self.connect_below(path)?;
         let failed = |error: object_store::Error| from.object.fault(explained(&error));
         let found = from.store.get(&from.path).await.map_err(failed)?;

@@ -1,7 +1,5 @@
 //! Resolves the opaque IDs in GitHub's GraphQL requests to their repository and branch.
 
-mod cache;
-
 use std::{
     collections::{BTreeSet, HashMap},
     time::Duration,
@@ -13,10 +11,9 @@ use http_body_util::{BodyExt, Limited};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-pub(crate) use self::cache::NodeCache;
 use crate::{
     body::RequestBody,
-    connections::{Connection, Secret},
+    connections::{Connection, Secret, github_nodes::Node},
     credential::Credential,
     providers::Caller,
     refusals::{self, NOT_GRANTED, UNREACHABLE},
@@ -41,29 +38,6 @@ const QUERY: &str = "query ChanceryNodes($ids: [ID!]!) { nodes(ids: $ids) {
     ... on PullRequestReviewThread { repository { nameWithOwner } }
     ... on Ref { prefix name repository { nameWithOwner } }
 } }";
-
-/// Where an object is.
-#[derive(Clone)]
-struct Node {
-    /// `OWNER/NAME` in lower case.
-    repo: String,
-    /// Set if the object is a branch.
-    branch: Option<String>,
-}
-
-impl Node {
-    fn of(node: &Value) -> Option<Self> {
-        let text = |pointer: &str| node.pointer(pointer).and_then(Value::as_str);
-        let repo = text("/nameWithOwner").or(text("/repository/nameWithOwner"))?;
-        let full_name = ["/prefix", "/name"]
-            .map(|it| text(it).unwrap_or_default())
-            .concat();
-        Some(Self {
-            repo: repo.to_ascii_lowercase(),
-            branch: full_name.strip_prefix("refs/heads/").map(str::to_owned),
-        })
-    }
-}
 
 /// Replaces the lookups of `operations` with arguments, with at most one request to GitHub.
 pub(crate) async fn resolve(

@@ -42,7 +42,7 @@ impl Api {
         let builder = Client::builder().no_proxy().redirect(Policy::none());
         let builder = builder.timeout(TIMEOUT);
         let (builder, server, proxy) = if let Some(server) = server_of_pod() {
-            let roots = chancery_admission::read(&Path::new(SERVICE_ACCOUNT).join("ca.crt"))?;
+            let roots = chancery_files::managed::read(&Path::new(SERVICE_ACCOUNT).join("ca.crt"))?;
             let roots = Certificate::from_pem_bundle(roots.as_bytes()).map_err(Failure::local)?;
             (builder.tls_certs_only(roots), server, None)
         } else {
@@ -130,7 +130,7 @@ impl Api {
         let mut request = self.client.request(method.clone(), url);
         if self.is_in_pod() {
             // The kubelet rotates the token.
-            let token = chancery_admission::read(&Path::new(SERVICE_ACCOUNT).join("token"))?;
+            let token = chancery_files::managed::read(&Path::new(SERVICE_ACCOUNT).join("token"))?;
             request = request.bearer_auth(token.trim());
         }
         if let Some(body) = body {

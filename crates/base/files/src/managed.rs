@@ -1,5 +1,5 @@
-//! Files that survive a crash: written completely, synced with their directory, and
-//! never overwritten by accident.
+//! Chancery's own files, such as keys and profiles. They are written completely, synced with their
+//! directory, and never overwritten by accident.
 
 use std::{
     fs,
@@ -8,11 +8,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub use chancery_files::durable::rename as rename_durably;
-use chancery_files::durable::{self, PRIVATE};
-use zeroize::Zeroizing;
-
-use super::error::AdmissionError;
+use crate::{
+    FileError,
+    durable::{self, PRIVATE},
+};
 
 /// The maximum size of a file. Chancery writes no larger request, join bundle, key or certificate.
 const MAX_FILE_BYTES: usize = 4 << 20;
@@ -22,17 +21,17 @@ const PUBLIC: u32 = 0o644;
 /// directory keeps its mode.
 ///
 /// # Errors
-/// [`AdmissionError::Write`].
-pub fn create_private_directory(path: &Path) -> Result<(), AdmissionError> {
-    durable::create_private_directory(path).map_err(|error| AdmissionError::write(path, &error))
+/// [`FileError::Write`].
+pub fn create_private_directory(path: &Path) -> Result<(), FileError> {
+    durable::create_private_directory(path).map_err(|error| FileError::of_write(path, &error))
 }
 
 /// Writes a secret to a new file that only its owner can read (0600).
 ///
 /// # Errors
-/// [`AdmissionError::Exists`] when the path exists, and
-/// [`AdmissionError::Write`].
-pub fn write_new_private(path: &Path, bytes: &[u8]) -> Result<(), AdmissionError> {
+/// [`FileError::Exists`] when the path exists, and
+/// [`FileError::Write`].
+pub fn write_new_private(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     write_new(path, bytes, PRIVATE)
 }
 
@@ -40,28 +39,28 @@ pub fn write_new_private(path: &Path, bytes: &[u8]) -> Result<(), AdmissionError
 ///
 /// # Errors
 /// As [`write_new_private`].
-pub fn write_new_public(path: &Path, bytes: &[u8]) -> Result<(), AdmissionError> {
+pub fn write_new_public(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     write_new(path, bytes, PUBLIC)
 }
 
 /// Replaces a public file atomically: a reader sees the old file or the new one.
 ///
 /// # Errors
-/// [`AdmissionError::Write`].
-pub fn replace_public(path: &Path, bytes: &[u8]) -> Result<(), AdmissionError> {
+/// [`FileError::Write`].
+pub fn replace_public(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     let staged = staged_beside(path, ".new");
     let written = durable::replace(path, &staged, PUBLIC, |file| file.write_all(bytes)).map(drop);
-    written.map_err(|error| AdmissionError::write(path, &error))
+    written.map_err(|error| FileError::of_write(path, &error))
 }
 
 /// Replaces a secret atomically. The new file has the same owner and the same permissions.
 ///
 /// # Errors
-/// [`AdmissionError::Write`].
-pub fn replace_private(path: &Path, bytes: &[u8]) -> Result<(), AdmissionError> {
+/// [`FileError::Write`].
+pub fn replace_private(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     // A process ID would not be unique among containers that share a volume.
     let unique = getrandom::u64()
-        .map_err(|error| AdmissionError::write(path, &io::Error::other(error.to_string())))?;
+        .map_err(|error| FileError::of_write(path, &io::Error::other(error.to_string())))?;
     let staged = staged_beside(path, &format!(".{unique:016x}.new"));
     let written = durable::replace(path, &staged, PRIVATE, |file| {
         let (old, new) = (fs::metadata(path)?, file.metadata()?);
@@ -73,27 +72,19 @@ pub fn replace_private(path: &Path, bytes: &[u8]) -> Result<(), AdmissionError> 
     });
     written
         .map(drop)
-        .map_err(|error| AdmissionError::write(path, &error))
-}
-
-/// Reads a private key, unless other users can read it too.
-///
-/// # Errors
-/// [`AdmissionError::Exposed`], [`AdmissionError::Read`] and [`AdmissionError::Unusable`].
-pub fn read_private(path: &Path) -> Result<Zeroizing<String>, AdmissionError> {
-    Ok(chancery_files::read_secret(path)?)
+        .map_err(|error| FileError::of_write(path, &error))
 }
 
 /// Reads a public file.
 ///
 /// # Errors
-/// [`AdmissionError::Read`] and [`AdmissionError::Unusable`].
-pub fn read(path: &Path) -> Result<String, AdmissionError> {
-    Ok(chancery_files::read(path, MAX_FILE_BYTES)?)
+/// As [`crate::read`].
+pub fn read(path: &Path) -> Result<String, FileError> {
+    crate::read(path, MAX_FILE_BYTES)
 }
 
 /// Creates a file atomically and durably. Fails if the path exists.
-fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), AdmissionError> {
+fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), FileError> {
     let written = (|| {
         let mut file = tempfile::Builder::new()
             .permissions(fs::Permissions::from_mode(mode))
@@ -103,7 +94,7 @@ fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), AdmissionError>
         file.persist_noclobber(path).map_err(|error| error.error)?;
         durable::sync_parent(path)
     })();
-    written.map_err(|error| AdmissionError::write(path, &error))
+    written.map_err(|error| FileError::of_write(path, &error))
 }
 
 fn staged_beside(path: &Path, suffix: &str) -> PathBuf {
@@ -127,11 +118,8 @@ mod tests {
         );
 
         let again = write_new_private(&path, b"second");
-        assert!(
-            matches!(again, Err(AdmissionError::Exists { .. })),
-            "{again:?}"
-        );
-        assert_eq!(read_private(&path).unwrap().as_str(), "first");
+        assert!(matches!(again, Err(FileError::Exists { .. })), "{again:?}");
+        assert_eq!(crate::read_secret(&path).unwrap().as_str(), "first");
     }
 
     #[test]
@@ -140,9 +128,9 @@ mod tests {
         let path = directory.path().join("server.key");
         write_new_private(&path, b"secret").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
-        let refused = read_private(&path).unwrap_err();
+        let refused = crate::read_secret(&path).unwrap_err();
         assert!(
-            matches!(refused, AdmissionError::Exposed { mode: 0o640, .. }),
+            matches!(refused, FileError::Exposed { mode: 0o640, .. }),
             "{refused}"
         );
         assert!(refused.to_string().contains("chmod 600"), "{refused}");

@@ -21,16 +21,8 @@ use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use tokio::{runtime::Handle, time::timeout};
 
-use crate::{
-    body::Cut,
-    response::{Relayed, ResponseBody},
-    shared::Shared,
-};
-
-/// How long to wait for the usage of a call whose reservation does not bound its cost.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// How long to wait otherwise. Some clients hang up after the last word, just before the usage.
-pub(crate) const GRACE: Duration = Duration::from_secs(1);
+use super::{Relayed, ResponseBody};
+use crate::{body::Cut, metering::USAGE_TIMEOUT, shared::Shared};
 
 /// Set once a request has been sent whose response is needed even without the agent.
 #[derive(Clone, Default)]
@@ -69,7 +61,7 @@ impl Drop for LingeringRequest {
             && must_finish.0.load(Ordering::Relaxed)
         {
             // The body takes over when it is dropped in turn.
-            detach(shared, TIMEOUT, async move { drop(response.await) });
+            detach(shared, USAGE_TIMEOUT, async move { drop(response.await) });
         }
     }
 }
