@@ -45,10 +45,10 @@ start spring java -jar "$into/java-spring/target/ledger.jar" --server.port="$5" 
 await spring answers "$ledger"
 agents_call Spring
 
-export KEYS="$work/keys" PYTHONPATH="$here/../oauth/python"
+export KEYS="$work/keys"
 mkdir -p keys pod/cluster
 make_key platform -algorithm RSA -pkeyopt rsa_keygen_bits:2048
-"$into/python/bin/python" "$here/../oauth/python/ci.py" >keys/platform.json
+"$into/python/bin/python" -m ci >keys/platform.json
 chancery platform kubernetes prod --issuer https://kubernetes.test --key-set keys/platform.json \
     --pods 'helper prod/helper'
 "$CHANCERY_BIN" platform access --token-file "$work/pod/token/token" >pod/cluster/cluster.toml

@@ -23,7 +23,7 @@ make_key ec -algorithm EC -pkeyopt ec_paramgen_curve:P-256
 make_key p384 -algorithm EC -pkeyopt ec_paramgen_curve:P-384
 make_key ed25519 -algorithm ED25519
 make_key service -algorithm EC -pkeyopt ec_paramgen_curve:P-256
-"$into/python/bin/python" "$here/python/ci.py" >"$KEYS/platform.json"
+"$into/python/bin/python" -m ci >"$KEYS/platform.json"
 chancery owner add team
 chancery agent register "$AGENT" --owner team --grant "$RESOURCE tools:call bearer" \
     --public-key "$KEYS/rsa.pem" --public-key "$KEYS/ec.pem" --public-key "$KEYS/p384.pem" \

@@ -14,7 +14,7 @@ set -- "$target/lint"
 . "$root/tests/harness/scripts/suite.sh"
 cd "$root"
 settings=$root/tests/harness/lint
-clients=tests/clients
+clients=tests/clients harness=tests/harness/python
 
 install_python -r "$settings/requirements.txt"
 "$install" npm "$into/js" "$settings/package.json"
@@ -30,7 +30,7 @@ ruff() {
 python_types() {
     environment=$1
     shift
-    MYPYPATH=tests/harness/python mypy --no-error-summary --config-file "$settings/pyproject.toml" \
+    MYPYPATH=$harness mypy --no-error-summary --config-file "$settings/pyproject.toml" \
         --cache-dir "$environment/mypy" --python-executable "$environment/bin/python" "$@"
 }
 
@@ -52,8 +52,8 @@ javascript_types() {
 check_python() {
     ruff check
     ruff format --check
-    python_types "$into/python" tests/harness/python $clients/agents/*.py $clients/github $clients/isolation \
-        $clients/story $clients/llama/charges.py
+    python_types "$into/python" $harness/harness $harness/mock_apis.py $clients/agents/*.py $clients/github \
+        $clients/isolation $clients/story $clients/llama/charges.py
     partial_types "$into/python" $clients/differential $clients/llama/model.py tests/drills/export
 
     oauth=$target/clients/oauth/python gateway=$target/interop/gateway/python

@@ -61,6 +61,7 @@ install_node() {
 begin() {
     [ -n "${CHANCERY_BIN:-}" ] || fail 'CHANCERY_BIN has to name the binary of Chancery'
     work=$(mktemp -d)
+    export PYTHONPATH="$tests/harness/python"
     processes='' passed=0 failed=0 skipped=0
     trap finish EXIT
     trap 'exit 1' INT TERM
