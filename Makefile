@@ -391,7 +391,7 @@ loom: ## Check the order in which revocations are published, under every thread 
 	@RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/crates/base/revocation/tests/loom-rustc.sh" \
 		cargo test -p chancery-revocation -p chancery-features --test revocation publication_loom
 
-# The simulator is built from a copy of the sources that has deliberate bugs: see docs/internals/simulation.md.
+# The simulator is built from a copy of the sources that has deliberate bugs: see docs/internals/simulation-bugs.md.
 BUILD_SIMULATOR := tests/verification/mutation/source.sh copy "$(TARGET)/simulation-source" && \
 	CARGO_TARGET_DIR="$(TARGET)" RUSTC_WRAPPER="$(CURDIR)/tests/verification/simulation/rustc.sh" \
 	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tests/verification/simulation/rustc.sh" \

@@ -31,7 +31,7 @@ const COMMON: [(&str, &[&str]); 3] = [
 /// Follows the common commands.
 const MORE: &str = "
 `chancery commands` lists all commands, and `chancery COMMAND --help` explains one.
-Resources take the same verbs, as in `chancery agent list`: add, list, show, update and remove.
+Agents, connections, budgets and other resources take the verbs add, list, show, update and remove.
 ";
 
 /// Every visible command, under one heading. The most common ones come first.

@@ -35,6 +35,7 @@ mod shell;
 mod similar_names;
 mod stop;
 mod subject;
+mod verb;
 mod webhook;
 mod write_args;
 

@@ -30,17 +30,6 @@ pub struct WriteArgs {
 }
 
 impl WriteArgs {
-    /// Refuses an `add` that would replace something. A retry may have been applied already.
-    pub fn check_new(&self, resource: &str, name: &str, exists: bool) -> Result<(), Failure> {
-        if exists && !self.request()?.is_repeated() {
-            return Err(
-                Failure::refused(format_args!("{resource} `{name}` already exists"))
-                    .next(format_args!("`chancery {resource} update` replaces it")),
-            );
-        }
-        Ok(())
-    }
-
     pub fn request(&self) -> Result<WriteRequest, Failure> {
         WriteRequest::new(&self.reason, self.request_id.as_ref(), self.waits.into())
     }

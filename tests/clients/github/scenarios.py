@@ -180,6 +180,9 @@ class Scenarios(unittest.TestCase):
         self.refused("stored", f"gh api graphql -f query='{{ {fields} }}'", "owner.repository")
 
     def test_a_path_rule_keeps_its_meaning(self) -> None:
+        # Only the call's record would need the repository of a node ID.
+        run("chancery connection recording github --resources false --until gateways")
+        self.addCleanup(run, "chancery connection recording github --resources true --until gateways")
         self.allowed("paths", "gh repo list; gh pr merge 1 --merge")
         self.assertNotIn("ChanceryNodes", json.dumps(github.requests))
 

@@ -42,13 +42,9 @@ const READERS: [&str; 33] = [
     "whoami --root --identity",
 ];
 /// Options that share their file-reading code with an entry of [`READERS`].
-const ALIKE: [&str; 42] = [
+const ALIKE: [&str; 38] = [
     "connection update --roots",
     "connection update --secret-file",
-    "platform add --key-set",
-    "platform add --roots",
-    "trust-domain add --bundle",
-    "trust-domain add --roots",
     "agent public-key FILE",
     "connection add --roots",
     "connection login --roots",

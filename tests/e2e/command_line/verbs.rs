@@ -15,6 +15,7 @@ async fn add_never_replaces_and_show_takes_a_name() {
         (output.status.code(), shown)
     };
     for (resource, options) in [
+        ("audience", "--algorithm=ES256"),
         ("grant-set", "--grant=https://ledger.example"),
         (
             "trust-domain",
@@ -25,11 +26,12 @@ async fn add_never_replaces_and_show_takes_a_name() {
             "--issuer=https://127.0.0.1:1 --rule=ci\tproject_id=42",
         ),
     ] {
-        for (verb, code) in [("add", 0), ("add", 3), ("update", 0)] {
+        for (verb, code) in [("update", 3), ("add", 0), ("add", 3), ("update", 0)] {
             let line = format!("{resource} {verb} first {options}");
             assert_eq!(run(&line).0, Some(code), "{line}");
         }
     }
+    assert_eq!(run("grant-set update first").0, Some(2));
     for owner in ["alice", "bob"] {
         assert_eq!(run(&format!("owner add {owner}")).0, Some(0));
     }

@@ -9,6 +9,7 @@ use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
     read::{ReadArgs, Selection},
+    verb::Verb,
     write_args::WriteArgs,
 };
 
@@ -110,6 +111,18 @@ impl AudienceCommand {
 }
 
 async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
+    if let Some(verb) = Verb::typed("audience") {
+        let listed = args
+            .cluster
+            .client()?
+            .send(api::ListAudiencesRequest::default())
+            .await?;
+        let exists = listed
+            .audiences
+            .iter()
+            .any(|known| known.audience == args.audience);
+        verb.check("audience", &args.audience, exists, &args.write)?;
+    }
     let write = args.write.request()?;
     let algorithm = match args.algorithm {
         Some(Algorithm::Es256) => "ES256",

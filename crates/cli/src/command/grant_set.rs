@@ -16,6 +16,7 @@ use crate::{
     output::{Column, Output},
     read::ReadArgs,
     stop,
+    verb::Verb,
     write_args::{COMMITTED, StopWriteArgs, WriteArgs},
 };
 
@@ -23,10 +24,8 @@ use crate::{
 /// set, and refuses new ones until `chancery resume grant-set NAME`.
 #[derive(Debug, Subcommand)]
 pub enum GrantSetCommand {
-    /// Create a grant set
-    Add(PutArgs),
     /// Create a grant set, or replace all of its grants
-    #[command(visible_aliases = ["update"])]
+    #[command(visible_aliases = ["add", "update"])]
     Put(PutArgs),
     /// Choose which owners' teams may give a grant set to their agents
     ///
@@ -169,7 +168,6 @@ impl From<api::GrantSet> for GrantSetView {
 impl GrantSetCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
-            Self::Add(args) => add(args, output).await,
             Self::Put(args) => put(args, output).await,
             Self::Share(args) => share(args, output).await,
             Self::Get(args) => get(args, output).await,
@@ -179,7 +177,7 @@ impl GrantSetCommand {
     }
 }
 
-async fn add(args: &PutArgs, output: Output) -> Result<(), Failure> {
+async fn check(verb: Verb, args: &PutArgs) -> Result<(), Failure> {
     let request = api::GetGrantSetRequest {
         name: args.name.clone(),
         ..Default::default()
@@ -188,11 +186,20 @@ async fn add(args: &PutArgs, output: Output) -> Result<(), Failure> {
         Err(error) if error.reason() == Some("GRANT_SET_UNKNOWN") => false,
         found => found?.grant_set.is_some(),
     };
-    args.write.check_new("grant-set", &args.name, exists)?;
-    put(args, output).await
+    verb.check("grant-set", &args.name, exists, &args.write)?;
+    if verb == Verb::Update && args.grants.is_empty() {
+        return Err(
+            Failure::usage("`grant-set update` replaces all grants, and none was given")
+                .next("give each with --grant; `chancery grant-set put NAME` empties the set"),
+        );
+    }
+    Ok(())
 }
 
 async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
+    if let Some(verb) = Verb::typed("grant-set") {
+        check(verb, args).await?;
+    }
     let write = args.write.request()?;
     let mut request = api::PutGrantSetRequest {
         meta: write.meta(),

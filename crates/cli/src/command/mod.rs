@@ -142,7 +142,7 @@ pub enum Command {
     /// Manage connections: outside APIs whose keys a gateway holds for agents
     #[command(subcommand)]
     Connection(connection::ConnectionCommand),
-    /// Set up and run gateways, which add those keys to agents' requests
+    /// Set up and run gateways, which add connections' keys to agents' requests
     #[command(subcommand)]
     Gateway(gateway::GatewayCommand),
     /// Limit the calls, model tokens or spending of an agent or an owner

@@ -210,10 +210,12 @@ async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
     }
     output.list(&passed, &PASSED_COLUMNS)?;
     output.note(&format!(
-        "\n{} took over {} of the agents; `chancery review {}` shows which grants they use",
+        "\n{} took over {} of the agents; `chancery review {}` shows which grants they use.\n\
+         {} stays registered, because records and tokens name it",
         args.to,
         passed.len(),
-        args.to
+        args.to,
+        args.name
     ));
     let next = "agents with access to a sensitive audience are transferred only after a second operator \
      approves; `chancery approve` lists the pending changes";

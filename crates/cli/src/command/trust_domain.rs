@@ -12,6 +12,7 @@ use crate::{
     federated_status::{TIMEOUT, asking},
     output::{Column, Output},
     read::ReadArgs,
+    verb::Verb,
     write_args::WriteArgs,
 };
 
@@ -19,14 +20,12 @@ use crate::{
 /// these domains. Such a workload is never treated as an agent of this cluster.
 #[derive(Debug, Subcommand)]
 pub enum TrustDomainCommand {
-    /// Federate with a new trust domain; the same as `put`, but never replaces one
-    Add(PutArgs),
     /// Federate with another SPIFFE trust domain
     ///
     /// The cluster fetches the other domain's trust bundle and keeps it up to date. For mutual
     /// trust, the other domain must fetch this cluster's bundle, which every node serves at
     /// `https://HOST:7411/v1/bundle.json`.
-    #[command(visible_aliases = ["update"])]
+    #[command(visible_aliases = ["add", "update"])]
     Put(PutArgs),
     /// List federated trust domains, and show whether their bundles can be fetched
     ///
@@ -146,7 +145,6 @@ const LINES: [Column; 10] = [
 impl TrustDomainCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
-            Self::Add(args) => add(args, output).await,
             Self::Put(args) => put(args, output).await,
             Self::List(args) => output.list(&views(&args.read, &args.cluster).await?, &COLUMNS),
             Self::Show(args) => show(args, output).await,
@@ -155,7 +153,7 @@ impl TrustDomainCommand {
     }
 }
 
-async fn add(args: &PutArgs, output: Output) -> Result<(), Failure> {
+async fn check(verb: Verb, args: &PutArgs) -> Result<(), Failure> {
     let listed = args
         .cluster
         .client()?
@@ -165,15 +163,14 @@ async fn add(args: &PutArgs, output: Output) -> Result<(), Failure> {
         .trust_domains
         .iter()
         .flat_map(|status| &status.trust_domain);
-    args.write.check_new(
-        "trust-domain",
-        &args.name,
-        known.any(|domain| domain.name == args.name),
-    )?;
-    put(args, output).await
+    let exists = known.any(|domain| domain.name == args.name);
+    verb.check("trust-domain", &args.name, exists, &args.write)
 }
 
 async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
+    if let Some(verb) = Verb::typed("trust-domain") {
+        check(verb, args).await?;
+    }
     let write = args.write.request()?;
     let read = |file: &Option<PathBuf>| {
         file.as_deref()

@@ -8,7 +8,7 @@ use chancery_admin::{
     connection::{
         Registry,
         accounts::{Revocation, has_account},
-        definition::{Definition, settings_of},
+        definition::{Definition, lost_coverage, settings_of},
         delivery, name_of,
     },
 };
@@ -159,6 +159,7 @@ fn difference(
     }
     if let Some(previous) = known.spec.as_ref().filter(|previous| *previous != spec) {
         parts.push(format!("{} → {}", describe(previous), describe(spec)));
+        parts.extend(lost_coverage(previous, spec).map(str::to_owned));
         parts.extend(
             has_account(spec)
                 .then(|| "signs the account out, without revoking its tokens".to_owned()),

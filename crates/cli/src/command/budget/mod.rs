@@ -30,6 +30,7 @@ use super::price::get_prices;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
+    verb::Verb,
     write_args::WriteArgs,
 };
 
@@ -184,6 +185,9 @@ async fn change(
         .flat_map(|it| &it.budget)
         .find(|it| it.key.as_ref() == Some(&key));
     let (budget, previous_limit) = (describe(&key), previous.map(|it| it.limit));
+    if let Some(verb) = Verb::typed("budget") {
+        verb.check("budget", &budget, previous.is_some(), &args.write)?;
+    }
     let write = args.write.request()?;
     let committed = send_budget(&client, &write, key.clone(), limit).await?;
     let committed = write.committed(Some(committed)).await?;

@@ -24,6 +24,9 @@ use crate::{
 /// Arguments of `budget list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
+    /// The same as --agent
+    #[arg(value_name = "AGENT", conflicts_with_all = ["agent", "owner"])]
+    name: Option<String>,
     /// List only this agent's own budgets. `chancery show AGENT` also shows those of its owners
     #[arg(long, value_name = "AGENT", conflicts_with = "owner")]
     agent: Option<String>,
@@ -100,7 +103,7 @@ impl From<&api::BudgetStatus> for BudgetView {
 pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let request = api::ListBudgetsRequest {
-        agent: match &args.agent {
+        agent: match args.agent.as_ref().or(args.name.as_ref()) {
             Some(name) => agent_id(&client, name).await?,
             None => String::new(),
         },

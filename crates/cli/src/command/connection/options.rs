@@ -28,7 +28,8 @@ Common cases (the command asks for the secret, unless you give --secret-file):
   chancery connection add notes --preset mcp --url https://mcp.example.com/mcp --login
   chancery connection add local --preset openai-compatible --url http://HOST:8080/v1 --no-secret
   chancery connection add billing --host api.billing.example --header 'X-Api-Key: {}'
-`chancery connection presets` lists the presets. Most connections need no other option.
+`chancery connection presets` lists the presets. For a server at a private or loopback address,
+start the gateway, or `chancery dev`, with --allow-network.
 
 {about-with-newline}
 {usage-heading} {usage}
@@ -172,7 +173,11 @@ impl ApiArgs {
             "" => &api.error_format,
             format => format,
         });
-        api.api_kind = self.api_kind.unwrap_or(implied).to_string();
+        let kind = self.api_kind.unwrap_or(implied);
+        // Releases before 0.4.0 refuse a file that has this key.
+        if kind != api.kind_with(&api.error_format) {
+            api.api_kind = kind.to_string();
+        }
         Ok(api)
     }
 

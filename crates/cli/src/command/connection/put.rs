@@ -6,7 +6,7 @@ use chancery_admin::{
     ClusterAccess, Failure,
     connection::{
         Registry, accounts,
-        definition::{Definition, has_secret, hosts_of, settings_of},
+        definition::{Definition, has_secret, hosts_of, lost_coverage, settings_of},
         delivery::{self, Delivery},
         grants, key_id_of,
     },
@@ -235,6 +235,9 @@ pub async fn add(args: &AddArgs, is_update: bool, output: Output) -> Result<(), 
 
 /// Reports the settings that a replacement changes, because omitted options are not carried over.
 fn note_differences(previous: &api::ConnectionSpec, spec: &api::ConnectionSpec, output: Output) {
+    if let Some(consequence) = lost_coverage(previous, spec) {
+        output.note_always(&format!("warning: {consequence}"));
+    }
     let (previous, new) = (settings_of(previous), settings_of(spec));
     for (verb, these, others) in [("removes", &previous, &new), ("adds", &new, &previous)] {
         for setting in these.iter().filter(|it| !others.contains(it)) {

@@ -20,6 +20,7 @@ use crate::{
     output::{Column, Output},
     read::{ReadArgs, Selection},
     stop,
+    verb::Verb,
     write_args::{StopWriteArgs, WriteArgs},
 };
 
@@ -114,6 +115,10 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     };
     let client = args.cluster.client()?;
     let gateways = Registry::read(&client, String::new()).await?.gateways;
+    if Verb::typed("gateway") == Some(Verb::Update) {
+        let exists = gateways.iter().any(|known| known.name == args.name);
+        Verb::Update.check("gateway", &args.name, exists, &args.write)?;
+    }
     // Warn before sending, so that the warning also appears if the change has to wait for approval.
     if let Some(known) = gateways.iter().find(|it| it.name == args.name) {
         let keys = request.public_keys.iter();

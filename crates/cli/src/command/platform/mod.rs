@@ -25,14 +25,15 @@ use self::{
     change::{Mode, combine, removed_rules},
     rule::Rule,
 };
-use crate::output::{Column, Output, print};
+use crate::{
+    output::{Column, Output, print},
+    verb::Verb,
+};
 
 /// Identity providers. With a token from its identity provider, a process enrols as an instance of
 /// an agent (`chancery agent run --platform FILE`) and needs no enrolment secret.
 #[derive(Debug, Subcommand)]
 pub enum PlatformCommand {
-    /// Add an identity provider; the same as `put`, but never replaces one
-    Add(PutArgs),
     /// Trust a Kubernetes cluster, so that its pods can enrol as agents
     ///
     /// Each pod needs a projected service account token whose audience is Chancery's issuer URL.
@@ -55,7 +56,7 @@ pub enum PlatformCommand {
     ///
     /// If an identity provider with this name exists, this command replaces it, unless you give
     /// --add.
-    #[command(visible_aliases = ["update"])]
+    #[command(visible_aliases = ["add", "update"])]
     Put(PutArgs),
     /// Trust an identity provider for people, so that agents can act on their behalf
     ///
@@ -147,9 +148,9 @@ impl PlatformCommand {
                 let rules = args.jobs.iter().map(|jobs| jobs.0.clone()).collect();
                 put(&args.name, &args.issuer, rules, None, &args.trust, output).await
             }
-            Self::Add(args) | Self::Put(args) => {
-                if matches!(self, Self::Add(_)) {
-                    check_new(args).await?;
+            Self::Put(args) => {
+                if let Some(verb) = Verb::typed("platform") {
+                    check(verb, args).await?;
                 }
                 let rules = args.rules.clone();
                 put(&args.name, &args.issuer, rules, None, &args.trust, output).await
@@ -173,7 +174,7 @@ impl PlatformCommand {
     }
 }
 
-async fn check_new(args: &PutArgs) -> Result<(), Failure> {
+async fn check(verb: Verb, args: &PutArgs) -> Result<(), Failure> {
     let listed = args
         .trust
         .cluster
@@ -182,7 +183,7 @@ async fn check_new(args: &PutArgs) -> Result<(), Failure> {
         .await?;
     let mut known = listed.platforms.iter().flat_map(|status| &status.platform);
     let exists = known.any(|platform| platform.name == args.name);
-    args.trust.write.check_new("platform", &args.name, exists)
+    verb.check("platform", &args.name, exists, &args.trust.write)
 }
 
 async fn put(

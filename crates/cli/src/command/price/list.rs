@@ -17,6 +17,9 @@ use crate::{
 /// Arguments of `price list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
+    /// The same as --connection
+    #[arg(value_name = "CONNECTION", conflicts_with = "connection")]
+    name: Option<String>,
     /// List only the prices at this connection
     #[arg(long, value_name = "NAME")]
     connection: Option<String>,
@@ -43,7 +46,7 @@ const COLUMNS: [Column; 8] = [
 pub(super) async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let registry = Registry::read(&client, args.read.min_revision()).await?;
-    let names = match &args.connection {
+    let names = match args.connection.as_ref().or(args.name.as_ref()) {
         Some(name) => registry.get(name).map(|_| vec![name.as_str()])?,
         None => registry.model_apis().collect(),
     };

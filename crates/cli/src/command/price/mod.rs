@@ -20,6 +20,7 @@ use serde::Serialize;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
+    verb::Verb,
     write_args::WriteArgs,
 };
 
@@ -133,7 +134,11 @@ impl PriceCommand {
             Self::Import(args) => return import::run(args, output).await,
             Self::List(args) => return list::run(args, output).await,
             Self::Set(args) => {
-                let set = |models: &mut _| {
+                let set = |models: &mut Vec<api::ModelPrice>| {
+                    if let Some(verb) = Verb::typed("price") {
+                        let exists = models.iter().any(|price| price.name == args.model);
+                        verb.check("price", &args.model, exists, &args.write)?;
+                    }
                     edit::set(models, &args.model, args.rate(), now()).map_err(Failure::refused)
                 };
                 change(

@@ -257,9 +257,9 @@ fn a_form_must_name_one_model() {
 
 #[test]
 fn a_form_may_have_a_semicolon_in_a_file_name_but_no_hidden_field() {
-    let model = "--b\r\nContent-Type: text/plain;charset=UTF-8\r\n\
+    let model = "--b\r\nContent-Type: text/plain;charset=ISO-8859-1\r\n\
                  Content-Disposition: form-data; name=model\r\n\r\nm\r\n";
-    for (file_name, expected) in [("a; b.wav", Some("m")), ("a; name=model", None)] {
+    for (file_name, expected) in [("a;t=1.wav", Some("m")), ("a; name=model", None)] {
         let file = format!("Content-Disposition: form-data; name=file; filename=\"{file_name}\"");
         let body = format!("{model}--b\r\n{file}\r\n\r\nRIFF\r\n--b--\r\n");
         let header = "content-type: multipart/form-data; boundary=\"b\"";

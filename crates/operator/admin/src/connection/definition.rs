@@ -112,7 +112,7 @@ impl Definition {
                 .map_err(|why| why.to_string())?;
             if (kind == ApiKind::Mcp) == self.mcp_path.is_empty() {
                 return Err(
-                    "the API kind must be `mcp` if there is an MCP path, and only then".to_owned(),
+                    "the API kind `mcp` needs an MCP path (--mcp-path), which no other kind may have".to_owned(),
                 );
             }
             set_api_kind(&mut spec, kind);
@@ -337,6 +337,16 @@ pub fn settings_of(spec: &api::ConnectionSpec) -> Vec<String> {
     let settings = settings.map(|(name, value)| format!("{name} {value}"));
     let provider = spec.provider.iter().flat_map(provider_settings);
     upstreams.chain(settings).chain(provider).collect()
+}
+
+/// What to tell an operator whose change takes a connection out of budgets across all connections.
+pub fn lost_coverage(
+    previous: &api::ConnectionSpec,
+    next: &api::ConnectionSpec,
+) -> Option<&'static str> {
+    (api_kind(previous).is_model_api() && !api_kind(next).is_model_api()).then_some(
+        "it is then no longer a model API, so a budget across all connections covers it only if it has prices",
+    )
 }
 
 /// A provider with the URL that receives the secret or the assertion, and then its settings.

@@ -64,7 +64,8 @@ impl Registry {
                 "connection {}: the API kind `{kind}` with this error format needs cluster version 17",
                 spec.name
             ))
-            .next("upgrade every node and gateway, and then run `chancery cluster upgrade`")),
+            .next("upgrade every node and gateway, and then run `chancery cluster upgrade`; or give the \
+                 --api-kind that belongs to the error format")),
             _ => Ok(()),
         }
     }

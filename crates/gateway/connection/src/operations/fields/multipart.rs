@@ -12,6 +12,7 @@ pub(super) fn read(content_type: &str, body: &[u8], fields: &[Field]) -> Result<
     let delimiter = format!("--{}", boundary(content_type).ok_or_else(malformed)?);
     let finder = memmem::Finder::new(&delimiter);
     let mut rest = body
+        .trim_ascii_start()
         .strip_prefix(delimiter.as_bytes())
         .ok_or_else(malformed)?;
     let mut found = Found::new();
@@ -46,10 +47,12 @@ pub fn multipart_text(content_type: &str, body: &[u8], name: &str) -> Result<Str
 
 fn boundary(content_type: &str) -> Option<&str> {
     let mut parameters = content_type.split(';').map(str::trim);
-    let value = unquoted(parameters.find_map(|it| it.strip_prefix("boundary="))?);
+    let written = parameters.find_map(|it| it.strip_prefix("boundary="))?;
+    let value = unquoted(written);
+    let others: &[u8] = if value == written { b"-_.+" } else { b"-_.+=" };
     let is_plain = value
         .bytes()
-        .all(|it| it.is_ascii_alphanumeric() || b"-_.+".contains(&it));
+        .all(|it| it.is_ascii_alphanumeric() || others.contains(&it));
     let is_only = content_type
         .to_ascii_lowercase()
         .matches("boundary=")
@@ -79,16 +82,21 @@ fn split(part: &[u8]) -> Option<(&str, bool, &[u8])> {
                 let mut parameters = value.strip_prefix("form-data;")?.split(';').map(str::trim);
                 name = Some(unquoted(parameters.next()?.strip_prefix("name=")?));
                 for parameter in parameters {
-                    // A file's name may have a semicolon, but not what looks like another parameter.
-                    let continues_name = !is_plain && !parameter.contains('=');
+                    // A file's name may have a semicolon, but not what looks like the part's name.
+                    let continues_name =
+                        !is_plain && !parameter.to_ascii_lowercase().starts_with("name");
                     (continues_name || parameter.starts_with("filename")).then_some(())?;
                     is_plain = false;
                 }
             }
             "content-type" => {
-                is_plain &= ["text/plain", "text/plain;charset=utf-8"]
-                    .iter()
-                    .any(|plain| value.replace(' ', "").eq_ignore_ascii_case(plain));
+                is_plain &= match value.replace(' ', "").to_ascii_lowercase().as_str() {
+                    "text/plain" | "text/plain;charset=utf-8" => true,
+                    "text/plain;charset=us-ascii" | "text/plain;charset=iso-8859-1" => {
+                        rest.is_ascii()
+                    }
+                    _ => false,
+                };
             }
             "content-transfer-encoding" => is_plain &= matches!(value, "binary" | "8bit"),
             "content-length" => {}

@@ -217,14 +217,13 @@ pub(super) fn metering<'a>(host: &str, mount: Option<&str>, path: &'a str) -> Op
             ..ending.metered
         })
     })?;
-    if metered.model.is_empty() && metered.format == Format::OpenAi {
+    if metered.format == Format::OpenAi {
         // Azure and its imitations choose the model by this prefix, whatever follows.
         let mut segments = path.split('/').filter(|segment| !segment.is_empty());
-        if let [Some("openai"), Some("deployments"), Some(name), Some(_)] =
-            std::array::from_fn(|_| segments.next())
-        {
-            metered.model = name;
-        }
+        metered.model = match std::array::from_fn(|_| segments.next()) {
+            [Some("openai"), Some("deployments"), Some(name), Some(_)] => name,
+            _ => "",
+        };
     }
     Some(metered)
 }
@@ -253,7 +252,9 @@ mod tests {
                     if let Some(metered) = metered.filter(|_| metering != Metering::Free) {
                         let has_model = row.routes.iter().all(|route| route.contains("{model"));
                         assert_eq!(metered.format, format, "{path}");
-                        assert!(!has_model || metered.model == "model", "{path}");
+                        let is_priced_by_path =
+                            has_model && (format != Format::OpenAi || base == "/openai");
+                        assert_eq!(metered.model == "model", is_priced_by_path, "{path}");
                     }
                     let Some(operation) = &row.operation else {
                         continue;
