@@ -16,7 +16,7 @@ async fn add_never_replaces_and_show_takes_a_name() {
     };
     for (resource, options) in [
         ("audience", "--algorithm=ES256"),
-        ("grant-set", "--grant=https://ledger.example"),
+        ("grant-set", "--grant=https://ledger.example\tread"),
         (
             "trust-domain",
             "--bundle-url=https://127.0.0.1:1/bundle.json",

@@ -14,7 +14,9 @@ const PLAIN: [&str; 3] = [
 #[tokio::test]
 async fn a_plain_error_format_removes_neither_the_operations_nor_a_money_budget() {
     let deployment = Deployment::start(&[]).await;
-    deployment.add_connection("llm", "secret", &PLAIN).await;
+    deployment
+        .add_connection("llm", "a made-up key", &PLAIN)
+        .await;
     let agent = deployment
         .agent("a", &["connection:llm tool=generate(model=small)"])
         .await;
@@ -27,11 +29,13 @@ async fn a_plain_error_format_removes_neither_the_operations_nor_a_money_budget(
         let body = chancery_tests::gateway::text_body(&format!(r#"{{"model":"{model}"}}"#));
         caller.fetch(request.body(body).unwrap()).await
     };
-    generate("big").await.assert_refused(403, "NOT_GRANTED");
+    generate("big")
+        .await
+        .assert_refused(403, "CALL_NOT_GRANTED");
     let unpriced = generate("small").await;
     assert_eq!(
-        unpriced.assert_refused(403, "NOT_PRICED").json()["error"],
-        "not_priced"
+        unpriced.assert_refused(403, "MODEL_NOT_PRICED").json()["error"],
+        "model_not_priced"
     );
     assert_eq!(
         deployment.json(&["connection", "show", "llm"])["api_kind"],

@@ -69,10 +69,10 @@ async fn a_released_gateway_or_cli_cannot_ignore_a_stated_api_kind() {
     let flags = d.flags();
     assert_eq!(d.gateways[0].stop().await, Some(0));
     let preset = ["--preset=openai-compatible", "--host=api.test"];
-    d.add_connection("usual", "secret", &preset).await;
+    d.add_connection("usual", "a made-up key", &preset).await;
     d.add_connection(
         "plain",
-        "secret",
+        "a made-up key",
         &[&preset[..], &["--error-format=plain"]].concat(),
     )
     .await;
@@ -91,7 +91,10 @@ async fn a_released_gateway_or_cli_cannot_ignore_a_stated_api_kind() {
     }
 
     d.cluster.build = released;
-    chancery_tests::chancery::write_secret(&d.cluster.path().join("new.secret"), "new");
+    chancery_tests::chancery::write_secret(
+        &d.cluster.path().join("new.secret"),
+        "another made-up key",
+    );
     let replace = [
         "connection",
         "add",

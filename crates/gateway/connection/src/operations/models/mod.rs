@@ -243,6 +243,7 @@ mod tests {
         for (format, row) in rows().unwrap() {
             let routes = row.routes.iter().filter_map(|route| route.split_once(' '));
             for (_, route) in routes.filter(|(methods, _)| methods.contains("POST")) {
+                let has_model = route.contains("{model");
                 let route = route.replace("{rest*}", "x/y").replace(['{', '+', '}'], "");
                 for base in catalog.base_paths.iter().chain(&mounted) {
                     let path = format!("{base}{route}");
@@ -250,7 +251,6 @@ mod tests {
                     let metering = metered.map_or(Metering::Uncountable, |found| found.metering);
                     assert_eq!(metering, row.meter, "{path}");
                     if let Some(metered) = metered.filter(|_| metering != Metering::Free) {
-                        let has_model = row.routes.iter().all(|route| route.contains("{model"));
                         assert_eq!(metered.format, format, "{path}");
                         let is_priced_by_path =
                             has_model && (format != Format::OpenAi || base == "/openai");
