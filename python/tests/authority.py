@@ -27,7 +27,10 @@ PORTS = range(20_000, 32_000)
 
 
 def free_port() -> int:
-    """A free port that no other test gets while this process runs (tests/harness/support/src/lease.rs)."""
+    """A free port that no other test gets while this process runs.
+
+    See tests/harness/support/src/lease.rs.
+    """
     for port in random.SystemRandom().sample(PORTS, 100):
         with (
             suppress(OSError),
