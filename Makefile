@@ -72,14 +72,14 @@ SCRIPTED := beside:handbook beside:typescript python go
 CLIENT_SUITES := oauth-clients examples differential-quick github-quick beside:agents-quick isolation
 RUST_SUITES := test-rust test-extended demo test-docs
 # What `make test-all` runs and CI does not.
-SLOW_SUITES := conformance go-extended export-quick sim-smoke
+SLOW_SUITES := conformance go-extended export-quick
 
 test: rocksdb ## Test the crates, the docs' commands and the client packages
 	@tests/harness/scripts/steps.sh binary keep-going install-test-tools beside:build-tests $(SCRIPTED) wait test-rust test-docs
 
 test-all: rocksdb ## Add upgrade, interop, conformance, browser, loom and simulation tests
 	@tests/harness/scripts/steps.sh beside:$(INSTALL),install-conformance binary released wait \
-		idle:build-tests,build-sim-smoke,loom $(CLIENT_SUITES) $(SCRIPTED) wait $(RUST_SUITES) $(SLOW_SUITES)
+		idle:build-tests,build-sim-smoke,loom $(CLIENT_SUITES) $(SCRIPTED) wait $(RUST_SUITES) sim-smoke $(SLOW_SUITES)
 
 check: rocksdb ## Check formatting, lints, types, protos, licences and API documentation
 	@tests/harness/scripts/steps.sh $(QUICK_CHECKS) beside:$(LINTS) $(SLOW_CHECKS)
@@ -87,7 +87,7 @@ check: rocksdb ## Check formatting, lints, types, protos, licences and API docum
 # .ci/run runs this target: check, test-all without the slow suites, and bench-guard.
 ci:
 	@tests/harness/scripts/steps.sh compilers $(QUICK_CHECKS) beside:$(INSTALL),$(LINTS) rocksdb $(SLOW_CHECKS) \
-		binary released wait idle:build-tests,loom $(CLIENT_SUITES) $(SCRIPTED) wait $(RUST_SUITES) bench-guard
+		binary released wait idle:build-tests,build-sim-smoke,loom $(CLIENT_SUITES) $(SCRIPTED) wait $(RUST_SUITES) sim-smoke bench-guard
 
 # Two jobs of .github/workflows/ci.yml.
 ci-rust:

@@ -90,7 +90,7 @@ async fn upgrade(client: &mut Client) {
 async fn progress(client: &mut Client, voters: u64) {
     let mut done = 0;
     while done < 3 {
-        done += u32::from(client.send(20).await);
+        done += u32::from(client.add_owner(20).await);
     }
     let newest = client.oracle.lock().truth.newest();
     loop {
