@@ -133,6 +133,11 @@ async fn the_data_of_0_3_0_opens_and_its_pending_operations_complete() {
     goes_on("e2800d21").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_of_0_4_0_opens_and_its_pending_operations_complete() {
+    goes_on("e2442ffe").await;
+}
+
 async fn goes_on(commit: &str) {
     let _ports = lease_ports(commit);
     let home = unpack(commit);
