@@ -275,6 +275,8 @@ def calls(cluster: Cluster, port: int) -> None:
         finally:
             gateway.terminate()
     until("the call was recorded", lambda: "refunds.create" in cluster.run("calls", "--each"))
+    until("its mint was counted", lambda: all(agent["last"] for agent in cluster.listed("activity")))
+    until("the call was counted", lambda: any(agent["calls"] for agent in cluster.listed("activity")))
 
 
 def account(cluster: Cluster, provider: Provider) -> None:
