@@ -1970,9 +1970,11 @@ type ConnectionRequirements struct {
 	// The route file that gateways apply, or empty.
 	Routes string `protobuf:"bytes,4,opt,name=routes,proto3" json:"routes,omitempty"`
 	// What gateways record. Older nodes leave it unset.
-	Recording     *RecordingSettings `protobuf:"bytes,5,opt,name=recording,proto3" json:"recording,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Recording *RecordingSettings `protobuf:"bytes,5,opt,name=recording,proto3" json:"recording,omitempty"`
+	// Whether gateways refuse a `provider.*` operation that no grant allows. Older nodes leave it unset.
+	RequiresProviderGrants *bool `protobuf:"varint,6,opt,name=requires_provider_grants,json=requiresProviderGrants,proto3,oneof" json:"requires_provider_grants,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *ConnectionRequirements) Reset() {
@@ -2038,6 +2040,13 @@ func (x *ConnectionRequirements) GetRecording() *RecordingSettings {
 		return x.Recording
 	}
 	return nil
+}
+
+func (x *ConnectionRequirements) GetRequiresProviderGrants() bool {
+	if x != nil && x.RequiresProviderGrants != nil {
+		return *x.RequiresProviderGrants
+	}
+	return false
 }
 
 // The request of `GatewayService.ListRequirements`.
@@ -2956,6 +2965,117 @@ func (x *PutRecordingResponse) GetCommitted() *Committed {
 	return nil
 }
 
+// The request of `GatewayService.PutProviderPolicy`.
+type PutProviderPolicyRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The request id, the reason and how long to wait.
+	Meta *CommandMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
+	// The connection's name.
+	Connection string `protobuf:"bytes,2,opt,name=connection,proto3" json:"connection,omitempty"`
+	// Whether gateways refuse a `provider.*` operation that no grant allows, instead of only recording
+	// it. Required.
+	RequiresGrants *bool `protobuf:"varint,3,opt,name=requires_grants,json=requiresGrants,proto3,oneof" json:"requires_grants,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *PutProviderPolicyRequest) Reset() {
+	*x = PutProviderPolicyRequest{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutProviderPolicyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutProviderPolicyRequest) ProtoMessage() {}
+
+func (x *PutProviderPolicyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutProviderPolicyRequest.ProtoReflect.Descriptor instead.
+func (*PutProviderPolicyRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *PutProviderPolicyRequest) GetMeta() *CommandMeta {
+	if x != nil {
+		return x.Meta
+	}
+	return nil
+}
+
+func (x *PutProviderPolicyRequest) GetConnection() string {
+	if x != nil {
+		return x.Connection
+	}
+	return ""
+}
+
+func (x *PutProviderPolicyRequest) GetRequiresGrants() bool {
+	if x != nil && x.RequiresGrants != nil {
+		return *x.RequiresGrants
+	}
+	return false
+}
+
+// The response of `GatewayService.PutProviderPolicy`.
+type PutProviderPolicyResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The consistency token of the change, and how far it is enforced.
+	Committed     *Committed `protobuf:"bytes,1,opt,name=committed,proto3" json:"committed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutProviderPolicyResponse) Reset() {
+	*x = PutProviderPolicyResponse{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutProviderPolicyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutProviderPolicyResponse) ProtoMessage() {}
+
+func (x *PutProviderPolicyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutProviderPolicyResponse.ProtoReflect.Descriptor instead.
+func (*PutProviderPolicyResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *PutProviderPolicyResponse) GetCommitted() *Committed {
+	if x != nil {
+		return x.Committed
+	}
+	return nil
+}
+
 var File_chancery_v1_gateway_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_gateway_proto_rawDesc = "" +
@@ -3081,7 +3201,7 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\arefusal\x18\x02 \x01(\tR\arefusal\x12\x16\n" +
 	"\x06owners\x18\x03 \x03(\tR\x06owners\x12\x1d\n" +
 	"\n" +
-	"grant_sets\x18\x04 \x03(\tR\tgrantSets\"\xd4\x01\n" +
+	"grant_sets\x18\x04 \x03(\tR\tgrantSets\"\xb0\x02\n" +
 	"\x16ConnectionRequirements\x12\x1e\n" +
 	"\n" +
 	"connection\x18\x01 \x01(\tR\n" +
@@ -3090,7 +3210,9 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\fis_model_api\x18\x03 \x01(\bR\n" +
 	"isModelApi\x12\x16\n" +
 	"\x06routes\x18\x04 \x01(\tR\x06routes\x12<\n" +
-	"\trecording\x18\x05 \x01(\v2\x1e.chancery.v1.RecordingSettingsR\trecording\"<\n" +
+	"\trecording\x18\x05 \x01(\v2\x1e.chancery.v1.RecordingSettingsR\trecording\x12=\n" +
+	"\x18requires_provider_grants\x18\x06 \x01(\bH\x00R\x16requiresProviderGrants\x88\x01\x01B\x1b\n" +
+	"\x19_requires_provider_grants\"<\n" +
 	"\x17ListRequirementsRequest\x12!\n" +
 	"\fmin_revision\x18\x01 \x01(\tR\vminRevision\"\x90\x01\n" +
 	"\x18ListRequirementsResponse\x12+\n" +
@@ -3164,6 +3286,15 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"connection\x12<\n" +
 	"\trecording\x18\x03 \x01(\v2\x1e.chancery.v1.RecordingSettingsR\trecording\"L\n" +
 	"\x14PutRecordingResponse\x124\n" +
+	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"\xaa\x01\n" +
+	"\x18PutProviderPolicyRequest\x12,\n" +
+	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x02 \x01(\tR\n" +
+	"connection\x12,\n" +
+	"\x0frequires_grants\x18\x03 \x01(\bH\x00R\x0erequiresGrants\x88\x01\x01B\x12\n" +
+	"\x10_requires_grants\"Q\n" +
+	"\x19PutProviderPolicyResponse\x124\n" +
 	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted*\xc4\x01\n" +
 	"\fAccountState\x12\x1d\n" +
 	"\x19ACCOUNT_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
@@ -3180,8 +3311,7 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\x15ACCOUNT_STEP_SIGN_OUT\x10\x04\x12\x17\n" +
 	"\x13ACCOUNT_STEP_RESEAL\x10\x05\x12\x18\n" +
 	"\x14ACCOUNT_STEP_REVOKED\x10\x06\x12\x1c\n" +
-	"\x18ACCOUNT_STEP_NOT_REVOKED\x10\a2\xda\n" +
-	"\n" +
+	"\x18ACCOUNT_STEP_NOT_REVOKED\x10\a2\xbe\v\n" +
 	"\x0eGatewayService\x12M\n" +
 	"\n" +
 	"PutGateway\x12\x1e.chancery.v1.PutGatewayRequest\x1a\x1f.chancery.v1.PutGatewayResponse\x12V\n" +
@@ -3189,7 +3319,8 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\rPutConnection\x12!.chancery.v1.PutConnectionRequest\x1a\".chancery.v1.PutConnectionResponse\x12_\n" +
 	"\x10RemoveConnection\x12$.chancery.v1.RemoveConnectionRequest\x1a%.chancery.v1.RemoveConnectionResponse\x12J\n" +
 	"\tPutRoutes\x12\x1d.chancery.v1.PutRoutesRequest\x1a\x1e.chancery.v1.PutRoutesResponse\x12S\n" +
-	"\fPutRecording\x12 .chancery.v1.PutRecordingRequest\x1a!.chancery.v1.PutRecordingResponse\x12\\\n" +
+	"\fPutRecording\x12 .chancery.v1.PutRecordingRequest\x1a!.chancery.v1.PutRecordingResponse\x12b\n" +
+	"\x11PutProviderPolicy\x12%.chancery.v1.PutProviderPolicyRequest\x1a&.chancery.v1.PutProviderPolicyResponse\x12\\\n" +
 	"\x0fListConnections\x12#.chancery.v1.ListConnectionsRequest\x1a$.chancery.v1.ListConnectionsResponse\x12a\n" +
 	"\x10WatchConnections\x12$.chancery.v1.WatchConnectionsRequest\x1a%.chancery.v1.WatchConnectionsResponse0\x01\x12g\n" +
 	"\x12WatchConfiguration\x12&.chancery.v1.WatchConfigurationRequest\x1a'.chancery.v1.WatchConfigurationResponse0\x01\x12_\n" +
@@ -3214,7 +3345,7 @@ func file_chancery_v1_gateway_proto_rawDescGZIP() []byte {
 }
 
 var file_chancery_v1_gateway_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_chancery_v1_gateway_proto_goTypes = []any{
 	(AccountState)(0),                  // 0: chancery.v1.AccountState
 	(AccountStep)(0),                   // 1: chancery.v1.AccountStep
@@ -3261,11 +3392,13 @@ var file_chancery_v1_gateway_proto_goTypes = []any{
 	(*RecordingSettings)(nil),          // 42: chancery.v1.RecordingSettings
 	(*PutRecordingRequest)(nil),        // 43: chancery.v1.PutRecordingRequest
 	(*PutRecordingResponse)(nil),       // 44: chancery.v1.PutRecordingResponse
-	(*CommandMeta)(nil),                // 45: chancery.v1.CommandMeta
-	(*Committed)(nil),                  // 46: chancery.v1.Committed
-	(*Budget)(nil),                     // 47: chancery.v1.Budget
-	(*durationpb.Duration)(nil),        // 48: google.protobuf.Duration
-	(*PriceList)(nil),                  // 49: chancery.v1.PriceList
+	(*PutProviderPolicyRequest)(nil),   // 45: chancery.v1.PutProviderPolicyRequest
+	(*PutProviderPolicyResponse)(nil),  // 46: chancery.v1.PutProviderPolicyResponse
+	(*CommandMeta)(nil),                // 47: chancery.v1.CommandMeta
+	(*Committed)(nil),                  // 48: chancery.v1.Committed
+	(*Budget)(nil),                     // 49: chancery.v1.Budget
+	(*durationpb.Duration)(nil),        // 50: google.protobuf.Duration
+	(*PriceList)(nil),                  // 51: chancery.v1.PriceList
 }
 var file_chancery_v1_gateway_proto_depIdxs = []int32{
 	6,  // 0: chancery.v1.ConnectionSpec.upstreams:type_name -> chancery.v1.Upstream
@@ -3274,76 +3407,80 @@ var file_chancery_v1_gateway_proto_depIdxs = []int32{
 	7,  // 3: chancery.v1.Upstream.header:type_name -> chancery.v1.HeaderCredential
 	3,  // 4: chancery.v1.Connection.spec:type_name -> chancery.v1.ConnectionSpec
 	8,  // 5: chancery.v1.Connection.secret:type_name -> chancery.v1.SealedSecret
-	45, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	46, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
-	45, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	46, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
-	45, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	47, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	48, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
+	47, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	48, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
+	47, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
 	3,  // 11: chancery.v1.PutConnectionRequest.spec:type_name -> chancery.v1.ConnectionSpec
 	8,  // 12: chancery.v1.PutConnectionRequest.secret:type_name -> chancery.v1.SealedSecret
-	46, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
-	45, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
-	46, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
+	48, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
+	47, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	48, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
 	9,  // 16: chancery.v1.ListConnectionsResponse.connections:type_name -> chancery.v1.Connection
 	2,  // 17: chancery.v1.ListConnectionsResponse.gateways:type_name -> chancery.v1.Gateway
 	9,  // 18: chancery.v1.WatchConnectionsResponse.connections:type_name -> chancery.v1.Connection
-	47, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
-	48, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
-	48, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
+	49, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
+	50, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
+	50, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
 	27, // 22: chancery.v1.AuthorizeStreamsRequest.streams:type_name -> chancery.v1.OpenStream
 	29, // 23: chancery.v1.AuthorizeStreamsResponse.authorizations:type_name -> chancery.v1.StreamAuthorization
 	42, // 24: chancery.v1.ConnectionRequirements.recording:type_name -> chancery.v1.RecordingSettings
 	30, // 25: chancery.v1.ListRequirementsResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
 	21, // 26: chancery.v1.WatchConfigurationResponse.registry:type_name -> chancery.v1.WatchConnectionsResponse
-	49, // 27: chancery.v1.WatchConfigurationResponse.prices:type_name -> chancery.v1.PriceList
+	51, // 27: chancery.v1.WatchConfigurationResponse.prices:type_name -> chancery.v1.PriceList
 	30, // 28: chancery.v1.WatchConfigurationResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
 	37, // 29: chancery.v1.WatchConfigurationResponse.accounts:type_name -> chancery.v1.Account
-	45, // 30: chancery.v1.PutRoutesRequest.meta:type_name -> chancery.v1.CommandMeta
-	46, // 31: chancery.v1.PutRoutesResponse.committed:type_name -> chancery.v1.Committed
+	47, // 30: chancery.v1.PutRoutesRequest.meta:type_name -> chancery.v1.CommandMeta
+	48, // 31: chancery.v1.PutRoutesResponse.committed:type_name -> chancery.v1.Committed
 	0,  // 32: chancery.v1.Account.state:type_name -> chancery.v1.AccountState
 	8,  // 33: chancery.v1.Account.tokens:type_name -> chancery.v1.SealedSecret
 	3,  // 34: chancery.v1.Account.removed:type_name -> chancery.v1.ConnectionSpec
 	37, // 35: chancery.v1.ListAccountsResponse.accounts:type_name -> chancery.v1.Account
 	1,  // 36: chancery.v1.UpdateAccountRequest.step:type_name -> chancery.v1.AccountStep
 	8,  // 37: chancery.v1.UpdateAccountRequest.tokens:type_name -> chancery.v1.SealedSecret
-	45, // 38: chancery.v1.PutRecordingRequest.meta:type_name -> chancery.v1.CommandMeta
+	47, // 38: chancery.v1.PutRecordingRequest.meta:type_name -> chancery.v1.CommandMeta
 	42, // 39: chancery.v1.PutRecordingRequest.recording:type_name -> chancery.v1.RecordingSettings
-	46, // 40: chancery.v1.PutRecordingResponse.committed:type_name -> chancery.v1.Committed
-	10, // 41: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
-	12, // 42: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
-	14, // 43: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
-	16, // 44: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
-	35, // 45: chancery.v1.GatewayService.PutRoutes:input_type -> chancery.v1.PutRoutesRequest
-	43, // 46: chancery.v1.GatewayService.PutRecording:input_type -> chancery.v1.PutRecordingRequest
-	18, // 47: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
-	20, // 48: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
-	33, // 49: chancery.v1.GatewayService.WatchConfiguration:input_type -> chancery.v1.WatchConfigurationRequest
-	31, // 50: chancery.v1.GatewayService.ListRequirements:input_type -> chancery.v1.ListRequirementsRequest
-	24, // 51: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
-	22, // 52: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
-	26, // 53: chancery.v1.GatewayService.AuthorizeStreams:input_type -> chancery.v1.AuthorizeStreamsRequest
-	38, // 54: chancery.v1.GatewayService.ListAccounts:input_type -> chancery.v1.ListAccountsRequest
-	40, // 55: chancery.v1.GatewayService.UpdateAccount:input_type -> chancery.v1.UpdateAccountRequest
-	11, // 56: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
-	13, // 57: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
-	15, // 58: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
-	17, // 59: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
-	36, // 60: chancery.v1.GatewayService.PutRoutes:output_type -> chancery.v1.PutRoutesResponse
-	44, // 61: chancery.v1.GatewayService.PutRecording:output_type -> chancery.v1.PutRecordingResponse
-	19, // 62: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
-	21, // 63: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
-	34, // 64: chancery.v1.GatewayService.WatchConfiguration:output_type -> chancery.v1.WatchConfigurationResponse
-	32, // 65: chancery.v1.GatewayService.ListRequirements:output_type -> chancery.v1.ListRequirementsResponse
-	25, // 66: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
-	23, // 67: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
-	28, // 68: chancery.v1.GatewayService.AuthorizeStreams:output_type -> chancery.v1.AuthorizeStreamsResponse
-	39, // 69: chancery.v1.GatewayService.ListAccounts:output_type -> chancery.v1.ListAccountsResponse
-	41, // 70: chancery.v1.GatewayService.UpdateAccount:output_type -> chancery.v1.UpdateAccountResponse
-	56, // [56:71] is the sub-list for method output_type
-	41, // [41:56] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	48, // 40: chancery.v1.PutRecordingResponse.committed:type_name -> chancery.v1.Committed
+	47, // 41: chancery.v1.PutProviderPolicyRequest.meta:type_name -> chancery.v1.CommandMeta
+	48, // 42: chancery.v1.PutProviderPolicyResponse.committed:type_name -> chancery.v1.Committed
+	10, // 43: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
+	12, // 44: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
+	14, // 45: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
+	16, // 46: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
+	35, // 47: chancery.v1.GatewayService.PutRoutes:input_type -> chancery.v1.PutRoutesRequest
+	43, // 48: chancery.v1.GatewayService.PutRecording:input_type -> chancery.v1.PutRecordingRequest
+	45, // 49: chancery.v1.GatewayService.PutProviderPolicy:input_type -> chancery.v1.PutProviderPolicyRequest
+	18, // 50: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
+	20, // 51: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
+	33, // 52: chancery.v1.GatewayService.WatchConfiguration:input_type -> chancery.v1.WatchConfigurationRequest
+	31, // 53: chancery.v1.GatewayService.ListRequirements:input_type -> chancery.v1.ListRequirementsRequest
+	24, // 54: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
+	22, // 55: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
+	26, // 56: chancery.v1.GatewayService.AuthorizeStreams:input_type -> chancery.v1.AuthorizeStreamsRequest
+	38, // 57: chancery.v1.GatewayService.ListAccounts:input_type -> chancery.v1.ListAccountsRequest
+	40, // 58: chancery.v1.GatewayService.UpdateAccount:input_type -> chancery.v1.UpdateAccountRequest
+	11, // 59: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
+	13, // 60: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
+	15, // 61: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
+	17, // 62: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
+	36, // 63: chancery.v1.GatewayService.PutRoutes:output_type -> chancery.v1.PutRoutesResponse
+	44, // 64: chancery.v1.GatewayService.PutRecording:output_type -> chancery.v1.PutRecordingResponse
+	46, // 65: chancery.v1.GatewayService.PutProviderPolicy:output_type -> chancery.v1.PutProviderPolicyResponse
+	19, // 66: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
+	21, // 67: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
+	34, // 68: chancery.v1.GatewayService.WatchConfiguration:output_type -> chancery.v1.WatchConfigurationResponse
+	32, // 69: chancery.v1.GatewayService.ListRequirements:output_type -> chancery.v1.ListRequirementsResponse
+	25, // 70: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
+	23, // 71: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
+	28, // 72: chancery.v1.GatewayService.AuthorizeStreams:output_type -> chancery.v1.AuthorizeStreamsResponse
+	39, // 73: chancery.v1.GatewayService.ListAccounts:output_type -> chancery.v1.ListAccountsResponse
+	41, // 74: chancery.v1.GatewayService.UpdateAccount:output_type -> chancery.v1.UpdateAccountResponse
+	59, // [59:75] is the sub-list for method output_type
+	43, // [43:59] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_gateway_proto_init() }
@@ -3362,13 +3499,15 @@ func file_chancery_v1_gateway_proto_init() {
 	}
 	file_chancery_v1_gateway_proto_msgTypes[12].OneofWrappers = []any{}
 	file_chancery_v1_gateway_proto_msgTypes[17].OneofWrappers = []any{}
+	file_chancery_v1_gateway_proto_msgTypes[28].OneofWrappers = []any{}
+	file_chancery_v1_gateway_proto_msgTypes[43].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_gateway_proto_rawDesc), len(file_chancery_v1_gateway_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   43,
+			NumMessages:   45,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

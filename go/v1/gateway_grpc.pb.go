@@ -25,6 +25,7 @@ const (
 	GatewayService_RemoveConnection_FullMethodName   = "/chancery.v1.GatewayService/RemoveConnection"
 	GatewayService_PutRoutes_FullMethodName          = "/chancery.v1.GatewayService/PutRoutes"
 	GatewayService_PutRecording_FullMethodName       = "/chancery.v1.GatewayService/PutRecording"
+	GatewayService_PutProviderPolicy_FullMethodName  = "/chancery.v1.GatewayService/PutProviderPolicy"
 	GatewayService_ListConnections_FullMethodName    = "/chancery.v1.GatewayService/ListConnections"
 	GatewayService_WatchConnections_FullMethodName   = "/chancery.v1.GatewayService/WatchConnections"
 	GatewayService_WatchConfiguration_FullMethodName = "/chancery.v1.GatewayService/WatchConfiguration"
@@ -58,6 +59,10 @@ type GatewayServiceClient interface {
 	PutRoutes(ctx context.Context, in *PutRoutesRequest, opts ...grpc.CallOption) (*PutRoutesResponse, error)
 	// Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16.
 	PutRecording(ctx context.Context, in *PutRecordingRequest, opts ...grpc.CallOption) (*PutRecordingResponse, error)
+	// Sets whether gateways require grants for what a model provider does for an agent, such as calling
+	// an MCP server. Requiring them revokes the connection's tokens. Needs the admin role and cluster
+	// version 18.
+	PutProviderPolicy(ctx context.Context, in *PutProviderPolicyRequest, opts ...grpc.CallOption) (*PutProviderPolicyResponse, error)
 	// Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
 	// agent those that its grants name.
 	ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (*ListConnectionsResponse, error)
@@ -146,6 +151,16 @@ func (c *gatewayServiceClient) PutRecording(ctx context.Context, in *PutRecordin
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PutRecordingResponse)
 	err := c.cc.Invoke(ctx, GatewayService_PutRecording_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *gatewayServiceClient) PutProviderPolicy(ctx context.Context, in *PutProviderPolicyRequest, opts ...grpc.CallOption) (*PutProviderPolicyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PutProviderPolicyResponse)
+	err := c.cc.Invoke(ctx, GatewayService_PutProviderPolicy_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -282,6 +297,10 @@ type GatewayServiceServer interface {
 	PutRoutes(context.Context, *PutRoutesRequest) (*PutRoutesResponse, error)
 	// Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16.
 	PutRecording(context.Context, *PutRecordingRequest) (*PutRecordingResponse, error)
+	// Sets whether gateways require grants for what a model provider does for an agent, such as calling
+	// an MCP server. Requiring them revokes the connection's tokens. Needs the admin role and cluster
+	// version 18.
+	PutProviderPolicy(context.Context, *PutProviderPolicyRequest) (*PutProviderPolicyResponse, error)
 	// Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
 	// agent those that its grants name.
 	ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error)
@@ -333,6 +352,9 @@ func (UnimplementedGatewayServiceServer) PutRoutes(context.Context, *PutRoutesRe
 }
 func (UnimplementedGatewayServiceServer) PutRecording(context.Context, *PutRecordingRequest) (*PutRecordingResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PutRecording not implemented")
+}
+func (UnimplementedGatewayServiceServer) PutProviderPolicy(context.Context, *PutProviderPolicyRequest) (*PutProviderPolicyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PutProviderPolicy not implemented")
 }
 func (UnimplementedGatewayServiceServer) ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListConnections not implemented")
@@ -486,6 +508,24 @@ func _GatewayService_PutRecording_Handler(srv interface{}, ctx context.Context, 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(GatewayServiceServer).PutRecording(ctx, req.(*PutRecordingRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _GatewayService_PutProviderPolicy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PutProviderPolicyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GatewayServiceServer).PutProviderPolicy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: GatewayService_PutProviderPolicy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GatewayServiceServer).PutProviderPolicy(ctx, req.(*PutProviderPolicyRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -668,6 +708,10 @@ var GatewayService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PutRecording",
 			Handler:    _GatewayService_PutRecording_Handler,
+		},
+		{
+			MethodName: "PutProviderPolicy",
+			Handler:    _GatewayService_PutProviderPolicy_Handler,
 		},
 		{
 			MethodName: "ListConnections",

@@ -15,6 +15,7 @@ mod forwarding;
 mod grants;
 mod interop;
 mod limits;
+mod provider_policy;
 mod providers;
 mod proxy;
 mod published_faults;

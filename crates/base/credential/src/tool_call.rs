@@ -10,7 +10,9 @@ use std::mem::discriminant;
 use serde_json::{Map, Number, Value};
 
 pub use self::alternative::{Alternative, Alternatives};
-pub use self::rule_kind::{RESERVED_OPERATIONS, RuleKind, is_reserved_operation};
+pub use self::rule_kind::{
+    RESERVED_OPERATIONS, RuleKind, is_provider_operation, is_reserved_operation,
+};
 use crate::audience::Audience;
 use crate::scope::{Scope, ScopePattern};
 

@@ -9,7 +9,7 @@ use chancery_admin::{
 };
 use chancery_client::{Client, api, reasons};
 use chancery_connection::rule_from_message;
-use chancery_credential::ToolCalls;
+use chancery_credential::{ToolCalls, is_provider_operation};
 use clap::Args;
 use serde::Serialize;
 
@@ -226,8 +226,11 @@ fn may_bypass_limits(broad: &api::Grant, limited: &api::Grant) -> bool {
     let [wide, narrow] = [broad, limited]
         .map(|it| Vec::from_iter(it.tool_calls.iter().filter_map(rule_from_message)));
     let is_bypassed = |narrow: &ToolCalls| {
-        wide.iter()
-            .any(|wide| wide.is_path_rule() || wide.covers(narrow) && !narrow.covers(wide))
+        let is_hosted = is_provider_operation(&narrow.tool.to_string());
+        let mut rules = wide
+            .iter()
+            .filter(|wide| !is_hosted || wide.tool == narrow.tool);
+        rules.any(|wide| wide.is_path_rule() || wide.covers(narrow) && !narrow.covers(wide))
     };
     connection_of(limited).is_some()
         && audience(broad) == audience(limited)

@@ -51,6 +51,9 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
   [recording]                      # any of "resources", "paths" and "required"
   payments = ["resources", "required"]
 
+  [provider-operations]            # "require-grants" or "record"
+  openai = "require-grants"
+
   [complete]                       # remove anything that matches and is not in the files
   agents-of = ["payments"]         # agents that have no owners other than these
   grant-sets = ["payments-*"]

@@ -126,7 +126,18 @@ fn check_classification(input: &[u8]) -> Option<()> {
         upstream: &upstream,
         target,
     };
-    let inspection = api.inspect(&Request::new(http, &headers, body, true));
+    let request = Request::new(http, &headers, body, true);
+    for operation in crate::operations::hosted::operations(&request)
+        .iter()
+        .flatten()
+    {
+        let refusal = crate::operations::hosted::refusal("agent", "api", operation);
+        assert!(
+            matches!(refusal.matches('\'').count(), 0 | 2)
+                && refusal.bytes().all(|it| matches!(it, b' '..=b'~'))
+        );
+    }
+    let inspection = api.inspect(&request);
     let advice = advice(
         "agent",
         "api",

@@ -25,6 +25,7 @@ mod suggestion;
 mod target;
 pub mod tls;
 mod transport;
+pub mod websocket;
 
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
@@ -48,9 +49,17 @@ pub use transport::{Received, enable_keepalive, is_unprocessed};
 /// What the audience of a connection's tokens begins with.
 pub const AUDIENCE_PREFIX: &str = "connection:";
 
-/// The header in which an S3 copy carries the token of a second grant. Gateways do not forward it.
+/// The header in which a call that needs several grants carries each further token: an S3 copy, or a
+/// model request with provider operations. Gateways do not forward it.
 pub const SECOND_TOKEN_HEADER: http::HeaderName =
     http::HeaderName::from_static("chancery-second-token");
+
+/// The most values of [`SECOND_TOKEN_HEADER`] that a gateway uses.
+pub const MAX_FURTHER_TOKENS: usize = 8;
+
+/// The header in which a proxy names the operation for which it has refused a request, as `NAME` or
+/// `NAME ARGUMENT VALUE`. A gateway records that refusal, and repeats it.
+pub const REFUSED_HEADER: http::HeaderName = http::HeaderName::from_static("chancery-refused");
 
 /// The audience of a connection's tokens.
 #[must_use]

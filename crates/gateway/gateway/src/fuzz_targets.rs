@@ -17,11 +17,9 @@ use crate::{
     recording::OutcomeFormat,
     response::{Decoder, RangeRequest},
     scrub::Scrubber,
-    websocket::{
-        frames::{Frames, messages},
-        messages::Messages,
-    },
+    websocket::frames::{Frames, messages},
 };
+use chancery_connection::websocket::Messages;
 
 /// The input is a query, followed by lines of `name: value`. Of an accepted request, no credential,
 /// override, framing or hop-by-hop header is forwarded.
@@ -177,7 +175,7 @@ pub fn model_request(input: &[u8]) -> bool {
 /// The server gets the message that the gateway has read from an agent's frames.
 pub fn websocket_messages(input: &[u8]) -> bool {
     let read = |mut frames: &[u8]| {
-        Messages::default()
+        Messages::<()>::default()
             .read(&mut frames, |_, _, _| Ok(()))
             .now_or_never()
             .unwrap()

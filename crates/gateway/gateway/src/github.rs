@@ -147,7 +147,7 @@ async fn fetch(
         pool: &agent.pool,
         upstream,
         is_grpc: false,
-        second: None,
+        further: &[],
     };
     let body = json!({ "query": QUERY, "variables": { "ids": ids } }).to_string();
     let sent = upstream::send(

@@ -112,6 +112,7 @@ pub use connection::capability::MONEY_BUDGETS;
 pub use connection::gateway::{
     GATEWAYS_SINCE, GatewaySpec, GatewayTerms, MAX_GATEWAY_ADDRESSES, MAX_GATEWAYS,
 };
+pub use connection::provider_policy::PROVIDER_POLICY_SINCE;
 pub use connection::recording::{RECORDING_SINCE, Recording};
 pub use connection::{
     API_KINDS_SINCE, Connection, ConnectionRecord, ConnectionSpec, MAX_CIPHERTEXT_BYTES,

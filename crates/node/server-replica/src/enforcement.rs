@@ -121,6 +121,7 @@ const fn changes_existing(command: &Command) -> bool {
         | Command::RemoveConnection(_)
         | Command::PutRoutes { .. }
         | Command::PutRecording { .. }
+        | Command::PutProviderPolicy { .. }
         | Command::PutBudget { .. }
         | Command::RemoveBudget(_)
         | Command::PutPrices(_)

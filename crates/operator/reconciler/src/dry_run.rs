@@ -93,7 +93,9 @@ fn message(change: Change) -> Option<api::RegistryChange> {
         Change::PutGateway(it) => Kind::PutGateway(it),
         Change::PutConnection(it) => Kind::PutConnection(it),
         // Nodes do not parse route files, so planning has validated them.
-        Change::PutRoutes(_) | Change::PutRecording(_) => return None,
+        Change::PutRoutes(_) | Change::PutRecording(_) | Change::PutProviderPolicy(_) => {
+            return None;
+        }
         Change::RemoveGateway(it) => Kind::RemoveGateway(it),
         Change::RemoveConnection(it) => Kind::RemoveConnection(it),
         Change::Budget { key, limit } => match limit {

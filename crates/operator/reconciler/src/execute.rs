@@ -203,6 +203,7 @@ async fn one(
         Change::PutGateway(request) => send!(client, reason, request),
         Change::PutConnection(request) => send!(client, reason, request),
         Change::PutRoutes(request) => send!(client, reason, request),
+        Change::PutProviderPolicy(request) => send!(client, reason, request),
         Change::PutRecording(request) => send!(client, reason, request),
         Change::RemoveGateway(name) => {
             let request = api::RemoveGatewayRequest {

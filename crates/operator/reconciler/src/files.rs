@@ -7,6 +7,7 @@ use std::{
     time::SystemTime,
 };
 
+use crate::provider_policy::ProviderPolicy;
 use chancery_admin::{
     Failure,
     connection::{check_address, definition::Definition, operations::read_routes},
@@ -44,6 +45,8 @@ pub struct DesiredState {
     pub routes: BTreeMap<String, String>,
     /// The recording settings of each listed connection.
     pub recording: BTreeMap<String, api::RecordingSettings>,
+    /// The policy for each listed connection's provider operations.
+    pub provider_operations: BTreeMap<String, ProviderPolicy>,
     pub complete: Complete,
     /// Ignored `*.toml.txt` files, which an editor has probably misnamed.
     pub unread: Vec<PathBuf>,
@@ -121,6 +124,8 @@ struct File {
     routes: BTreeMap<String, String>,
     #[serde(default)]
     recording: BTreeMap<String, Vec<String>>,
+    #[serde(default, rename = "provider-operations")]
+    provider_operations: BTreeMap<String, ProviderPolicy>,
     #[serde(default)]
     complete: Complete,
 }
@@ -271,6 +276,7 @@ fn add(desired: &mut DesiredState, file: File, path: &Path) -> Result<(), String
         connection,
         routes,
         recording,
+        provider_operations,
         complete,
     } = file;
     for (name, owner) in owner {
@@ -324,6 +330,10 @@ fn add(desired: &mut DesiredState, file: File, path: &Path) -> Result<(), String
         desired
             .connections
             .insert(name, DesiredConnection { spec, entry });
+    }
+    for (name, policy) in provider_operations {
+        once(desired, "the provider operations of", &name, path)?;
+        desired.provider_operations.insert(name, policy);
     }
     for (name, words) in recording {
         once(desired, "the recording of", &name, path)?;

@@ -14,6 +14,7 @@ mod files;
 mod impact;
 mod operations;
 mod plan;
+mod provider_policy;
 mod recording;
 mod registered;
 mod removed_keys;

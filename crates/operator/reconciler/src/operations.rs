@@ -28,11 +28,14 @@ impl Operations {
         let written: Vec<_> = all
             .filter(|it| grants::connection_of(it).is_some())
             .collect();
-        let registry =
-            match written.is_empty() && desired.routes.is_empty() && desired.recording.is_empty() {
-                true => None,
-                false => Registry::read_if_supported(client, String::new()).await?,
-            };
+        let registry = match written.is_empty()
+            && desired.routes.is_empty()
+            && desired.recording.is_empty()
+            && desired.provider_operations.is_empty()
+        {
+            true => None,
+            false => Registry::read_if_supported(client, String::new()).await?,
+        };
         let registry = registry.unwrap_or_default();
         let mut catalog = Catalog::of(&registry);
         for (name, connection) in &desired.connections {
@@ -81,6 +84,10 @@ impl Operations {
             ))
         });
         planned.splice(..0, changes);
+        planned.splice(
+            ..0,
+            crate::provider_policy::changes(desired, &self.registry)?,
+        );
         planned.splice(..0, crate::recording::changes(desired, &self.registry)?);
         Ok(())
     }

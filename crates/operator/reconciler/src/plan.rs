@@ -42,6 +42,7 @@ pub enum Change {
     PutConnection(api::PutConnectionRequest),
     PutRoutes(api::PutRoutesRequest),
     PutRecording(api::PutRecordingRequest),
+    PutProviderPolicy(api::PutProviderPolicyRequest),
     RemoveGateway(String),
     RemoveConnection(String),
     /// Sets a budget or, without a limit, removes it.

@@ -1050,12 +1050,15 @@ class ConnectionRequirements(_message.Message):
     IS_MODEL_API_FIELD_NUMBER: _builtins.int
     ROUTES_FIELD_NUMBER: _builtins.int
     RECORDING_FIELD_NUMBER: _builtins.int
+    REQUIRES_PROVIDER_GRANTS_FIELD_NUMBER: _builtins.int
     connection: _builtins.str
     """The connection's name."""
     is_model_api: _builtins.bool
     """Whether budgets across all connections cover it: it is a known model API, or has prices."""
     routes: _builtins.str
     """The route file that gateways apply, or empty."""
+    requires_provider_grants: _builtins.bool
+    """Whether gateways refuse a `provider.*` operation that no grant allows. Older nodes leave it unset."""
     @_builtins.property
     def capabilities(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Nodes withhold the connection from a gateway that lacks one of these, such as `money-budgets`."""
@@ -1072,12 +1075,15 @@ class ConnectionRequirements(_message.Message):
         is_model_api: _builtins.bool = ...,
         routes: _builtins.str = ...,
         recording: Global___RecordingSettings | None = ...,
+        requires_provider_grants: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["recording", b"recording"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_requires_provider_grants", b"_requires_provider_grants", "recording", b"recording", "requires_provider_grants", b"requires_provider_grants"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "connection", b"connection", "is_model_api", b"is_model_api", "recording", b"recording", "routes", b"routes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_requires_provider_grants", b"_requires_provider_grants", "capabilities", b"capabilities", "connection", b"connection", "is_model_api", b"is_model_api", "recording", b"recording", "requires_provider_grants", b"requires_provider_grants", "routes", b"routes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__requires_provider_grants: _TypeAlias = _typing.Literal["requires_provider_grants"]  # noqa: Y015
+    _WhichOneofArgType__requires_provider_grants: _TypeAlias = _typing.Literal["_requires_provider_grants", b"_requires_provider_grants"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__requires_provider_grants) -> _WhichOneofReturnType__requires_provider_grants | None: ...
 
 Global___ConnectionRequirements: _TypeAlias = ConnectionRequirements  # noqa: Y015
 
@@ -1542,3 +1548,63 @@ class PutRecordingResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PutRecordingResponse: _TypeAlias = PutRecordingResponse  # noqa: Y015
+
+@_typing.final
+class PutProviderPolicyRequest(_message.Message):
+    """The request of `GatewayService.PutProviderPolicy`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    META_FIELD_NUMBER: _builtins.int
+    CONNECTION_FIELD_NUMBER: _builtins.int
+    REQUIRES_GRANTS_FIELD_NUMBER: _builtins.int
+    connection: _builtins.str
+    """The connection's name."""
+    requires_grants: _builtins.bool
+    """Whether gateways refuse a `provider.*` operation that no grant allows, instead of only recording
+    it. Required.
+    """
+    @_builtins.property
+    def meta(self) -> _consistency_pb2.CommandMeta:
+        """The request id, the reason and how long to wait."""
+
+    def __init__(
+        self,
+        *,
+        meta: _consistency_pb2.CommandMeta | None = ...,
+        connection: _builtins.str = ...,
+        requires_grants: _builtins.bool | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_requires_grants", b"_requires_grants", "meta", b"meta", "requires_grants", b"requires_grants"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_requires_grants", b"_requires_grants", "connection", b"connection", "meta", b"meta", "requires_grants", b"requires_grants"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__requires_grants: _TypeAlias = _typing.Literal["requires_grants"]  # noqa: Y015
+    _WhichOneofArgType__requires_grants: _TypeAlias = _typing.Literal["_requires_grants", b"_requires_grants"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__requires_grants) -> _WhichOneofReturnType__requires_grants | None: ...
+
+Global___PutProviderPolicyRequest: _TypeAlias = PutProviderPolicyRequest  # noqa: Y015
+
+@_typing.final
+class PutProviderPolicyResponse(_message.Message):
+    """The response of `GatewayService.PutProviderPolicy`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    COMMITTED_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def committed(self) -> _consistency_pb2.Committed:
+        """The consistency token of the change, and how far it is enforced."""
+
+    def __init__(
+        self,
+        *,
+        committed: _consistency_pb2.Committed | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["committed", b"committed"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["committed", b"committed"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PutProviderPolicyResponse: _TypeAlias = PutProviderPolicyResponse  # noqa: Y015

@@ -67,6 +67,11 @@ class GatewayServiceStub(object):
                 request_serializer=chancery_dot_v1_dot_gateway__pb2.PutRecordingRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_gateway__pb2.PutRecordingResponse.FromString,
                 _registered_method=True)
+        self.PutProviderPolicy = channel.unary_unary(
+                '/chancery.v1.GatewayService/PutProviderPolicy',
+                request_serializer=chancery_dot_v1_dot_gateway__pb2.PutProviderPolicyRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_gateway__pb2.PutProviderPolicyResponse.FromString,
+                _registered_method=True)
         self.ListConnections = channel.unary_unary(
                 '/chancery.v1.GatewayService/ListConnections',
                 request_serializer=chancery_dot_v1_dot_gateway__pb2.ListConnectionsRequest.SerializeToString,
@@ -159,6 +164,15 @@ class GatewayServiceServicer(object):
 
     def PutRecording(self, request, context):
         """Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PutProviderPolicy(self, request, context):
+        """Sets whether gateways require grants for what a model provider does for an agent, such as calling
+        an MCP server. Requiring them revokes the connection's tokens. Needs the admin role and cluster
+        version 18.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -265,6 +279,11 @@ def add_GatewayServiceServicer_to_server(servicer, server):
                     servicer.PutRecording,
                     request_deserializer=chancery_dot_v1_dot_gateway__pb2.PutRecordingRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_gateway__pb2.PutRecordingResponse.SerializeToString,
+            ),
+            'PutProviderPolicy': grpc.unary_unary_rpc_method_handler(
+                    servicer.PutProviderPolicy,
+                    request_deserializer=chancery_dot_v1_dot_gateway__pb2.PutProviderPolicyRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_gateway__pb2.PutProviderPolicyResponse.SerializeToString,
             ),
             'ListConnections': grpc.unary_unary_rpc_method_handler(
                     servicer.ListConnections,
@@ -477,6 +496,33 @@ class GatewayService(object):
             '/chancery.v1.GatewayService/PutRecording',
             chancery_dot_v1_dot_gateway__pb2.PutRecordingRequest.SerializeToString,
             chancery_dot_v1_dot_gateway__pb2.PutRecordingResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PutProviderPolicy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.GatewayService/PutProviderPolicy',
+            chancery_dot_v1_dot_gateway__pb2.PutProviderPolicyRequest.SerializeToString,
+            chancery_dot_v1_dot_gateway__pb2.PutProviderPolicyResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -52,6 +52,11 @@ class GatewayServiceStub:
     """
     PutRecording: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.PutRecordingRequest, _gateway_pb2.PutRecordingResponse]
     """Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16."""
+    PutProviderPolicy: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.PutProviderPolicyRequest, _gateway_pb2.PutProviderPolicyResponse]
+    """Sets whether gateways require grants for what a model provider does for an agent, such as calling
+    an MCP server. Requiring them revokes the connection's tokens. Needs the admin role and cluster
+    version 18.
+    """
     ListConnections: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.ListConnectionsRequest, _gateway_pb2.ListConnectionsResponse]
     """Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
     agent those that its grants name.
@@ -107,6 +112,11 @@ class GatewayServiceAsyncStub(GatewayServiceStub):
     """
     PutRecording: _aio.UnaryUnaryMultiCallable[_gateway_pb2.PutRecordingRequest, _gateway_pb2.PutRecordingResponse]  # type: ignore[assignment]
     """Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16."""
+    PutProviderPolicy: _aio.UnaryUnaryMultiCallable[_gateway_pb2.PutProviderPolicyRequest, _gateway_pb2.PutProviderPolicyResponse]  # type: ignore[assignment]
+    """Sets whether gateways require grants for what a model provider does for an agent, such as calling
+    an MCP server. Requiring them revokes the connection's tokens. Needs the admin role and cluster
+    version 18.
+    """
     ListConnections: _aio.UnaryUnaryMultiCallable[_gateway_pb2.ListConnectionsRequest, _gateway_pb2.ListConnectionsResponse]  # type: ignore[assignment]
     """Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
     agent those that its grants name.
@@ -195,6 +205,17 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_gateway_pb2.PutRecordingResponse, _abc.Awaitable[_gateway_pb2.PutRecordingResponse]]:
         """Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16."""
+
+    @_abc_1.abstractmethod
+    def PutProviderPolicy(
+        self,
+        request: _gateway_pb2.PutProviderPolicyRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_gateway_pb2.PutProviderPolicyResponse, _abc.Awaitable[_gateway_pb2.PutProviderPolicyResponse]]:
+        """Sets whether gateways require grants for what a model provider does for an agent, such as calling
+        an MCP server. Requiring them revokes the connection's tokens. Needs the admin role and cluster
+        version 18.
+        """
 
     @_abc_1.abstractmethod
     def ListConnections(

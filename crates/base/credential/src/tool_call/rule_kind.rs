@@ -11,10 +11,19 @@ use crate::scope::Scope;
 /// an operation in full.
 pub const RESERVED_OPERATIONS: &str = "admin.";
 
+/// Whether this is something that a model provider does for an agent. A rule must name it in full.
+#[must_use]
+pub fn is_provider_operation(name: &str) -> bool {
+    matches!(
+        name.strip_prefix("provider."),
+        Some("code" | "fetch" | "mcp" | "other" | "search")
+    )
+}
+
 /// Whether no wildcard matches this operation.
 #[must_use]
 pub fn is_reserved_operation(name: &str) -> bool {
-    name.starts_with(RESERVED_OPERATIONS)
+    name.starts_with(RESERVED_OPERATIONS) || is_provider_operation(name)
 }
 
 /// How an audience reads its rules. In both kinds, an empty list of rules sets no limits.
@@ -25,6 +34,9 @@ pub enum RuleKind {
     Tools,
     /// A connection to an HTTP API, whose rules name paths or operations.
     Http,
+    /// [`Self::Http`] as the state machine reads it before cluster version 18, when wildcards still
+    /// covered provider operations.
+    EarlierHttp,
 }
 
 impl ToolCalls {
@@ -103,7 +115,7 @@ impl RuleKind {
         overlaps.sort_by_cached_key(|it| !one.contains(it) && !other.contains(it));
         let mut common = widest(overlaps, MAX_TOOL_CALLS, |a, b| self.covers_rule(a, b));
         // An older verifier that accepts both lists must accept the result.
-        let has_operations = self == Self::Http && common.iter().all(ToolCalls::is_operation_rule);
+        let has_operations = self != Self::Tools && common.iter().all(ToolCalls::is_operation_rule);
         if !has_operations && !are_extended_rules(one) && !are_extended_rules(other) {
             common.truncate(BASIC_TOOL_CALLS);
         }
@@ -115,10 +127,14 @@ impl RuleKind {
         self.covers_tool(wide, narrow) && self.exceeded_limit(wide, narrow).is_none()
     }
 
+    fn reserves(self, name: &str) -> bool {
+        is_reserved_operation(name) && !(self == Self::EarlierHttp && is_provider_operation(name))
+    }
+
     fn covers_tool(self, wide: &ToolCalls, narrow: &ToolCalls) -> bool {
         match (self, &wide.tool.0, &narrow.tool.0) {
             (Self::Tools, wide, narrow) => wide.covers(narrow),
-            (_, _, Pattern::Exact(name)) if is_reserved_operation(name) => wide.tool == narrow.tool,
+            (_, _, Pattern::Exact(name)) if self.reserves(name) => wide.tool == narrow.tool,
             _ if wide.allows_any_path() => true,
             // A path prefix also matches itself.
             (_, Pattern::Under(prefix), Pattern::Exact(path)) if wide.is_path_rule() => {
@@ -129,7 +145,7 @@ impl RuleKind {
     }
 
     fn covers_action(self, wide: &Scope, narrow: &Scope) -> bool {
-        wide == narrow || self == Self::Http && (wide.as_str(), narrow.as_str()) == ("GET", "HEAD")
+        wide == narrow || self != Self::Tools && (wide.as_str(), narrow.as_str()) == ("GET", "HEAD")
     }
 
     fn exceeded_limit(self, wide: &ToolCalls, narrow: &ToolCalls) -> Option<ToolCallRefusal> {
@@ -175,7 +191,7 @@ impl RuleKind {
         limits.sort();
         limits.dedup_by(|a, b| a.name == b.name);
         if limits.len() > MAX_ENTRIES
-            || self == Self::Http && named.is_path_rule() && !limits.is_empty()
+            || self != Self::Tools && named.is_path_rule() && !limits.is_empty()
         {
             return None;
         }

@@ -1,9 +1,11 @@
 //! Validates a rule when a grant is written, and expands bundles.
 
 use chancery_client::RuleText;
-use chancery_credential::{Alternative, ArgumentLimit, ArgumentValues, ToolCalls};
+use chancery_credential::{
+    Alternative, ArgumentLimit, ArgumentValues, RESERVED_OPERATIONS, ToolCalls,
+};
 
-use super::{Api, Argument, Bundle, Definition, Kind};
+use super::{Api, Argument, Bundle, Definition, Kind, hosted};
 use crate::{Authority, rule_from_message};
 
 /// Why a rule would not do what it says.
@@ -82,7 +84,7 @@ impl Api {
     }
 
     fn named_by(&self, rule: &ToolCalls) -> Vec<&Definition> {
-        self.definitions()
+        (self.catalogs().flat_map(|it| it.definitions.values()))
             .filter(|it| rule.names_operation(&it.name))
             .collect()
     }
@@ -115,6 +117,7 @@ impl Api {
                 ));
             }
         }
+        hosted::check_hosts(&rule)?;
         rule.arguments.sort();
         let mut candidates = definitions.clone();
         for limit in &mut rule.arguments {
@@ -145,9 +148,10 @@ impl Api {
     }
 
     fn unknown_operation(&self, name: &str) -> String {
-        if chancery_credential::is_reserved_operation(name) && name.ends_with('*') {
+        let mut reserved = [RESERVED_OPERATIONS, "provider."].into_iter();
+        if let Some(prefix) = reserved.find(|it| name.starts_with(it) && name.ends_with('*')) {
             return format!(
-                "`{name}` matches nothing, because no wildcard covers `admin.`: name each operation"
+                "`{name}` matches nothing, because no wildcard covers `{prefix}`: name each operation"
             );
         }
         let known = self

@@ -9,6 +9,7 @@ mod expand;
 pub(crate) mod fields;
 mod file;
 pub(crate) mod github;
+pub mod hosted;
 pub(crate) mod matching;
 pub mod models;
 mod operation;
@@ -37,6 +38,7 @@ use crate::{ApiKind, Authority, WEBSOCKET, api_kind, provider};
 type BuiltIn = LazyLock<Result<Catalog, InvalidRoutes>>;
 
 static GITHUB: BuiltIn = LazyLock::new(|| file::parse(github::ROUTES));
+static HOSTED: BuiltIn = LazyLock::new(|| file::parse(hosted::OPERATIONS));
 static MODELS: BuiltIn = LazyLock::new(models::catalog);
 static S3: BuiltIn = LazyLock::new(|| file::parse(include_str!("s3/s3.toml")));
 static SLACK: BuiltIn = LazyLock::new(|| file::parse(include_str!("slack.toml")));
@@ -48,6 +50,8 @@ pub struct Api {
     built_in: Option<&'static Catalog>,
     /// Set for a connection that signs requests to AWS.
     s3: Option<&'static Catalog>,
+    /// Set for a connection that may serve models.
+    hosted: Option<&'static Catalog>,
     custom: Catalog,
     /// Where a compatible server mounts a model API.
     base_path: Option<String>,
@@ -79,7 +83,11 @@ impl Api {
         let kind = api_kind(spec);
         if kind == ApiKind::Mcp {
             let why = "an MCP server has tools instead of routes";
-            return (routes.is_empty().then(Arc::default)).ok_or(InvalidRoutes(why.to_owned()));
+            let api = Self {
+                kind,
+                ..Self::default()
+            };
+            return (routes.is_empty().then(|| Arc::new(api))).ok_or(InvalidRoutes(why.to_owned()));
         }
         let is_signed = provider::Kind::of(spec) == Some(provider::Kind::Aws);
         let (built_in, is_mounted) = match kind {
@@ -95,6 +103,7 @@ impl Api {
             kind,
             built_in: built_in.map(load).transpose()?,
             s3: is_signed.then_some(&S3).map(load).transpose()?,
+            hosted: None,
             custom: Catalog::default(),
             base_path: is_mounted.then(|| spec.base_url_path.trim_end_matches('/').to_owned()),
             upstreams: upstreams.filter_map(|it| Authority::of(it).ok()).collect(),
@@ -111,6 +120,9 @@ impl Api {
             )));
         }
         api.custom = custom;
+        if !matches!(kind, ApiKind::GitHub | ApiKind::Slack) {
+            api.hosted = Some(load(&HOSTED)?);
+        }
         for bundle in &api.custom.bundles {
             api.check_bundle(bundle)
                 .map_err(|why| InvalidRoutes(format!("the bundle `{}`: {why}", bundle.name)))?;
@@ -119,7 +131,7 @@ impl Api {
     }
 
     fn catalogs(&self) -> impl Iterator<Item = &Catalog> {
-        [self.s3, self.built_in, Some(&self.custom)]
+        [self.s3, self.built_in, Some(&self.custom), self.hosted]
             .into_iter()
             .flatten()
     }
@@ -130,9 +142,10 @@ impl Api {
         models::metering(host, self.base_path.as_deref(), path)
     }
 
-    /// Every operation.
+    /// Every operation. Provider operations are left out at a plain HTTP API, which rarely has any.
     pub fn definitions(&self) -> impl Iterator<Item = &Definition> {
-        self.catalogs().flat_map(|it| it.definitions.values())
+        let all = self.catalogs().flat_map(|it| it.definitions.values());
+        all.filter(|it| self.kind != ApiKind::Http || !it.routes.is_empty())
     }
 
     /// The operation with this name.

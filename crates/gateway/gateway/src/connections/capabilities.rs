@@ -11,6 +11,7 @@ const CAPABILITIES: &[&str] = &[
     "oauth-accounts",
     "operations",
     "plain-http",
+    "provider-grants",
     "required-recording",
 ];
 

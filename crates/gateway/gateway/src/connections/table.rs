@@ -42,6 +42,7 @@ pub(crate) struct Connection {
     /// The text of the user's routes.
     routes: String,
     pub(crate) recording: api::RecordingSettings,
+    pub(crate) requires_provider_grants: bool,
     pub(crate) created_revision: u64,
     changed_revision: u64,
     pub(crate) expected: Expectations,
@@ -204,6 +205,7 @@ impl Table {
         Some(Connection {
             api,
             routes: routes.to_owned(),
+            requires_provider_grants: requirements.is_some_and(|it| it.requires_provider_grants()),
             recording: requirements.and_then(|it| it.recording).unwrap_or_default(),
             spec: spec.clone(),
             kind: api_kind(spec),

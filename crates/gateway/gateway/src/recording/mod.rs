@@ -72,7 +72,7 @@ impl OpenRecord {
                     .operations
                     .extend(details.is_change.then_some(operation));
             } else {
-                resources::add_operations(&mut details, connection, issued, &summary.operations);
+                resources::add_operations(&mut details, connection, issued, summary);
             }
         }
         // Listing the refs for a push needs write access, but changes nothing.

@@ -1,5 +1,6 @@
 //! Bounds and scrubs the texts in a record. A node refuses a whole batch if one text is invalid.
 
+use super::Summary;
 use bytes::Bytes;
 use chancery_client::api;
 use chancery_connection::operations::Operation;
@@ -17,7 +18,7 @@ pub(super) fn add_operations(
     details: &mut api::CallDetails,
     connection: &Connection,
     issued: Option<&Issued>,
-    operations: &[Operation],
+    summary: &Summary,
 ) {
     let reads_only = |operation: &Operation| {
         connection
@@ -25,11 +26,13 @@ pub(super) fn add_operations(
             .definition(&operation.name)
             .is_some_and(|it| it.reads_only)
     };
-    let mut operations = Vec::from_iter(operations);
+    let mut operations = Vec::from_iter(&summary.operations);
     operations.sort_by_key(|it| reads_only(it));
     if let Some(first) = operations.first() {
         details.is_change = !reads_only(first);
     }
+    details.is_change |= !summary.provider_operations.iter().all(reads_only);
+    operations.extend(&summary.provider_operations);
     let mut bytes = 0;
     for operation in operations {
         let recorded = with_resources(connection, issued, operation);

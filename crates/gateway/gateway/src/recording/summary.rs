@@ -20,6 +20,8 @@ pub(crate) struct Summary {
     pub(crate) path: String,
     /// The operations of an HTTP request.
     pub(crate) operations: Vec<Operation>,
+    /// What a model request makes the provider do.
+    pub(crate) provider_operations: Vec<Operation>,
     pub(crate) is_anonymous: bool,
     /// The short-lived credential to mask.
     pub(crate) issued: Option<Arc<Issued>>,

@@ -2,9 +2,9 @@
 
 mod authenticate;
 mod connection_test;
+mod further_tokens;
 mod record;
 mod relay;
-mod second_token;
 mod stages;
 
 use std::sync::Arc;

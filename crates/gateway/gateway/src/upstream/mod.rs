@@ -36,8 +36,8 @@ pub(crate) struct Destination<'a> {
     pub(crate) token: &'a Accepted,
     /// The text of the token.
     pub(crate) bearer: &'a str,
-    /// Another token that the request relies on, and its text.
-    pub(crate) second: Option<(&'a Accepted, &'a str)>,
+    /// The other tokens that the request relies on, each with its text.
+    pub(crate) further: &'a [(Accepted, String)],
     pub(crate) pool: &'a Arc<Pool>,
     pub(crate) upstream: &'a Upstream,
     /// Whether the request is a gRPC call. Those have their own connections.

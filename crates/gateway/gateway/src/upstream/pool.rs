@@ -48,7 +48,7 @@ const BUFFER_BYTES: usize = 128 << 10;
 struct Key {
     thread: ThreadId,
     token: TokenId,
-    second_token: Option<TokenId>,
+    further_tokens: Vec<TokenId>,
     server: Arc<Authority>,
     is_plain: bool,
     is_grpc: bool,
@@ -180,7 +180,7 @@ fn key(to: &Destination<'_>) -> Key {
     Key {
         thread: thread::current().id(),
         token: to.token.jti,
-        second_token: to.second.map(|(token, _)| token.jti),
+        further_tokens: to.further.iter().map(|(token, _)| token.jti).collect(),
         server: to.upstream.authority.clone(),
         is_plain: to.upstream.is_plain,
         is_grpc: to.is_grpc,
@@ -209,11 +209,10 @@ impl Link {
             Authorization::new(to.verifier, to.authorizer, token, bearer)
                 .map_err(|ended| refusals::ended(&ended))
         };
-        let first = authorize((to.token, to.bearer))?;
-        let hold: Box<dyn Permission> = match to.second {
-            Some(second) => Box::new((first, authorize(second)?)),
-            None => Box::new(first),
-        };
+        let mut hold: Box<dyn Permission> = Box::new(authorize((to.token, to.bearer))?);
+        for (token, bearer) in to.further {
+            hold = Box::new((hold, authorize((token, bearer))?));
+        }
         let (stream, socket, is_http2) = if to.upstream.is_plain {
             let (tcp, socket) = to.dialer.dial_plain(server, hold).await?;
             (Transport::new(tcp), socket, offers_http2 && to.is_grpc)

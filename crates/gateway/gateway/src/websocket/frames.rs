@@ -5,19 +5,11 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
+use chancery_connection::websocket::{
+    CONTINUATION, FINAL, Header, InvalidFrame, is_control, read_header, write_header,
+};
+
 use crate::scrub::{Held, Scrubber};
-
-pub(crate) const FINAL: u8 = 0x80;
-pub(crate) const CONTINUATION: u8 = 0;
-pub(crate) const TEXT: u8 = 1;
-pub(crate) const CLOSE: u8 = 8;
-pub(crate) const PING: u8 = 9;
-pub(crate) const PONG: u8 = 10;
-const MAX_CONTROL_BYTES: u64 = 125;
-
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the server sent an invalid WebSocket frame")]
-pub(crate) struct InvalidFrame;
 
 /// The state of one WebSocket.
 #[derive(Default)]
@@ -34,13 +26,6 @@ pub(crate) enum Payload {
     Data { part: Bytes, is_last: bool },
     /// A control frame, with its opcode.
     Control(u8, Bytes),
-}
-
-pub(crate) struct Header {
-    pub(crate) is_final: bool,
-    pub(crate) opcode: u8,
-    /// The bytes of payload that are still to come.
-    pub(crate) length: u64,
 }
 
 impl Frames {
@@ -108,58 +93,6 @@ impl Frames {
                 );
             }
             self.current = Some(frame);
-        }
-    }
-}
-
-pub(crate) const fn is_control(opcode: u8) -> bool {
-    opcode >= 8
-}
-
-/// The header and its size, or `None` if it is incomplete.
-pub(crate) fn read_header(input: &[u8]) -> Result<Option<(Header, usize)>, InvalidFrame> {
-    let [first, second, rest @ ..] = input else {
-        return Ok(None);
-    };
-    let (length, size) = match *second {
-        // A server never masks.
-        128.. => return Err(InvalidFrame),
-        127 => (rest.first_chunk().map(|it| u64::from_be_bytes(*it)), 10),
-        126 => (
-            rest.first_chunk().map(|it| u16::from_be_bytes(*it).into()),
-            4,
-        ),
-        length => (Some(length.into()), 2),
-    };
-    let Some(length) = length else {
-        return Ok(None);
-    };
-    // The reserved bits count as part of the opcode, so any of them makes it unknown.
-    let (is_final, opcode) = (first & FINAL != 0, first & !FINAL);
-    let is_valid = match opcode {
-        0..=2 => length < 1 << 62,
-        8..=10 => is_final && length <= MAX_CONTROL_BYTES,
-        _ => false,
-    };
-    let header = Header {
-        is_final,
-        opcode,
-        length,
-    };
-    is_valid.then_some(Some((header, size))).ok_or(InvalidFrame)
-}
-
-pub(crate) fn write_header(output: &mut Vec<u8>, first: u8, length: u64) {
-    output.push(first);
-    match length {
-        0..=125 => output.push(length as u8),
-        126..=0xffff => {
-            output.push(126);
-            output.extend((length as u16).to_be_bytes());
-        }
-        _ => {
-            output.push(127);
-            output.extend(length.to_be_bytes());
         }
     }
 }

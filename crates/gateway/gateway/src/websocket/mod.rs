@@ -1,7 +1,6 @@
-//! The WebSocket protocol (RFC 6455): handshakes, frames and messages.
+//! The WebSocket protocol (RFC 6455): handshakes, and the frames that servers send.
 
 pub(crate) mod frames;
-pub(crate) mod messages;
 
 use chancery_connection::Refusal;
 use http::{HeaderMap, HeaderValue, Method, Version, header, request::Parts};

@@ -193,6 +193,11 @@ one(Grantee::Connection(connection.clone()), gains)
                 let gains = vec![setting("recording", recording)];
                 one(Grantee::Connection(connection.clone()), gains)
             }
+            Command::PutProviderPolicy { connection, requires_grants } => {
+                let is_lifted = !requires_grants && self.requires_provider_grants(connection);
+                let gains = vec![setting("provider-operations", "recorded only")];
+                one(Grantee::Connection(connection.clone()), gains).filter(|_| is_lifted)
+            }
             Command::PutBudget { key, limit } => Some(self.of_budget(key, Some(*limit))),
             Command::RemoveBudget(key) => Some(self.of_budget(key, None)),
             Command::PutPrices(list) => {

@@ -85,6 +85,7 @@ impl Command {
             | Self::PutConnection { .. }
             | Self::PutRoutes { .. }
             | Self::PutRecording { .. }
+            | Self::PutProviderPolicy { .. }
             | Self::RemoveConnection(_) => Operation::ManageGateways,
             Self::PutBudget { .. } | Self::RemoveBudget(_) | Self::PutPrices(_) => {
                 Operation::ManageBudgets

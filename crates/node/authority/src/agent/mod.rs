@@ -400,13 +400,17 @@ pub(crate) fn is_covered(grant: &Grant, others: &[Grant], state: &State) -> bool
     let connection = connection.filter(|_| version >= GATEWAYS_SINCE);
     let has_connection = |it: &Grant| connection.is_none() || it.connection_name() == connection;
     let record = connection.and_then(|name| state.connection(name));
+    let at_version = |kind| match kind {
+        RuleKind::Http if version < crate::PROVIDER_POLICY_SINCE => RuleKind::EarlierHttp,
+        kind => kind,
+    };
     let covers = |other: &Grant| match record {
         _ if version < crate::CAPABILITIES_SINCE => other.covers(grant),
-        Some(record) => other.covers_as(grant, record.rule_kind()),
+        Some(record) => other.covers_as(grant, at_version(record.rule_kind())),
         // A connection that does not exist yet may become either kind.
         None => {
             other.covers_as(grant, RuleKind::Tools)
-                && (connection.is_none() || other.covers_as(grant, RuleKind::Http))
+                && (connection.is_none() || other.covers_as(grant, at_version(RuleKind::Http)))
         }
     };
     others

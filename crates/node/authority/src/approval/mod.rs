@@ -368,6 +368,7 @@ fn changed_by(command: &Command) -> Vec<String> {
         Command::PutConnection { .. }
         | Command::PutRoutes { .. }
         | Command::PutRecording { .. }
+        | Command::PutProviderPolicy { .. }
         | Command::RemoveConnection(_) => about("connection:"),
         Command::PutBudget { key, .. } | Command::RemoveBudget(key) => vec![key.to_string()],
         Command::PutPrices(list) => vec![format!("prices:{}", list.connection)],

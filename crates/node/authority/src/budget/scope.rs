@@ -9,7 +9,9 @@ use chancery_credential::ConnectionName;
 
 use super::BudgetUnit;
 use crate::connection::Connection;
-use crate::connection::capability::{MONEY_BUDGETS, OPERATIONS, REQUIRED_RECORDING};
+use crate::connection::capability::{
+    MONEY_BUDGETS, OPERATIONS, PROVIDER_GRANTS, REQUIRED_RECORDING,
+};
 use crate::state::State;
 
 /// The connections whose calls a budget counts. Its text is a connection's name, or `*`.
@@ -34,6 +36,8 @@ pub struct Requirements {
     pub routes: Arc<str>,
     /// What gateways record.
     pub recording: crate::Recording,
+    /// Whether gateways refuse a provider operation that no grant allows.
+    pub requires_provider_grants: bool,
 }
 
 impl BudgetScope {
@@ -101,7 +105,10 @@ impl State {
             capabilities.extend((!routes.is_empty()).then_some(OPERATIONS));
             let recording = self.recording(name);
             capabilities.extend(recording.required.then_some(REQUIRED_RECORDING));
+            let requires_provider_grants = self.requires_provider_grants(name);
+            capabilities.extend(requires_provider_grants.then_some(PROVIDER_GRANTS));
             Requirements {
+                requires_provider_grants,
                 routes,
                 recording,
                 connection: name.clone(),

@@ -13,7 +13,7 @@ use crate::node::issuance_log_head::RecordsHead;
 
 impl Command {
     /// Every [`name`](Self::name).
-    pub const NAMES: [&str; 75] = [
+    pub const NAMES: [&str; 76] = [
         "SIGN_IN",
         "SIGN_OUT",
         "SHARE_GRANT_SET",
@@ -89,6 +89,7 @@ impl Command {
         "UPDATE_ACCOUNT",
         "PUT_RECORDING",
         "NOTE_CALLS",
+        "PUT_PROVIDER_POLICY",
     ];
 
     /// The command's stable `UPPER_SNAKE` name in the audit log.
@@ -168,6 +169,7 @@ impl Command {
             Self::PutPrices(_) => "PUT_PRICES",
             Self::PutRoutes { .. } => "PUT_ROUTES",
             Self::PutRecording { .. } => "PUT_RECORDING",
+            Self::PutProviderPolicy { .. } => "PUT_PROVIDER_POLICY",
             Self::NoteCalls(_) => "NOTE_CALLS",
             Self::UpdateAccount(_) => "UPDATE_ACCOUNT",
         }
@@ -256,7 +258,7 @@ impl Command {
             Self::RemoveGateway(name) => one(AboutKind::Gateway, name),
             Self::PutConnection { connection, .. } => one(AboutKind::Connection, &connection.spec.name),
             Self::NoteCalls(head) => one(AboutKind::Node, &head.node),
-            Self::PutRecording { connection, .. } => one(AboutKind::Connection, connection),
+            Self::PutRecording { connection, .. } | Self::PutProviderPolicy { connection, .. } => one(AboutKind::Connection, connection),
             Self::PutRoutes { connection, .. } => one(AboutKind::Connection, connection),
             Self::UpdateAccount(update) => one(AboutKind::Connection, &update.connection),
             Self::RemoveConnection(name) => one(AboutKind::Connection, name),
@@ -395,6 +397,9 @@ impl Command {
             Self::RemoveBudget(key) => {
                 details.field("budget", format_args!("{}/{}", key.unit, key.period));
             }
+            Self::PutProviderPolicy {
+                requires_grants, ..
+            } => details.field("requires-grants", requires_grants),
             Self::PutRecording { recording, .. } => details.field("recording", recording),
             Self::NoteCalls(head) => {
                 details.field("segment", head.segment);

@@ -349,6 +349,14 @@ pub enum Command {
         /// The new settings.
         recording: crate::Recording,
     },
+    /// Sets whether gateways require grants for provider operations. Requiring them revokes the
+    /// connection's tokens.
+    PutProviderPolicy {
+        /// The connection.
+        connection: ConnectionName,
+        /// Otherwise gateways only record them.
+        requires_grants: bool,
+    },
     /// Replaces a connection's route file, and revokes its tokens if the file differs.
     PutRoutes {
         /// The connection.
@@ -415,6 +423,7 @@ impl Command {
             }
             Self::UpdateAccount(_) => ACCOUNTS_SINCE,
             Self::PutConnection { connection, .. } if connection.has_account() => ACCOUNTS_SINCE,
+            Self::PutProviderPolicy { .. } => crate::PROVIDER_POLICY_SINCE,
             Self::PutRecording { .. } | Self::NoteCalls(_) => crate::RECORDING_SINCE,
             Self::PutPrices(_) | Self::PutRoutes { .. } => CAPABILITIES_SINCE,
             _ if self.has_extended_rules() => CAPABILITIES_SINCE,

@@ -8,6 +8,8 @@ use super::{Connection, UpstreamCredential};
 pub const MONEY_BUDGETS: &str = "money-budgets";
 /// The capability to classify requests. A route file can reserve operations, which limits path rules.
 pub(crate) const OPERATIONS: &str = "operations";
+/// The capability to refuse a provider operation that no grant allows.
+pub(crate) const PROVIDER_GRANTS: &str = "provider-grants";
 /// The capability to refuse a change whose record cannot be stored first.
 pub(crate) const REQUIRED_RECORDING: &str = "required-recording";
 

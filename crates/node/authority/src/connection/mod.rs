@@ -8,6 +8,7 @@ mod account_transitions;
 pub(crate) mod capability;
 mod checks;
 pub(crate) mod gateway;
+pub(crate) mod provider_policy;
 pub(crate) mod recording;
 mod routes;
 mod transitions;
@@ -146,6 +147,8 @@ pub struct ConnectionRecord {
     pub account: Option<account::Account>,
     /// What gateways record. The secret is not sealed to it.
     pub recording: recording::Recording,
+    /// Whether gateways refuse a provider operation that no grant allows.
+    pub requires_provider_grants: bool,
 }
 
 impl SealedSecret {
@@ -351,6 +354,7 @@ impl ConnectionRecord {
             routes,
             account,
             recording,
+            requires_provider_grants,
         } = self;
         out.text(name.as_str());
         out.u64(created_at.0);
@@ -359,15 +363,21 @@ impl ConnectionRecord {
         if let Some(connection) = current {
             connection.encode(out);
         }
-        if !routes.is_empty() || account.is_some() || *recording != recording::Recording::default()
-        {
+        let has_settings =
+            *recording != recording::Recording::default() || *requires_provider_grants;
+        if !routes.is_empty() || account.is_some() || has_settings {
             out.text(routes);
         }
         if let Some(account) = account {
             account.encode(out);
         }
-        if *recording != recording::Recording::default() {
-            out.text(&recording.to_string());
+        if has_settings {
+            let policy = if *requires_provider_grants {
+                "+provider-grants"
+            } else {
+                ""
+            };
+            out.text(&format!("{recording}{policy}"));
         }
     }
 

@@ -194,6 +194,7 @@ impl Transition<'_> {
             routes,
             account,
             recording,
+            requires_provider_grants: previous.is_some_and(|it| it.requires_provider_grants),
             name: name.clone(),
             current,
             created_at,

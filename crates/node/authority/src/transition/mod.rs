@@ -235,6 +235,10 @@ impl<'a> Transition<'a> {
                 connection,
                 recording,
             } => self.put_recording(connection, *recording),
+            Command::PutProviderPolicy {
+                connection,
+                requires_grants,
+            } => self.put_provider_policy(connection, *requires_grants),
             Command::RaiseFinding(spec) => self.raise_finding(spec),
             Command::CloseFinding { number, safe } => self.close_finding(*number, *safe),
             // `apply` executes the approved command instead of the approval.

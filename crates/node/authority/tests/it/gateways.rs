@@ -422,6 +422,7 @@ fn gateways_connections_and_removed_names_are_bounded() {
             let filler = connection(&format!("c{number}"));
             state.load_row(Row::Connection(
                 ConnectionRecord {
+                    requires_provider_grants: false,
                     routes: "".into(),
                     recording: chancery_authority::Recording::default(),
                     account: None,

@@ -1,7 +1,8 @@
 //! Rules on operations, and route files: cluster versions, approvals and teams.
 
 use chancery_authority::{
-    Answer, CAPABILITIES_SINCE, Command, OperatorSpec, RECORDING_SINCE, Reason, Role,
+    Answer, CAPABILITIES_SINCE, Command, OperatorSpec, PROVIDER_POLICY_SINCE, RECORDING_SINCE,
+    Reason, Role,
 };
 use chancery_credential::{Alternative, ArgumentLimit, ArgumentValues, Grant};
 
@@ -189,4 +190,39 @@ fn only_new_connections_record_resources_and_a_change_needs_approval() {
             .pending()
             .is_some()
     );
+}
+
+#[test]
+fn a_provider_rule_beside_a_wildcard_is_a_gain_from_version_18() {
+    for version in [PROVIDER_POLICY_SINCE - 1, PROVIDER_POLICY_SINCE] {
+        let mut world = world(version);
+        world.must("rita", put_set(grant("pay", "/*")));
+        world.require_approval("connection:*");
+        let answer = world.must("rita", put_set(grant("pay", "provider.fetch")));
+        assert_eq!(answer.pending().is_some(), version == PROVIDER_POLICY_SINCE);
+    }
+}
+
+#[test]
+fn requiring_provider_grants_survives_a_new_secret_and_only_ending_it_needs_approval() {
+    let policy = |requires_grants| gateway::provider_policy("pay", requires_grants);
+    let mut world = world(PROVIDER_POLICY_SINCE - 1);
+    assert_eq!(world.refused("root", policy(true)), Reason::VersionTooLow);
+    world.must("root", Command::RaiseVersion(PROVIDER_POLICY_SINCE));
+    world.must("root", policy(true));
+    let revision = world.state.connection("pay").unwrap().changed_at;
+    world.must(
+        "root",
+        gateway::put(gateway::connection("pay"), Some(revision)),
+    );
+    let requirements = world.state.requirements().pop().unwrap();
+    assert!(requirements.capabilities.contains(&"provider-grants"));
+    world.require_approval("connection:*");
+    assert!(
+        world
+            .must("root", gateway::provider_policy("docs", true))
+            .pending()
+            .is_none()
+    );
+    assert!(world.must("root", policy(false)).pending().is_some());
 }

@@ -253,6 +253,7 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (gateway::create("pay"), admins),
         (gateway::routes("pay", ""), admins),
         (gateway::recording("pay", true), admins),
+        (gateway::provider_policy("pay", true), admins),
         (gateway::remove("pay"), admins),
         (budget::put("a", "pay", 100), registrars),
         (budget::remove("a", "pay"), registrars),

@@ -223,6 +223,13 @@ pub(super) fn command(command: &Command) -> pb::Command {
         Command::LeaseBudgets(reports) => Kind::LeaseBudgets(budget::reports(reports)),
         Command::UpdateAccount(update) => Kind::UpdateAccount(account::update(update)),
         Command::PutPrices(list) => Kind::PutPrices(price::list(list)),
+        Command::PutProviderPolicy {
+            connection,
+            requires_grants,
+        } => Kind::PutProviderPolicy(pb::PutProviderPolicy {
+            connection: text(connection),
+            requires_grants: *requires_grants,
+        }),
         Command::PutRecording {
             connection,
             recording,
@@ -400,6 +407,10 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             Kind::LeaseBudgets(it) => Command::LeaseBudgets(budget::read_reports(it)),
             Kind::UpdateAccount(it) => Command::UpdateAccount(Box::new(account::read_update(it)?)),
             Kind::PutPrices(it) => Command::PutPrices(price::read_list(it)?),
+            Kind::PutProviderPolicy(it) => Command::PutProviderPolicy {
+                connection: parse("a connection's name", &it.connection)?,
+                requires_grants: it.requires_grants,
+            },
             Kind::PutRecording(it) => Command::PutRecording {
                 connection: parse("a connection's name", &it.connection)?,
                 recording: gateway::read_recording(it.recording),

@@ -109,9 +109,11 @@ pub(super) fn connection_row(record: &ConnectionRecord) -> pb::Connection {
         routes,
         account,
         recording: settings,
+        requires_provider_grants,
     } = record;
     pb::Connection {
         recording: recording(*settings),
+        requires_provider_grants: *requires_provider_grants,
         routes: routes.to_string(),
         account: account.as_ref().map(account::row).map(Box::new),
         name: text(name),
@@ -127,6 +129,7 @@ pub(super) fn connection_row(record: &ConnectionRecord) -> pb::Connection {
 pub(super) fn read_connection_row(row: &pb::Connection) -> Result<ConnectionRecord, Undecodable> {
     Ok(ConnectionRecord {
         recording: read_recording(row.recording),
+        requires_provider_grants: row.requires_provider_grants,
         routes: row.routes.as_str().into(),
         account: row.account.as_deref().map(account::read_row).transpose()?,
         name: parse("a connection's name", &row.name)?,
@@ -318,6 +321,7 @@ pub(super) mod samples {
                         paths: routes.len() == 1,
                         required: routes.len() > 2,
                     },
+                    requires_provider_grants: routes.len() > 3,
                     routes: routes.into(),
                     name,
                     current,

@@ -165,6 +165,23 @@ impl GatewayService for Gateways {
         Ok(Response::new(api::RemoveConnectionResponse { committed }))
     }
 
+    async fn put_provider_policy(
+        &self,
+        request: Request<api::PutProviderPolicyRequest>,
+    ) -> Result<Response<api::PutProviderPolicyResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let command = Command::PutProviderPolicy {
+            connection: parse::field("connection", &message.connection)?,
+            requires_grants: (message.requires_grants)
+                .ok_or_else(|| parse::invalid("requires_grants", "the field is required"))?,
+        };
+        let response = api::PutProviderPolicyResponse {
+            committed: self.commit(&caller, message.meta, command).await?,
+            ..Default::default()
+        };
+        Ok(Response::new(response))
+    }
+
     async fn put_recording(
         &self,
         request: Request<api::PutRecordingRequest>,

@@ -45,6 +45,7 @@ pub(super) fn requirements_message(requirements: &Requirements) -> api::Connecti
             .collect(),
         is_model_api: requirements.is_model_api,
         routes: requirements.routes.to_string(),
+        requires_provider_grants: Some(requirements.requires_provider_grants),
         ..Default::default()
     };
     let recording = message.recording.get_or_insert_default();

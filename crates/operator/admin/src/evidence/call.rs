@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 
 use chancery_client::api;
-use chancery_connection::{WEBSOCKET, digest};
+use chancery_connection::{
+    WEBSOCKET, digest,
+    operations::{Operation, hosted},
+};
+use chancery_credential::is_provider_operation;
 
 /// A recorded path or value may have been cut if it is this long.
 const CUT_PATH_BYTES: usize = 1_020;
@@ -80,13 +84,33 @@ impl RecordedCall {
         }
     }
 
+    /// The call without its provider operations, and then a call for each of those, because any grant
+    /// can allow them.
+    pub(super) fn split(mut self) -> Vec<Self> {
+        let is_hosted = |it: &mut RecordedOperation| is_provider_operation(&it.name);
+        let hosted = Vec::from_iter(self.operations.extract_if(.., is_hosted));
+        let further = Vec::from_iter(hosted.into_iter().map(|operation| Self {
+            action: operation.rule(),
+            operations: vec![operation],
+            path: None,
+            ..self.clone()
+        }));
+        std::iter::once(self).chain(further).collect()
+    }
+
+    /// Whether this is a provider operation, which no path rule allows.
+    pub(super) fn is_hosted(&self) -> bool {
+        self.operations
+            .iter()
+            .any(|it| is_provider_operation(&it.name))
+    }
+
     /// The call without its operations, for when the routes that found them have changed.
     #[must_use]
     pub fn unclassified(&self) -> Self {
-        Self {
-            operations: Vec::new(),
-            ..self.clone()
-        }
+        let mut call = self.clone();
+        call.operations.retain(|it| is_provider_operation(&it.name));
+        call
     }
 
     /// One call for each operation, or the call itself.
@@ -134,6 +158,20 @@ impl RecordedCall {
 }
 
 impl RecordedOperation {
+    /// A provider operation as a rule, with the resources that are known.
+    fn rule(&self) -> String {
+        let known = self
+            .resources
+            .iter()
+            .filter_map(|(name, value)| Some((name, value.as_deref()?)));
+        let operation = known.fold(Operation::new(&self.name), |it, (name, value)| {
+            it.with(name, value)
+        });
+        hosted::rule_for(&operation)
+            .trim_start_matches("tool=")
+            .to_owned()
+    }
+
     /// The argument that stands for every value that begins with it.
     pub(super) fn prefix(&self) -> Option<&'static str> {
         (self.name == PREFIX.0).then_some(PREFIX.1)

@@ -67,12 +67,13 @@ impl Evidence {
                     let has_failed = record.details.as_ref().is_some_and(|it| {
                         it.status >= 400 || it.error == "UPSTREAM_REPORTED_ERROR"
                     });
-                    let call = RecordedCall::of(token, &calls, record.details);
-                    if !has_failed {
-                        self.succeeded
-                            .insert((call.audience.clone(), call.action.clone()));
+                    for call in RecordedCall::of(token, &calls, record.details).split() {
+                        if !has_failed {
+                            self.succeeded
+                                .insert((call.audience.clone(), call.action.clone()));
+                        }
+                        *self.calls.entry(call).or_default() += u64::from(calls.count);
                     }
-                    *self.calls.entry(call).or_default() += u64::from(calls.count);
                 }
             }
             if page.next_page_token.is_empty() {

@@ -199,7 +199,7 @@ fn path_verdict(rule: &ToolCalls, call: &RecordedCall) -> Verdict {
     let is_method = |it: &str| it == call.method || it == "GET" && call.method == "HEAD";
     let has_method =
         rule.actions.is_empty() || rule.actions.iter().any(|it| is_method(it.as_str()));
-    if rule.is_operation_rule() || !rule.arguments.is_empty() || !has_method {
+    if rule.is_operation_rule() || !rule.arguments.is_empty() || !has_method || call.is_hosted() {
         return Verdict::Refused;
     }
     let (allowed, known) = (rule.tool.to_string(), call.path_pattern());

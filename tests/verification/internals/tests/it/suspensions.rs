@@ -126,6 +126,7 @@ fn opened_by(command: &Command) -> Option<Way> {
         | PutPrices(_)
         | PutRoutes { .. }
         | PutRecording { .. }
+        | PutProviderPolicy { .. }
         | NoteCalls(_)
         | RemoveConnection(_)
         | RemoveGateway(_)

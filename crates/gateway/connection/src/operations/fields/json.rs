@@ -50,13 +50,16 @@ impl<'a> Wanted<'a> {
         fields.map(move |(index, it)| (index, it, it.steps.get(self.depth..).unwrap_or_default()))
     }
 
-    fn expect_step<E: Error>(self, is_expected: fn(&Step) -> bool) -> Result<(), E> {
-        match self
+    /// The fields that continue in a value of this type. If there are none, that is an error.
+    fn expect_step<E: Error>(self, is_expected: fn(&Step) -> bool) -> Result<Self, E> {
+        let fitting = self
             .each()
-            .find(|it| !it.2.first().is_some_and(is_expected))
-        {
+            .filter(|it| it.2.first().is_some_and(is_expected));
+        let set = fitting.fold(0, |set, (index, ..)| set | (1 << index));
+        // A field that ends here needs a value that can be compared.
+        match self.each().find(|it| set == 0 || it.2.is_empty()) {
             Some((_, field, _)) => Err(wrong_type(field)),
-            None => Ok(()),
+            None => Ok(Self { set, ..self }),
         }
     }
 
@@ -141,7 +144,7 @@ impl<'de> Visitor<'de> for Select<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<(), A::Error> {
         let Self(wanted, found) = self;
-        wanted.expect_step::<A::Error>(|it| *it == Step::EachElement)?;
+        let wanted = wanted.expect_step::<A::Error>(|it| *it == Step::EachElement)?;
         while elements
             .next_element_seed(Select(wanted.below(wanted.set), found))?
             .is_some()
@@ -151,7 +154,7 @@ impl<'de> Visitor<'de> for Select<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
         let Self(wanted, found) = self;
-        wanted.expect_step::<A::Error>(|it| *it != Step::EachElement)?;
+        let wanted = wanted.expect_step::<A::Error>(|it| *it != Step::EachElement)?;
         let mut seen = 0;
         while let Some(set) = members.next_key_seed(Key { wanted, seen })? {
             seen |= set;

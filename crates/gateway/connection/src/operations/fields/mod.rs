@@ -10,6 +10,7 @@ use std::str::FromStr;
 
 use serde_json::Value;
 
+pub(super) use self::multipart::each_part;
 pub use self::multipart::multipart_text;
 use super::{Request, Unclassified, operation::invalid};
 
@@ -18,7 +19,7 @@ pub(super) const FORM: &str = "application/x-www-form-urlencoded";
 pub(super) const MULTIPART: &str = "multipart/form-data";
 /// The most fields that one argument is read from.
 pub(super) const MAX_FIELDS: usize = 16;
-const MAX_STEPS: usize = 8;
+const MAX_STEPS: usize = 10;
 /// The most values that one argument has in a request.
 pub(super) const MAX_VALUES: usize = 1_000;
 const MAX_VALUE_BYTES: usize = 4_096;

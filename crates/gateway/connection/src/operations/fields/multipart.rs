@@ -8,6 +8,24 @@ use memchr::memmem;
 use super::{Field, Found, form};
 
 pub(super) fn read(content_type: &str, body: &[u8], fields: &[Field]) -> Result<Found, String> {
+    let mut found = Found::new();
+    each_part(content_type, body, |name, is_plain, value| {
+        let before = found.len();
+        form::take(name, || Cow::Borrowed(value), fields, &mut found)?;
+        match is_plain || found.len() == before {
+            true => Ok(()),
+            false => Err(format!("`{name:.64}` must be a plain text field")),
+        }
+    })?;
+    Ok(found)
+}
+
+/// Calls `visit` with each part's name, whether it is plain text, and its content.
+pub(in crate::operations) fn each_part(
+    content_type: &str,
+    body: &[u8],
+    mut visit: impl FnMut(&str, bool, &[u8]) -> Result<(), String>,
+) -> Result<(), String> {
     let malformed = || "the multipart form is malformed or ambiguous".to_owned();
     let delimiter = format!("--{}", boundary(content_type).ok_or_else(malformed)?);
     let finder = memmem::Finder::new(&delimiter);
@@ -15,7 +33,6 @@ pub(super) fn read(content_type: &str, body: &[u8], fields: &[Field]) -> Result<
         .trim_ascii_start()
         .strip_prefix(delimiter.as_bytes())
         .ok_or_else(malformed)?;
-    let mut found = Found::new();
     while !rest
         .strip_prefix(b"--")
         .is_some_and(|it| it.trim_ascii().is_empty())
@@ -25,14 +42,10 @@ pub(super) fn read(content_type: &str, body: &[u8], fields: &[Field]) -> Result<
             .and_then(|at| rest.split_at_checked(at))
             .ok_or_else(malformed)?;
         let (name, is_plain, value) = split(part).ok_or_else(malformed)?;
-        let before = found.len();
-        form::take(name, || Cow::Borrowed(value), fields, &mut found)?;
-        if !is_plain && found.len() > before {
-            return Err(format!("`{name:.64}` must be a plain text field"));
-        }
+        visit(name, is_plain, value)?;
         rest = tail.get(delimiter.len()..).unwrap_or_default();
     }
-    Ok(found)
+    Ok(())
 }
 
 /// The text of a form's field `name`, which is empty if the form lacks it.

@@ -49,7 +49,7 @@ impl Permission for Hold {
 }
 
 /// A socket that needs two authorizations pauses and ends with either.
-impl<A: Permission, B: Permission> Permission for (A, B) {
+impl<P: Permission> Permission for (Box<dyn Permission>, P) {
     fn check(&self) -> Poll<Result<(), Ended>> {
         match (self.0.check()?, self.1.check()?) {
             (Poll::Ready(()), Poll::Ready(())) => Poll::Ready(Ok(())),

@@ -3,6 +3,9 @@
 use std::{io, pin::pin};
 
 use bytes::{Bytes, BytesMut};
+use chancery_connection::websocket::{
+    self, CLOSE, FINAL, Messages, PING, PONG, TEXT, is_control, write_header,
+};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader},
     sync::{mpsc, watch},
@@ -13,11 +16,10 @@ use super::{CLOSE_TIMEOUT, Session, read_more, write_flushed};
 use crate::{
     metering::scanner::Scanner,
     scrub::Scrubber,
-    websocket::{
-        frames::{CLOSE, FINAL, Frames, PING, PONG, Payload, TEXT, is_control, write_header},
-        messages::{Message, Messages},
-    },
+    websocket::frames::{Frames, Payload},
 };
+
+type Message = websocket::Message<crate::agents::Reservation>;
 
 pub(super) async fn relay(
     agent: impl AsyncRead + AsyncWrite,

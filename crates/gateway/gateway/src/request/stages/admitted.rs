@@ -12,6 +12,7 @@ use hyper::upgrade::OnUpgrade;
 use tokio::time::Instant;
 
 use super::{
+    hosted,
     socket::Socket,
     state::{AwsHeaders, Context, Form, State},
 };
@@ -58,6 +59,7 @@ impl<'a> Admitted<'a> {
         if connection.recording.paths {
             route.target.path().clone_into(&mut summary.path);
         }
+        hosted::repeat_refusal(connection, &head.headers, summary)?;
         let query = route.target.query();
         hygiene::check_request(&head.headers, query, &connection.credential_names)?;
         let is_websocket = websocket::is_handshake(&head, !body.is_end_stream())?;

@@ -15,6 +15,7 @@ mod admitted;
 mod aws;
 mod classify;
 mod credentialed;
+mod hosted;
 mod inspected;
 mod observe;
 mod permitted;
@@ -33,7 +34,7 @@ use http::{Response, request::Parts};
 
 pub(super) use self::socket::{Socket, Upgraded};
 use self::{admitted::Admitted, classify::UpstreamResolver, state::Context};
-use super::{record::Record, second_token::SecondToken};
+use super::{further_tokens::FurtherTokens, record::Record};
 use crate::{
     connections::Connection, peers::Peer, providers::Caller, response::ResponseBody, shared::Shared,
 };
@@ -50,14 +51,14 @@ pub(super) async fn forward(
     body: Received,
 ) -> Result<(Response<ResponseBody>, Option<Box<Upgraded>>), Refusal> {
     let uri = std::mem::take(&mut head.uri);
-    let second = match SecondToken::find(connection, &head.headers) {
+    let further = match FurtherTokens::are_in(connection, &head.headers) {
         // Boxed, so that other requests carry neither the future nor its result.
-        Some(bearer) => Some(Box::new(
-            Box::pin(SecondToken::verify(bearer, connection, caller)).await?,
+        true => Some(Box::new(
+            Box::pin(FurtherTokens::verify(&head.headers, connection, caller)).await?,
         )),
-        None => None,
+        false => None,
     };
-    let context = Context::new(shared, connection, peer, caller.token, second.as_deref());
+    let context = Context::new(shared, connection, peer, caller.token, further.as_deref());
     let admitted = Admitted::new(context, &uri, head, body, &mut record.summary)?;
     let ids = UpstreamResolver {
         shared,

@@ -7,6 +7,7 @@ use chancery_credential::SpiffeId;
 use super::{
     aws,
     classify::ResolveIds,
+    hosted,
     inspected::Inspected,
     observe,
     state::{BodyNeed, State},
@@ -37,6 +38,7 @@ impl<'a> Inspected<'a> {
             }
             state.checks_messages = true;
         }
+        hosted::check(&mut state, summary).await?;
         let connection = state.context.connection;
         if state.budgeted_operation().is_some() {
             state.read_body(BodyNeed::ModelRequest).await?;
@@ -61,6 +63,7 @@ impl<'a> Permitted<'a> {
         summary: &mut Summary,
     ) -> Result<(), Refusal> {
         observe::complete(&mut self.0, ids, &mut summary.operations).await?;
+        observe::provider_operations(&mut self.0, summary).await?;
         observe::request_usage(&mut self.0).await
     }
 

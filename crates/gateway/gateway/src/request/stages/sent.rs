@@ -26,7 +26,7 @@ use crate::{
     providers::Caller,
     recording::{OutcomeFormat, OutcomeReader},
     refusals::{self, STREAM_TOO_OLD},
-    request::{record::Record, second_token::SecondToken},
+    request::record::Record,
     response::{
         Decoded, Decoder, LingeringBody, MustFinish, RangeRequest, Relayed, ResponseBody, links,
     },
@@ -86,7 +86,7 @@ impl<'a> Credentialed<'a> {
             pool: &state.agent.pool,
             upstream: state.upstream,
             is_grpc: head.is_grpc(),
-            second: state.context.second.map(SecondToken::parts),
+            further: state.context.further.map_or(&[], |it| &it.tokens),
         };
         // OpenAI knows the option that asks for usage, and a signed body cannot be exchanged.
         let may_fall_back =
@@ -220,6 +220,7 @@ impl Sent<'_> {
                 peer: state.context.peer.clone(),
                 uri: uri.clone(),
                 checks_messages: state.checks_messages,
+                further: state.context.further.cloned(),
             };
             let lease = self.lease;
             upgraded = Some(Box::new(Upgraded {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use crate::request::further_tokens::FurtherTokens;
 use bytes::Bytes;
 use chancery_client::Accepted;
 use chancery_connection::Refusal;
@@ -43,6 +44,7 @@ pub(in crate::request) struct Socket {
     pub(super) peer: Arc<Peer>,
     pub(super) uri: Uri,
     pub(super) checks_messages: bool,
+    pub(super) further: Option<FurtherTokens>,
 }
 
 impl Socket {
@@ -55,7 +57,13 @@ impl Socket {
         summary: &mut Summary,
     ) -> Result<(Charge, Estimate), Refusal> {
         let (shared, connection) = (&self.shared, &self.stream.connection);
-        let context = Context::new(shared, connection, &self.peer, &self.token, None);
+        let context = Context::new(
+            shared,
+            connection,
+            &self.peer,
+            &self.token,
+            self.further.as_ref(),
+        );
         let admitted = Admitted::message(context, self, payload, endpoint)?;
         let inspected = admitted.inspect(&NoIds, summary).await?;
         let mut permitted = inspected.permit(summary).await?;

@@ -23,7 +23,7 @@ use crate::{
     peers::Peer,
     providers::Provider,
     refusals::{BODY_TOO_LARGE, INVALID_MCP},
-    request::second_token::SecondToken,
+    request::further_tokens::FurtherTokens,
     response::AcceptedCodings,
     shared::Shared,
 };
@@ -42,7 +42,7 @@ pub(super) struct Context<'a> {
     pub(super) peer: &'a Arc<Peer>,
     /// The claims of the request's token, which the verifier has accepted.
     pub(super) token: &'a Claims,
-    pub(super) second: Option<&'a SecondToken>,
+    pub(super) further: Option<&'a FurtherTokens>,
 }
 
 impl<'a> Context<'a> {
@@ -51,7 +51,7 @@ impl<'a> Context<'a> {
         connection: &'a Arc<Connection>,
         peer: &'a Arc<Peer>,
         token: &'a Claims,
-        second: Option<&'a SecondToken>,
+        further: Option<&'a FurtherTokens>,
     ) -> Self {
         Self {
             limits: &shared.limits,
@@ -60,7 +60,7 @@ impl<'a> Context<'a> {
             connection,
             peer,
             token,
-            second,
+            further,
         }
     }
 }
@@ -176,8 +176,8 @@ impl<'a> State<'a> {
     }
 
     pub(super) fn rules(&self) -> &'a [ToolCalls] {
-        match self.context.second {
-            Some(second) => &second.both_rules,
+        match self.context.further {
+            Some(further) => &further.rules,
             None => &self.context.token.restrictions().tool_calls,
         }
     }

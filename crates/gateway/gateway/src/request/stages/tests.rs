@@ -153,7 +153,7 @@ impl Fixture {
             connection: &self.connections.get("api").unwrap(),
             peer: &slot.peer,
             token: &claims(rules),
-            second: None,
+            further: None,
         };
         let mut summary = Summary::default();
         let admitted = Admitted::new(context, &uri, head, body, &mut summary)?;

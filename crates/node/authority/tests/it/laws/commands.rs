@@ -127,6 +127,7 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::NoteRecords(_)
         | Command::NoteCalls(_)
         | Command::PutRecording { .. }
+        | Command::PutProviderPolicy { .. }
         | Command::LeaseBudgets(_)
         | Command::UpdateAccount(_)
         | Command::RaiseFinding(_)

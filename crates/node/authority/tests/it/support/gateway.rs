@@ -71,6 +71,13 @@ pub fn recording(name: &str, required: bool) -> Command {
     }
 }
 
+pub fn provider_policy(name: &str, requires_grants: bool) -> Command {
+    Command::PutProviderPolicy {
+        connection: name.parse().unwrap(),
+        requires_grants,
+    }
+}
+
 pub fn routes(name: &str, text: &str) -> Command {
     Command::PutRoutes {
         connection: name.parse().unwrap(),

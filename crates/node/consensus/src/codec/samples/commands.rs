@@ -257,6 +257,12 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
                 })
             })
             .boxed(),
+        (connection_name(), any::<bool>())
+            .prop_map(|(connection, requires_grants)| Command::PutProviderPolicy {
+                connection,
+                requires_grants,
+            })
+            .boxed(),
     ]
 }
 
@@ -347,5 +353,6 @@ pub(in crate::codec) fn command_kind(command: &Command) -> usize {
         Command::UpdateAccount(_) => 72,
         Command::PutRecording { .. } => 73,
         Command::NoteCalls(_) => 74,
+        Command::PutProviderPolicy { .. } => 75,
     }
 }

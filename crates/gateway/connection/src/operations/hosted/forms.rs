@@ -1,0 +1,102 @@
+//! The table in `forms.toml`.
+
+use std::{collections::BTreeMap, sync::LazyLock};
+
+use serde::{Deserialize, Deserializer};
+
+/// `None` if the table is invalid, in which case no request can be read.
+pub(super) static FORMS: LazyLock<Option<Forms>> =
+    LazyLock::new(|| toml::from_str(include_str!("forms.toml")).ok());
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct Forms {
+    pub(super) opaque: Names,
+    pub(super) output_types: Names,
+    pub(super) result_types: Names,
+    url_endings: Names,
+    pub(super) url_or_data: Names,
+    #[serde(deserialize_with = "folded_keys")]
+    pub(super) tool_lists: BTreeMap<String, String>,
+    tools: BTreeMap<Tool, Names>,
+    pub(super) fields: Fields,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Fields {
+    pub(super) within: Names,
+    pub(super) search: Names,
+    pub(super) other: Names,
+}
+
+/// What a tool makes the provider do.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Tool {
+    Harmless,
+    Search,
+    Code,
+    Fetch,
+    Mcp,
+    Model,
+}
+
+/// [Folded](fold) names, each with the key that must contain it, if any.
+#[derive(Deserialize)]
+#[serde(from = "Vec<String>")]
+pub(super) struct Names(Vec<(Option<String>, String)>);
+
+impl From<Vec<String>> for Names {
+    fn from(names: Vec<String>) -> Self {
+        let entry = |name: &String| match name.split_once('.') {
+            Some((parent, name)) => (Some(fold(parent)), fold(name)),
+            None => (None, fold(name)),
+        };
+        Self(names.iter().map(entry).collect())
+    }
+}
+
+impl Names {
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.contains_in("", name)
+    }
+
+    pub(super) fn contains_in(&self, parent: &str, name: &str) -> bool {
+        (self.0.iter()).any(|it| it.1 == name && it.0.as_ref().is_none_or(|it| it == parent))
+    }
+}
+
+impl Forms {
+    pub(super) fn is_url_key(&self, key: &str) -> bool {
+        self.url_endings.0.iter().any(|it| key.ends_with(&it.1))
+    }
+
+    /// The tool with this folded type, whatever its version.
+    pub(super) fn tool(&self, kind: &str) -> Option<Tool> {
+        let kind = kind.trim_end_matches(|it: char| it.is_ascii_digit());
+        let mut tools = self.tools.iter();
+        tools.find_map(|(tool, names)| names.contains(kind).then_some(*tool))
+    }
+}
+
+/// A name's letters and digits in lower case. Servers variously ignore case and punctuation.
+pub(super) fn fold(name: &str) -> String {
+    let letter = |it: char| match it.is_ascii() {
+        true => Some(it.to_ascii_lowercase()),
+        false => it.to_uppercase().flat_map(char::to_lowercase).next(),
+    };
+    (name
+        .chars()
+        .filter(|it| it.is_alphanumeric())
+        .filter_map(letter))
+    .collect()
+}
+
+fn folded_keys<'de, D: Deserializer<'de>>(table: D) -> Result<BTreeMap<String, String>, D::Error> {
+    let table = BTreeMap::<String, String>::deserialize(table)?;
+    Ok(table
+        .into_iter()
+        .map(|(key, it)| (fold(&key), it))
+        .collect())
+}
