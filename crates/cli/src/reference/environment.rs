@@ -56,7 +56,7 @@ const VARIABLES: [(&str, &[(&str, &str)]); 5] = [
             ),
             (
                 "XDG_STATE_HOME",
-                "Isolated agents' home directories are in its `chancery/homes` directory. The default is `~/.local/state`.",
+                "Isolated agents' home directories are in its `chancery/homes` directory, and the journals of runs in `chancery/runs`. The default is `~/.local/state`.",
             ),
             (
                 "XDG_RUNTIME_DIR",

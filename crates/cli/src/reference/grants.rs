@@ -117,7 +117,7 @@ const RULES: [(&str, &str); 10] = [
     ),
     (
         "tool=generate(model=gpt-5-mini)",
-        "At an HTTP API, that operation with that argument. No wildcard matches an operation that begins with `admin.`.",
+        "At an HTTP API, that operation with that argument. No wildcard matches an operation that begins with `admin.`, or a [provider operation](../guides/provider-operations.md).",
     ),
     (
         "tool=@contribute(repo=acme/app)",

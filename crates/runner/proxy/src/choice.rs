@@ -69,8 +69,8 @@ pub(crate) struct ProgramCall<'a> {
 pub(crate) struct Choice<'a> {
     pub(crate) connection: &'a Connection,
     pub(crate) grant: Option<&'a Grant>,
-    /// A grant without which `grant` would not allow the call.
-    pub(crate) second: Option<&'a Grant>,
+    /// Grants without which `grant` may not allow the call.
+    pub(crate) further: Vec<&'a Grant>,
     pub(crate) is_allowed: bool,
 }
 
@@ -82,7 +82,7 @@ impl ProgramCall<'_> {
         let without_grant = |connection, is_allowed| Choice {
             connection,
             grant: None,
-            second: None,
+            further: Vec::new(),
             is_allowed,
         };
         if let Some(delegated) = &self.presented.delegated {
@@ -99,7 +99,7 @@ impl ProgramCall<'_> {
             valid.map(move |grant| Choice {
                 connection,
                 grant: Some(grant),
-                second: None,
+                further: Vec::new(),
                 is_allowed: !matches!(self.decide(connection, grant), Decision::Deny(_)),
             })
         });
@@ -140,7 +140,7 @@ impl ProgramCall<'_> {
             .map(|it| Choice {
                 connection,
                 grant: Some(&**it),
-                second: None,
+                further: Vec::new(),
                 is_allowed: true,
             })
             .collect()

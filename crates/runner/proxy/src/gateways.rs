@@ -54,7 +54,7 @@ pub(crate) struct Outgoing<'a> {
     pub(crate) route: uri::PathAndQuery,
     pub(crate) headers: &'a HeaderMap,
     pub(crate) token: &'a str,
-    pub(crate) second_token: Option<&'a str>,
+    pub(crate) further_tokens: &'a [&'a str],
     pub(crate) body: &'a Replay,
     pub(crate) is_upgrade: bool,
 }
@@ -285,14 +285,14 @@ impl Address {
         let headers = message.headers_mut();
         headers.clone_from(request.headers);
         let authorization = (header::AUTHORIZATION, format!("Bearer {}", request.token));
-        let second = request
-            .second_token
-            .map(|it| (chancery_connection::SECOND_TOKEN_HEADER, it.to_owned()));
-        for (name, token) in std::iter::once(authorization).chain(second) {
+        let further = request.further_tokens.iter();
+        let further = further.map(|&it| (chancery_connection::SECOND_TOKEN_HEADER, it.to_owned()));
+        headers.remove(header::AUTHORIZATION);
+        for (name, token) in std::iter::once(authorization).chain(further) {
             let mut value =
                 HeaderValue::try_from(token).map_err(|error| not_sent(&error.to_string()))?;
             value.set_sensitive(true);
-            headers.insert(name, value);
+            headers.append(name, value);
         }
         let mut uri = Uri::builder().path_and_query(request.route.clone());
         if !request.is_upgrade {

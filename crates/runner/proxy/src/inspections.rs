@@ -10,7 +10,7 @@ use http::HeaderMap;
 use crate::catalog::{Connection, Table};
 
 /// A gateway's default limit for a model request.
-const MAX_BODY_BYTES: usize = 32 << 20;
+pub(crate) const MAX_BODY_BYTES: usize = 32 << 20;
 
 /// A request's inspection at each connection where no path rule allows it.
 #[derive(Default)]

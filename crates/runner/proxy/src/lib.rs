@@ -8,7 +8,8 @@
 //! ```
 //!
 //! The proxy only chooses a token. The gateway decides whether a call is allowed. For an
-//! isolated program, `egress` also serves direct connections and limits which other hosts it reaches.
+//! isolated program, `egress` also serves direct connections and limits which other hosts it reaches,
+//! and `hosted` limits which hosts a model provider reaches for it.
 
 #![forbid(unsafe_code)]
 
@@ -23,8 +24,10 @@ mod environment;
 mod escape;
 mod forward;
 mod gateways;
+mod hosted;
 mod inspections;
 mod listener;
+mod model_socket;
 mod passthrough;
 mod peer;
 mod record;
@@ -56,8 +59,8 @@ use crate::{
 };
 pub use crate::{
     egress::{
-        BlockedHosts, Isolation, NetworkPlan,
-        gate::{AgentStatus, Gate},
+        BlockedHosts, Isolation, NetworkPlan, OnBlocked,
+        gate::AgentStatus,
         hosts::{HostPattern, InvalidHost},
         serve::Network,
     },

@@ -138,7 +138,7 @@ fn cannot_connect(target: &str, error: &dyn std::error::Error) -> Response<Body>
 
 /// Serves a request in absolute form (RFC 9112 §3.2.2). Clients send `http` URLs this way, and some
 /// also `https` URLs.
-async fn whole_url(shared: &Shared, request: Request<Incoming>) -> Response<Body> {
+async fn whole_url(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Body> {
     if let Some(response) = challenge(shared, &request) {
         return response;
     }
@@ -286,7 +286,7 @@ fn check_host<B>(
     Err(Refusal::new(status, "HOST_MISMATCH", message))
 }
 
-async fn base_url(shared: &Shared, request: Request<Incoming>) -> Response<Body> {
+async fn base_url(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Body> {
     let uri = request.uri().clone();
     let path = uri.path_and_query().filter(|_| uri.authority().is_none());
     let Some(url) = path.and_then(|it| BaseUrl::parse(it.as_str())) else {

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chancery_connection::{
-    Authority, Refusal, Replay, Target,
-    operations::{Inspection, Request},
+    Authority, HttpCall, REFUSED_HEADER, Refusal, Replay, Target,
+    operations::{Inspection, Operation, Request},
 };
 use http::{HeaderMap, HeaderValue, Method, header};
 use http_body_util::Empty;
 
 use crate::{
+    SharedTraffic,
     catalog::{Connection, Grant, Table},
     choice::ProgramCall,
     forward::{Destination, now},
@@ -41,9 +42,54 @@ pub(crate) async fn record(
         })?;
         let path = path.strip_prefix('/')?;
         let token = grant.tokens.token().await.ok()?;
-        send_stand_in(table, method, to.upstream, connection, path, &token.token).await
+        send_stand_in(
+            table,
+            method,
+            to.upstream,
+            connection,
+            path,
+            &token.token,
+            None,
+        )
+        .await
     };
     let _ = tokio::time::timeout(TIMEOUT, send).await;
+}
+
+/// Sends a stand-in for a model request that was refused because of `operation`.
+pub(crate) async fn record_refused(
+    table: &Table,
+    traffic: &SharedTraffic,
+    method: &Method,
+    http: HttpCall<'_>,
+    connection: &Connection,
+    operation: &Operation,
+) {
+    let argument = operation.arguments.iter().find_map(|(name, value)| {
+        let text = format!("{} {name} {}", operation.name, value.as_str()?);
+        text.is_ascii().then(|| HeaderValue::try_from(text).ok())?
+    });
+    let send = async {
+        let named = argument.or_else(|| HeaderValue::from_str(&operation.name).ok())?;
+        let grant = connection.grants.iter().find(|it| it.is_valid_at(now()))?;
+        let token = grant.tokens.token().await.ok()?;
+        let path = http.target.path().strip_prefix('/')?;
+        send_stand_in(
+            table,
+            method,
+            http.upstream,
+            &connection.spec.name,
+            path,
+            &token.token,
+            Some(named),
+        )
+        .await
+    };
+    if let Ok(Some(())) = tokio::time::timeout(TIMEOUT, send).await {
+        let mut traffic = traffic.lock();
+        traffic.sent += 1;
+        traffic.answered += 1;
+    }
 }
 
 /// Reports the request of an agent that gets no more tokens to a node. Nodes do not know a removed
@@ -72,6 +118,7 @@ pub(crate) async fn record_stopped(
             &connection.spec.name,
             "",
             &token,
+            None,
         );
         let _ = tokio::time::timeout(TIMEOUT, send).await;
     }
@@ -109,14 +156,17 @@ async fn send_stand_in(
     connection: &str,
     path: &str,
     token: &str,
+    refused: Option<HeaderValue>,
 ) -> Option<()> {
+    let mut headers = HeaderMap::from_iter([(header::COOKIE, HeaderValue::from_static("removed"))]);
+    headers.extend(refused.map(|it| (REFUSED_HEADER, it)));
     let outgoing = Outgoing {
         method,
         upstream,
         route: format!("/{connection}/{upstream}/{path}").try_into().ok()?,
-        headers: &HeaderMap::from_iter([(header::COOKIE, HeaderValue::from_static("removed"))]),
+        headers: &headers,
         token,
-        second_token: None,
+        further_tokens: &[],
         body: &Replay::new(Empty::<Bytes>::new()),
         is_upgrade: false,
     };

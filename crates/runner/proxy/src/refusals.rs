@@ -198,6 +198,17 @@ impl Refusals {
         }
     }
 
+    /// Counts and reports the proxy's own refusal of a message on a WebSocket.
+    pub(crate) fn count_and_report(&self, refusal: &Refusal) {
+        *self
+            .traffic
+            .lock()
+            .refusals
+            .entry(refusal.reason.clone())
+            .or_default() += 1;
+        self.report(&refusal.reason, &refusal.message, Instant::now());
+    }
+
     fn report(&self, reason: &str, message: &str, now: Instant) {
         let mut recent = self.recent.lock();
         recent.retain(|it| now.saturating_duration_since(it.at) < QUIET_PERIOD);

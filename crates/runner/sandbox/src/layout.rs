@@ -10,8 +10,9 @@ use std::{
 use crate::{
     Error, Plan,
     error::Context,
-    git::{self, Guard},
-    paths::{Identity, Resolved, identity, resolve},
+    git::{self, Git, Guard, Settings},
+    hiding, journal,
+    paths::{Identity, Resolved, identity, printable, resolve},
     scan::{Found, Scope},
     system::{self, User},
     toolchains,
@@ -24,6 +25,9 @@ const CONFIGURED: [(&str, usize); 3] = [
     ("/usr/local/etc", usize::MAX),
 ];
 
+/// An empty file inside, which covers files that are hidden during the run.
+pub(crate) const EMPTY_FILE: &str = "/.chancery/empty";
+
 #[derive(Clone, PartialEq)]
 pub(crate) enum Mount {
     ReadOnly,
@@ -32,7 +36,9 @@ pub(crate) enum Mount {
     Replaced(PathBuf),
     /// Another directory, writable.
     Home(PathBuf),
-    Text(String),
+    Text(Vec<u8>),
+    /// A writable directory with one file, which is discarded.
+    Scratch(&'static str, String),
     Link(PathBuf),
     Temporary,
     /// A writable copy of a directory's files, which is discarded.
@@ -58,6 +64,12 @@ pub(crate) struct Layout {
     pub(crate) pinned: BTreeSet<PathBuf>,
     /// What is protected inside writable directories.
     pub(crate) protected: BTreeMap<PathBuf, Identity>,
+    /// The hidden paths whose content must not be read.
+    pub(crate) secrets: BTreeSet<PathBuf>,
+    /// Variables that the program needs.
+    pub(crate) variables: Vec<(String, String)>,
+    /// What the user should know before the program starts.
+    pub(crate) messages: BTreeSet<String>,
 }
 
 impl Layout {
@@ -69,7 +81,10 @@ impl Layout {
         let mut layout = Self::default();
         layout.add_system(plan, user);
         let named = layout.add_named(plan)?;
-        let programs = toolchains::share(&mut layout, plan, program);
+        let mut programs = toolchains::share(&mut layout, plan, program);
+        let git = Git::find(&layout, plan);
+        let settings = Settings::derive(&git, &mut layout, plan);
+        programs.extend(settings.shared.iter().cloned());
         if let Ok(binary) = env::current_exe() {
             layout.make_read_only(&binary);
         }
@@ -78,7 +93,8 @@ impl Layout {
             .iter()
             .map(|it| layout.add_credentials(it, &named));
         let own = own.collect::<Result<Vec<_>, _>>()?;
-        for given in &plan.hidden {
+        let hidden = [plan.hidden.clone(), hiding::expand(plan, &mut layout)].concat();
+        for given in &hidden {
             let path = resolve(given).path;
             if !own.contains(&path) {
                 layout.hide(given, &named)?;
@@ -93,7 +109,7 @@ impl Layout {
             found.search(Path::new(root), Scope::System(levels), &layout, plan);
         }
         // A cluster's other directories are usually near its profile.
-        let hidden: Vec<_> = plan.hidden.iter().map(|it| resolve(it).path).collect();
+        let hidden: Vec<_> = hidden.iter().map(|it| resolve(it).path).collect();
         let near = hidden.iter().flat_map(|it| it.ancestors().skip(1).take(2));
         let near = near.filter(|it| layout.is_visible(it) && !layout.is_writable(it));
         for root in programs
@@ -122,10 +138,49 @@ impl Layout {
                 layout.hide(path, [])?;
                 // Its server may exit during the run.
                 layout.protected.remove(path);
+                layout.secrets.remove(path);
             }
         }
-        let guard = Guard::new(&found, &mut layout);
+        hiding::report(&mut layout, &found, &named, plan, &git);
+        let guard = Guard::new(
+            &found,
+            &mut layout,
+            &git,
+            settings.has_lfs,
+            journal::others(plan),
+        );
+        git.report_timeout(&mut layout);
+        settings.install(&mut layout, &guard, plan);
         Ok((layout, guard))
+    }
+
+    pub(crate) fn note(&mut self, text: &str) {
+        const MAX_MESSAGES: usize = 20;
+        if self.messages.len() < MAX_MESSAGES {
+            self.messages.insert(printable(text));
+        }
+    }
+
+    pub(crate) fn warn(&mut self, text: &str) {
+        self.note(&format!("warning: {text}"));
+    }
+
+    /// The user's home directory, and the directory that takes its place.
+    pub(crate) fn home(&self) -> Option<(&Path, &Path)> {
+        self.mounts.iter().find_map(|(path, mount)| match mount {
+            Mount::Home(private) => Some((&**path, &**private)),
+            _ => None,
+        })
+    }
+
+    /// Whether the program could have chosen where a path leads.
+    pub(crate) fn is_changeable(&self, resolved: &Resolved) -> bool {
+        let mut steps = resolved
+            .links
+            .iter()
+            .map(|(link, _)| link)
+            .chain([&resolved.path]);
+        steps.any(|it| self.is_writable(it))
     }
 
     fn add_credentials(&mut self, path: &Path, named: &[PathBuf]) -> Result<PathBuf, Error> {
@@ -153,6 +208,8 @@ impl Layout {
             self.add(&resolve(path), Mount::ReadOnly);
         }
         self.mounts.extend(system::devices());
+        self.mounts
+            .insert(EMPTY_FILE.into(), Mount::Text(Vec::new()));
         for path in system::TEMPORARY
             .map(PathBuf::from)
             .iter()
@@ -160,7 +217,9 @@ impl Layout {
         {
             self.add(&resolve(path), Mount::Temporary);
         }
-        let texts = system::files(user).map(|(path, text)| (path.into(), Mount::Text(text)));
+        let texts = system::files(user)
+            .into_iter()
+            .map(|(path, text)| (path, Mount::Text(text.into())));
         let replaced = plan.replaced.iter();
         let replaced = replaced.map(|(path, by)| (path.clone(), Mount::Replaced(resolve(by).path)));
         for (path, mount) in replaced.chain(texts) {
@@ -224,6 +283,20 @@ impl Layout {
             {
                 self.add(resolved, mount.clone());
             }
+        }
+        // The shell's name for the working directory should lead there too.
+        if let Some(logical) = env::var_os("PWD").map(|it| resolve(it.as_ref()))
+            && logical.path == plan.directory
+            && self.is_writable(&logical.path)
+        {
+            self.add(&logical, Mount::Writable);
+        }
+        let files = plan.writable.iter().filter(|it| it.is_file());
+        for file in Vec::from_iter(files.filter(|it| self.mounts.contains_key(&resolve(it).path))) {
+            self.note(&format!(
+                "the program can change `{}` only in place. If it must replace the file, as `sed -i` does, share its directory",
+                file.display()
+            ));
         }
         // These were added before it was known what is writable.
         for (path, _) in self.mounts.clone().iter().filter(|it| !it.1.is_shared()) {
@@ -327,11 +400,12 @@ impl Layout {
                     "`{}` cannot be shared: it holds keys, or is hidden",
                     shared.display()
                 ),
-                "use another directory, or move the keys to a subdirectory, which is then hidden",
+                "check --hide and the agent's saved options. If a directory holds keys, move them to a subdirectory, which is then hidden",
             ));
         }
         if self.is_visible(path) && path.exists() {
             self.add(&resolved, Mount::Hidden);
+            self.secrets.insert(resolved.path);
         }
         Ok(())
     }

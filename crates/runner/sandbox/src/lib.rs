@@ -4,7 +4,8 @@
 //!
 //! ```text
 //! caller               serves the sockets that were opened inside
-//! └─ monitor           the helper: guards git repositories, and exits like the program
+//! └─ monitor           the helper: guards git repositories, opens sockets inside, and exits like
+//!    │                 the program
 //!    ├─ init (PID 1)   reaps orphans; its death kills everything inside
 //!    └─ program        stays in the caller's process group
 //! ```
@@ -14,6 +15,8 @@
 mod channel;
 mod error;
 mod git;
+mod hiding;
+mod journal;
 mod layout;
 mod mounts;
 mod network;
@@ -21,6 +24,7 @@ mod paths;
 mod process;
 mod scan;
 mod seccomp;
+mod secrets;
 #[expect(unsafe_code, reason = "system calls that the standard library lacks")]
 mod sys;
 mod system;
@@ -35,8 +39,10 @@ use std::{net::IpAddr, path::PathBuf};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    channel::{Sandbox, Started},
+    channel::{Running, Sandbox, Started},
     error::Error,
+    journal::recover,
+    network::Sockets,
     process::enter,
 };
 
@@ -56,10 +62,23 @@ pub struct Plan {
     pub temporary: Vec<PathBuf>,
     /// Paths that are hidden even inside a shared directory.
     pub hidden: Vec<PathBuf>,
+    /// Further such paths, which may be patterns. Each comes with the text that the user wrote, in
+    /// which a leading `!` makes it an exception.
+    pub hidden_patterns: Vec<(String, PathBuf)>,
     /// A directory that has all the entries of one of these lists is hidden.
     pub secret_directories: Vec<Vec<String>>,
-    /// A small private file near the top of a shared directory is hidden if it has such a text.
-    pub secret_texts: Vec<String>,
+    /// A small private file is hidden if it has a secret that begins with one of these.
+    pub secret_prefixes: Vec<String>,
+    /// A private file with one of these names is hidden if it holds a key.
+    pub secret_names: Vec<String>,
+    /// The caller's variables that choose git's configuration.
+    pub git_variables: Vec<(String, String)>,
+    /// Each host at which git should use HTTP instead of SSH, and the beginning of its URLs.
+    pub git_hosts: Vec<(String, String)>,
+    /// A new file in a hidden directory. If it outlives the sandbox, pass it to [`recover`].
+    pub journal: Option<PathBuf>,
+    /// The journals of other sandboxes, whose programs may have changed the same repositories.
+    pub other_journals: Vec<PathBuf>,
     /// System files, each with the file that takes its place.
     pub replaced: Vec<(PathBuf, PathBuf)>,
     /// TCP ports to listen on inside, at every address.

@@ -8,17 +8,19 @@ use std::{
     io::{self, ErrorKind},
     os::{
         fd::OwnedFd,
-        unix::fs::{MetadataExt, symlink},
+        unix::fs::{MetadataExt, PermissionsExt, symlink},
     },
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use crate::{
     Error,
     error::Context,
-    layout::{Layout, Mount},
-    paths::read_regular,
-    sys::fs::{attach, bind, create, open, path_of, pivot, set_read_only, unshare_mounts},
+    layout::{EMPTY_FILE, Layout, Mount},
+    paths::{children, read_regular},
+    sys::fs::{
+        attach, bind, create, enter_mounts, open, path_of, pivot, set_read_only, unshare_mounts,
+    },
     system::User,
 };
 
@@ -35,6 +37,55 @@ pub(crate) fn enter(layout: &Layout, user: &User) -> Result<(), Error> {
         }
     }
     builder.finish().during("changing the root directory")
+}
+
+/// Lets the monitor act in the program's mount namespace.
+pub(crate) struct Namespaces {
+    pub(crate) own: OwnedFd,
+    pub(crate) inside: OwnedFd,
+}
+
+impl Namespaces {
+    pub(crate) fn current() -> io::Result<OwnedFd> {
+        File::open("/proc/self/ns/mnt").map(OwnedFd::from)
+    }
+
+    fn inside<T>(&self, act: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        enter_mounts(&self.inside)?;
+        let outcome = act();
+        if enter_mounts(&self.own).is_err() {
+            // The program dies too, and the next run finishes the journal.
+            std::process::exit(1);
+        }
+        outcome
+    }
+
+    /// Makes a file or a directory read-only for the running program.
+    pub(crate) fn protect(&self, path: &Path) -> io::Result<()> {
+        self.inside(|| {
+            let directory = open(None, path)?;
+            attach(&read_only(&directory)?, &directory)
+        })
+    }
+
+    /// Hides a file or a directory from the running program.
+    pub(crate) fn hide(&self, path: &Path) -> io::Result<()> {
+        let is_directory = path.symlink_metadata()?.is_dir();
+        self.inside(|| {
+            let cover = match is_directory {
+                true => empty_directory()?,
+                false => bind(&open(None, Path::new(EMPTY_FILE))?)?,
+            };
+            set_read_only(&cover, false)?;
+            attach(&cover, &open(None, path)?)
+        })
+    }
+
+    /// The entries that the program sees in a directory.
+    pub(crate) fn list(&self, path: &Path) -> Vec<PathBuf> {
+        self.inside(|| Ok(children(path).collect()))
+            .unwrap_or_default()
+    }
 }
 
 /// An attached mount.
@@ -112,6 +163,11 @@ impl<'a> Builder<'a> {
             Mount::Home(source) => bind(&open(None, source)?)?,
             Mount::Text(text) => self.file(text)?,
             Mount::Temporary => create(c"tmpfs", &[])?,
+            Mount::Scratch(name, text) => {
+                let directory = empty_directory()?;
+                fs::write(path_of(&directory).join(name), text)?;
+                directory
+            }
             Mount::Copy => copy_of(&open(None, path)?)?,
             Mount::Terminals => create(c"devpts", &[(c"ptmxmode", c"666"), (c"mode", c"620")])?,
             Mount::Hidden if path.is_dir() => empty_directory()?,
@@ -151,10 +207,13 @@ impl<'a> Builder<'a> {
     }
 
     /// A detached, read-only mount of a new file.
-    fn file(&mut self, text: &str) -> io::Result<OwnedFd> {
+    fn file(&mut self, text: impl AsRef<[u8]>) -> io::Result<OwnedFd> {
         self.files += 1;
         let name = self.files.to_string();
-        fs::write(path_of(&self.scratch).join(&name), text)?;
+        let path = path_of(&self.scratch).join(&name);
+        fs::write(&path, text)?;
+        // ssh refuses a file that the group can write.
+        fs::set_permissions(path, fs::Permissions::from_mode(0o644))?;
         read_only(&open(Some(&self.scratch), Path::new(&name))?)
     }
 

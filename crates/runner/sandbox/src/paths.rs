@@ -45,12 +45,12 @@ impl Resolved {
     }
 }
 
-/// Tells a file from one that has replaced it.
-pub(crate) type Identity = Option<(u64, u64, Option<SystemTime>)>;
+/// Tells a file from one that has replaced it. It has no device number, which a reboot may change.
+pub(crate) type Identity = Option<(u64, Option<SystemTime>)>;
 
 pub(crate) fn identity(path: &Path) -> Identity {
     let file = path.symlink_metadata().ok()?;
-    Some((file.dev(), file.ino(), file.created().ok()))
+    Some((file.ino(), file.created().ok()))
 }
 
 /// Reads a small regular file. It follows no link at the end, and never blocks on a FIFO.
@@ -69,4 +69,47 @@ pub(crate) fn read_regular(path: &Path) -> io::Result<Vec<u8>> {
 pub(crate) fn children(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.map(|entry| entry.path())
+}
+
+/// The path with its last name in another case, if the file system takes both for the same file.
+pub(crate) fn other_spelling(path: &Path) -> Option<PathBuf> {
+    let name = path.file_name()?.to_str()?;
+    let other = [name.to_uppercase(), name.to_lowercase()]
+        .into_iter()
+        .find(|it| it != name)?;
+    let other = path.with_file_name(other);
+    other.symlink_metadata().ok()?;
+    let listed = children(path.parent()?).filter(|it| it == path || *it == other);
+    (listed.count() < 2).then_some(other)
+}
+
+/// A path as one word of a shell command. The program may have chosen it.
+pub(crate) fn quoted(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    match text
+        .chars()
+        .all(|it| it.is_alphanumeric() || "/._-+@".contains(it))
+    {
+        true => text.into_owned(),
+        false => format!("'{}'", text.replace(['\'', '\\'], "?")),
+    }
+}
+
+/// Limits a message that quotes paths, and removes its control characters.
+pub(crate) fn printable(text: &str) -> String {
+    const MAX_CHARS: usize = 600;
+    text.chars()
+        .filter(|it| !it.is_control())
+        .take(MAX_CHARS)
+        .collect()
+}
+
+/// The first few items, and the number of the others.
+pub(crate) fn listed(items: impl IntoIterator<Item = String>, limit: usize) -> String {
+    let mut items = items.into_iter();
+    let text = Vec::from_iter(items.by_ref().take(limit)).join(", ");
+    match items.count() {
+        0 => text,
+        more => format!("{text} and {more} more"),
+    }
 }

@@ -19,8 +19,12 @@ use crate::{
     channel::{STARTING, receive, send},
     error::Context,
     git::Guard,
+    hiding::{self, Covers},
+    journal::Journal,
     layout::Layout,
-    mounts, network, seccomp,
+    mounts::{self, Namespaces},
+    network::Network,
+    seccomp,
     sys::{self, process::BlockedSignals},
     system::User,
 };
@@ -29,17 +33,17 @@ use crate::{
 const GUARD_INTERVAL: Duration = Duration::from_millis(200);
 const SHELLS: [&str; 8] = ["ash", "bash", "dash", "fish", "ksh", "sh", "tcsh", "zsh"];
 
-/// Returns in a new, isolated process, which should execute `command` next. The calling process
-/// becomes the monitor and does not return. It must have only one thread.
+/// Returns in a new, isolated process, which should execute `command` with the returned variables.
+/// The calling process becomes the monitor and does not return. It must have only one thread.
 ///
 /// # Errors
 /// If `channel` does not come from [`crate::Sandbox::attach`]. Other errors are sent through it.
-pub fn enter(channel: RawFd, command: &[OsString]) -> Result<(), Error> {
+pub fn enter(channel: RawFd, command: &[OsString]) -> Result<Vec<(String, String)>, Error> {
     let channel = sys::net::inherited(channel).during(STARTING)?;
     let plan = receive(&channel).during(STARTING)?;
     match start(&plan, command) {
-        Ok(None) => Ok(()),
-        Ok(Some(monitor)) => monitor.run(&plan, &channel),
+        Ok(Role::Program(variables)) => Ok(variables),
+        Ok(Role::Monitor(monitor)) => monitor.run(&channel),
         Err(error) => {
             let _ = send(&channel, &Err::<(), _>(error));
             exit(1)
@@ -47,14 +51,22 @@ pub fn enter(channel: RawFd, command: &[OsString]) -> Result<(), Error> {
     }
 }
 
-/// Returns `None` in the program's process.
-fn start(plan: &Plan, command: &[OsString]) -> Result<Option<Monitor>, Error> {
+enum Role {
+    Program(Vec<(String, String)>),
+    Monitor(Box<Monitor>),
+}
+
+fn start(plan: &Plan, command: &[OsString]) -> Result<Role, Error> {
     let (caller, user, terminal) = (parent_id(), User::current(), terminal_of_shell(command));
     refuse_directory_streams()?;
     user.enter_namespace().during("creating a user namespace")?;
     // This process can now read all of the user's directories, whatever mode a program gave them.
     let (layout, guard) = Layout::new(plan, &user, command.first())?;
-    let sockets = network::create(plan)?;
+    let covers = Covers::new(&layout);
+    let (network, sockets) = Network::create(plan)?;
+    // A process can return only to a mount namespace that its user namespace owns.
+    sys::fs::unshare_mounts().during("creating a mount namespace")?;
+    let own = Namespaces::current().during(STARTING)?;
     sys::process::unshare(libc::CLONE_NEWPID | libc::CLONE_NEWIPC)
         .during("creating PID and IPC namespaces")?;
     sys::process::set_undumpable().during(STARTING)?;
@@ -64,7 +76,9 @@ fn start(plan: &Plan, command: &[OsString]) -> Result<Option<Monitor>, Error> {
     let Some(program) = sys::process::fork().during(STARTING)? else {
         drop(to_program);
         let confined = confine(&layout, plan, &user);
-        let released = send(&to_monitor, &confined).and_then(|()| receive::<()>(&to_monitor));
+        let released = send(&to_monitor, &confined)
+            .and_then(|()| sys::net::send(&to_monitor, &Namespaces::current()?))
+            .and_then(|()| receive::<()>(&to_monitor));
         if confined.is_err() || released.is_err() {
             exit(1);
         }
@@ -72,14 +86,23 @@ fn start(plan: &Plan, command: &[OsString]) -> Result<Option<Monitor>, Error> {
             let _ =
                 sys::process::start_group().and_then(|()| sys::process::take_foreground(&terminal));
         }
-        return Ok(None);
+        return Ok(Role::Program(layout.variables));
     };
     drop(to_monitor);
     receive::<Result<(), Error>>(&to_program).during(STARTING)??;
+    let inside = sys::net::receive(&to_program).during(STARTING)?;
+    let journal = plan
+        .journal
+        .as_deref()
+        .map(|it| Journal::write(it, &layout, &guard).at(it));
     // The monitor has to survive both the caller and a signal to the program's process group.
     sys::process::start_session().during(STARTING)?;
     sys::process::on_parent_death(libc::SIGCONT).during(STARTING)?;
-    Ok(Some(Monitor {
+    Ok(Role::Monitor(Box::new(Monitor {
+        journal: journal.transpose()?,
+        namespaces: Namespaces { own, inside },
+        network,
+        covers,
         caller,
         init,
         program,
@@ -88,7 +111,7 @@ fn start(plan: &Plan, command: &[OsString]) -> Result<Option<Monitor>, Error> {
         signals,
         layout,
         guard,
-    }))
+    })))
 }
 
 fn refuse_directory_streams() -> Result<(), Error> {
@@ -143,6 +166,7 @@ fn start_init() -> Result<i32, Error> {
 
 fn confine(layout: &Layout, plan: &Plan, user: &User) -> Result<(), Error> {
     mounts::enter(layout, user)?;
+    hiding::check_spellings(layout)?;
     env::set_current_dir(&plan.directory).at(&plan.directory)?;
     sys::process::close_others_on_exec().during("closing inherited descriptors")?;
     sys::process::drop_privileges().during("dropping capabilities")?;
@@ -159,15 +183,27 @@ struct Monitor {
     signals: BlockedSignals,
     layout: Layout,
     guard: Guard,
+    journal: Option<Journal>,
+    namespaces: Namespaces,
+    network: Network,
+    covers: Covers,
 }
 
 impl Monitor {
-    fn run(mut self, plan: &Plan, channel: &UnixStream) -> ! {
-        let status = self.release(channel).ok().and_then(|()| self.wait());
+    fn run(mut self, channel: &UnixStream) -> ! {
+        let status = self.release(channel).ok().and_then(|()| self.wait(channel));
         // Init exits only after every other process inside has, so the last check has no race.
         let _ = sys::process::kill(self.init, libc::SIGKILL);
         while sys::process::reap(0).is_some() {}
-        let _ = send(channel, &self.guard.finish(&self.layout, plan));
+        self.guard.follow_worktrees(&self.layout, &self.namespaces);
+        self.guard.report_discarded_hooks(&self.namespaces);
+        let warnings = self.guard.finish(&self.layout);
+        // Without a caller, the next run shows the warnings.
+        let has_caller = parent_id() == self.caller;
+        if let Some(journal) = self.journal {
+            journal.close(Some(&warnings).filter(|_| !has_caller));
+        }
+        let _ = send(channel, &warnings);
         match status {
             Some(status) => sys::process::exit_like(status),
             None => exit(1),
@@ -176,25 +212,37 @@ impl Monitor {
 
     /// Hands the sockets to the caller, and lets the program start.
     fn release(&mut self, channel: &UnixStream) -> io::Result<()> {
-        let warnings = self.guard.exposed_credentials(&self.layout);
-        send(channel, &Ok::<_, Error>((self.program, warnings)))?;
+        send(
+            channel,
+            &Ok::<_, Error>((self.program, &self.layout.messages)),
+        )?;
         for socket in self.sockets.drain(..) {
             sys::net::send(channel, &socket)?;
         }
+        receive::<()>(channel)?;
         send(&self.to_program, &())
     }
 
     /// Returns the program's status, or `None` if the caller dies first.
-    fn wait(&mut self) -> Option<ExitStatus> {
+    fn wait(&mut self, channel: &UnixStream) -> Option<ExitStatus> {
         let mut checked = Instant::now();
         while parent_id() == self.caller {
             match sys::process::reap(libc::WNOHANG) {
                 Some((pid, status)) if pid == self.program => return Some(status),
                 Some(_) => {}
+                None if self.network.answer().is_ok() => {}
                 None => self.signals.wait(GUARD_INTERVAL),
             }
             if checked.elapsed() >= GUARD_INTERVAL {
+                for warning in self.covers.restore(&self.namespaces) {
+                    self.guard.warn(&warning);
+                }
+                self.guard.follow_worktrees(&self.layout, &self.namespaces);
                 self.guard.check(&self.layout);
+                let warnings = self.guard.new_warnings();
+                if !warnings.is_empty() {
+                    let _ = send(channel, &warnings);
+                }
                 checked = Instant::now();
             }
         }

@@ -1,6 +1,7 @@
 //! Searches shared directories for keys, sockets and git repositories.
 
 use std::{
+    ffi::OsString,
     fs::{self, DirEntry},
     io::{self, ErrorKind},
     os::unix::fs::{FileTypeExt, MetadataExt},
@@ -11,17 +12,19 @@ use crate::{
     Error, Plan,
     error::Context,
     layout::{Layout, Mount},
-    paths::read_regular,
+    paths::other_spelling,
+    secrets::{self, Secret},
 };
 
-/// How many levels are searched for secret files, which takes a system call for each file.
-const SECRET_FILE_LEVELS: usize = 2;
-const MAX_SECRET_BYTES: u64 = 16 << 10;
+/// The files below these are not examined, because that takes a system call for each.
+const MANAGED: [&str; 3] = [".git", "node_modules", "site-packages"];
 const SHALLOW_LEVELS: usize = 3;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Scope {
     Whole,
+    /// Every level, but no file's content.
+    Directories,
     Shallow,
     /// That many levels, in which everything that other users cannot read is secret.
     System(usize),
@@ -30,6 +33,9 @@ pub(crate) enum Scope {
 #[derive(Default)]
 pub(crate) struct Found {
     pub(crate) secrets: Vec<PathBuf>,
+    /// The files among `secrets` that were recognized by their content.
+    pub(crate) key_files: Vec<PathBuf>,
+    pub(crate) possible_secrets: Vec<PathBuf>,
     /// Sockets, FIFOs and devices, which work even on a read-only mount.
     pub(crate) endpoints: Vec<PathBuf>,
     pub(crate) git_directories: Vec<PathBuf>,
@@ -43,31 +49,38 @@ impl Found {
     /// Searches `root`, except what the layout replaces or hides.
     pub(crate) fn search(&mut self, root: &Path, scope: Scope, layout: &Layout, plan: &Plan) {
         let (levels, is_system) = match scope {
-            Scope::Whole => (usize::MAX, false),
+            Scope::Whole | Scope::Directories => (usize::MAX, false),
             Scope::Shallow => (SHALLOW_LEVELS, false),
             Scope::System(levels) => (levels, true),
         };
-        let mut pending = vec![(root.to_owned(), 1)];
-        while let Some((directory, level)) = pending.pop() {
+        let mut pending = vec![(root.to_owned(), 1, scope == Scope::Whole)];
+        while let Some((directory, level, examines_files)) = pending.pop() {
             let entries = list(&directory).at(&directory).unwrap_or_else(|error| {
                 self.error.get_or_insert(error);
                 Vec::new()
             });
             let names: Vec<_> = entries.iter().map(DirEntry::file_name).collect();
-            let has = |name: &str| names.iter().any(|it| it == name);
+            // The file system may ignore case.
+            let is = |found: &OsString, name: &str| {
+                found == name
+                    || found.eq_ignore_ascii_case(name)
+                        && other_spelling(&directory.join(name)).is_some()
+                        && directory.join(name).symlink_metadata().is_ok()
+            };
+            let has = |name: &str| names.iter().any(|it| is(it, name));
             let mut lists = plan.secret_directories.iter();
             if lists.any(|list| list.iter().all(|name| has(name))) {
                 self.secrets.push(directory.clone());
             }
             if has("HEAD") && (has("objects") && has("refs") || has("commondir")) {
-                self.git_directories.push(directory);
+                self.git_directories.push(directory.clone());
             }
             for (entry, name) in entries.iter().zip(&names) {
                 let Ok(kind) = entry.file_type() else {
                     continue;
                 };
-                if name == ".git" && !kind.is_dir() {
-                    self.git_pointers.push(entry.path());
+                if is(name, ".git") && !kind.is_dir() {
+                    self.git_pointers.push(directory.join(".git"));
                 } else if kind.is_symlink() {
                     // Its target is searched where it is shared.
                 } else if is_system && layout.mounts.contains_key(&entry.path()) {
@@ -77,14 +90,23 @@ impl Found {
                 } else if kind.is_dir() {
                     let path = entry.path();
                     let is_shared = layout.mounts.get(&path).is_none_or(Mount::is_shared);
-                    pending.extend((level < levels && is_shared).then_some((path, level + 1)));
+                    let examines_files = examines_files && !MANAGED.iter().any(|it| name == it);
+                    pending.extend((level < levels && is_shared).then_some((
+                        path,
+                        level + 1,
+                        examines_files,
+                    )));
                 } else if !kind.is_file() {
                     self.endpoints.push(entry.path());
-                } else if scope == Scope::Whole
-                    && level <= SECRET_FILE_LEVELS
-                    && is_secret(entry, plan)
-                {
-                    self.secrets.push(entry.path());
+                } else if examines_files {
+                    match secrets::examine(entry, level, plan) {
+                        Some(Secret::Own) => {
+                            self.secrets.push(entry.path());
+                            self.key_files.push(entry.path());
+                        }
+                        Some(Secret::Possible) => self.possible_secrets.push(entry.path()),
+                        None => {}
+                    }
                 }
             }
         }
@@ -116,13 +138,4 @@ fn is_own(path: &Path) -> bool {
     // The kernel shows every other user as this one.
     const NOBODY: u32 = 65534;
     path.metadata().is_ok_and(|it| it.uid() != NOBODY)
-}
-
-fn is_secret(file: &DirEntry, plan: &Plan) -> bool {
-    let is_candidate = |it: fs::Metadata| it.mode() & 0o007 == 0 && it.len() <= MAX_SECRET_BYTES;
-    file.metadata().is_ok_and(is_candidate)
-        && read_regular(&file.path()).is_ok_and(|bytes| {
-            let text = String::from_utf8_lossy(&bytes);
-            plan.secret_texts.iter().any(|it| text.contains(it))
-        })
 }

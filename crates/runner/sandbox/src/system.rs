@@ -1,13 +1,14 @@
 //! The user, the devices and the system files that the program sees.
 
 use std::{
+    collections::BTreeMap,
     env, fs,
     io::{self, IsTerminal},
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
-use crate::{layout::Mount, sys};
+use crate::{hiding, layout::Mount, paths::resolve, sys};
 
 /// Shared read-only, where they exist.
 pub(crate) const DIRECTORIES: &[&str] = &[
@@ -25,8 +26,12 @@ pub(crate) const DIRECTORIES: &[&str] = &[
     "/sys",
     "/usr",
     "/var/cache/fontconfig",
+    "/var/cache/man",
     "/var/lib/ca-certificates",
+    "/var/lib/dictionaries-common",
     "/var/lib/dpkg",
+    "/var/lib/gems",
+    "/var/lib/ghc",
     "/var/lib/texmf",
 ];
 pub(crate) const TEMPORARY: [&str; 3] = ["/dev/shm", "/tmp", "/var/tmp"];
@@ -85,17 +90,52 @@ impl User {
     }
 }
 
-/// The files in `/etc` that differ inside, with their contents.
-pub(crate) fn files(user: &User) -> [(&'static str, String); 4] {
+/// The system's files that differ inside, with their contents.
+pub(crate) fn files(user: &User) -> Vec<(PathBuf, String)> {
     let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let hosts = format!("127.0.0.1 localhost {}\n::1 localhost\n", host.trim());
+    let hosts = format!(
+        "127.0.0.1 localhost\n::1 localhost\n127.0.0.1 {}\n",
+        host.trim()
+    );
     let services = "passwd: files\ngroup: files\nhosts: files dns\n";
-    [
+    let generated = [
         ("/etc/hosts", hosts),
         ("/etc/nsswitch.conf", services.to_owned()),
         ("/etc/passwd", user.passwd()),
         ("/etc/resolv.conf", "nameserver 127.0.0.1\n".to_owned()),
-    ]
+    ];
+    let generated = generated.map(|(path, text)| (path.into(), text));
+    generated.into_iter().chain(ssh_configuration()).collect()
+}
+
+/// Copies of the files that ssh includes. It refuses the originals, whose owner appears as nobody.
+fn ssh_configuration() -> BTreeMap<PathBuf, String> {
+    let (directory, mut copies) = (Path::new("/etc/ssh"), BTreeMap::new());
+    let mut pending = vec![directory.join("ssh_config")];
+    while let Some(path) = pending.pop().map(|it| resolve(&it).path) {
+        let is_public = path
+            .metadata()
+            .is_ok_and(|it| it.is_file() && it.mode() & 0o004 != 0);
+        let is_system = DIRECTORIES.iter().any(|it| path.starts_with(it));
+        if is_public
+            && is_system
+            && !copies.contains_key(&path)
+            && let Ok(text) = fs::read_to_string(&path)
+        {
+            for mut words in text.lines().map(str::split_whitespace) {
+                if words
+                    .next()
+                    .is_some_and(|it| it.eq_ignore_ascii_case("include"))
+                {
+                    pending.extend(
+                        words.flat_map(|it| hiding::matches(&directory.join(it.trim_matches('"')))),
+                    );
+                }
+            }
+            copies.insert(path, text);
+        }
+    }
+    copies
 }
 
 /// The contents of `/dev`. Of the machine's terminals, it has only the program's own.

@@ -34,12 +34,14 @@ const PREFIX_PARTS: &[&str] = &[
 ];
 /// A prefix with one of these is shared whole: Homebrew, Conda, a JDK, Go.
 const INSTALLATIONS: [&str; 4] = ["Cellar", "conda-meta", "lib/jvm.cfg", "pkg/tool"];
-/// Where version managers keep toolchains that `PATH` does not lead to.
+/// Where version managers keep toolchains that `PATH` does not lead to, and the terminal's settings.
 const IN_HOME: &[&str] = &[
+    ".inputrc",
     ".local/share/pnpm/global",
     ".pyenv/versions",
     ".rustup/settings.toml",
     ".rustup/toolchains",
+    ".terminfo",
     ".tool-versions",
     ".volta/tools",
 ];
@@ -68,6 +70,14 @@ pub(crate) fn share(
         // Outside the home directory, rustup could not create a missing part.
         for part in ["settings.toml", "toolchains", "update-hashes"] {
             toolchains.share(&Path::new(&rustup).join(part));
+        }
+    }
+    for list in ["TERMINFO", "TERMINFO_DIRS", "LOCPATH"]
+        .into_iter()
+        .filter_map(env::var_os)
+    {
+        for directory in env::split_paths(&list) {
+            toolchains.share(&directory);
         }
     }
     let search: Vec<_> = env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect();
@@ -106,12 +116,7 @@ impl Toolchains<'_> {
     fn share(&mut self, path: &Path) -> Option<PathBuf> {
         let resolved = (path.is_absolute() && path.exists()).then(|| resolve(path))?;
         let layout = &mut *self.layout;
-        let mut steps = resolved
-            .links
-            .iter()
-            .map(|(link, _)| link)
-            .chain([&resolved.path]);
-        if steps.any(|it| layout.is_writable(it)) || layout.is_reserved(&resolved.path) {
+        if layout.is_changeable(&resolved) || layout.is_reserved(&resolved.path) {
             return None;
         }
         if layout

@@ -2,24 +2,35 @@
 //! blocked.
 
 use std::{
-    net::{TcpListener, UdpSocket},
-    sync::Arc,
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
-use chancery_admin::{Failure, caller::who_am_i};
-use chancery_client::Client;
-use chancery_proxy::{AgentStatus, BlockedHosts, Gate, Network, NetworkPlan};
+use chancery_admin::{Failure, Notes, caller::who_am_i};
+use chancery_client::{Client, api};
+use chancery_proxy::{AgentStatus, BlockedHosts, Network, NetworkPlan, SharedTraffic};
+use chancery_sandbox::Started;
 use chancery_workload::Agent;
 use tokio::{sync::watch, task::JoinSet, time::timeout};
 
 use crate::{
+    PublishedPort,
+    control::Listener,
     identity::UNKNOWN_KEY,
+    network_changes::{Ports, check_unused},
+    published_port::Bound,
+    run_record::RunDirectory,
     suspension::{MintProbe, is_final},
 };
 
 /// Leaves time to fail over from one silent node.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// Further blocked hosts appear only in the summary.
+const MAX_REPORTED_AT_ONCE: usize = 10;
 
 type CurrentAgent = watch::Receiver<Option<Arc<Agent>>>;
 
@@ -29,65 +40,124 @@ pub(crate) struct Egress {
     pub(crate) plan: NetworkPlan,
     network: Network,
     agent: CurrentAgent,
+    traffic: SharedTraffic,
+    published: Vec<Bound>,
     tasks: JoinSet<()>,
 }
 
 impl Egress {
-    pub(crate) fn new(network: Network, plan: NetworkPlan, agent: CurrentAgent) -> Self {
+    pub(crate) fn new(
+        network: Network,
+        plan: NetworkPlan,
+        agent: CurrentAgent,
+        traffic: SharedTraffic,
+    ) -> Self {
         Self {
             plan,
             network,
             agent,
+            traffic,
+            published: Vec::new(),
             tasks: JoinSet::new(),
         }
     }
 
-    /// Serves the sockets that were opened in the namespace.
-    pub(crate) fn serve(
-        &mut self,
-        listeners: Vec<TcpListener>,
-        dns: UdpSocket,
-    ) -> Result<(), Failure> {
-        self.tasks = self.network.serve(listeners, dns).map_err(|error| {
-            Failure::local(format_args!("cannot serve the program's network: {error}"))
-        })?;
-        self.tasks
-            .spawn(follow_status(self.network.gate(), self.agent.clone()));
+    fn outgoing_ports(&self) -> BTreeSet<u16> {
+        self.plan.ports.iter().copied().collect()
+    }
+
+    /// Opens ports on this machine. Call it before the program starts.
+    pub(crate) fn publish(&mut self, ports: &[PublishedPort]) -> Result<(), Failure> {
+        for &port in ports {
+            if self.published.iter().all(|it| it.port != port) {
+                let bound = check_unused(port, &self.outgoing_ports()).and_then(|()| port.bind());
+                self.published.push(bound.map_err(Failure::usage)?);
+            }
+        }
         Ok(())
     }
 
-    /// The network's section of the run's summary, if anything was blocked.
-    pub(crate) fn summary(&self) -> Option<String> {
-        blocked_section(&self.network.blocked())
+    /// Serves the sockets that were opened in the namespace, and the user's changes.
+    pub(crate) fn serve(
+        &mut self,
+        started: Started,
+        record: &RunDirectory,
+        notes: Notes,
+    ) -> Result<(), Failure> {
+        let failed =
+            |error| Failure::local(format_args!("cannot serve the program's network: {error}"));
+        let (run, reported) = (record.id(), AtomicUsize::new(0));
+        self.network.on_blocked(Box::new(move |host, option| {
+            if !is_link_local(host) && reported.fetch_add(1, Ordering::Relaxed) < MAX_REPORTED_AT_ONCE {
+                // A name lookup does not show the port.
+                let port = if option.ends_with(host) && !host.contains(':') { ", with :PORT for a port other than 80 and 443" } else { "" };
+                notes.note_always(&format!(
+                    "blocked {host}. To allow it, run `chancery agent update-run {run} {option}` in another terminal{port}"
+                ));
+            }
+        }));
+        self.tasks = self
+            .network
+            .serve(started.listeners, started.dns)
+            .map_err(failed)?;
+        self.tasks
+            .spawn(follow_status(self.network.clone(), self.agent.clone()));
+        let mut ports = Ports::new(self.network.clone(), started.sockets, self.outgoing_ports());
+        for bound in self.published.drain(..) {
+            notes.note(&bound.port.describe());
+            ports.publish(bound);
+        }
+        self.tasks
+            .spawn(ports.serve(Listener::bind(record).map_err(failed)?));
+        Ok(())
+    }
+
+    /// The network's sections of the run's summary.
+    pub(crate) fn summary(&self) -> impl Iterator<Item = String> + use<> {
+        let searches = match self.traffic.lock().searches {
+            0 => None,
+            count => Some(format!(
+                "The provider's live web search was enabled in {count} model call{}. It can send out what the agent has read",
+                if count == 1 { "" } else { "s" }
+            )),
+        };
+        searches
+            .into_iter()
+            .chain(blocked_section(&self.network.blocked()))
     }
 }
 
-async fn follow_status(gate: Arc<Gate>, agent: CurrentAgent) {
+async fn follow_status(network: Network, agent: CurrentAgent) {
     let (mut probe, mut previous) = (MintProbe::default(), None);
     loop {
-        let asked = gate.next_check(previous).await;
+        let asked = network.next_check(previous).await;
         previous = Some(asked);
         let current = agent.borrow().clone();
         if let Some(current) = current
-            && let Ok(Some(status)) =
+            && let Ok(Some((status, grants))) =
                 timeout(CHECK_TIMEOUT, status(&current.client, &mut probe)).await
         {
-            gate.update(status, asked);
+            network.confirm(status, grants, asked);
         }
     }
 }
 
-/// `None` if the cluster gives no definite answer.
-async fn status(client: &Client, probe: &mut MintProbe) -> Option<AgentStatus> {
+/// The agent's status and grants. `None` if the cluster gives no definite answer.
+async fn status(client: &Client, probe: &mut MintProbe) -> Option<(AgentStatus, Vec<api::Grant>)> {
     let checked = match who_am_i(client).await {
-        Ok(who) => probe.check(client, &who).await,
+        Ok(who) => probe.check(client, &who).await.map(|()| who.grants),
         Err(error) => Err(error.into()),
     };
     match checked {
-        Ok(()) => Some(AgentStatus::Active),
+        Ok(grants) => Some((AgentStatus::Active, grants)),
         Err(failure) => is_final(&failure, failure.reason == UNKNOWN_KEY)
-            .then_some(AgentStatus::Stopped(failure.message)),
+            .then_some((AgentStatus::Stopped(failure.message), Vec::new())),
     }
+}
+
+/// Cloud SDKs look there for the machine's own credentials, so users should not allow it in passing.
+fn is_link_local(host: &str) -> bool {
+    host.starts_with("169.254.")
 }
 
 fn blocked_section(blocked: &BlockedHosts) -> Option<String> {
@@ -97,7 +167,12 @@ fn blocked_section(blocked: &BlockedHosts) -> Option<String> {
         blocked
             .hosts
             .iter()
-            .map(|(host, option)| format!("  {host:width$}  {option}")),
+            .map(|(host, option)| match is_link_local(host) {
+                true => format!(
+                    "  {host:width$}  {option}  (this may expose the machine's cloud credentials)"
+                ),
+                false => format!("  {host:width$}  {option}"),
+            }),
     );
     lines.extend(blocked.is_truncated.then(|| "  and more".to_owned()));
     lines.push("Add :PORT to a host for a port other than 80 and 443".to_owned());

@@ -3,7 +3,7 @@
 use std::{
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, LazyLock},
     time::Duration,
 };
 
@@ -57,9 +57,9 @@ impl InstanceDir {
     }
 
     fn temporary(parent: &Path) -> Result<Self, Failure> {
-        let mut random = [0; 8];
+        let mut random = [0; 4];
         getrandom::fill(&mut random).map_err(Failure::local)?;
-        let name = format!("chancery-agent-{}", hex::encode(random));
+        let name = format!("{}{}", temporary_prefix(run_id()?), hex::encode(random));
         Self::create(&parent.join(name), true)
     }
 
@@ -78,6 +78,27 @@ impl InstanceDir {
     pub fn temporary_path(&self) -> Option<&Path> {
         self.is_temporary.then_some(&self.path)
     }
+}
+
+/// The random ID of this process's run.
+pub(crate) fn run_id() -> Result<&'static str, Failure> {
+    static ID: LazyLock<Result<String, getrandom::Error>> =
+        LazyLock::new(|| Ok(format!("{:08x}", getrandom::u32()?)));
+    ID.as_deref().map_err(Failure::local)
+}
+
+/// How the names of a run's temporary directories begin.
+pub(crate) fn temporary_prefix(run: &str) -> String {
+    format!("chancery-agent-{run}")
+}
+
+/// The directories in which this process may create temporary ones.
+pub(crate) fn temporary_parents() -> Vec<PathBuf> {
+    let temporary = std::path::absolute(std::env::temp_dir()).ok();
+    temporary
+        .into_iter()
+        .chain(own_runtime_directory())
+        .collect()
 }
 
 /// `XDG_RUNTIME_DIR`, unless it belongs to another user: `su` and `runuser` keep the variable.
@@ -206,7 +227,7 @@ impl Instance {
 }
 
 /// Opens a lock file without truncating it, in case the user has a file of that name.
-fn open_lock_file(path: &Path) -> std::io::Result<std::fs::File> {
+pub(crate) fn open_lock_file(path: &Path) -> std::io::Result<std::fs::File> {
     std::fs::File::options()
         .create(true)
         .append(true)

@@ -12,26 +12,34 @@ use chancery_admin::{
     profile::{IDENTITY_FILE, ROOT_FILE},
 };
 use chancery_client::{CLIENT_FILE, PlatformAccess};
-use chancery_files::managed::{create_private_directory, write_new_public};
+use chancery_credential::JOIN_TOKEN_PREFIX;
+use chancery_files::managed::create_private_directory;
 use chancery_proxy::HostPattern;
 use chancery_sandbox::Plan;
 
-use crate::{EnrolmentOptions, InstanceDir, program::Launcher};
+use crate::{
+    EnrolmentOptions, InstanceDir, PublishedPort,
+    program::Launcher,
+    run_record::{runs_directory, state_directory},
+    svid::SVID_KEY_FILE,
+};
 
 /// The variables that every program inherits: the user, the locale, the terminal and toolchains.
 const INHERITED: &str = "HOME LOGNAME PATH PWD SHELL USER \
     LANG LANGUAGE LC_* TZ \
-    CI CLICOLOR* COLORFGBG COLORTERM COLUMNS EDITOR FORCE_COLOR LINES NO_COLOR PAGER TERM \
-    TERM_PROGRAM* VISUAL \
-    GIT_AUTHOR_* GIT_COMMITTER_* \
+    CI CLICOLOR* COLORFGBG COLORTERM COLUMNS EDITOR FORCE_COLOR INFOPATH LESS LESSCHARSET LINES LOCPATH \
+    LS_COLORS MANPAGER MANPATH NO_COLOR PAGER TERM TERMINFO TERMINFO_DIRS TERM_PROGRAM* VISUAL VTE_VERSION \
+    EMAIL GIT_AUTHOR_* GIT_COMMITTER_* GIT_EDITOR GIT_LFS_SKIP_SMUDGE GIT_PAGER GIT_SEQUENCE_EDITOR \
+    CC CFLAGS CPPFLAGS CXX CXXFLAGS LDFLAGS NODE_PATH PKG_CONFIG_PATH RUSTFLAGS SOURCE_DATE_EPOCH \
     CONDA_PREFIX GOROOT JAVA_HOME LD_LIBRARY_PATH NVM_DIR PYENV_ROOT PYENV_VERSION PYTHONPATH \
     PYTHONUNBUFFERED RUSTUP_HOME RUSTUP_TOOLCHAIN VIRTUAL_ENV VOLTA_HOME";
 
 /// The entries that mark a profile, a key pair, a CA, a node and a gateway.
-const SECRET_DIRECTORIES: [&[&str]; 8] = [
+const SECRET_DIRECTORIES: [&[&str]; 9] = [
     &[CLIENT_FILE, ROOT_FILE],
     &[IDENTITY_FILE],
     &["login.key"],
+    &["login.json", ROOT_FILE],
     &["root.key", ROOT_FILE],
     &["workload-root.key"],
     &["peer.key", "server.key"],
@@ -39,8 +47,21 @@ const SECRET_DIRECTORIES: [&[&str]; 8] = [
     // The directory of `chancery dev` or `chancery start`.
     &["ca", "node", "profile"],
 ];
-/// The start of an enrolment secret in its file.
-const ENROLMENT_SECRET: &str = "\nsecret = \"chancery-enrolment-";
+/// How an enrolment secret, a join token, a backup key and a sealing key begin.
+const SECRET_PREFIXES: [&str; 4] = [
+    "chancery-enrolment-",
+    JOIN_TOKEN_PREFIX,
+    "AGE-SECRET-KEY-",
+    "CHANCERY-SECRET-SEALING-KEY-",
+];
+/// The key files that can be outside the directories above.
+const SECRET_NAMES: [&str; 5] = [
+    "checkpoint.key",
+    "issuing-ca.key",
+    "peer.key",
+    "root.key",
+    SVID_KEY_FILE,
+];
 
 /// What an isolated program may use besides its grants and the working directory.
 #[derive(Clone, Default)]
@@ -49,9 +70,13 @@ pub struct IsolationOptions {
     pub writable: Vec<PathBuf>,
     /// Paths to hide even inside a shared directory.
     pub hidden: Vec<PathBuf>,
+    /// Further such paths, which may be patterns. Each comes with the text that the user wrote, in
+    /// which a leading `!` makes it an exception.
+    pub hidden_patterns: Vec<(String, PathBuf)>,
     /// Names of variables to inherit. A final `*` matches any ending.
     pub variables: Vec<String>,
     pub hosts: Vec<HostPattern>,
+    pub published: Vec<PublishedPort>,
 }
 
 impl IsolationOptions {
@@ -88,14 +113,14 @@ impl IsolationOptions {
         let absolute = |paths: &[PathBuf]| -> Vec<PathBuf> {
             paths.iter().map(|it| directory.join(it)).collect()
         };
-        let home = env::home_dir()
+        let (home, state) = (env::home_dir()
             .filter(|it| is_below_root(it))
-            .ok_or_else(|| {
-                Failure::usage("isolation needs a home directory")
-                    .next("set HOME to a directory that you own")
-            })?;
-        let state = directory_in("XDG_STATE_HOME").unwrap_or_else(|| home.join(".local/state"));
-        let homes = state.join("chancery/homes");
+            .zip(state_directory()))
+        .ok_or_else(|| {
+            Failure::usage("isolation needs a home directory")
+                .next("set HOME to a directory that you own")
+        })?;
+        let homes = state.join("homes");
         // A SPIFFE ID has no `+`.
         let private = homes.join(
             principal
@@ -108,7 +133,6 @@ impl IsolationOptions {
                 Failure::local(error)
                     .next("set XDG_STATE_HOME to a directory that you can write to")
             })?;
-            copy_git_identity(&private);
         }
         let temporary = ["TMPDIR", "XDG_RUNTIME_DIR"]
             .into_iter()
@@ -124,18 +148,25 @@ impl IsolationOptions {
             // Other runs keep their keys there.
             temporary: temporary.filter(|it| it.is_dir()).collect(),
             hidden: absolute(
-                &[self.hidden.clone(), enrolment_files(enrolment), vec![homes]].concat(),
+                &[
+                    self.hidden.clone(),
+                    enrolment_files(enrolment),
+                    vec![homes],
+                    Vec::from_iter(runs_directory()),
+                ]
+                .concat(),
+            ),
+            hidden_patterns: Vec::from_iter(
+                self.hidden_patterns
+                    .iter()
+                    .map(|(text, it)| (text.clone(), directory.join(it))),
             ),
             secret_directories: secret_directories.collect(),
-            secret_texts: vec![ENROLMENT_SECRET.to_owned()],
+            secret_prefixes: SECRET_PREFIXES.map(str::to_owned).to_vec(),
+            secret_names: SECRET_NAMES.map(str::to_owned).to_vec(),
+            git_variables: git_variables(),
             ..Plan::default()
         };
-        for missing in self.hidden.iter().filter(|it| !it.exists()) {
-            notes.note_always(&format!(
-                "warning: `{}` does not exist, so it is not hidden",
-                missing.display()
-            ));
-        }
         if let Some(top) = unshared_repository(&plan).filter(|it| !home.starts_with(it)) {
             notes.note(&format!(
                 "the program sees only this part of the git repository. To let it use git, pass --allow-write {}",
@@ -191,29 +222,13 @@ fn unshared_repository(plan: &Plan) -> Option<&Path> {
     (top != plan.directory && !is_named).then_some(top)
 }
 
-/// Lets `git commit` work in a new home. The rest of the user's configuration may hold credentials.
-fn copy_git_identity(home: &Path) {
-    // `PATH` may lead into a directory that an agent can write to.
-    let listed = Command::new("git")
-        .args([
-            "config",
-            "--global",
-            "--includes",
-            "--get-regexp",
-            r"^user\.(name|email)$",
-        ])
-        .env("PATH", "/usr/local/bin:/usr/bin:/bin")
-        .output();
-    let listed = listed.map(|it| it.stdout).unwrap_or_default();
-    let mut file = "[user]\n".to_owned();
-    for line in String::from_utf8_lossy(&listed).lines() {
-        if let Some((key, value)) = line.strip_prefix("user.").and_then(|it| it.split_once(' ')) {
-            let value = value.replace('\\', r"\\").replace('"', "\\\"");
-            file.push_str(&format!("\t{key} = \"{value}\"\n"));
-        }
-    }
-    // Without the file, git says what to set.
-    let _ = write_new_public(&home.join(".gitconfig"), file.as_bytes());
+/// The variables that choose git's configuration. The program does not inherit them.
+fn git_variables() -> Vec<(String, String)> {
+    let variables = env::vars_os()
+        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    variables
+        .filter(|(name, _)| name == "XDG_CONFIG_HOME" || name.starts_with("GIT_CONFIG_"))
+        .collect()
 }
 
 /// Finds out whether isolation works on this machine, by running this binary in a sandbox.
@@ -230,7 +245,7 @@ pub fn check_isolation() -> Result<(), Failure> {
         ports: vec![443],
         ..Plan::default()
     });
-    drop(sandbox);
+    let started = started.and_then(move |_| sandbox.release(|_| {}));
     let status = helper.wait().map_err(Failure::local)?;
     started.map_err(cannot_isolate)?;
     match status.success() {

@@ -2,12 +2,14 @@
 //!
 //! [`run()`] enrols an instance of an agent, starts a program, and renews the program's tokens and
 //! certificate until it exits. The supervisor re-executes the current binary as `agent helper …`,
-//! which must dispatch to [`program::exec`], [`program::run_watchdog`] and [`program::raise`].
+//! which must dispatch to [`program::exec`], [`program::run_watchdog`], [`program::raise`] and
+//! [`finish_journal`].
 
 #![forbid(unsafe_code)]
 
 mod certificate_files;
 mod command_line;
+mod control;
 mod daemons;
 mod egress;
 pub mod enrolment;
@@ -15,11 +17,15 @@ mod identity;
 mod instance_dir;
 mod isolation;
 mod last_run;
+mod network_changes;
 pub mod program;
 mod proxy;
+mod published_port;
+mod recovery;
 mod renewer;
 mod replaced_keys;
 mod run;
+mod run_record;
 mod session;
 mod summary;
 mod suspension;
@@ -31,9 +37,12 @@ mod token_use;
 pub use chancery_proxy::HostPattern;
 
 pub use self::{
+    control::{IsolatedRun, NetworkStatus, RunChange, isolated_runs},
     identity::{EnrolmentOptions, describe},
     instance_dir::{Instance, InstanceDir},
     isolation::{IsolationOptions, check_isolation},
+    published_port::PublishedPort,
+    recovery::{finish_journal, recover_killed_runs},
     run::{RunError, RunOptions, as_instance, run},
     session::InstanceSession,
 };

@@ -135,8 +135,14 @@ impl CredentialRenewer {
 
     /// The program's network, if the run is isolated.
     pub(crate) fn egress(&self) -> Option<Egress> {
-        let (network, plan) = self.proxy.as_ref()?.network()?;
-        Some(Egress::new(network, plan, self.agent.subscribe()))
+        let proxy = self.proxy.as_ref()?;
+        let (network, plan) = proxy.network()?;
+        Some(Egress::new(
+            network,
+            plan,
+            self.agent.subscribe(),
+            proxy.traffic(),
+        ))
     }
 
     /// The path of the workload socket.

@@ -14,7 +14,7 @@ use std::{
 
 use chancery_admin::{Failure, Kind, Notes, Silent};
 use chancery_client::{Client, RUN_VARIABLE};
-use chancery_sandbox::{Plan, Sandbox};
+use chancery_sandbox::{Plan, Running};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -24,8 +24,10 @@ use crate::{
     isolation::cannot_isolate,
     last_run,
     program::{Launcher, Program, Signals, endpoint_url},
+    recovery::recover_killed_runs,
     renewer::CredentialRenewer,
     replaced_keys,
+    run_record::{RunDirectory, RunRecord},
     summary::Summary,
     terminal::SharedTerminal,
 };
@@ -90,6 +92,26 @@ impl From<RunError> for Failure {
 /// Runs a program as an instance of an agent, and returns its exit status. Call it on the main
 /// thread: it handles this process's signals and reaps all of its children.
 pub async fn run(options: &RunOptions, notes: Notes) -> Result<ExitStatus, RunError> {
+    recover_killed_runs(notes).await;
+    // A run without isolation works even if it has nowhere to write.
+    let record = match RunRecord::create(options) {
+        Err(failure) if options.isolation.is_some() => return Err(failure.into()),
+        record => record.ok(),
+    };
+    let ended = run_recorded(options, record.as_ref().map(|it| &it.directory), notes).await;
+    // The sandbox may have been killed alone.
+    let has_journal = record.is_some_and(|it| it.directory.journal().exists());
+    if has_journal {
+        recover_killed_runs(notes).await;
+    }
+    ended
+}
+
+async fn run_recorded(
+    options: &RunOptions,
+    record: Option<&RunDirectory>,
+    notes: Notes,
+) -> Result<ExitStatus, RunError> {
     let signals = Signals::listen()?;
     let home = InstanceDir::of(options.dir.as_deref())?;
     home.check_not_owned()?;
@@ -99,7 +121,7 @@ pub async fn run(options: &RunOptions, notes: Notes) -> Result<ExitStatus, RunEr
         .transpose()?;
     let instance = Instance::in_home(&home.path, options.exclusive)?;
     let number = Arc::new(AtomicU64::new(0));
-    let ended = run_in(options, &home, &instance, &number, signals, notes).await;
+    let ended = run_in(options, record, &home, &instance, &number, signals, notes).await;
     if home.is_temporary {
         remove_instance(&instance, number.load(Ordering::Relaxed)).await;
     }
@@ -110,6 +132,7 @@ pub async fn run(options: &RunOptions, notes: Notes) -> Result<ExitStatus, RunEr
 /// Enrols, runs the program, and returns its exit status.
 async fn run_in(
     options: &RunOptions,
+    record: Option<&RunDirectory>,
     home: &InstanceDir,
     instance: &Instance,
     number: &Arc<AtomicU64>,
@@ -135,7 +158,10 @@ async fn run_in(
     }
     let summary = options.summary.then(|| Summary::begin(options, &prepared));
     let token_use = prepared.tokens.usage.clone();
-    let (mut program, isolated) = start(options, home, instance, &prepared, signals, notes).await?;
+    let (mut program, isolated) = start(
+        options, record, home, instance, &prepared, signals, terminal,
+    )
+    .await?;
     let (notify, terminate) = oneshot::channel();
     let suspension = prepared
         .proxy
@@ -157,9 +183,7 @@ async fn run_in(
     let _ = renewing.await;
     let mut sections = Vec::new();
     if let Some((sandbox, egress)) = isolated {
-        for warning in sandbox.finish() {
-            notes.note_always(&format!("warning: {warning}"));
-        }
+        sandbox.finish();
         sections.extend(egress.summary());
     }
     let _ = tokio::time::timeout(TOKEN_USE_TIMEOUT, token_use.report()).await;
@@ -186,12 +210,13 @@ async fn run_in(
 /// Starts the program. If it is isolated, also returns its sandbox and its network.
 async fn start(
     options: &RunOptions,
+    record: Option<&RunDirectory>,
     home: &InstanceDir,
     instance: &Instance,
     renewer: &CredentialRenewer,
     signals: Signals,
     notes: Notes,
-) -> Result<(Program, Option<(Sandbox, Egress)>), Failure> {
+) -> Result<(Program, Option<(Running, Egress)>), Failure> {
     let directories = [home, renewer.socket_directory()];
     let temporary: Vec<_> = directories
         .into_iter()
@@ -203,14 +228,20 @@ async fn start(
         replaced_keys::conceal(&command);
         return Ok((Program::start(command, signals, &temporary).await?, None));
     };
-    let mut egress = renewer
-        .egress()
+    let (mut egress, record) = (renewer.egress().zip(record))
         .ok_or_else(|| Failure::local("isolation needs the proxy"))?;
+    egress.publish(&isolation.published)?;
     let plan = Plan {
         credentials: directories.map(|it| it.path.clone()).to_vec(),
         replaced: egress.plan.replaced.clone(),
         ports: egress.plan.ports.clone(),
         addresses: egress.plan.addresses.clone(),
+        git_hosts: egress.plan.git_hosts.clone(),
+        journal: Some(record.journal()),
+        other_journals: RunDirectory::all()
+            .iter()
+            .map(RunDirectory::journal)
+            .collect(),
         ..isolation.plan(&renewer.principal(), &options.enrolment, notes)?
     };
     let (mut command, sandbox) = launcher.isolated(&options.command)?;
@@ -218,12 +249,13 @@ async fn start(
     let command = with_credentials(command, instance, renewer);
     let mut program = Program::start(command, signals, &temporary).await?;
     let started = sandbox.start(&plan).map_err(cannot_isolate)?;
-    for warning in &started.warnings {
-        notes.note_always(&format!("warning: {warning}"));
+    for message in &started.messages {
+        notes.note_always(message);
     }
     program.redirect_signals(started.program);
-    egress.serve(started.listeners, started.dns)?;
-    Ok((program, Some((sandbox, egress))))
+    egress.serve(started, record, notes)?;
+    let running = sandbox.release(move |it| notes.note_always(&format!("warning: {it}")));
+    Ok((program, Some((running.map_err(cannot_isolate)?, egress))))
 }
 
 /// Runs `task` as an instance of an agent. Without `directory`, the instance is removed afterwards.

@@ -30,6 +30,11 @@ pub enum HelperCommand {
         #[arg(last = true)]
         temporary: Vec<PathBuf>,
     },
+    /// Check the git repositories of a run that was killed
+    Recover {
+        /// Journal of the run
+        journal: PathBuf,
+    },
     /// Terminate by a signal
     Raise {
         /// Number of the signal
@@ -47,6 +52,7 @@ impl HelperCommand {
                 command,
             } => exec(*parent, *open_files, *sandbox, command),
             Self::Watchdog { temporary } => run_watchdog(temporary).await,
+            Self::Recover { journal } => chancery_supervisor::finish_journal(journal),
             Self::Raise { signal } => raise(*signal),
         }
     }

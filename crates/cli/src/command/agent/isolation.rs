@@ -9,8 +9,8 @@ use std::{
 
 use chancery_admin::{Failure, Notes};
 use chancery_files::durable;
-use chancery_supervisor::{HostPattern, IsolationOptions};
-use clap::Args;
+use chancery_supervisor::{HostPattern, IsolationOptions, PublishedPort};
+use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
 
 /// The isolation options.
@@ -21,16 +21,34 @@ pub struct IsolationArgs {
     ///
     /// The working directory is writable, the system is read-only, and the agent has its own home
     /// directory. Your profiles, your other credentials and most environment variables are hidden.
-    /// Blocked hosts are listed when the program exits. The agent's saved options apply too.
+    /// Blocked hosts are reported, and `chancery agent update-run` can allow them. The agent's saved options apply too.
     #[arg(long, conflicts_with = "no_proxy")]
     pub(super) isolate: bool,
     #[command(flatten)]
     access: Access,
-    /// Save these options for the agent's later runs with --isolate, replacing its saved options
+    /// Port of the program's server to open at localhost, as PORT or OUTSIDE:INSIDE; repeat for more
+    ///
+    /// This option is not saved, because two runs cannot publish the same port.
+    #[arg(long, value_name = "PORT", value_delimiter = ',', requires = "isolate")]
+    publish: Vec<PublishedPort>,
+    /// Save these options for the agent's later runs with --isolate
     ///
     /// The file is in `~/.config/chancery/isolation`, which no isolated program can read or change.
-    #[arg(long, requires = "isolate", requires = "agent")]
-    save_isolation: bool,
+    #[arg(long, value_name = "HOW", value_enum, num_args = 0..=1, require_equals = true)]
+    #[arg(
+        default_missing_value = "replace",
+        requires = "isolate",
+        requires = "agent"
+    )]
+    save_isolation: Option<Saving>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Saving {
+    /// Replace the saved options (the default)
+    Replace,
+    /// Add to the saved options
+    Add,
 }
 
 /// The options that can be saved. The file's keys are the options' names.
@@ -56,7 +74,10 @@ struct Access {
     /// Environment variable that the program inherits, as `NAME` or `PREFIX*`; repeat for more
     #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "isolate")]
     allow_env: Vec<String>,
-    /// File or directory to hide from the program, such as `.env`; repeat for more
+    /// File, directory or pattern to hide from the program, such as `.env*`; repeat for more
+    ///
+    /// Patterns are matched when the run starts. `**/.env` matches in every subdirectory, and
+    /// `!.env.example` makes an exception.
     #[arg(long, value_name = "PATH", requires = "isolate")]
     hide: Vec<PathBuf>,
 }
@@ -79,34 +100,48 @@ impl IsolationArgs {
             }
             return Ok(None);
         }
-        let mut options = IsolationOptions::default();
+        let mut options = IsolationOptions {
+            published: self.publish.clone(),
+            ..IsolationOptions::default()
+        };
         // It must exist to be hidden. Otherwise a program that can write to a parent could create it.
         options
             .hidden
             .extend(directory.filter(|it| durable::create_private_directory(it).is_ok()));
         self.access.add_to(&mut options)?;
-        match (file, self.save_isolation) {
-            (Some(file), true) => {
-                self.access.clone().save(&file)?;
-                notes.note(&format!(
-                    "Saved the isolation options in `{}`.",
-                    file.display()
-                ));
-            }
-            (Some(file), false) => Access::load(&file)
-                .and_then(|it| it.add_to(&mut options))
-                .map_err(|failure| {
-                    Failure::usage(format_args!("`{}`: {}", file.display(), failure.message))
-                        .next("correct the file, or replace it with --save-isolation")
-                })?,
-            (None, true) => {
+        let Some(file) = file else {
+            if self.save_isolation.is_some() {
                 return Err(Failure::usage("there is no directory for saved options")
                     .next("set HOME or XDG_CONFIG_HOME"));
             }
-            (None, false) if agent.is_none() => {
-                notes.note("saved isolation options apply only if you name the agent")
+            if agent.is_none() {
+                notes.note("saved isolation options apply only if you name the agent");
             }
-            (None, false) => {}
+            return Ok(Some(options));
+        };
+        let mut saved = Access::default();
+        if self.save_isolation != Some(Saving::Replace) {
+            let loaded = Access::load(&file).and_then(|it| it.add_to(&mut options).map(|()| it));
+            saved = loaded.map_err(|failure| {
+                Failure::usage(format_args!("`{}`: {}", file.display(), failure.message))
+                    .next("correct the file, or replace it with --save-isolation")
+            })?;
+        }
+        if self.save_isolation.is_some() {
+            saved.extend(&self.access)?;
+            let mut dropped = Access::load(&file).unwrap_or_default().hide;
+            dropped.retain(|it| !saved.hide.contains(it));
+            for path in dropped {
+                notes.note_always(&format!(
+                    "warning: `{}` is no longer hidden, because the saved options were replaced. To add to them, use --save-isolation=add",
+                    path.display()
+                ));
+            }
+            saved.save(&file)?;
+            notes.note(&format!(
+                "Saved the isolation options in `{}`.",
+                file.display()
+            ));
         }
         Ok(Some(options))
     }
@@ -135,18 +170,45 @@ impl Access {
                 .iter()
                 .map(|it| HostPattern::loopback(it.get())),
         );
-        options.readable.extend_from_slice(&self.allow_read);
-        options.writable.extend_from_slice(&self.allow_write);
-        options.hidden.extend_from_slice(&self.hide);
+        options
+            .readable
+            .extend(self.allow_read.iter().map(|it| expanded(it)));
+        options
+            .writable
+            .extend(self.allow_write.iter().map(|it| expanded(it)));
+        let hidden = self.hide.iter().map(|it| {
+            let text = it.to_string_lossy().into_owned();
+            let pattern = expanded(text.strip_prefix('!').map_or(it, Path::new));
+            (text, pattern)
+        });
+        options.hidden_patterns.extend(hidden);
         options.variables.extend_from_slice(&self.allow_env);
         Ok(())
     }
 
     /// A relative hidden path stays relative, so that it applies in every project.
-    fn save(mut self, file: &Path) -> Result<(), Failure> {
-        for path in self.allow_read.iter_mut().chain(&mut self.allow_write) {
-            *path = real_path(path)?;
+    fn extend(&mut self, given: &Self) -> Result<(), Failure> {
+        fn add<T: Clone + PartialEq>(list: &mut Vec<T>, items: &[T]) {
+            for item in items {
+                list.extend((!list.contains(item)).then(|| item.clone()));
+            }
         }
+        let real = |paths: &[PathBuf]| {
+            paths
+                .iter()
+                .map(|it| real_path(it))
+                .collect::<Result<Vec<_>, _>>()
+        };
+        add(&mut self.allow_host, &given.allow_host);
+        add(&mut self.allow_port, &given.allow_port);
+        add(&mut self.allow_read, &real(&given.allow_read)?);
+        add(&mut self.allow_write, &real(&given.allow_write)?);
+        add(&mut self.allow_env, &given.allow_env);
+        add(&mut self.hide, &given.hide);
+        Ok(())
+    }
+
+    fn save(&self, file: &Path) -> Result<(), Failure> {
         let text = toml::to_string(&self).map_err(Failure::local)?;
         let staged = file.with_extension(format!("{}.new", std::process::id()));
         durable::replace(file, &staged, 0o600, |it| it.write_all(text.as_bytes()))
@@ -161,24 +223,32 @@ impl Access {
             return Ok(Self::default());
         }
         let text = fs::read_to_string(file).map_err(Failure::local)?;
-        let mut saved: Self =
-            toml::from_str(&text).map_err(|error| Failure::usage(error.message()))?;
+        let saved: Self = toml::from_str(&text).map_err(|error| Failure::usage(error.message()))?;
         // An earlier run may have replaced a path with a link to something that it cannot see.
         for path in saved.allow_read.iter().chain(&saved.allow_write) {
-            if real_path(path)? != *path {
+            if real_path(path)? != expanded(path) {
                 return Err(Failure::usage(format_args!(
                     "`{}` is relative or contains a symbolic link",
                     path.display()
                 )));
             }
         }
-        saved.hide.retain(|it| it.exists());
         Ok(saved)
     }
 }
 
+/// Replaces a leading `~`, which no shell has expanded in a file or between quotes.
+fn expanded(path: &Path) -> PathBuf {
+    let home = || std::env::home_dir()?.canonicalize().ok();
+    let below = path.strip_prefix("~").ok();
+    below
+        .and_then(|it| Some(home()?.join(it)))
+        .unwrap_or_else(|| path.to_owned())
+}
+
 fn real_path(path: &Path) -> Result<PathBuf, Failure> {
-    path.canonicalize()
+    expanded(path)
+        .canonicalize()
         .map_err(|error| Failure::usage(format_args!("`{}`: {error}", path.display())))
 }
 
@@ -194,7 +264,7 @@ fn saved_directory() -> Option<PathBuf> {
 }
 
 /// The same for an agent's name and its SPIFFE ID, in which `+` cannot occur.
-fn file_name(agent: &str) -> String {
+pub(super) fn file_name(agent: &str) -> String {
     let in_id = agent
         .strip_prefix("spiffe://")
         .and_then(|it| it.split_once('/'));

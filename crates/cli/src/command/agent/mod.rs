@@ -11,6 +11,7 @@ mod public_key;
 pub(crate) mod read;
 pub(crate) mod registration;
 pub(crate) mod run;
+mod running;
 mod single_call;
 
 use chancery_admin::Failure;
@@ -106,6 +107,12 @@ pub enum AgentCommand {
     /// This command forwards signals to the program, and exits as the program does. If this command
     /// is killed, the program is killed too.
     Run(run::RunArgs),
+    /// List your isolated runs on this machine, with their allowed and blocked hosts
+    Runs,
+    /// Allow a host or publish a port while an isolated run is in progress
+    ///
+    /// The change lasts until the run ends. The program cannot make it itself.
+    UpdateRun(running::UpdateArgs),
     /// Suspend an agent (the same as `chancery stop`)
     #[command(visible_alias = "stop")]
     Suspend(stop_agent::StopArgs),
@@ -134,6 +141,8 @@ impl AgentCommand {
             Self::EndInstance(args) => instance::end(args, output).await,
             Self::Instances(args) => instance::list(args, output).await,
             Self::Run(args) => run::run(args, output).await,
+            Self::Runs => running::list(output).await,
+            Self::UpdateRun(args) => running::update(args, output).await,
             Self::Suspend(args) => stop_agent::run(args, output).await,
             Self::Resume(args) => verb::resume_agent(args, output).await,
             Self::Remove(args) => change::remove(args, output).await,

@@ -9,6 +9,7 @@ mod exporters;
 mod finding;
 mod gateways;
 mod members;
+mod provider_operations;
 mod providers;
 mod quorum;
 mod slow_disks;
@@ -73,6 +74,7 @@ const COLUMNS: [Column; 4] = [
 ];
 
 pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
+    chancery_supervisor::recover_killed_runs(output.notes()).await;
     if args.isolation {
         check_isolation().map_err(|failure| Failure {
             kind: Kind::NeedsAttention,
@@ -118,6 +120,9 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
         findings.extend(exporters::check(reachable.into_iter()).await);
         findings.extend(gateways::check(client, args.published.as_ref()).await);
         findings.extend(clients::check(client, &nodes, output).await);
+        if let Some(note) = provider_operations::note(client).await {
+            output.note(&note);
+        }
     }
     findings.extend(others.iter().map(of_other_cluster));
     let cluster = quorum::Cluster::of(&nodes);

@@ -7,6 +7,7 @@
 use std::{
     io,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -51,7 +52,7 @@ impl State {
 
 /// Admits connections while the agent is active. Each of them holds a receiver of `state`.
 #[derive(Default)]
-pub struct Gate {
+pub(crate) struct Gate {
     state: watch::Sender<State>,
     wanted: Notify,
 }
@@ -59,7 +60,7 @@ pub struct Gate {
 impl Gate {
     /// Waits until the cluster should be asked again, after the check that began at `previous`.
     /// No check is due while no connection is open or waiting.
-    pub async fn next_check(&self, previous: Option<Instant>) -> Instant {
+    pub(super) async fn next_check(&self, previous: Option<Instant>) -> Instant {
         if let Some(previous) = previous {
             sleep_until(previous + CHECK_INTERVAL).await;
         }
@@ -70,7 +71,7 @@ impl Gate {
     }
 
     /// Applies the result of the check that began at `asked`.
-    pub fn update(&self, status: AgentStatus, asked: Instant) {
+    pub(super) fn update(&self, status: AgentStatus, asked: Instant) {
         self.state.send_modify(|state| {
             if status != AgentStatus::Active {
                 std::mem::take(&mut state.cut).cancel();
@@ -104,7 +105,7 @@ impl Gate {
         }
         Ok(Permit {
             state: self.state.subscribe(),
-            cut: state.cut.clone(),
+            cut: Arc::new(state.cut.child_token()),
             allows_local: true,
         })
     }
@@ -114,7 +115,8 @@ impl Gate {
 #[derive(Clone)]
 pub(crate) struct Permit {
     state: watch::Receiver<State>,
-    cut: CancellationToken,
+    /// Cancelling it resets the connection.
+    pub(super) cut: Arc<CancellationToken>,
     /// Whether the host may resolve to a loopback or link-local address.
     pub(crate) allows_local: bool,
 }
@@ -123,7 +125,7 @@ impl Permit {
     pub(crate) fn guard(self, stream: TcpStream) -> GatedStream {
         GatedStream {
             stream,
-            cut: Box::pin(self.cut.clone().cancelled_owned()),
+            cut: Box::pin(CancellationToken::clone(&self.cut).cancelled_owned()),
             renewal: None,
             permit: self,
         }

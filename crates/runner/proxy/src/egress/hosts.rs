@@ -91,15 +91,22 @@ impl HostPattern {
         self.has_host(target.host()) && self.ports().contains(&target.port())
     }
 
-    pub(super) fn ports(&self) -> &[u16] {
+    /// The ports that it allows.
+    #[must_use]
+    pub fn ports(&self) -> &[u16] {
         self.port
             .as_ref()
             .map_or(&WEB_PORTS[..], std::slice::from_ref)
     }
 
-    pub(super) fn address(&self) -> Option<Ipv4Addr> {
+    /// The address that the program's loopback interface needs for it, if any.
+    #[must_use]
+    pub fn address(&self) -> Option<Ipv4Addr> {
+        let is_remote = |it: &Ipv4Addr| {
+            !(it.is_loopback() || it.is_unspecified() || it.is_multicast() || it.is_broadcast())
+        };
         match &self.names {
-            Names::Exact(name) => name.parse().ok(),
+            Names::Exact(name) => name.parse().ok().filter(is_remote),
             _ => None,
         }
     }

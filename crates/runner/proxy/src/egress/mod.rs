@@ -11,13 +11,15 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr},
     path::PathBuf,
-    sync::Arc,
+    sync::{Arc, OnceLock, Weak},
 };
 
-use chancery_connection::{Authority, Refusal};
+use chancery_client::api;
+use chancery_connection::{ApiKind, Authority, Refusal};
 use http::StatusCode;
 use parking_lot::Mutex;
 use time::OffsetDateTime;
+use tokio_util::sync::CancellationToken;
 
 use self::{
     dns::{Addresses, Query},
@@ -52,6 +54,8 @@ pub struct NetworkPlan {
     pub addresses: Vec<IpAddr>,
     /// Each of the system's trust stores, and the file that replaces it.
     pub replaced: Vec<(PathBuf, PathBuf)>,
+    /// Each host at which git should use HTTP instead of SSH, and the beginning of its URLs.
+    pub git_hosts: Vec<(String, String)>,
 }
 
 /// The hosts that the program was refused.
@@ -63,13 +67,21 @@ pub struct BlockedHosts {
     pub is_truncated: bool,
 }
 
+/// Receives a host when it is first refused, and the option that allows it.
+pub type OnBlocked = Box<dyn Fn(&str, &str) + Send + Sync>;
+
 pub(crate) struct Policy {
-    /// The hosts that the run names, and the cluster's nodes.
-    named: Vec<HostPattern>,
+    /// The hosts that the user has named.
+    named: Mutex<Vec<HostPattern>>,
     nodes: Vec<Authority>,
+    /// The agent's grants as of the gate's last check.
+    confirmed: Mutex<Vec<api::Grant>>,
+    /// The connections that may still be open.
+    open: Mutex<Vec<(Authority, Weak<CancellationToken>)>>,
     addresses: Mutex<Addresses>,
     blocked: Mutex<BlockedHosts>,
-    gate: Arc<Gate>,
+    on_blocked: OnceLock<OnBlocked>,
+    gate: Gate,
     plan: NetworkPlan,
     pub(crate) proxy_port: u16,
 }
@@ -82,32 +94,28 @@ impl Policy {
             .cloned()
             .chain(nodes.iter().map(HostPattern::exact))
             .collect();
-        // This includes grants that begin later, because no port can be opened during the run.
+        // This includes grants that begin later, because only the user opens a port during the run.
         let services = table
             .grants()
             .iter()
             .filter_map(|it| HostPattern::of_audience(&it.audience));
-        let all: Vec<_> = services
-            .chain(upstreams(table))
-            .chain(named.clone())
-            .collect();
+        let all: Vec<_> = services.chain(upstreams(table)).chain(named).collect();
         let ports = all.iter().flat_map(HostPattern::ports).copied();
         let mut ports: BTreeSet<_> = ports.chain(WEB_PORTS).chain([SSH_PORT]).collect();
         let proxy_port = (PROXY_PORT..u16::MAX)
             .find(|it| !ports.contains(it))
             .unwrap_or(PROXY_PORT);
         ports.insert(proxy_port);
-        let addresses: BTreeSet<_> = (all.iter().filter_map(HostPattern::address))
-            .filter(|it| {
-                !(it.is_loopback() || it.is_unspecified() || it.is_multicast() || it.is_broadcast())
-            })
-            .collect();
+        let addresses: BTreeSet<_> = all.iter().filter_map(HostPattern::address).collect();
         Self {
-            named,
+            named: Mutex::new(hosts.to_vec()),
             nodes,
+            confirmed: Mutex::default(),
+            open: Mutex::default(),
+            on_blocked: OnceLock::new(),
             addresses: Mutex::default(),
             blocked: Mutex::default(),
-            gate: Arc::default(),
+            gate: Gate::default(),
             plan: NetworkPlan {
                 ports: ports.into_iter().collect(),
                 addresses: addresses
@@ -116,20 +124,45 @@ impl Policy {
                     .map(IpAddr::V4)
                     .collect(),
                 replaced: Vec::new(),
+                git_hosts: git_hosts(hosts, table),
             },
             proxy_port,
         }
     }
 
-    /// The hosts that the program reaches without a gateway.
-    fn direct<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = HostPattern> + 'a {
+    /// The hosts that the program reaches without a gateway, given these grants.
+    fn direct(&self, grants: &[api::Grant]) -> Vec<HostPattern> {
         let now = OffsetDateTime::now_utc().unix_timestamp().unsigned_abs();
-        let valid = table
-            .grants()
+        let valid = grants
             .iter()
-            .filter(move |it| it.from <= now && (it.until == 0 || now < it.until));
-        let services = valid.filter_map(|it| HostPattern::of_audience(&it.audience));
-        self.named.iter().cloned().chain(services)
+            .filter(|it| it.from <= now && (it.until == 0 || now < it.until));
+        let mut hosts = self.named.lock().clone();
+        hosts.extend(self.nodes.iter().map(HostPattern::exact));
+        hosts.extend(valid.filter_map(|it| HostPattern::of_audience(&it.audience)));
+        hosts
+    }
+
+    /// Resets each open connection that neither a grant nor an option allows any more.
+    fn close_disallowed(&self) {
+        let allowed = self.direct(&self.confirmed.lock());
+        self.open.lock().retain(|(target, cut)| {
+            let cut = cut.upgrade();
+            if let Some(cut) = &cut
+                && !allowed.iter().any(|it| it.matches(target))
+            {
+                cut.cancel();
+            }
+            cut.is_some()
+        });
+    }
+
+    /// Whether an option allows a host that a provider is to reach. Its `localhost` is not ours.
+    pub(crate) fn names_remote_host(&self, host: &str) -> bool {
+        let target = host
+            .parse::<Authority>()
+            .ok()
+            .filter(|it| !hosts::LOOPBACK.contains(&it.host()));
+        target.is_some_and(|target| self.named.lock().iter().any(|it| it.matches(&target)))
     }
 
     /// Decides on a connection to a host that belongs to none of the agent's connections.
@@ -144,17 +177,27 @@ impl Policy {
                 "an isolated run reaches only host names and IPv4 addresses".to_owned(),
             ));
         };
-        let matching: Vec<_> = self.direct(table).filter(|it| it.matches(target)).collect();
-        if matching.is_empty() {
-            self.record_blocked(target);
-            let option = option_for(target);
-            return Err(refusal(format!(
-                "this isolated run may not reach `{target}`: start it with {option}"
-            )));
-        }
+        let matching = |grants: &[api::Grant]| {
+            let mut hosts = self.direct(grants);
+            hosts.retain(|it| it.matches(target));
+            if hosts.is_empty() {
+                self.record_blocked(target);
+                let option = option_for(target);
+                return Err(refusal(format!(
+                    "this isolated run may not reach `{target}`: the user can allow it with {option}"
+                )));
+            }
+            Ok(hosts)
+        };
+        matching(table.grants())?;
         let mut permit = self.gate.admit().await?;
+        self.open
+            .lock()
+            .push((target.clone(), Arc::downgrade(&permit.cut)));
+        // The table can be ten seconds old.
+        let confirmed = self.confirmed.lock().clone();
         // Anybody may own a name under a wildcard, and point it at this machine.
-        permit.allows_local = matching.iter().any(|it| !it.is_wildcard());
+        permit.allows_local = matching(&confirmed)?.iter().any(|it| !it.is_wildcard());
         Ok(permit)
     }
 
@@ -162,7 +205,7 @@ impl Policy {
         let target = query.host.as_ref()?;
         let host = target.host();
         if upstreams(table)
-            .chain(self.direct(table))
+            .chain(self.direct(table.grants()))
             .any(|it| it.has_host(host))
             && host != "localhost"
         {
@@ -180,15 +223,50 @@ impl Policy {
 
     fn record_blocked(&self, target: &Authority) {
         let (mut blocked, host) = (self.blocked.lock(), target.to_string());
-        if blocked.hosts.len() < MAX_BLOCKED {
-            blocked.hosts.insert(host, option_for(target));
-        } else if !blocked.hosts.contains_key(&host) {
-            blocked.is_truncated = true;
+        if blocked.hosts.contains_key(&host) {
+            return;
         }
+        if blocked.hosts.len() == MAX_BLOCKED {
+            blocked.is_truncated = true;
+            return;
+        }
+        let option = option_for(target);
+        if let Some(report) = self.on_blocked.get() {
+            report(&host, &option);
+        }
+        blocked.hosts.insert(host, option);
     }
 }
 
 fn upstreams(table: &Table) -> impl Iterator<Item = HostPattern> {
     let upstreams = table.connections.iter().flat_map(|it| &it.upstreams);
     upstreams.map(|(it, _)| HostPattern::exact(it))
+}
+
+/// The connections' hosts that may serve git, unless the user has opened another port of one, as for SSH.
+fn git_hosts(named: &[HostPattern], table: &Table) -> Vec<(String, String)> {
+    let has_other_port = |host: &str| {
+        named
+            .iter()
+            .any(|it| it.has_host(host) && it.ports() != WEB_PORTS)
+    };
+    let connections = table
+        .connections
+        .iter()
+        .filter(|it| matches!(it.kind, ApiKind::GitHub | ApiKind::Http));
+    let mut hosts = BTreeMap::new();
+    for connection in connections {
+        for (upstream, _) in connection
+            .upstreams
+            .iter()
+            .filter(|it| !has_other_port(it.0.host()))
+        {
+            let url = match connection.plain_upstreams.contains(upstream) {
+                true => format!("http://{}:{}/", upstream.host(), upstream.port()),
+                false => format!("https://{upstream}/"),
+            };
+            hosts.entry(upstream.host().to_owned()).or_insert(url);
+        }
+    }
+    hosts.into_iter().collect()
 }

@@ -7,15 +7,22 @@ use std::{
     sync::Arc,
 };
 
+use chancery_client::api;
 use chancery_connection::Authority;
 use rustls::server::Acceptor;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional},
     net::{TcpListener, TcpStream, UdpSocket},
     task::JoinSet,
+    time::Instant,
 };
 
-use super::{BlockedHosts, NetworkPlan, Policy, dns::Query, gate::Gate, hosts::LOOPBACK};
+use super::{
+    BlockedHosts, NetworkPlan, OnBlocked, Policy,
+    dns::Query,
+    gate::AgentStatus,
+    hosts::{HostPattern, LOOPBACK},
+};
 use crate::{
     BoxError, Shared,
     listener::{ACCEPT_PAUSE, intercept, serve_requests, uses_plain_http},
@@ -44,10 +51,58 @@ impl Network {
         }
     }
 
-    /// The gate, which stays closed unless the caller reports the agent's status to it.
+    /// Waits until the cluster should be asked about the agent again, after the check that began at
+    /// `previous`. No traffic passes unless the caller reports the answers to [`Self::confirm`].
+    pub async fn next_check(&self, previous: Option<Instant>) -> Instant {
+        self.policy.gate.next_check(previous).await
+    }
+
+    /// Applies the result of the check that began at `asked`.
+    pub fn confirm(&self, status: AgentStatus, grants: Vec<api::Grant>, asked: Instant) {
+        *self.policy.confirmed.lock() = grants;
+        self.policy.close_disallowed();
+        self.policy.gate.update(status, asked);
+    }
+
+    /// The hosts that the user has named.
     #[must_use]
-    pub fn gate(&self) -> Arc<Gate> {
-        self.policy.gate.clone()
+    pub fn hosts(&self) -> Vec<HostPattern> {
+        self.policy.named.lock().clone()
+    }
+
+    /// Replaces those hosts, and resets the connections that are no longer allowed. The caller
+    /// provides a listener for each new port.
+    pub fn set_hosts(&self, hosts: Vec<HostPattern>) {
+        let is_allowed = |host: &str| {
+            host.parse()
+                .is_ok_and(|host| hosts.iter().any(|it| it.matches(&host)))
+        };
+        self.policy
+            .blocked
+            .lock()
+            .hosts
+            .retain(|host, _| !is_allowed(host));
+        *self.policy.named.lock() = hosts;
+        self.policy.close_disallowed();
+    }
+
+    /// The port inside at which the proxy listens.
+    #[must_use]
+    pub fn proxy_port(&self) -> u16 {
+        self.policy.proxy_port
+    }
+
+    /// Makes a suspension apply to a connection from outside. `None` if the agent is not active.
+    pub async fn admit(
+        &self,
+        stream: TcpStream,
+    ) -> Option<impl AsyncRead + AsyncWrite + Unpin + use<>> {
+        Some(self.policy.gate.admit().await.ok()?.guard(stream))
+    }
+
+    /// Sets the function that reports blocked hosts. Only the first call has an effect.
+    pub fn on_blocked(&self, report: OnBlocked) {
+        let _ = self.policy.on_blocked.set(report);
     }
 
     /// The hosts that have been refused so far.
@@ -67,12 +122,21 @@ impl Network {
     ) -> io::Result<JoinSet<()>> {
         let mut tasks = JoinSet::new();
         for listener in listeners {
-            listener.set_nonblocking(true)?;
-            tasks.spawn(self.clone().accept(TcpListener::from_std(listener)?));
+            self.listen(listener, &mut tasks)?;
         }
         dns.set_nonblocking(true)?;
         tasks.spawn(self.clone().answer_queries(UdpSocket::from_std(dns)?));
         Ok(tasks)
+    }
+
+    /// Serves a further listener in the namespace.
+    ///
+    /// # Errors
+    /// The socket could not be registered with the runtime.
+    pub fn listen(&self, listener: net::TcpListener, tasks: &mut JoinSet<()>) -> io::Result<()> {
+        listener.set_nonblocking(true)?;
+        tasks.spawn(self.clone().accept(TcpListener::from_std(listener)?));
+        Ok(())
     }
 
     async fn answer_queries(self, socket: UdpSocket) {

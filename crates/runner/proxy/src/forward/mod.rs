@@ -1,6 +1,11 @@
 //! Forwards one request for a connection's host to a gateway, with a token for it.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+mod model_call;
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use chancery_client::{Error, reasons};
 use chancery_connection::{
@@ -20,8 +25,10 @@ use crate::{
     catalog::Table,
     choice::{Choice, ProgramCall, ToolRequest},
     credentials::Presented,
+    egress::Policy,
     gateways::{Failure, Outgoing},
     inspections::Inspections,
+    model_socket::ModelSocket,
     record::{record, record_stopped},
     refusals::ClientKind,
     tool_list,
@@ -59,7 +66,7 @@ pub(crate) struct Destination<'a> {
 }
 
 pub(crate) async fn forward(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     request: Request<Incoming>,
     to: Destination<'_>,
 ) -> Response<Body> {
@@ -128,6 +135,8 @@ struct Prepared {
     tool: Option<ToolRequest>,
     websocket: Option<OnUpgrade>,
     traffic: SharedTraffic,
+    /// Present if the program is isolated.
+    policy: Option<Arc<Policy>>,
 }
 
 impl Prepared {
@@ -201,10 +210,11 @@ impl Prepared {
             tool,
             websocket,
             traffic: shared.refusals.traffic.clone(),
+            policy: shared.policy.clone(),
         })
     }
 
-    async fn send(self, shared: &Shared, upstream: &Authority) -> Response<Body> {
+    async fn send(self, shared: &Arc<Shared>, upstream: &Authority) -> Response<Body> {
         let target = match Target::parse(&self.target) {
             Ok(target) => target,
             Err(why) => return refuse_for_host(shared, upstream, &invalid_target(why)),
@@ -240,9 +250,13 @@ impl Prepared {
         let mut response = sent.unwrap_or_else(|| refuse(&unknown_host(upstream), None));
         let is_upgraded = response.status() == StatusCode::SWITCHING_PROTOCOLS;
         if let Some(program) = self.websocket.filter(|_| is_upgraded) {
-            let refusals = shared.refusals.clone();
-            let inspect = move |received: &[u8]| refusals.inspect_websocket(received);
-            tokio::spawn(relay(program, hyper::upgrade::on(&mut response), inspect));
+            let (gateway, refusals) = (hyper::upgrade::on(&mut response), shared.refusals.clone());
+            match response.extensions_mut().remove::<ModelSocket>() {
+                Some(socket) => tokio::spawn(socket.relay(shared.clone(), program, gateway)),
+                None => tokio::spawn(relay(program, gateway, move |it| {
+                    refusals.inspect_websocket(it)
+                })),
+            };
         }
         response
     }
@@ -283,13 +297,17 @@ impl Prepared {
             && choice.connection.api.is_s3_copy(&self.headers)
             && let Some([first, second]) = call.pair(choice.connection, now())
         {
-            (choice.grant, choice.second, choice.is_allowed) = (Some(first), Some(second), true);
+            (choice.grant, choice.further, choice.is_allowed) = (Some(first), vec![second], true);
         }
         if !choice.is_allowed && !is_fresh {
             return None;
         }
+        let examined = match self.examine(table, call, &mut choice, is_fresh).await? {
+            Ok(examined) => examined,
+            Err(refusal) => return Some(refuse(&refusal, Some(&choice.connection.spec))),
+        };
         let refusal = match self.send_with_choice(table, call, &choice).await {
-            Ok(response) => return Some(response),
+            Ok(response) => return Some(examined.apply(response, &self.traffic)),
             Err(refusal) => refusal,
         };
         let is_outdated =
@@ -356,7 +374,7 @@ impl Prepared {
     ) -> Result<Response<Body>, Refusal> {
         if let Some(delegated) = &self.presented.delegated {
             return self
-                .send_with_token(table, call, choice, &delegated.token, None)
+                .send_with_token(table, call, choice, &delegated.token, &[])
                 .await;
         }
         let Some(grant) = choice.grant else {
@@ -385,20 +403,20 @@ impl Prepared {
         let mut tokens = 1;
         loop {
             grant.last_token.lock().replace_range(.., &token.token);
-            let second = match choice.second {
-                Some(grant) => Some(grant.tokens.token().await.map_err(mint_refusal)?),
-                None => None,
-            };
-            let second_token = second.as_ref().map(|it| it.token.as_str());
+            let mut further = Vec::new();
+            for grant in &choice.further {
+                further.push(grant.tokens.token().await.map_err(mint_refusal)?);
+            }
+            let further_tokens = Vec::from_iter(further.iter().map(|it| it.token.as_str()));
             let mut response = self
-                .send_with_token(table, call, choice, &token.token, second_token)
+                .send_with_token(table, call, choice, &token.token, &further_tokens)
                 .await?;
             let is_refusal = response.headers().contains_key(REASON_HEADER);
             if !is_refusal || response.status() != StatusCode::UNAUTHORIZED {
                 return Ok(response);
             }
             grant.tokens.refused(&token);
-            if let Some((grant, token)) = choice.second.zip(second) {
+            for (grant, token) in choice.further.iter().zip(further) {
                 grant.tokens.refused(&token);
             }
             // Mint even if the request will not be retried: the result distinguishes a suspension
@@ -422,7 +440,7 @@ impl Prepared {
         call: &ProgramCall<'_>,
         choice: &Choice<'_>,
         token: &str,
-        second_token: Option<&str>,
+        further_tokens: &[&str],
     ) -> Result<Response<Body>, Refusal> {
         let route = Route {
             connection: &choice.connection.spec.name,
@@ -435,7 +453,7 @@ impl Prepared {
             route: route.to_string().try_into().map_err(invalid_target)?,
             headers: &self.headers,
             token,
-            second_token,
+            further_tokens,
             body: &self.body,
             is_upgrade: self.websocket.is_some(),
         };

@@ -48,6 +48,14 @@ const HARMLESS: &[(&str, &str)] = &[
     ("user", "email name useconfigonly"),
 ];
 
+/// What `git lfs install --local` writes.
+const LFS_FILTER: [(&str, &str); 4] = [
+    ("clean", "git-lfs clean -- %f"),
+    ("process", "git-lfs filter-process"),
+    ("required", "true"),
+    ("smudge", "git-lfs smudge -- %f"),
+];
+
 /// A line with its continuations, and the header of its section. A header is in its own section.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Line<'a> {
@@ -128,6 +136,9 @@ impl<'a> Line<'a> {
                 !value.contains(['"', '\\', '#', ';', '\t']) && is_worktree(value)
             }
             ("submodule", "update") => ["checkout", "merge", "none", "rebase"].contains(&value),
+            ("filter", key) if self.header == b"[filter \"lfs\"]" => {
+                LFS_FILTER.contains(&(key, value))
+            }
             _ if names_helper => false,
             _ => HARMLESS.iter().any(|(known, keys)| {
                 *known == section && keys.split(' ').any(|it| it == "*" || it == key)

@@ -96,6 +96,12 @@ pub(crate) fn unshare_mounts() -> io::Result<()> {
     check(unsafe { libc::mount(null(), c"/".as_ptr(), null(), flags, null()) })
 }
 
+/// Moves this process, which must have one thread, to another mount namespace and its root.
+pub(crate) fn enter_mounts(namespace: &OwnedFd) -> io::Result<()> {
+    // SAFETY: the call takes no pointer.
+    check(unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNS) })
+}
+
 /// Makes `root` the namespace's root, and detaches the previous one (pivot_root(2), NOTES).
 pub(crate) fn pivot(root: &OwnedFd) -> io::Result<()> {
     let here = c".".as_ptr();

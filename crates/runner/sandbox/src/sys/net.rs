@@ -103,3 +103,13 @@ pub(crate) fn inherited(fd: RawFd) -> io::Result<UnixStream> {
     // SAFETY: the call returns a new descriptor.
     unsafe { owned(libc::fcntl(fd, libc::F_DUPFD_CLOEXEC, 3)) }.map(UnixStream::from)
 }
+
+/// Makes the kernel send this process `SIGIO` when `channel` becomes readable.
+pub(crate) fn signal_input(channel: &UnixStream) -> io::Result<()> {
+    let fd = channel.as_raw_fd();
+    // SAFETY: these commands take no pointer.
+    unsafe {
+        check(libc::fcntl(fd, libc::F_SETOWN, libc::getpid()))?;
+        check(libc::fcntl(fd, libc::F_SETFL, libc::O_ASYNC))
+    }
+}

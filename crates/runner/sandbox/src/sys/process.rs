@@ -4,7 +4,9 @@ use std::{
     fs::{self, File},
     io,
     mem::zeroed,
+    os::unix::process::CommandExt,
     os::{fd::AsRawFd, unix::process::ExitStatusExt},
+    process::Command,
     process::ExitStatus,
     ptr::null_mut,
     time::Duration,
@@ -184,4 +186,15 @@ pub(crate) fn take_foreground(terminal: &File) -> io::Result<()> {
     let _no_sigttou = BlockedSignals::new();
     // SAFETY: no pointers.
     check(unsafe { libc::tcsetpgrp(terminal.as_raw_fd(), group()) })
+}
+
+/// Makes the kernel end a command's process after this time.
+pub(crate) fn limit_time(command: &mut Command, seconds: u32) {
+    // SAFETY: `alarm` is async-signal-safe.
+    unsafe {
+        command.pre_exec(move || {
+            libc::alarm(seconds);
+            Ok(())
+        })
+    };
 }

@@ -22,7 +22,7 @@ use crate::isolation::cannot_isolate;
 const OWN_EXECUTABLE: &str = "/proc/self/exe";
 
 /// The command line of the helper subcommand `name`.
-pub(super) fn command(name: &str) -> Command {
+pub(crate) fn command(name: &str) -> Command {
     let invoked_as = std::env::args_os().next().unwrap_or_default();
     let mut command = if Path::new(OWN_EXECUTABLE).exists() {
         Command::new(OWN_EXECUTABLE)
@@ -93,15 +93,17 @@ pub fn exec(
             "the program was not started, because its parent process has exited",
         ));
     }
-    if let Some(channel) = sandbox {
-        chancery_sandbox::enter(channel, command).map_err(cannot_isolate)?;
-    }
+    let entered = sandbox.map(|channel| chancery_sandbox::enter(channel, command));
+    let variables = entered
+        .transpose()
+        .map_err(cannot_isolate)?
+        .unwrap_or_default();
     let mut limit = getrlimit(Resource::Nofile);
     if open_files.is_some() && open_files != limit.current {
         limit.current = open_files;
         setrlimit(Resource::Nofile, limit).map_err(Failure::local)?;
     }
-    let error = Command::new(program).args(arguments).exec();
+    let error = Command::new(program).args(arguments).envs(variables).exec();
     let next = match error.kind() {
         ErrorKind::PermissionDenied => "make the program executable with `chmod +x`",
         _ if sandbox.is_some() => {

@@ -30,6 +30,7 @@ use self::{
     watchdog::Watchdog,
 };
 
+pub(crate) use self::helper::command as helper_command;
 pub use self::{
     helper::{Launcher, exec, exit_like, raise},
     signals::{Signals, is_ignored},

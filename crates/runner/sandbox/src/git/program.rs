@@ -1,0 +1,179 @@
+//! Asks the user's git about its settings and files, before the sandbox exists.
+
+use std::{
+    cell::Cell,
+    collections::BTreeSet,
+    env,
+    ffi::OsStr,
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use crate::{Plan, layout::Layout, paths::resolve, sys};
+
+const TIMEOUT_SECONDS: u32 = 3;
+const SYSTEM_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
+
+/// A key, whose section and name are in lower case, and its value. A key alone means `true`.
+#[derive(Clone)]
+pub(super) struct Setting {
+    pub(super) key: String,
+    pub(super) value: String,
+}
+
+impl Setting {
+    pub(super) fn new(key: impl Into<String>, value: impl Into<String>) -> Self {
+        Self {
+            key: key.into(),
+            value: value.into(),
+        }
+    }
+
+    fn from_entry(entry: &str) -> Self {
+        let (key, value) = entry.split_once('\n').unwrap_or((entry, "true"));
+        Self::new(key, value)
+    }
+
+    /// The section, the subsection and the name.
+    pub(super) fn parts(&self) -> (&str, Option<&str>, &str) {
+        let (section, rest) = self.key.split_once('.').unwrap_or(("", &self.key));
+        match rest.rsplit_once('.') {
+            Some((subsection, name)) => (section, Some(subsection), name),
+            None => (section, None, rest),
+        }
+    }
+
+    /// The key without its subsection, which may hold a secret.
+    pub(super) fn name(&self) -> String {
+        let (section, _, name) = self.parts();
+        format!("{section}.{name}")
+    }
+
+    /// Whether it is one of `patterns`, each of which is `SECTION` or `SECTION.NAME`.
+    pub(super) fn is_in(&self, patterns: &str) -> bool {
+        let (section, name) = (self.parts().0, self.name());
+        patterns
+            .split_whitespace()
+            .any(|it| it == section || it == name)
+    }
+}
+
+pub(crate) struct Git<'a> {
+    /// `None` if git is not installed.
+    program: Option<PathBuf>,
+    plan: &'a Plan,
+    has_timed_out: Cell<bool>,
+}
+
+impl<'a> Git<'a> {
+    /// Finds a git that no program can have put there.
+    pub(crate) fn find(layout: &Layout, plan: &'a Plan) -> Self {
+        let path = env::var_os("PATH").unwrap_or_default();
+        let directories = env::split_paths(SYSTEM_PATH).chain(env::split_paths(&path));
+        let mut programs = directories
+            .filter(|it| it.is_absolute())
+            .map(|it| it.join("git"));
+        let program = programs.find(|it| it.is_file() && !layout.is_changeable(&resolve(it)));
+        Self {
+            program,
+            plan,
+            has_timed_out: Cell::new(false),
+        }
+    }
+
+    pub(crate) fn report_timeout(&self, layout: &mut Layout) {
+        if self.has_timed_out.get() {
+            layout.warn("git did not list its settings or files in time, so the warnings about them may be incomplete: check that `git status` works");
+        }
+    }
+
+    /// The entries of a command's output, which `-z` separates.
+    fn entries(&self, directory: &Path, arguments: &[&OsStr]) -> Vec<Vec<u8>> {
+        let output = self.program.as_ref().and_then(|program| {
+            let mut command = Command::new(program);
+            command
+                .args(arguments)
+                .current_dir(directory)
+                .envs(self.plan.git_variables.iter().cloned());
+            // The program can have put a FIFO in the place of a file.
+            sys::process::limit_time(&mut command, TIMEOUT_SECONDS);
+            command
+                .env("PATH", SYSTEM_PATH)
+                .stdin(Stdio::null())
+                .output()
+                .ok()
+        });
+        if output.as_ref().is_some_and(|it| it.status.code().is_none()) {
+            self.has_timed_out.set(true);
+        }
+        let output = output.map(|it| it.stdout).unwrap_or_default();
+        output
+            .split(|it| *it == 0)
+            .filter(|it| !it.is_empty())
+            .map(<[u8]>::to_vec)
+            .collect()
+    }
+
+    /// The settings in one file, without those that it includes.
+    pub(super) fn settings_in(&self, file: &Path) -> Vec<Setting> {
+        let arguments = ["config", "-z", "--list", "--no-includes", "--file"].map(OsStr::new);
+        let entries = self.entries(
+            Path::new("/"),
+            &[&arguments[..], &[file.as_os_str()]].concat(),
+        );
+        entries
+            .iter()
+            .map(|it| Setting::from_entry(&String::from_utf8_lossy(it)))
+            .collect()
+    }
+
+    /// The settings that apply in the working directory, each with its scope, such as `global`.
+    pub(super) fn effective_settings(&self) -> Vec<(String, Setting)> {
+        let entries = self.entries(
+            &self.plan.directory,
+            &["config", "-z", "--list", "--show-scope"].map(OsStr::new),
+        );
+        let text = |it| String::from_utf8_lossy(it).into_owned();
+        entries
+            .as_chunks()
+            .0
+            .iter()
+            .map(|[scope, entry]| (text(scope), Setting::from_entry(&text(entry))))
+            .collect()
+    }
+
+    /// The files below a directory that `git commit -a` would commit.
+    pub(crate) fn tracked_files(&self, directory: &Path) -> BTreeSet<PathBuf> {
+        let arguments = "-c core.fsmonitor= -c protocol.allow=never ls-files -z -v".split(' ');
+        let entries = self.entries(directory, &Vec::from_iter(arguments.map(OsStr::new)));
+        let names = entries.iter().filter_map(|it| it.strip_prefix(b"H "));
+        names
+            .map(|it| directory.join(OsStr::from_bytes(it)))
+            .collect()
+    }
+
+    fn variable(&self, name: &str) -> Option<PathBuf> {
+        let (_, value) = self.plan.git_variables.iter().find(|it| it.0 == name)?;
+        Some(PathBuf::from(value)).filter(|it| it.is_absolute())
+    }
+
+    /// Where git looks for the files `config`, `ignore` and `attributes`.
+    pub(super) fn user_directory(&self) -> PathBuf {
+        let default = || env::home_dir().unwrap_or_default().join(".config");
+        self.variable("XDG_CONFIG_HOME")
+            .unwrap_or_else(default)
+            .join("git")
+    }
+
+    /// The user's configuration files, in the order in which git reads them.
+    pub(super) fn global_files(&self) -> Vec<PathBuf> {
+        match self.variable("GIT_CONFIG_GLOBAL") {
+            Some(file) => vec![file],
+            None => vec![
+                self.user_directory().join("config"),
+                env::home_dir().unwrap_or_default().join(".gitconfig"),
+            ],
+        }
+    }
+}

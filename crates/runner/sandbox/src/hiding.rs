@@ -1,0 +1,245 @@
+//! Finds the paths that the user has asked to hide, reports what stays visible, and checks that no other
+//! spelling leads to a hidden file.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsStr,
+    io::ErrorKind,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use glob::{MatchOptions, Pattern};
+
+use crate::{
+    Error, Plan,
+    git::Git,
+    layout::Layout,
+    mounts::Namespaces,
+    paths::{Identity, children, identity, listed, other_spelling, quoted},
+    scan::Found,
+};
+
+const MAX_LISTED: usize = 3;
+
+/// The paths that a pattern matches, as in a shell, except that `*` matches a leading dot too. A name
+/// always matches itself. `**` follows no symbolic link.
+pub(crate) fn matches(pattern: &Path) -> BTreeSet<PathBuf> {
+    let names: Vec<&OsStr> = pattern.iter().collect();
+    let (mut pending, mut seen, mut found) =
+        (vec![(PathBuf::new(), 0)], BTreeSet::new(), BTreeSet::new());
+    while let Some((path, depth)) = pending.pop() {
+        if !seen.insert((path.clone(), depth)) {
+            continue;
+        }
+        let Some(name) = names.get(depth) else {
+            found.extend(path.exists().then_some(path));
+            continue;
+        };
+        if *name == "**" {
+            let below =
+                children(&path).filter(|it| it.symlink_metadata().is_ok_and(|it| it.is_dir()));
+            pending.extend(below.map(|it| (it, depth)));
+            pending.push((path, depth + 1));
+            continue;
+        }
+        let wildcard = name.to_str().filter(|it| it.contains(['*', '?', '[']));
+        if let Some(wildcard) = wildcard.and_then(|it| Pattern::new(it).ok()) {
+            let is_match = |path: &PathBuf| {
+                let name = path.file_name().unwrap_or_default().to_string_lossy();
+                // These options ignore case.
+                wildcard.matches(&name)
+                    || wildcard.matches_with(&name, MatchOptions::default())
+                        && other_spelling(path).is_some()
+            };
+            pending.extend(children(&path).filter(is_match).map(|it| (it, depth + 1)));
+        }
+        pending.push((path.join(name), depth + 1));
+    }
+    found
+}
+
+/// The paths that the user's patterns match, without those that a pattern after `!` matches.
+pub(crate) fn expand(plan: &Plan, layout: &mut Layout) -> Vec<PathBuf> {
+    let (mut hidden, mut excluded) = (BTreeSet::new(), BTreeSet::new());
+    for (written, pattern) in &plan.hidden_patterns {
+        let mut matching = matches(pattern);
+        match written.starts_with('!') {
+            true => excluded.append(&mut matching),
+            false if matching.is_empty() => layout.warn(&format!(
+                "nothing is hidden for `{written}`, which matches no file"
+            )),
+            false => hidden.append(&mut matching),
+        }
+    }
+    hidden.difference(&excluded).cloned().collect()
+}
+
+/// Hides a path again when the user replaces it, as editors do. That removes the mount on it.
+pub(crate) struct Covers(BTreeMap<PathBuf, Identity>);
+
+impl Covers {
+    pub(crate) fn new(layout: &Layout) -> Self {
+        Self(
+            layout
+                .secrets
+                .iter()
+                .map(|it| (it.clone(), identity(it)))
+                .collect(),
+        )
+    }
+
+    /// Returns a warning for each path that was uncovered.
+    pub(crate) fn restore(&mut self, namespaces: &Namespaces) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (path, covered) in &mut self.0 {
+            let current = identity(path);
+            if std::mem::replace(covered, current) != current && current.is_some() {
+                let shown = path.display();
+                match namespaces.hide(path) {
+                    Ok(()) => warnings.push(format!("`{shown}` was replaced, and is hidden again. The program could read it for a moment")),
+                    // A directory above it is hidden.
+                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    Err(error) => warnings.push(format!("`{shown}` was replaced, and the program can read it: {error}")),
+                }
+            }
+        }
+        warnings
+    }
+}
+
+/// Warns about secrets that stay visible, and about hidden files whose absence could do harm.
+pub(crate) fn report(
+    layout: &mut Layout,
+    found: &Found,
+    named: &[PathBuf],
+    plan: &Plan,
+    git: &Git<'_>,
+) {
+    let shown = |path: &Path| {
+        path.strip_prefix(&plan.directory)
+            .unwrap_or(path)
+            .to_owned()
+    };
+    let list = |paths: &[&PathBuf]| {
+        listed(
+            paths.iter().map(|it| format!("`{}`", shown(it).display())),
+            MAX_LISTED,
+        )
+    };
+    let mut visible = Vec::from_iter(
+        found
+            .possible_secrets
+            .iter()
+            .filter(|it| layout.is_visible(it) && !named.contains(it)),
+    );
+    let hidden = Vec::from_iter(
+        layout
+            .secrets
+            .iter()
+            .filter(|it| it.starts_with(&plan.directory))
+            .cloned(),
+    );
+    let tracked = match visible.is_empty() && hidden.is_empty() {
+        true => BTreeSet::new(),
+        false => git.tracked_files(&plan.directory),
+    };
+    // Projects track the keys of their tests, and libraries ship theirs.
+    let is_for_tests = |path: &Path| {
+        path.iter()
+            .rev()
+            .skip(1)
+            .take(3)
+            .any(|it| ["test", "tests", "testdata"].iter().any(|name| it == *name))
+    };
+    visible.retain(|it| {
+        it.ends_with(".env")
+            || !tracked.contains(*it) && (it.starts_with(&plan.directory) || !is_for_tests(it))
+    });
+    visible.sort_by_key(|it| (it.components().count(), *it));
+    if let Some(first) = visible.first() {
+        layout.warn(&format!(
+            "the program can read {}, which may hold secrets. Pass --hide {1}, or --allow-read {1} to confirm that it needs the file",
+            list(&visible),
+            quoted(&shown(first)),
+        ));
+    }
+    let keys = Vec::from_iter(
+        found
+            .key_files
+            .iter()
+            .filter(|it| layout.secrets.contains(*it)),
+    );
+    if !keys.is_empty() {
+        layout.note(&format!(
+            "hiding the keys in {}. To share such a file, pass it to --allow-read",
+            list(&keys)
+        ));
+    }
+    let emptied = Vec::from_iter(
+        tracked
+            .iter()
+            .filter(|file| hidden.iter().any(|it| file.starts_with(it))),
+    );
+    if !emptied.is_empty() {
+        layout.warn(&format!(
+            "git tracks the hidden {}. The program can read the history, and `git commit -a` would commit the loss. To prevent that, run `git update-index --skip-worktree` on each",
+            list(&emptied),
+        ));
+    }
+}
+
+/// Call it inside. A mount covers only one spelling on file systems such as WSL's `/mnt/c`.
+pub(crate) fn check_spellings(layout: &Layout) -> Result<(), Error> {
+    let device = |path: &Path| path.symlink_metadata().ok().map(|it| it.dev());
+    for path in &layout.secrets {
+        let mut others = path.ancestors().filter_map(|above| {
+            let below = path.iter().skip(above.iter().count());
+            Some(
+                other_spelling(above)?
+                    .iter()
+                    .chain(below)
+                    .collect::<PathBuf>(),
+            )
+        });
+        if let Some(other) = others.find(|it| device(it).is_some() && device(it) != device(path)) {
+            return Err(Error::new(
+                format_args!(
+                    "`{}` cannot be hidden: its file system ignores case, so the program could read it as `{}`",
+                    path.display(),
+                    other.display()
+                ),
+                "move it out of the shared directories, or move the project to a Linux file system",
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::symlink};
+
+    use super::*;
+
+    #[test]
+    fn a_pattern_matches_dot_files_and_is_not_diverted_by_links_or_literal_names() {
+        let temporary = tempfile::tempdir().unwrap();
+        let top = temporary.path().join("app [1]");
+        fs::create_dir_all(top.join("a/b")).unwrap();
+        symlink(&top, top.join("a/loop")).unwrap();
+        for name in [".env", ".env*", ".env.local", "a/b/.env"] {
+            fs::write(top.join(name), "").unwrap();
+        }
+        for (pattern, expected) in [
+            (".env*", ".env .env* .env.local"),
+            ("**/.env", ".env a/b/.env"),
+            ("*.local", ".env.local"),
+            ("a/*/.env", "a/b/.env a/loop/.env"),
+            ("[", ""),
+        ] {
+            let expected = expected.split_whitespace().map(|it| top.join(it));
+            assert_eq!(matches(&top.join(pattern)), expected.collect(), "{pattern}");
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Recognizes the files that hold one of Chancery's keys, and those that look like other secrets.
+
+use std::{fs::DirEntry, os::unix::fs::MetadataExt};
+
+use crate::{Plan, paths::read_regular};
+
+const MAX_KEY_FILE_BYTES: u64 = 16 << 10;
+/// Down to this level, files are read whatever their mode and name.
+const TOP_LEVELS: usize = 2;
+const MIN_SECRET_CHARS: usize = 32;
+const SECRET_NAMES: [&str; 7] = [
+    ".env",
+    ".git-credentials",
+    ".netrc",
+    ".pgpass",
+    ".pypirc",
+    "credentials.json",
+    "terraform.tfstate",
+];
+/// The endings of `.env.*` files that hold no values.
+const TEMPLATES: [&str; 6] = [
+    "defaults", "dist", "example", "sample", "schema", "template",
+];
+/// A file whose name has one of these is read at any level.
+const KEY_WORDS: [&str; 7] = [".key", ".pem", "id_", "secret", "token", ".npmrc", ".envrc"];
+
+pub(crate) enum Secret {
+    /// Chancery wrote it, so it is hidden.
+    Own,
+    /// The user decides.
+    Possible,
+}
+
+/// `level` is 1 for a file directly in the shared directory.
+pub(crate) fn examine(file: &DirEntry, level: usize, plan: &Plan) -> Option<Secret> {
+    let (name, metadata) = (
+        file.file_name(),
+        file.metadata().ok().filter(|it| it.len() > 0)?,
+    );
+    let name = name.to_string_lossy().to_ascii_lowercase();
+    let is_private = metadata.mode() & 0o007 == 0;
+    let is_read = metadata.len() <= MAX_KEY_FILE_BYTES
+        && (is_private || level <= TOP_LEVELS || KEY_WORDS.iter().any(|it| name.contains(it)));
+    let content = is_read
+        .then(|| read_regular(&file.path()).ok())
+        .flatten()
+        .unwrap_or_default();
+    let text = String::from_utf8_lossy(&content);
+    let has_key = text
+        .lines()
+        .any(|it| it.starts_with("-----BEGIN ") && it.contains("PRIVATE KEY-"));
+    let is_own = plan.secret_prefixes.iter().any(|it| has_secret(&text, it))
+        || has_key && plan.secret_names.contains(&name)
+        || is_token(text.trim());
+    // Git checks files out as readable by all. Without modes, every file appears writable by all.
+    if is_own && (is_private || metadata.mode() & 0o002 != 0) {
+        return Some(Secret::Own);
+    }
+    let is_environment =
+        name.starts_with(".env.") && !TEMPLATES.iter().any(|it| name.ends_with(it));
+    let has_npm_token = name == ".npmrc" && text.contains("_authToken=") && !text.contains("=${");
+    (is_own || has_key || is_environment || has_npm_token || SECRET_NAMES.contains(&&*name))
+        .then_some(Secret::Possible)
+}
+
+fn is_token_char(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || "-_".contains(letter)
+}
+
+/// Whether a line, or its value after `=`, begins with `prefix` and goes on like a random text.
+fn has_secret(text: &str, prefix: &str) -> bool {
+    let values = text
+        .lines()
+        .map(|it| it.split_once(" = ").map_or(it, |it| it.1));
+    let mut rests =
+        values.filter_map(|it| it.trim_matches(['\u{feff}', ' ', '"']).strip_prefix(prefix));
+    rests.any(|it| {
+        it.chars()
+            .take_while(|it| is_token_char(*it) || *it == '.')
+            .count()
+            >= MIN_SECRET_CHARS
+    })
+}
+
+/// Whether the text is a JSON Web Token.
+fn is_token(text: &str) -> bool {
+    text.starts_with("eyJ")
+        && text.split('.').count() == 3
+        && text.chars().all(|it| is_token_char(it) || it == '.')
+}
