@@ -67,7 +67,7 @@ demo: build ## Kill a leader under load, then run an isolated agent and stop it
 QUICK_CHECKS := check-format check-scripts check-workflows check-protos check-dependencies check-simulator-patch
 SLOW_CHECKS := check-clippy check-docs
 LINTS := check-packages,check-suites
-INSTALL := install-test-tools,install-packages,interop-tools,install-oauth,install-console,install-differential,install-github,install-agents
+INSTALL := install-test-tools,install-packages,interop-tools,install-oauth,install-console,install-differential,install-github,install-agents,install-isolation
 SCRIPTED := beside:handbook beside:typescript python go
 CLIENT_SUITES := oauth-clients examples differential-quick github-quick beside:agents-quick isolation
 RUST_SUITES := test-rust test-extended demo test-docs
@@ -103,7 +103,8 @@ release-check: rocksdb ## Run every suite that CI does not, including the drills
 		beside:install-test-tools,install-deploy binary released wait check-sdk-rust $(SLOW_SUITES) \
 		differential github operations accounts story agents agents-isolated llama \
 		package-quick package-test deploy-check attacks nemesis powercut \
-		drill-expiry drill-replace drill-go drill-records drill-refresh-kills drill-keycloak kubernetes
+		drill-expiry drill-replace drill-go drill-records drill-refresh-kills drill-keycloak \
+		drill-isolation-kills kubernetes
 
 # Set TEST on the command line. An environment variable named TEST must not deselect tests.
 TEST =
@@ -328,9 +329,10 @@ conformance: binary install-conformance ## Run the MCP, FAPI 2.0, JOSE cookbook 
 differential: binary install-differential ## Compare real clients' results with and without the gateway: ARGS='--seed 7 --only ranges'
 	@$(IN_NAMESPACES) differential --silence 300 $(ARGS)
 
-operations: binary $(if $(ARGS),,github) ## Test operation rules with real SDKs and MinIO, after `make github`: ARGS='-k slack'
+operations: binary $(if $(ARGS),,github) ## Test operation rules with real SDKs and MinIO, after `make github`: ARGS='-k slack' or ARGS=providers
 	@tests/clients/operations/install.sh "$(TARGET)/operations"
 	@$(IN_NAMESPACES) operations $(ARGS)
+	@$(if $(ARGS),,$(IN_NAMESPACES) operations providers)
 
 accounts: binary interop-tools ## Test OAuth accounts with the official MCP SDKs: ARGS='-k storm'
 	@$(IN_NAMESPACES) accounts scenarios $(ARGS)
@@ -369,8 +371,14 @@ agents-quick: binary install-agents
 	@$(IN_NAMESPACES) agents codex-openai vercel-ai-sdk-anthropic
 	@$(IN_NAMESPACES) agents test_network test_codex.Codex.test_readme
 
-isolation: binary ## Try each way out of `agent run --isolate`, and check that ordinary work succeeds inside
+install-isolation:
+	@tests/clients/isolation/install.sh "$(TARGET)/isolation"
+
+isolation: binary install-isolation ## Try each way out of `agent run --isolate`, and check that ordinary work succeeds inside
 	@$(WITH_BINARY) tests/clients/isolation/run.sh
+
+drill-isolation-kills: binary ## Kill isolated runs at random moments, and check that the next start cleans up: KILLS=100 SEED=1
+	@KILLS="$(or $(KILLS),100)" $(WITH_BINARY) tests/clients/isolation/run.sh test_killed_runs
 
 bench-operations: binary ## Measure what operation rules add to a gateway's CPU time
 	@tests/clients/operations/install.sh "$(TARGET)/operations"

@@ -32,13 +32,33 @@ def cluster() -> Path:
     return directory / "cluster"
 
 
+class Shell:
+    """An isolated shell that runs one command at a time."""
+
+    def __init__(self, process: subprocess.Popen[str]) -> None:
+        assert process.stdin and process.stdout and process.stderr
+        self.input, self.output, self.errors = process.stdin, process.stdout, process.stderr
+        self.process = process
+        assert self.succeeds("true")
+
+    def ask(self, command: str) -> str:
+        print(command, file=self.input, flush=True)
+        return self.output.readline().strip()
+
+    def succeeds(self, command: str) -> bool:
+        return self.ask(f"{command} 2>/dev/null; echo $?") == "0"
+
+    def exit(self) -> None:
+        self.process.communicate(timeout=TIMEOUT)
+
+
 class Machine(ExitStack):
     """A home with a git repository, which holds the operator's profile as in the README."""
 
-    def __init__(self, is_isolated: bool = True) -> None:
+    def __init__(self, is_isolated: bool = True, root: Path | None = None) -> None:
         super().__init__()
         self.is_isolated = is_isolated
-        self.root = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self.root = root or Path(self.enter_context(tempfile.TemporaryDirectory()))
         self.home = self.root / "home"
         self.project = self.home / "project"
         self.descriptors: list[int] = []
@@ -85,6 +105,9 @@ class Machine(ExitStack):
     def command(self, script: str, options: str = "", agent: str = "coder") -> list[str]:
         isolation = ["--isolate", *options.split()] if self.is_isolated else []
         return ["chancery", "agent", "run", agent, *isolation, "--", "bash", "-ec", script]
+
+    def isolated_shell(self, options: str = "", agent: str = "coder") -> Shell:
+        return Shell(self.start(self.command("exec bash", options, agent)))
 
     def attempt(self, script: str, options: str = "") -> subprocess.CompletedProcess[str]:
         """Runs a script as the agent. The script must start, but may fail."""

@@ -1,12 +1,17 @@
 #!/bin/sh
 # Tests `agent run --isolate`: run.sh [ARGUMENTS OF unittest…]
 #
-# The tests get their own namespaces, with only loopback and their own resolver and /opt. Root runs them a second
-# time as an ordinary user.
+# The tests get their own namespaces, with only loopback and their own resolver, users, SSH settings and /opt.
+# Root runs them as an ordinary user, and some also as root. KILLS and SEED are for test_killed_runs.py.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 binary=$(realpath "${CHANCERY_BIN:?CHANCERY_BIN must name the chancery binary}")
-"$binary" doctor --isolation || exec "$here/../../harness/scripts/skip.sh" 'isolation: this machine does not allow it'
+skip=$here/../../harness/scripts/skip.sh
+"$binary" doctor --isolation || exec "$skip" 'isolation: this machine does not allow it'
+installed=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../../target}/isolation")
+lfs=$(PATH=$installed/lfs/usr/bin:$PATH && command -v git-lfs) || case $* in
+'' | *test_differential*) "$skip" 'isolation: git-lfs is not installed' ;;
+esac
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -16,28 +21,42 @@ cd "$work"
 mkdir bin
 mkdir -m 1777 tmp
 ln "$binary" bin/chancery 2>/dev/null || cp "$binary" bin/chancery
+[ -z "$lfs" ] || cp "$lfs" bin
 # The ordinary user may be unable to read the sources.
 cp -R "$here"/*.py "$here/../../harness/python/harness" .
 echo 'nameserver 127.0.0.1' >resolv.conf
 echo 'hosts: files dns' >nsswitch.conf
+uid=$(id -u) gid=$(id -g)
+[ "$uid" != 0 ] || uid=54321 gid=54321
+# ssh finds the home directory here, not in $HOME.
+{ echo "ada:x:$uid:$gid:Ada:$work/tmp/ada/home:/bin/sh" && grep -v "^[^:]*:[^:]*:$uid:" /etc/passwd; } >passwd
+{ echo "ada:x:$gid:" && grep -v "^[^:]*:[^:]*:$gid:" /etc/group; } >group
+mkdir -p ssh/ssh_config.d
+echo 'Include /etc/ssh/ssh_config.d/*.conf' >ssh/ssh_config
+printf 'Host git.test\nPort 2222\n' >ssh/ssh_config.d/site.conf
+chmod -R go=rX ssh passwd group
 
 # shellcheck disable=SC2016 # The inner shell expands them.
 in_namespaces() {
     unshare ${mapping:+"$mapping"} --net --ipc --pid --mount-proc --kill-child \
         env -i --default-signal=INT,QUIT IN_TEST_NAMESPACES=1 TIMEOUT=60 LANG=C.UTF-8 TMPDIR="$work/tmp" \
-        PATH="$work/bin:/usr/bin:/bin:/usr/sbin:/sbin" sh -ec '
+        KILLS="${KILLS:-10}" SEED="${SEED:-1}" PATH="$work/bin:/usr/bin:/bin:/usr/sbin:/sbin" sh -ec '
             ip link set lo up
             echo 0 >/proc/sys/net/ipv4/ip_unprivileged_port_start
-            for file in resolv.conf nsswitch.conf; do mount --no-mtab --bind $file /etc/$file; done
+            for file in resolv.conf nsswitch.conf passwd group; do mount --no-mtab --bind $file /etc/$file; done
+            [ ! -d /etc/ssh ] || mount --no-mtab --bind ssh /etc/ssh
             mount --no-mtab -t tmpfs none /opt
             "$@"; exit' sh "$@"
 }
+# Only these depend on the user.
+as_root=$([ $# -gt 0 ] || echo test_ordinary_use test_ways_out)
 set -- python3 -B -m unittest "$@"
 if [ "$(id -u)" = 0 ]; then
     mapping=
-    in_namespaces "$@"
-    in_namespaces setpriv --reuid=54321 --regid=54321 --clear-groups "$@"
+    # shellcheck disable=SC2086 # It is a list.
+    in_namespaces "$@" $as_root
+    in_namespaces setpriv --reuid="$uid" --regid="$gid" --clear-groups "$@"
 else
     mapping=--map-root-user
-    in_namespaces unshare --map-user="$(id -u)" --map-group="$(id -g)" "$@"
+    in_namespaces unshare --map-user="$uid" --map-group="$gid" "$@"
 fi

@@ -150,7 +150,7 @@ class Files(MachineTest):
     def test_what_stays_exposed_is_reported(self) -> None:
         self.machine.shell("git remote add origin https://ada:password@git.test/a")
         done = self.machine.attempt("git remote set-url --push origin https://other.test/a", "--hide .evn")
-        for warning in "can read a credential", "a remote was changed", "`.evn` does not exist":
+        for warning in "can read a credential", "a remote was changed", "nothing is hidden for `.evn`":
             self.assertIn(warning, done.stderr)
 
     def test_git_works_in_a_linked_worktree(self) -> None:

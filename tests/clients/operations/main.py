@@ -1,4 +1,7 @@
-"""Starts the servers and a cluster in the current directory, and runs sdks.py as an agent."""
+"""Starts the servers and a cluster in the current directory, and runs sdks.py as an agent.
+
+`providers` runs provider_operations.py instead, and `benchmark` runs benchmark.py.
+"""
 
 import shlex
 import subprocess
@@ -96,6 +99,8 @@ def test_sdks() -> int:
 
 
 def main() -> int:
+    if sys.argv[1:2] == ["providers"]:
+        return subprocess.call([sys.executable, str(HERE / "provider_operations.py"), *sys.argv[2:]])
     create_certificates([*HOSTS, *SERVERS, "s3.test", "web.test"])
     routes = [Apis(Noting).routes(HOSTS), *(f"--connect-to {host}:443=127.0.0.1:8443" for host in SERVERS)]
     start_cluster(" ".join([LOCAL_UPSTREAMS, *routes]))
