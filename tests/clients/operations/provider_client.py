@@ -5,6 +5,7 @@ import json
 import os
 import subprocess
 import sys
+import traceback
 from functools import cache
 from typing import Any
 
@@ -100,8 +101,11 @@ def use_delegated(token: str) -> str:
 
 
 if __name__ == "__main__":
-    for line in sys.stdin:
-        function, *arguments = json.loads(line)
-        print(json.dumps(globals()[function](*arguments)), flush=True)
+    try:
+        for line in sys.stdin:
+            function, *arguments = json.loads(line)
+            print(json.dumps(globals()[function](*arguments)), flush=True)
+    except Exception:
+        traceback.print_exc()
     # Open WebSockets have threads that would delay the exit.
     os._exit(0)
