@@ -282,6 +282,10 @@ handbook: binary ## Run the docs' commands on real nodes; REWRITE=1 updates thei
 reference: binary ## Regenerate docs/reference from the code
 	@REWRITE=1 $(WITH_BINARY) tests/harness/scripts/rust.sh default reference_is_current --workspace
 
+prices: ## Regenerate the bundled model prices from the genai-prices package in tests/clients/gateway
+	@tests/clients/gateway/install.sh "$(TARGET)/interop/gateway"
+	@"$(TARGET)/interop/gateway/python/bin/python" -B tests/clients/gateway/price_snapshot.py
+
 stubs: ## Regenerate the Go and Python gRPC stubs from proto/
 	@tests/repository/protos/generate.sh "$(TARGET)/protos"
 

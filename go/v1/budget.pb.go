@@ -182,6 +182,171 @@ func (BudgetPeriod) EnumDescriptor() ([]byte, []int) {
 	return file_chancery_v1_budget_proto_rawDescGZIP(), []int{2}
 }
 
+// What a model call reserves in a budget of tokens or money.
+type ReservationRule int32
+
+const (
+	// In a request: an existing budget keeps its rule, and a new one is incremental from cluster version
+	// 19 on. In a response: a budget of calls, or an older node.
+	ReservationRule_RESERVATION_RULE_UNSPECIFIED ReservationRule = 0
+	// The request's maximum output, or else 4,096 tokens. Older gateways use this rule for every budget.
+	ReservationRule_RESERVATION_RULE_REQUESTED ReservationRule = 1
+	// A stream reserves ahead of its output. Any other call reserves its maximum, and one call at a time
+	// may overdraw the budget.
+	ReservationRule_RESERVATION_RULE_INCREMENTAL ReservationRule = 2
+	// Every call reserves the request's maximum output, or else the model's.
+	ReservationRule_RESERVATION_RULE_WORST_CASE ReservationRule = 3
+)
+
+// Enum value maps for ReservationRule.
+var (
+	ReservationRule_name = map[int32]string{
+		0: "RESERVATION_RULE_UNSPECIFIED",
+		1: "RESERVATION_RULE_REQUESTED",
+		2: "RESERVATION_RULE_INCREMENTAL",
+		3: "RESERVATION_RULE_WORST_CASE",
+	}
+	ReservationRule_value = map[string]int32{
+		"RESERVATION_RULE_UNSPECIFIED": 0,
+		"RESERVATION_RULE_REQUESTED":   1,
+		"RESERVATION_RULE_INCREMENTAL": 2,
+		"RESERVATION_RULE_WORST_CASE":  3,
+	}
+)
+
+func (x ReservationRule) Enum() *ReservationRule {
+	p := new(ReservationRule)
+	*p = x
+	return p
+}
+
+func (x ReservationRule) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ReservationRule) Descriptor() protoreflect.EnumDescriptor {
+	return file_chancery_v1_budget_proto_enumTypes[3].Descriptor()
+}
+
+func (ReservationRule) Type() protoreflect.EnumType {
+	return &file_chancery_v1_budget_proto_enumTypes[3]
+}
+
+func (x ReservationRule) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ReservationRule.Descriptor instead.
+func (ReservationRule) EnumDescriptor() ([]byte, []int) {
+	return file_chancery_v1_budget_proto_rawDescGZIP(), []int{3}
+}
+
+// What a gateway wants of a budget's overdraft, which admits one call that does not fit.
+type OverdraftClaim int32
+
+const (
+	// Nothing. If the slice has the overdraft, this returns it.
+	OverdraftClaim_OVERDRAFT_CLAIM_UNSPECIFIED OverdraftClaim = 0
+	// A call waits for it.
+	OverdraftClaim_OVERDRAFT_CLAIM_WANTED OverdraftClaim = 1
+	// A call in flight has it.
+	OverdraftClaim_OVERDRAFT_CLAIM_IN_USE OverdraftClaim = 2
+)
+
+// Enum value maps for OverdraftClaim.
+var (
+	OverdraftClaim_name = map[int32]string{
+		0: "OVERDRAFT_CLAIM_UNSPECIFIED",
+		1: "OVERDRAFT_CLAIM_WANTED",
+		2: "OVERDRAFT_CLAIM_IN_USE",
+	}
+	OverdraftClaim_value = map[string]int32{
+		"OVERDRAFT_CLAIM_UNSPECIFIED": 0,
+		"OVERDRAFT_CLAIM_WANTED":      1,
+		"OVERDRAFT_CLAIM_IN_USE":      2,
+	}
+)
+
+func (x OverdraftClaim) Enum() *OverdraftClaim {
+	p := new(OverdraftClaim)
+	*p = x
+	return p
+}
+
+func (x OverdraftClaim) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (OverdraftClaim) Descriptor() protoreflect.EnumDescriptor {
+	return file_chancery_v1_budget_proto_enumTypes[4].Descriptor()
+}
+
+func (OverdraftClaim) Type() protoreflect.EnumType {
+	return &file_chancery_v1_budget_proto_enumTypes[4]
+}
+
+func (x OverdraftClaim) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use OverdraftClaim.Descriptor instead.
+func (OverdraftClaim) EnumDescriptor() ([]byte, []int) {
+	return file_chancery_v1_budget_proto_rawDescGZIP(), []int{4}
+}
+
+// The state of a budget's overdraft.
+type OverdraftState int32
+
+const (
+	// There is none: the budget has another rule or is 90 % spent, or its holder has crashed.
+	OverdraftState_OVERDRAFT_STATE_UNSPECIFIED OverdraftState = 0
+	// The slice can get it, once no other call has it.
+	OverdraftState_OVERDRAFT_STATE_AVAILABLE OverdraftState = 1
+	// The slice has it, for one call.
+	OverdraftState_OVERDRAFT_STATE_GRANTED OverdraftState = 2
+)
+
+// Enum value maps for OverdraftState.
+var (
+	OverdraftState_name = map[int32]string{
+		0: "OVERDRAFT_STATE_UNSPECIFIED",
+		1: "OVERDRAFT_STATE_AVAILABLE",
+		2: "OVERDRAFT_STATE_GRANTED",
+	}
+	OverdraftState_value = map[string]int32{
+		"OVERDRAFT_STATE_UNSPECIFIED": 0,
+		"OVERDRAFT_STATE_AVAILABLE":   1,
+		"OVERDRAFT_STATE_GRANTED":     2,
+	}
+)
+
+func (x OverdraftState) Enum() *OverdraftState {
+	p := new(OverdraftState)
+	*p = x
+	return p
+}
+
+func (x OverdraftState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (OverdraftState) Descriptor() protoreflect.EnumDescriptor {
+	return file_chancery_v1_budget_proto_enumTypes[5].Descriptor()
+}
+
+func (OverdraftState) Type() protoreflect.EnumType {
+	return &file_chancery_v1_budget_proto_enumTypes[5]
+}
+
+func (x OverdraftState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use OverdraftState.Descriptor instead.
+func (OverdraftState) EnumDescriptor() ([]byte, []int) {
+	return file_chancery_v1_budget_proto_rawDescGZIP(), []int{5}
+}
+
 // Identifies a budget. A subject can have one budget for each connection, unit and period.
 type BudgetKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -308,7 +473,9 @@ type Budget struct {
 	// gets a new number.
 	Id uint64 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
 	// The state of the current period. Unset in `WatchConnectionsResponse`.
-	Usage         *BudgetUsage `protobuf:"bytes,4,opt,name=usage,proto3" json:"usage,omitempty"`
+	Usage *BudgetUsage `protobuf:"bytes,4,opt,name=usage,proto3" json:"usage,omitempty"`
+	// What model calls reserve.
+	Reservation   *ReservationRule `protobuf:"varint,5,opt,name=reservation,proto3,enum=chancery.v1.ReservationRule,oneof" json:"reservation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -369,6 +536,13 @@ func (x *Budget) GetUsage() *BudgetUsage {
 		return x.Usage
 	}
 	return nil
+}
+
+func (x *Budget) GetReservation() ReservationRule {
+	if x != nil && x.Reservation != nil {
+		return *x.Reservation
+	}
+	return ReservationRule_RESERVATION_RULE_UNSPECIFIED
 }
 
 // What has become of a budget in the current period. Gateways report every few seconds.
@@ -453,7 +627,10 @@ type PutBudgetRequest struct {
 	// The budget. Its connection must exist. A cluster has at most 50,000 budgets.
 	Key *BudgetKey `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	// How much may be spent in one period: 0 to 10^15, or to 10^18 nanodollars.
-	Limit         uint64 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint64 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	// What model calls reserve. Needs cluster version 19. Any change other than to the worst case may
+	// need approval.
+	Reservation   *ReservationRule `protobuf:"varint,4,opt,name=reservation,proto3,enum=chancery.v1.ReservationRule,oneof" json:"reservation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -507,6 +684,13 @@ func (x *PutBudgetRequest) GetLimit() uint64 {
 		return x.Limit
 	}
 	return 0
+}
+
+func (x *PutBudgetRequest) GetReservation() ReservationRule {
+	if x != nil && x.Reservation != nil {
+		return *x.Reservation
+	}
+	return ReservationRule_RESERVATION_RULE_UNSPECIFIED
 }
 
 // The response of `BudgetService.PutBudget`.
@@ -888,7 +1072,9 @@ type SliceReport struct {
 	// A number above `wanted` reports that a call was refused, and had tried to reserve the difference.
 	Needed uint64 `protobuf:"varint,6,opt,name=needed,proto3" json:"needed,omitempty"`
 	// Whether no response has confirmed this slice yet. Only such a report starts a slice.
-	IsNew         bool `protobuf:"varint,7,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
+	IsNew bool `protobuf:"varint,7,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
+	// What the slice wants of the overdraft.
+	Overdraft     *OverdraftClaim `protobuf:"varint,8,opt,name=overdraft,proto3,enum=chancery.v1.OverdraftClaim,oneof" json:"overdraft,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -972,6 +1158,13 @@ func (x *SliceReport) GetIsNew() bool {
 	return false
 }
 
+func (x *SliceReport) GetOverdraft() OverdraftClaim {
+	if x != nil && x.Overdraft != nil {
+		return *x.Overdraft
+	}
+	return OverdraftClaim_OVERDRAFT_CLAIM_UNSPECIFIED
+}
+
 // The response of `BudgetService.LeaseBudgets`.
 type LeaseBudgetsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1034,7 +1227,9 @@ type SliceLease struct {
 	ResetsIn *durationpb.Duration `protobuf:"bytes,5,opt,name=resets_in,json=resetsIn,proto3" json:"resets_in,omitempty"`
 	// The number of the last report that was applied to the slice. If it is not that of the request's
 	// report, the cluster has skipped the report, and the gateway must treat it as lost.
-	Sequence      uint64 `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	Sequence uint64 `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// Whether the slice has the overdraft, or can get it.
+	Overdraft     *OverdraftState `protobuf:"varint,7,opt,name=overdraft,proto3,enum=chancery.v1.OverdraftState,oneof" json:"overdraft,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1109,6 +1304,13 @@ func (x *SliceLease) GetSequence() uint64 {
 		return x.Sequence
 	}
 	return 0
+}
+
+func (x *SliceLease) GetOverdraft() OverdraftState {
+	if x != nil && x.Overdraft != nil {
+		return *x.Overdraft
+	}
+	return OverdraftState_OVERDRAFT_STATE_UNSPECIFIED
 }
 
 // The request of `BudgetService.ListBudgetStatuses`.
@@ -1291,21 +1493,25 @@ const file_chancery_v1_budget_proto_rawDesc = "" +
 	"\x05owner\x18\x03 \x01(\tH\x00R\x05owner\x12+\n" +
 	"\x04unit\x18\x04 \x01(\x0e2\x17.chancery.v1.BudgetUnitR\x04unit\x121\n" +
 	"\x06period\x18\x05 \x01(\x0e2\x19.chancery.v1.BudgetPeriodR\x06periodB\t\n" +
-	"\asubject\"\x88\x01\n" +
+	"\asubject\"\xdd\x01\n" +
 	"\x06Budget\x12(\n" +
 	"\x03key\x18\x01 \x01(\v2\x16.chancery.v1.BudgetKeyR\x03key\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x04R\x02id\x12.\n" +
-	"\x05usage\x18\x04 \x01(\v2\x18.chancery.v1.BudgetUsageR\x05usage\"l\n" +
+	"\x05usage\x18\x04 \x01(\v2\x18.chancery.v1.BudgetUsageR\x05usage\x12C\n" +
+	"\vreservation\x18\x05 \x01(\x0e2\x1c.chancery.v1.ReservationRuleH\x00R\vreservation\x88\x01\x01B\x0e\n" +
+	"\f_reservation\"l\n" +
 	"\vBudgetUsage\x12\x14\n" +
 	"\x05spent\x18\x01 \x01(\x04R\x05spent\x12\x16\n" +
 	"\x06leased\x18\x02 \x01(\x04R\x06leased\x12\x12\n" +
 	"\x04left\x18\x03 \x01(\x04R\x04left\x12\x1b\n" +
-	"\tresets_ms\x18\x04 \x01(\x04R\bresetsMs\"\x80\x01\n" +
+	"\tresets_ms\x18\x04 \x01(\x04R\bresetsMs\"\xd5\x01\n" +
 	"\x10PutBudgetRequest\x12,\n" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12(\n" +
 	"\x03key\x18\x02 \x01(\v2\x16.chancery.v1.BudgetKeyR\x03key\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\x04R\x05limit\"I\n" +
+	"\x05limit\x18\x03 \x01(\x04R\x05limit\x12C\n" +
+	"\vreservation\x18\x04 \x01(\x0e2\x1c.chancery.v1.ReservationRuleH\x00R\vreservation\x88\x01\x01B\x0e\n" +
+	"\f_reservation\"I\n" +
 	"\x11PutBudgetResponse\x124\n" +
 	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"m\n" +
 	"\x13RemoveBudgetRequest\x12,\n" +
@@ -1329,7 +1535,7 @@ const file_chancery_v1_budget_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"v\n" +
 	"\x13LeaseBudgetsRequest\x122\n" +
 	"\areports\x18\x01 \x03(\v2\x18.chancery.v1.SliceReportR\areports\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\tR\x10consistencyToken\"\xb4\x01\n" +
+	"\x11consistency_token\x18\x02 \x01(\tR\x10consistencyToken\"\x82\x02\n" +
 	"\vSliceReport\x12\x16\n" +
 	"\x06budget\x18\x01 \x01(\x04R\x06budget\x12\x14\n" +
 	"\x05slice\x18\x02 \x01(\x04R\x05slice\x12\x1a\n" +
@@ -1337,9 +1543,12 @@ const file_chancery_v1_budget_proto_rawDesc = "" +
 	"\x05spent\x18\x04 \x01(\x04R\x05spent\x12\x16\n" +
 	"\x06wanted\x18\x05 \x01(\x04R\x06wanted\x12\x16\n" +
 	"\x06needed\x18\x06 \x01(\x04R\x06needed\x12\x15\n" +
-	"\x06is_new\x18\a \x01(\bR\x05isNew\"G\n" +
+	"\x06is_new\x18\a \x01(\bR\x05isNew\x12>\n" +
+	"\toverdraft\x18\b \x01(\x0e2\x1b.chancery.v1.OverdraftClaimH\x00R\toverdraft\x88\x01\x01B\f\n" +
+	"\n" +
+	"_overdraft\"G\n" +
 	"\x14LeaseBudgetsResponse\x12/\n" +
-	"\x06leases\x18\x01 \x03(\v2\x17.chancery.v1.SliceLeaseR\x06leases\"\xcf\x01\n" +
+	"\x06leases\x18\x01 \x03(\v2\x17.chancery.v1.SliceLeaseR\x06leases\"\x9d\x02\n" +
 	"\n" +
 	"SliceLease\x12\x17\n" +
 	"\x04size\x18\x01 \x01(\x04H\x00R\x04size\x88\x01\x01\x12\x1a\n" +
@@ -1347,8 +1556,11 @@ const file_chancery_v1_budget_proto_rawDesc = "" +
 	"\x04left\x18\x03 \x01(\x04R\x04left\x12\x1b\n" +
 	"\tresets_ms\x18\x04 \x01(\x04R\bresetsMs\x126\n" +
 	"\tresets_in\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\bresetsIn\x12\x1a\n" +
-	"\bsequence\x18\x06 \x01(\x04R\bsequenceB\a\n" +
-	"\x05_size\"R\n" +
+	"\bsequence\x18\x06 \x01(\x04R\bsequence\x12>\n" +
+	"\toverdraft\x18\a \x01(\x0e2\x1b.chancery.v1.OverdraftStateH\x01R\toverdraft\x88\x01\x01B\a\n" +
+	"\x05_sizeB\f\n" +
+	"\n" +
+	"_overdraft\"R\n" +
 	"\x19ListBudgetStatusesRequest\x125\n" +
 	"\x05query\x18\x01 \x01(\v2\x1f.chancery.v1.ListBudgetsRequestR\x05query\"\xa8\x01\n" +
 	"\x1aListBudgetStatusesResponse\x12+\n" +
@@ -1370,7 +1582,20 @@ const file_chancery_v1_budget_proto_rawDesc = "" +
 	"\x19BUDGET_PERIOD_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12BUDGET_PERIOD_HOUR\x10\x01\x12\x15\n" +
 	"\x11BUDGET_PERIOD_DAY\x10\x02\x12\x17\n" +
-	"\x13BUDGET_PERIOD_MONTH\x10\x032\xbe\x03\n" +
+	"\x13BUDGET_PERIOD_MONTH\x10\x03*\x96\x01\n" +
+	"\x0fReservationRule\x12 \n" +
+	"\x1cRESERVATION_RULE_UNSPECIFIED\x10\x00\x12\x1e\n" +
+	"\x1aRESERVATION_RULE_REQUESTED\x10\x01\x12 \n" +
+	"\x1cRESERVATION_RULE_INCREMENTAL\x10\x02\x12\x1f\n" +
+	"\x1bRESERVATION_RULE_WORST_CASE\x10\x03*i\n" +
+	"\x0eOverdraftClaim\x12\x1f\n" +
+	"\x1bOVERDRAFT_CLAIM_UNSPECIFIED\x10\x00\x12\x1a\n" +
+	"\x16OVERDRAFT_CLAIM_WANTED\x10\x01\x12\x1a\n" +
+	"\x16OVERDRAFT_CLAIM_IN_USE\x10\x02*m\n" +
+	"\x0eOverdraftState\x12\x1f\n" +
+	"\x1bOVERDRAFT_STATE_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19OVERDRAFT_STATE_AVAILABLE\x10\x01\x12\x1b\n" +
+	"\x17OVERDRAFT_STATE_GRANTED\x10\x022\xbe\x03\n" +
 	"\rBudgetService\x12J\n" +
 	"\tPutBudget\x12\x1d.chancery.v1.PutBudgetRequest\x1a\x1e.chancery.v1.PutBudgetResponse\x12S\n" +
 	"\fRemoveBudget\x12 .chancery.v1.RemoveBudgetRequest\x1a!.chancery.v1.RemoveBudgetResponse\x12P\n" +
@@ -1391,65 +1616,72 @@ func file_chancery_v1_budget_proto_rawDescGZIP() []byte {
 	return file_chancery_v1_budget_proto_rawDescData
 }
 
-var file_chancery_v1_budget_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_chancery_v1_budget_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
 var file_chancery_v1_budget_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_chancery_v1_budget_proto_goTypes = []any{
 	(BudgetUnit)(0),                    // 0: chancery.v1.BudgetUnit
 	(ExtendedBudgetUnit)(0),            // 1: chancery.v1.ExtendedBudgetUnit
 	(BudgetPeriod)(0),                  // 2: chancery.v1.BudgetPeriod
-	(*BudgetKey)(nil),                  // 3: chancery.v1.BudgetKey
-	(*Budget)(nil),                     // 4: chancery.v1.Budget
-	(*BudgetUsage)(nil),                // 5: chancery.v1.BudgetUsage
-	(*PutBudgetRequest)(nil),           // 6: chancery.v1.PutBudgetRequest
-	(*PutBudgetResponse)(nil),          // 7: chancery.v1.PutBudgetResponse
-	(*RemoveBudgetRequest)(nil),        // 8: chancery.v1.RemoveBudgetRequest
-	(*RemoveBudgetResponse)(nil),       // 9: chancery.v1.RemoveBudgetResponse
-	(*ListBudgetsRequest)(nil),         // 10: chancery.v1.ListBudgetsRequest
-	(*ListBudgetsResponse)(nil),        // 11: chancery.v1.ListBudgetsResponse
-	(*LeaseBudgetsRequest)(nil),        // 12: chancery.v1.LeaseBudgetsRequest
-	(*SliceReport)(nil),                // 13: chancery.v1.SliceReport
-	(*LeaseBudgetsResponse)(nil),       // 14: chancery.v1.LeaseBudgetsResponse
-	(*SliceLease)(nil),                 // 15: chancery.v1.SliceLease
-	(*ListBudgetStatusesRequest)(nil),  // 16: chancery.v1.ListBudgetStatusesRequest
-	(*ListBudgetStatusesResponse)(nil), // 17: chancery.v1.ListBudgetStatusesResponse
-	(*BudgetStatus)(nil),               // 18: chancery.v1.BudgetStatus
-	(*CommandMeta)(nil),                // 19: chancery.v1.CommandMeta
-	(*Committed)(nil),                  // 20: chancery.v1.Committed
-	(*durationpb.Duration)(nil),        // 21: google.protobuf.Duration
+	(ReservationRule)(0),               // 3: chancery.v1.ReservationRule
+	(OverdraftClaim)(0),                // 4: chancery.v1.OverdraftClaim
+	(OverdraftState)(0),                // 5: chancery.v1.OverdraftState
+	(*BudgetKey)(nil),                  // 6: chancery.v1.BudgetKey
+	(*Budget)(nil),                     // 7: chancery.v1.Budget
+	(*BudgetUsage)(nil),                // 8: chancery.v1.BudgetUsage
+	(*PutBudgetRequest)(nil),           // 9: chancery.v1.PutBudgetRequest
+	(*PutBudgetResponse)(nil),          // 10: chancery.v1.PutBudgetResponse
+	(*RemoveBudgetRequest)(nil),        // 11: chancery.v1.RemoveBudgetRequest
+	(*RemoveBudgetResponse)(nil),       // 12: chancery.v1.RemoveBudgetResponse
+	(*ListBudgetsRequest)(nil),         // 13: chancery.v1.ListBudgetsRequest
+	(*ListBudgetsResponse)(nil),        // 14: chancery.v1.ListBudgetsResponse
+	(*LeaseBudgetsRequest)(nil),        // 15: chancery.v1.LeaseBudgetsRequest
+	(*SliceReport)(nil),                // 16: chancery.v1.SliceReport
+	(*LeaseBudgetsResponse)(nil),       // 17: chancery.v1.LeaseBudgetsResponse
+	(*SliceLease)(nil),                 // 18: chancery.v1.SliceLease
+	(*ListBudgetStatusesRequest)(nil),  // 19: chancery.v1.ListBudgetStatusesRequest
+	(*ListBudgetStatusesResponse)(nil), // 20: chancery.v1.ListBudgetStatusesResponse
+	(*BudgetStatus)(nil),               // 21: chancery.v1.BudgetStatus
+	(*CommandMeta)(nil),                // 22: chancery.v1.CommandMeta
+	(*Committed)(nil),                  // 23: chancery.v1.Committed
+	(*durationpb.Duration)(nil),        // 24: google.protobuf.Duration
 }
 var file_chancery_v1_budget_proto_depIdxs = []int32{
 	0,  // 0: chancery.v1.BudgetKey.unit:type_name -> chancery.v1.BudgetUnit
 	2,  // 1: chancery.v1.BudgetKey.period:type_name -> chancery.v1.BudgetPeriod
-	3,  // 2: chancery.v1.Budget.key:type_name -> chancery.v1.BudgetKey
-	5,  // 3: chancery.v1.Budget.usage:type_name -> chancery.v1.BudgetUsage
-	19, // 4: chancery.v1.PutBudgetRequest.meta:type_name -> chancery.v1.CommandMeta
-	3,  // 5: chancery.v1.PutBudgetRequest.key:type_name -> chancery.v1.BudgetKey
-	20, // 6: chancery.v1.PutBudgetResponse.committed:type_name -> chancery.v1.Committed
-	19, // 7: chancery.v1.RemoveBudgetRequest.meta:type_name -> chancery.v1.CommandMeta
-	3,  // 8: chancery.v1.RemoveBudgetRequest.key:type_name -> chancery.v1.BudgetKey
-	20, // 9: chancery.v1.RemoveBudgetResponse.committed:type_name -> chancery.v1.Committed
-	4,  // 10: chancery.v1.ListBudgetsResponse.budgets:type_name -> chancery.v1.Budget
-	13, // 11: chancery.v1.LeaseBudgetsRequest.reports:type_name -> chancery.v1.SliceReport
-	15, // 12: chancery.v1.LeaseBudgetsResponse.leases:type_name -> chancery.v1.SliceLease
-	21, // 13: chancery.v1.SliceLease.resets_in:type_name -> google.protobuf.Duration
-	10, // 14: chancery.v1.ListBudgetStatusesRequest.query:type_name -> chancery.v1.ListBudgetsRequest
-	18, // 15: chancery.v1.ListBudgetStatusesResponse.statuses:type_name -> chancery.v1.BudgetStatus
-	4,  // 16: chancery.v1.BudgetStatus.budget:type_name -> chancery.v1.Budget
-	6,  // 17: chancery.v1.BudgetService.PutBudget:input_type -> chancery.v1.PutBudgetRequest
-	8,  // 18: chancery.v1.BudgetService.RemoveBudget:input_type -> chancery.v1.RemoveBudgetRequest
-	10, // 19: chancery.v1.BudgetService.ListBudgets:input_type -> chancery.v1.ListBudgetsRequest
-	16, // 20: chancery.v1.BudgetService.ListBudgetStatuses:input_type -> chancery.v1.ListBudgetStatusesRequest
-	12, // 21: chancery.v1.BudgetService.LeaseBudgets:input_type -> chancery.v1.LeaseBudgetsRequest
-	7,  // 22: chancery.v1.BudgetService.PutBudget:output_type -> chancery.v1.PutBudgetResponse
-	9,  // 23: chancery.v1.BudgetService.RemoveBudget:output_type -> chancery.v1.RemoveBudgetResponse
-	11, // 24: chancery.v1.BudgetService.ListBudgets:output_type -> chancery.v1.ListBudgetsResponse
-	17, // 25: chancery.v1.BudgetService.ListBudgetStatuses:output_type -> chancery.v1.ListBudgetStatusesResponse
-	14, // 26: chancery.v1.BudgetService.LeaseBudgets:output_type -> chancery.v1.LeaseBudgetsResponse
-	22, // [22:27] is the sub-list for method output_type
-	17, // [17:22] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	6,  // 2: chancery.v1.Budget.key:type_name -> chancery.v1.BudgetKey
+	8,  // 3: chancery.v1.Budget.usage:type_name -> chancery.v1.BudgetUsage
+	3,  // 4: chancery.v1.Budget.reservation:type_name -> chancery.v1.ReservationRule
+	22, // 5: chancery.v1.PutBudgetRequest.meta:type_name -> chancery.v1.CommandMeta
+	6,  // 6: chancery.v1.PutBudgetRequest.key:type_name -> chancery.v1.BudgetKey
+	3,  // 7: chancery.v1.PutBudgetRequest.reservation:type_name -> chancery.v1.ReservationRule
+	23, // 8: chancery.v1.PutBudgetResponse.committed:type_name -> chancery.v1.Committed
+	22, // 9: chancery.v1.RemoveBudgetRequest.meta:type_name -> chancery.v1.CommandMeta
+	6,  // 10: chancery.v1.RemoveBudgetRequest.key:type_name -> chancery.v1.BudgetKey
+	23, // 11: chancery.v1.RemoveBudgetResponse.committed:type_name -> chancery.v1.Committed
+	7,  // 12: chancery.v1.ListBudgetsResponse.budgets:type_name -> chancery.v1.Budget
+	16, // 13: chancery.v1.LeaseBudgetsRequest.reports:type_name -> chancery.v1.SliceReport
+	4,  // 14: chancery.v1.SliceReport.overdraft:type_name -> chancery.v1.OverdraftClaim
+	18, // 15: chancery.v1.LeaseBudgetsResponse.leases:type_name -> chancery.v1.SliceLease
+	24, // 16: chancery.v1.SliceLease.resets_in:type_name -> google.protobuf.Duration
+	5,  // 17: chancery.v1.SliceLease.overdraft:type_name -> chancery.v1.OverdraftState
+	13, // 18: chancery.v1.ListBudgetStatusesRequest.query:type_name -> chancery.v1.ListBudgetsRequest
+	21, // 19: chancery.v1.ListBudgetStatusesResponse.statuses:type_name -> chancery.v1.BudgetStatus
+	7,  // 20: chancery.v1.BudgetStatus.budget:type_name -> chancery.v1.Budget
+	9,  // 21: chancery.v1.BudgetService.PutBudget:input_type -> chancery.v1.PutBudgetRequest
+	11, // 22: chancery.v1.BudgetService.RemoveBudget:input_type -> chancery.v1.RemoveBudgetRequest
+	13, // 23: chancery.v1.BudgetService.ListBudgets:input_type -> chancery.v1.ListBudgetsRequest
+	19, // 24: chancery.v1.BudgetService.ListBudgetStatuses:input_type -> chancery.v1.ListBudgetStatusesRequest
+	15, // 25: chancery.v1.BudgetService.LeaseBudgets:input_type -> chancery.v1.LeaseBudgetsRequest
+	10, // 26: chancery.v1.BudgetService.PutBudget:output_type -> chancery.v1.PutBudgetResponse
+	12, // 27: chancery.v1.BudgetService.RemoveBudget:output_type -> chancery.v1.RemoveBudgetResponse
+	14, // 28: chancery.v1.BudgetService.ListBudgets:output_type -> chancery.v1.ListBudgetsResponse
+	20, // 29: chancery.v1.BudgetService.ListBudgetStatuses:output_type -> chancery.v1.ListBudgetStatusesResponse
+	17, // 30: chancery.v1.BudgetService.LeaseBudgets:output_type -> chancery.v1.LeaseBudgetsResponse
+	26, // [26:31] is the sub-list for method output_type
+	21, // [21:26] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_budget_proto_init() }
@@ -1462,13 +1694,16 @@ func file_chancery_v1_budget_proto_init() {
 		(*BudgetKey_Agent)(nil),
 		(*BudgetKey_Owner)(nil),
 	}
+	file_chancery_v1_budget_proto_msgTypes[1].OneofWrappers = []any{}
+	file_chancery_v1_budget_proto_msgTypes[3].OneofWrappers = []any{}
+	file_chancery_v1_budget_proto_msgTypes[10].OneofWrappers = []any{}
 	file_chancery_v1_budget_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_budget_proto_rawDesc), len(file_chancery_v1_budget_proto_rawDesc)),
-			NumEnums:      3,
+			NumEnums:      6,
 			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,

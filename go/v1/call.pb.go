@@ -1012,7 +1012,8 @@ type CallDetails struct {
 	Error string `protobuf:"bytes,7,opt,name=error,proto3" json:"error,omitempty"`
 	// The time until the response's headers or, if its body is read for the record, until its end.
 	DurationMs uint32 `protobuf:"varint,8,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
-	// Set for a model call, unless the provider rejected it.
+	// Set for a model call, unless the provider rejected it. It has no tokens and no cost if the endpoint
+	// reports no usage.
 	Usage *CallUsage `protobuf:"bytes,9,opt,name=usage,proto3" json:"usage,omitempty"`
 	// The owners of the agents in the token.
 	Owners []string `protobuf:"bytes,10,rep,name=owners,proto3" json:"owners,omitempty"`
@@ -1023,9 +1024,14 @@ type CallDetails struct {
 	// lost.
 	IsPending bool `protobuf:"varint,12,opt,name=is_pending,json=isPending,proto3" json:"is_pending,omitempty"`
 	// Whether the call was sent without the connection's credential.
-	IsAnonymous   bool `protobuf:"varint,13,opt,name=is_anonymous,json=isAnonymous,proto3" json:"is_anonymous,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	IsAnonymous bool `protobuf:"varint,13,opt,name=is_anonymous,json=isAnonymous,proto3" json:"is_anonymous,omitempty"`
+	// Whether the connection has operations, and those of this permitted call could not be determined.
+	// Older gateways leave it unset.
+	Unclassified *bool `protobuf:"varint,14,opt,name=unclassified,proto3,oneof" json:"unclassified,omitempty"`
+	// What is known about an unclassified call. The name is `unknown` if only a resource is known.
+	ProbableOperations []*CallOperation `protobuf:"bytes,15,rep,name=probable_operations,json=probableOperations,proto3" json:"probable_operations,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *CallDetails) Reset() {
@@ -1147,6 +1153,20 @@ func (x *CallDetails) GetIsAnonymous() bool {
 		return x.IsAnonymous
 	}
 	return false
+}
+
+func (x *CallDetails) GetUnclassified() bool {
+	if x != nil && x.Unclassified != nil {
+		return *x.Unclassified
+	}
+	return false
+}
+
+func (x *CallDetails) GetProbableOperations() []*CallOperation {
+	if x != nil {
+		return x.ProbableOperations
+	}
+	return nil
 }
 
 // One thing that a call does.
@@ -1286,9 +1306,11 @@ type CallUsage struct {
 	// price.
 	CostNanodollars *uint64 `protobuf:"varint,6,opt,name=cost_nanodollars,json=costNanodollars,proto3,oneof" json:"cost_nanodollars,omitempty"`
 	// Whether the response ended without its final usage.
-	IsEstimate    bool `protobuf:"varint,7,opt,name=is_estimate,json=isEstimate,proto3" json:"is_estimate,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	IsEstimate bool `protobuf:"varint,7,opt,name=is_estimate,json=isEstimate,proto3" json:"is_estimate,omitempty"`
+	// Whether a part of the usage had no known price, so that the cost has a default for it or omits it.
+	IsPartlyPriced *bool `protobuf:"varint,8,opt,name=is_partly_priced,json=isPartlyPriced,proto3,oneof" json:"is_partly_priced,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CallUsage) Reset() {
@@ -1366,6 +1388,13 @@ func (x *CallUsage) GetCostNanodollars() uint64 {
 func (x *CallUsage) GetIsEstimate() bool {
 	if x != nil {
 		return x.IsEstimate
+	}
+	return false
+}
+
+func (x *CallUsage) GetIsPartlyPriced() bool {
+	if x != nil && x.IsPartlyPriced != nil {
+		return *x.IsPartlyPriced
 	}
 	return false
 }
@@ -1793,7 +1822,10 @@ type CallFilter struct {
 	// An operation's name, or a prefix followed by `*`.
 	Operation string `protobuf:"bytes,2,opt,name=operation,proto3" json:"operation,omitempty"`
 	// Resources that the same operation must have. Values ignore ASCII case, and may end in `*`.
-	Resources     []*CallResource `protobuf:"bytes,3,rep,name=resources,proto3" json:"resources,omitempty"`
+	Resources []*CallResource `protobuf:"bytes,3,rep,name=resources,proto3" json:"resources,omitempty"`
+	// Lists, instead of the calls that match `operation` and `resources`, the accepted calls that may
+	// match, because their operations or resources are not known.
+	OnlyUncertain *bool `protobuf:"varint,4,opt,name=only_uncertain,json=onlyUncertain,proto3,oneof" json:"only_uncertain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1847,6 +1879,13 @@ func (x *CallFilter) GetResources() []*CallResource {
 		return x.Resources
 	}
 	return nil
+}
+
+func (x *CallFilter) GetOnlyUncertain() bool {
+	if x != nil && x.OnlyUncertain != nil {
+		return *x.OnlyUncertain
+	}
+	return false
 }
 
 // The request of `CallService.SearchCalls`.
@@ -2364,8 +2403,10 @@ type Spending struct {
 	UnpricedCalls uint64 `protobuf:"varint,12,opt,name=unpriced_calls,json=unpricedCalls,proto3" json:"unpriced_calls,omitempty"`
 	// The number of calls that ended without their final usage.
 	EstimatedCalls uint64 `protobuf:"varint,13,opt,name=estimated_calls,json=estimatedCalls,proto3" json:"estimated_calls,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The number of calls for which only a part of the usage had a known price.
+	PartlyPricedCalls *uint64 `protobuf:"varint,14,opt,name=partly_priced_calls,json=partlyPricedCalls,proto3,oneof" json:"partly_priced_calls,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Spending) Reset() {
@@ -2489,6 +2530,13 @@ func (x *Spending) GetEstimatedCalls() uint64 {
 	return 0
 }
 
+func (x *Spending) GetPartlyPricedCalls() uint64 {
+	if x != nil && x.PartlyPricedCalls != nil {
+		return *x.PartlyPricedCalls
+	}
+	return 0
+}
+
 // The request of `CallService.ListSpending`. It covers every day in UTC that overlaps the period.
 type ListSpendingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2595,8 +2643,11 @@ type ListSpendingResponse struct {
 	CountedSinceMs uint64 `protobuf:"varint,5,opt,name=counted_since_ms,json=countedSinceMs,proto3" json:"counted_since_ms,omitempty"`
 	// The totals include the calls that were reported up to this time.
 	CountedUntilMs uint64 `protobuf:"varint,6,opt,name=counted_until_ms,json=countedUntilMs,proto3" json:"counted_until_ms,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// If the request names an agent: the total of the calls that other agents made with tokens that it
+	// delegated. They count against its budgets, but are not in `total`.
+	Delegated     *Spending `protobuf:"bytes,7,opt,name=delegated,proto3" json:"delegated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListSpendingResponse) Reset() {
@@ -2671,6 +2722,13 @@ func (x *ListSpendingResponse) GetCountedUntilMs() uint64 {
 	return 0
 }
 
+func (x *ListSpendingResponse) GetDelegated() *Spending {
+	if x != nil {
+		return x.Delegated
+	}
+	return nil
+}
+
 var File_chancery_v1_call_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_call_proto_rawDesc = "" +
@@ -2742,7 +2800,7 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	"\fCallThrottle\x12\x14\n" +
 	"\x05agent\x18\x01 \x01(\tR\x05agent\x12\x14\n" +
 	"\x05calls\x18\x02 \x01(\x04R\x05calls\x12\x19\n" +
-	"\buntil_ms\x18\x03 \x01(\x04R\auntilMs\"\xad\x03\n" +
+	"\buntil_ms\x18\x03 \x01(\x04R\auntilMs\"\xb4\x04\n" +
 	"\vCallDetails\x12:\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x1a.chancery.v1.CallOperationR\n" +
@@ -2761,7 +2819,10 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	"\x06number\x18\v \x01(\x04R\x06number\x12\x1d\n" +
 	"\n" +
 	"is_pending\x18\f \x01(\bR\tisPending\x12!\n" +
-	"\fis_anonymous\x18\r \x01(\bR\visAnonymous\"\\\n" +
+	"\fis_anonymous\x18\r \x01(\bR\visAnonymous\x12'\n" +
+	"\funclassified\x18\x0e \x01(\bH\x00R\funclassified\x88\x01\x01\x12K\n" +
+	"\x13probable_operations\x18\x0f \x03(\v2\x1a.chancery.v1.CallOperationR\x12probableOperationsB\x0f\n" +
+	"\r_unclassified\"\\\n" +
 	"\rCallOperation\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x127\n" +
 	"\tresources\x18\x02 \x03(\v2\x19.chancery.v1.CallResourceR\tresources\"W\n" +
@@ -2769,7 +2830,7 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1d\n" +
 	"\n" +
-	"is_inexact\x18\x03 \x01(\bR\tisInexact\"\xa2\x02\n" +
+	"is_inexact\x18\x03 \x01(\bR\tisInexact\"\xe6\x02\n" +
 	"\tCallUsage\x12\x14\n" +
 	"\x05model\x18\x01 \x01(\tR\x05model\x12!\n" +
 	"\finput_tokens\x18\x02 \x01(\x04R\vinputTokens\x12#\n" +
@@ -2778,8 +2839,10 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	"\routput_tokens\x18\x05 \x01(\x04R\foutputTokens\x12.\n" +
 	"\x10cost_nanodollars\x18\x06 \x01(\x04H\x00R\x0fcostNanodollars\x88\x01\x01\x12\x1f\n" +
 	"\vis_estimate\x18\a \x01(\bR\n" +
-	"isEstimateB\x13\n" +
-	"\x11_cost_nanodollars\"\x82\x02\n" +
+	"isEstimate\x12-\n" +
+	"\x10is_partly_priced\x18\b \x01(\bH\x01R\x0eisPartlyPriced\x88\x01\x01B\x13\n" +
+	"\x11_cost_nanodollarsB\x13\n" +
+	"\x11_is_partly_priced\"\x82\x02\n" +
 	"\fDetailedCall\x12\x17\n" +
 	"\atime_ms\x18\x01 \x01(\x04R\x06timeMs\x12\x17\n" +
 	"\aspan_ms\x18\x02 \x01(\rR\x06spanMs\x12\x14\n" +
@@ -2809,12 +2872,14 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	"\x13RecordCallsResponse\x12\x16\n" +
 	"\x06copies\x18\x01 \x01(\rR\x06copies\x12+\n" +
 	"\x11refused_audiences\x18\x02 \x03(\tR\x10refusedAudiences\x12$\n" +
-	"\x0eis_at_majority\x18\x03 \x01(\bR\fisAtMajority\"\x86\x01\n" +
+	"\x0eis_at_majority\x18\x03 \x01(\bR\fisAtMajority\"\xc5\x01\n" +
 	"\n" +
 	"CallFilter\x12!\n" +
 	"\fonly_changes\x18\x01 \x01(\bR\vonlyChanges\x12\x1c\n" +
 	"\toperation\x18\x02 \x01(\tR\toperation\x127\n" +
-	"\tresources\x18\x03 \x03(\v2\x19.chancery.v1.CallResourceR\tresources\"z\n" +
+	"\tresources\x18\x03 \x03(\v2\x19.chancery.v1.CallResourceR\tresources\x12*\n" +
+	"\x0eonly_uncertain\x18\x04 \x01(\bH\x00R\ronlyUncertain\x88\x01\x01B\x11\n" +
+	"\x0f_only_uncertain\"z\n" +
 	"\x12SearchCallsRequest\x123\n" +
 	"\x05query\x18\x01 \x01(\v2\x1d.chancery.v1.ListCallsRequestR\x05query\x12/\n" +
 	"\x06filter\x18\x02 \x01(\v2\x17.chancery.v1.CallFilterR\x06filter\"\xe0\x01\n" +
@@ -2854,7 +2919,7 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	"\x04gaps\x18\x03 \x03(\v2\x14.chancery.v1.CallGapR\x04gaps\x12\x19\n" +
 	"\bhas_more\x18\x04 \x01(\bR\ahasMore\x12\"\n" +
 	"\rread_until_ms\x18\x05 \x01(\x04R\vreadUntilMs\x12)\n" +
-	"\x10unanswered_nodes\x18\x06 \x03(\tR\x0funansweredNodes\"\xaf\x03\n" +
+	"\x10unanswered_nodes\x18\x06 \x03(\tR\x0funansweredNodes\"\xfc\x03\n" +
 	"\bSpending\x12\x15\n" +
 	"\x06day_ms\x18\x01 \x01(\x04R\x05dayMs\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x14\n" +
@@ -2871,7 +2936,9 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	" \x01(\x04R\foutputTokens\x12)\n" +
 	"\x10cost_nanodollars\x18\v \x01(\x04R\x0fcostNanodollars\x12%\n" +
 	"\x0eunpriced_calls\x18\f \x01(\x04R\runpricedCalls\x12'\n" +
-	"\x0festimated_calls\x18\r \x01(\x04R\x0eestimatedCalls\"\xb2\x01\n" +
+	"\x0festimated_calls\x18\r \x01(\x04R\x0eestimatedCalls\x123\n" +
+	"\x13partly_priced_calls\x18\x0e \x01(\x04H\x00R\x11partlyPricedCalls\x88\x01\x01B\x16\n" +
+	"\x14_partly_priced_calls\"\xb2\x01\n" +
 	"\x13ListSpendingRequest\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x19\n" +
 	"\buntil_ms\x18\x02 \x01(\x04R\auntilMs\x12\x14\n" +
@@ -2880,14 +2947,15 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	"\n" +
 	"connection\x18\x05 \x01(\tR\n" +
 	"connection\x12\x19\n" +
-	"\bgroup_by\x18\x06 \x03(\tR\agroupBy\"\x84\x02\n" +
+	"\bgroup_by\x18\x06 \x03(\tR\agroupBy\"\xb9\x02\n" +
 	"\x14ListSpendingResponse\x12-\n" +
 	"\x06groups\x18\x01 \x03(\v2\x15.chancery.v1.SpendingR\x06groups\x12+\n" +
 	"\x05total\x18\x02 \x01(\v2\x15.chancery.v1.SpendingR\x05total\x12!\n" +
 	"\fis_truncated\x18\x03 \x01(\bR\visTruncated\x12\x19\n" +
 	"\bhas_gaps\x18\x04 \x01(\bR\ahasGaps\x12(\n" +
 	"\x10counted_since_ms\x18\x05 \x01(\x04R\x0ecountedSinceMs\x12(\n" +
-	"\x10counted_until_ms\x18\x06 \x01(\x04R\x0ecountedUntilMs*|\n" +
+	"\x10counted_until_ms\x18\x06 \x01(\x04R\x0ecountedUntilMs\x123\n" +
+	"\tdelegated\x18\a \x01(\v2\x15.chancery.v1.SpendingR\tdelegated*|\n" +
 	"\vCallOutcome\x12\x1c\n" +
 	"\x18CALL_OUTCOME_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15CALL_OUTCOME_ACCEPTED\x10\x01\x12\x18\n" +
@@ -2964,46 +3032,48 @@ var file_chancery_v1_call_proto_depIdxs = []int32{
 	12, // 9: chancery.v1.WatchCallPolicyResponse.throttles:type_name -> chancery.v1.CallThrottle
 	14, // 10: chancery.v1.CallDetails.operations:type_name -> chancery.v1.CallOperation
 	16, // 11: chancery.v1.CallDetails.usage:type_name -> chancery.v1.CallUsage
-	15, // 12: chancery.v1.CallOperation.resources:type_name -> chancery.v1.CallResource
-	0,  // 13: chancery.v1.DetailedCall.outcome:type_name -> chancery.v1.CallOutcome
-	13, // 14: chancery.v1.DetailedCall.details:type_name -> chancery.v1.CallDetails
-	1,  // 15: chancery.v1.DetailedCalls.token:type_name -> chancery.v1.CallToken
-	17, // 16: chancery.v1.DetailedCalls.calls:type_name -> chancery.v1.DetailedCall
-	1,  // 17: chancery.v1.DetailedRecord.token:type_name -> chancery.v1.CallToken
-	2,  // 18: chancery.v1.DetailedRecord.calls:type_name -> chancery.v1.CallCount
-	13, // 19: chancery.v1.DetailedRecord.details:type_name -> chancery.v1.CallDetails
-	18, // 20: chancery.v1.RecordCallsRequest.tokens:type_name -> chancery.v1.DetailedCalls
-	15, // 21: chancery.v1.CallFilter.resources:type_name -> chancery.v1.CallResource
-	6,  // 22: chancery.v1.SearchCallsRequest.query:type_name -> chancery.v1.ListCallsRequest
-	22, // 23: chancery.v1.SearchCallsRequest.filter:type_name -> chancery.v1.CallFilter
-	19, // 24: chancery.v1.SearchCallsResponse.records:type_name -> chancery.v1.DetailedRecord
-	9,  // 25: chancery.v1.SearchCallsResponse.gaps:type_name -> chancery.v1.CallGap
-	9,  // 26: chancery.v1.StoredReport.gap:type_name -> chancery.v1.CallGap
-	25, // 27: chancery.v1.ReadCallLogsRequest.positions:type_name -> chancery.v1.CallLogPosition
-	26, // 28: chancery.v1.ReadCallLogsResponse.reports:type_name -> chancery.v1.StoredReport
-	25, // 29: chancery.v1.ReadCallLogsResponse.positions:type_name -> chancery.v1.CallLogPosition
-	9,  // 30: chancery.v1.ReadCallLogsResponse.gaps:type_name -> chancery.v1.CallGap
-	29, // 31: chancery.v1.ListSpendingResponse.groups:type_name -> chancery.v1.Spending
-	29, // 32: chancery.v1.ListSpendingResponse.total:type_name -> chancery.v1.Spending
-	4,  // 33: chancery.v1.CallService.ReportCalls:input_type -> chancery.v1.ReportCallsRequest
-	6,  // 34: chancery.v1.CallService.ListCalls:input_type -> chancery.v1.ListCallsRequest
-	10, // 35: chancery.v1.CallService.WatchCallPolicy:input_type -> chancery.v1.WatchCallPolicyRequest
-	20, // 36: chancery.v1.CallService.RecordCalls:input_type -> chancery.v1.RecordCallsRequest
-	23, // 37: chancery.v1.CallService.SearchCalls:input_type -> chancery.v1.SearchCallsRequest
-	27, // 38: chancery.v1.CallService.ReadCallLogs:input_type -> chancery.v1.ReadCallLogsRequest
-	30, // 39: chancery.v1.CallService.ListSpending:input_type -> chancery.v1.ListSpendingRequest
-	5,  // 40: chancery.v1.CallService.ReportCalls:output_type -> chancery.v1.ReportCallsResponse
-	7,  // 41: chancery.v1.CallService.ListCalls:output_type -> chancery.v1.ListCallsResponse
-	11, // 42: chancery.v1.CallService.WatchCallPolicy:output_type -> chancery.v1.WatchCallPolicyResponse
-	21, // 43: chancery.v1.CallService.RecordCalls:output_type -> chancery.v1.RecordCallsResponse
-	24, // 44: chancery.v1.CallService.SearchCalls:output_type -> chancery.v1.SearchCallsResponse
-	28, // 45: chancery.v1.CallService.ReadCallLogs:output_type -> chancery.v1.ReadCallLogsResponse
-	31, // 46: chancery.v1.CallService.ListSpending:output_type -> chancery.v1.ListSpendingResponse
-	40, // [40:47] is the sub-list for method output_type
-	33, // [33:40] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	14, // 12: chancery.v1.CallDetails.probable_operations:type_name -> chancery.v1.CallOperation
+	15, // 13: chancery.v1.CallOperation.resources:type_name -> chancery.v1.CallResource
+	0,  // 14: chancery.v1.DetailedCall.outcome:type_name -> chancery.v1.CallOutcome
+	13, // 15: chancery.v1.DetailedCall.details:type_name -> chancery.v1.CallDetails
+	1,  // 16: chancery.v1.DetailedCalls.token:type_name -> chancery.v1.CallToken
+	17, // 17: chancery.v1.DetailedCalls.calls:type_name -> chancery.v1.DetailedCall
+	1,  // 18: chancery.v1.DetailedRecord.token:type_name -> chancery.v1.CallToken
+	2,  // 19: chancery.v1.DetailedRecord.calls:type_name -> chancery.v1.CallCount
+	13, // 20: chancery.v1.DetailedRecord.details:type_name -> chancery.v1.CallDetails
+	18, // 21: chancery.v1.RecordCallsRequest.tokens:type_name -> chancery.v1.DetailedCalls
+	15, // 22: chancery.v1.CallFilter.resources:type_name -> chancery.v1.CallResource
+	6,  // 23: chancery.v1.SearchCallsRequest.query:type_name -> chancery.v1.ListCallsRequest
+	22, // 24: chancery.v1.SearchCallsRequest.filter:type_name -> chancery.v1.CallFilter
+	19, // 25: chancery.v1.SearchCallsResponse.records:type_name -> chancery.v1.DetailedRecord
+	9,  // 26: chancery.v1.SearchCallsResponse.gaps:type_name -> chancery.v1.CallGap
+	9,  // 27: chancery.v1.StoredReport.gap:type_name -> chancery.v1.CallGap
+	25, // 28: chancery.v1.ReadCallLogsRequest.positions:type_name -> chancery.v1.CallLogPosition
+	26, // 29: chancery.v1.ReadCallLogsResponse.reports:type_name -> chancery.v1.StoredReport
+	25, // 30: chancery.v1.ReadCallLogsResponse.positions:type_name -> chancery.v1.CallLogPosition
+	9,  // 31: chancery.v1.ReadCallLogsResponse.gaps:type_name -> chancery.v1.CallGap
+	29, // 32: chancery.v1.ListSpendingResponse.groups:type_name -> chancery.v1.Spending
+	29, // 33: chancery.v1.ListSpendingResponse.total:type_name -> chancery.v1.Spending
+	29, // 34: chancery.v1.ListSpendingResponse.delegated:type_name -> chancery.v1.Spending
+	4,  // 35: chancery.v1.CallService.ReportCalls:input_type -> chancery.v1.ReportCallsRequest
+	6,  // 36: chancery.v1.CallService.ListCalls:input_type -> chancery.v1.ListCallsRequest
+	10, // 37: chancery.v1.CallService.WatchCallPolicy:input_type -> chancery.v1.WatchCallPolicyRequest
+	20, // 38: chancery.v1.CallService.RecordCalls:input_type -> chancery.v1.RecordCallsRequest
+	23, // 39: chancery.v1.CallService.SearchCalls:input_type -> chancery.v1.SearchCallsRequest
+	27, // 40: chancery.v1.CallService.ReadCallLogs:input_type -> chancery.v1.ReadCallLogsRequest
+	30, // 41: chancery.v1.CallService.ListSpending:input_type -> chancery.v1.ListSpendingRequest
+	5,  // 42: chancery.v1.CallService.ReportCalls:output_type -> chancery.v1.ReportCallsResponse
+	7,  // 43: chancery.v1.CallService.ListCalls:output_type -> chancery.v1.ListCallsResponse
+	11, // 44: chancery.v1.CallService.WatchCallPolicy:output_type -> chancery.v1.WatchCallPolicyResponse
+	21, // 45: chancery.v1.CallService.RecordCalls:output_type -> chancery.v1.RecordCallsResponse
+	24, // 46: chancery.v1.CallService.SearchCalls:output_type -> chancery.v1.SearchCallsResponse
+	28, // 47: chancery.v1.CallService.ReadCallLogs:output_type -> chancery.v1.ReadCallLogsResponse
+	31, // 48: chancery.v1.CallService.ListSpending:output_type -> chancery.v1.ListSpendingResponse
+	42, // [42:49] is the sub-list for method output_type
+	35, // [35:42] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_call_proto_init() }
@@ -3011,7 +3081,10 @@ func file_chancery_v1_call_proto_init() {
 	if File_chancery_v1_call_proto != nil {
 		return
 	}
+	file_chancery_v1_call_proto_msgTypes[12].OneofWrappers = []any{}
 	file_chancery_v1_call_proto_msgTypes[15].OneofWrappers = []any{}
+	file_chancery_v1_call_proto_msgTypes[21].OneofWrappers = []any{}
+	file_chancery_v1_call_proto_msgTypes[28].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

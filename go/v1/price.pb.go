@@ -21,6 +21,119 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// One of the prices of a `PriceRate` or of its details.
+type PriceItem int32
+
+const (
+	// Invalid.
+	PriceItem_PRICE_ITEM_UNSPECIFIED PriceItem = 0
+	// `input`.
+	PriceItem_PRICE_ITEM_INPUT PriceItem = 1
+	// `cached`.
+	PriceItem_PRICE_ITEM_CACHED PriceItem = 2
+	// `cache_write`.
+	PriceItem_PRICE_ITEM_CACHE_WRITE PriceItem = 3
+	// `cache_write_hour`.
+	PriceItem_PRICE_ITEM_CACHE_WRITE_HOUR PriceItem = 4
+	// `input_audio`.
+	PriceItem_PRICE_ITEM_INPUT_AUDIO PriceItem = 5
+	// `output`.
+	PriceItem_PRICE_ITEM_OUTPUT PriceItem = 6
+	// `output_audio`.
+	PriceItem_PRICE_ITEM_OUTPUT_AUDIO PriceItem = 7
+	// `output_image`.
+	PriceItem_PRICE_ITEM_OUTPUT_IMAGE PriceItem = 8
+	// `web_search`.
+	PriceItem_PRICE_ITEM_WEB_SEARCH PriceItem = 9
+	// `request`.
+	PriceItem_PRICE_ITEM_REQUEST PriceItem = 10
+	// `input_image`.
+	PriceItem_PRICE_ITEM_INPUT_IMAGE PriceItem = 11
+	// `input_video`.
+	PriceItem_PRICE_ITEM_INPUT_VIDEO PriceItem = 12
+	// `cached_audio`.
+	PriceItem_PRICE_ITEM_CACHED_AUDIO PriceItem = 13
+	// `cached_image`.
+	PriceItem_PRICE_ITEM_CACHED_IMAGE PriceItem = 14
+	// `output_video`.
+	PriceItem_PRICE_ITEM_OUTPUT_VIDEO PriceItem = 15
+	// `file_search`.
+	PriceItem_PRICE_ITEM_FILE_SEARCH PriceItem = 16
+	// `code_execution`.
+	PriceItem_PRICE_ITEM_CODE_EXECUTION PriceItem = 17
+)
+
+// Enum value maps for PriceItem.
+var (
+	PriceItem_name = map[int32]string{
+		0:  "PRICE_ITEM_UNSPECIFIED",
+		1:  "PRICE_ITEM_INPUT",
+		2:  "PRICE_ITEM_CACHED",
+		3:  "PRICE_ITEM_CACHE_WRITE",
+		4:  "PRICE_ITEM_CACHE_WRITE_HOUR",
+		5:  "PRICE_ITEM_INPUT_AUDIO",
+		6:  "PRICE_ITEM_OUTPUT",
+		7:  "PRICE_ITEM_OUTPUT_AUDIO",
+		8:  "PRICE_ITEM_OUTPUT_IMAGE",
+		9:  "PRICE_ITEM_WEB_SEARCH",
+		10: "PRICE_ITEM_REQUEST",
+		11: "PRICE_ITEM_INPUT_IMAGE",
+		12: "PRICE_ITEM_INPUT_VIDEO",
+		13: "PRICE_ITEM_CACHED_AUDIO",
+		14: "PRICE_ITEM_CACHED_IMAGE",
+		15: "PRICE_ITEM_OUTPUT_VIDEO",
+		16: "PRICE_ITEM_FILE_SEARCH",
+		17: "PRICE_ITEM_CODE_EXECUTION",
+	}
+	PriceItem_value = map[string]int32{
+		"PRICE_ITEM_UNSPECIFIED":      0,
+		"PRICE_ITEM_INPUT":            1,
+		"PRICE_ITEM_CACHED":           2,
+		"PRICE_ITEM_CACHE_WRITE":      3,
+		"PRICE_ITEM_CACHE_WRITE_HOUR": 4,
+		"PRICE_ITEM_INPUT_AUDIO":      5,
+		"PRICE_ITEM_OUTPUT":           6,
+		"PRICE_ITEM_OUTPUT_AUDIO":     7,
+		"PRICE_ITEM_OUTPUT_IMAGE":     8,
+		"PRICE_ITEM_WEB_SEARCH":       9,
+		"PRICE_ITEM_REQUEST":          10,
+		"PRICE_ITEM_INPUT_IMAGE":      11,
+		"PRICE_ITEM_INPUT_VIDEO":      12,
+		"PRICE_ITEM_CACHED_AUDIO":     13,
+		"PRICE_ITEM_CACHED_IMAGE":     14,
+		"PRICE_ITEM_OUTPUT_VIDEO":     15,
+		"PRICE_ITEM_FILE_SEARCH":      16,
+		"PRICE_ITEM_CODE_EXECUTION":   17,
+	}
+)
+
+func (x PriceItem) Enum() *PriceItem {
+	p := new(PriceItem)
+	*p = x
+	return p
+}
+
+func (x PriceItem) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PriceItem) Descriptor() protoreflect.EnumDescriptor {
+	return file_chancery_v1_price_proto_enumTypes[0].Descriptor()
+}
+
+func (PriceItem) Type() protoreflect.EnumType {
+	return &file_chancery_v1_price_proto_enumTypes[0]
+}
+
+func (x PriceItem) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PriceItem.Descriptor instead.
+func (PriceItem) EnumDescriptor() ([]byte, []int) {
+	return file_chancery_v1_price_proto_rawDescGZIP(), []int{0}
+}
+
 // The prices of the models at one connection.
 type PriceList struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -29,7 +142,9 @@ type PriceList struct {
 	// The models, with different names. A call has the price of the first one that matches.
 	Models []*ModelPrice `protobuf:"bytes,2,rep,name=models,proto3" json:"models,omitempty"`
 	// The revision of the last change, or 0 if the connection has no prices.
-	Revision      uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	// When the imported prices were current, in seconds since the Unix epoch. Needs cluster version 19.
+	AsOf          *uint64 `protobuf:"varint,4,opt,name=as_of,json=asOf,proto3,oneof" json:"as_of,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -85,6 +200,13 @@ func (x *PriceList) GetRevision() uint64 {
 	return 0
 }
 
+func (x *PriceList) GetAsOf() uint64 {
+	if x != nil && x.AsOf != nil {
+		return *x.AsOf
+	}
+	return 0
+}
+
 // The prices of one model.
 type ModelPrice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -96,10 +218,16 @@ type ModelPrice struct {
 	Patterns []string `protobuf:"bytes,2,rep,name=patterns,proto3" json:"patterns,omitempty"`
 	// 1 to 256 rates. A call has the last one whose conditions it meets. The first has no conditions.
 	Rates []*PriceRate `protobuf:"bytes,3,rep,name=rates,proto3" json:"rates,omitempty"`
-	// Whether an operator set it by hand. An import keeps such entries.
-	IsManual      bool `protobuf:"varint,4,opt,name=is_manual,json=isManual,proto3" json:"is_manual,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Whether an operator set any of it by hand. An import keeps the `manual` items of its rates, or the
+	// whole entry if they have no details.
+	IsManual bool `protobuf:"varint,4,opt,name=is_manual,json=isManual,proto3" json:"is_manual,omitempty"`
+	// The most output tokens of one response. The default is 128,000. Needs cluster version 19.
+	MaxOutput *uint64 `protobuf:"varint,5,opt,name=max_output,json=maxOutput,proto3,oneof" json:"max_output,omitempty"`
+	// The most tokens that the model generates in a second while it sends none. The default is 200.
+	// Needs cluster version 19.
+	TokensPerSecond *uint64 `protobuf:"varint,6,opt,name=tokens_per_second,json=tokensPerSecond,proto3,oneof" json:"tokens_per_second,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ModelPrice) Reset() {
@@ -160,6 +288,20 @@ func (x *ModelPrice) GetIsManual() bool {
 	return false
 }
 
+func (x *ModelPrice) GetMaxOutput() uint64 {
+	if x != nil && x.MaxOutput != nil {
+		return *x.MaxOutput
+	}
+	return 0
+}
+
+func (x *ModelPrice) GetTokensPerSecond() uint64 {
+	if x != nil && x.TokensPerSecond != nil {
+		return *x.TokensPerSecond
+	}
+	return 0
+}
+
 // Conditions, and the prices that apply under them. Every price is in nanodollars per million units.
 type PriceRate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -177,7 +319,7 @@ type PriceRate struct {
 	Cached uint64 `protobuf:"varint,6,opt,name=cached,proto3" json:"cached,omitempty"`
 	// Input tokens that are written to the cache.
 	CacheWrite uint64 `protobuf:"varint,7,opt,name=cache_write,json=cacheWrite,proto3" json:"cache_write,omitempty"`
-	// Input tokens that are written to the cache for an hour.
+	// Input tokens that are written to the cache for an hour or longer.
 	CacheWriteHour uint64 `protobuf:"varint,8,opt,name=cache_write_hour,json=cacheWriteHour,proto3" json:"cache_write_hour,omitempty"`
 	// Audio input tokens.
 	InputAudio uint64 `protobuf:"varint,9,opt,name=input_audio,json=inputAudio,proto3" json:"input_audio,omitempty"`
@@ -190,7 +332,9 @@ type PriceRate struct {
 	// Web searches.
 	WebSearch uint64 `protobuf:"varint,13,opt,name=web_search,json=webSearch,proto3" json:"web_search,omitempty"`
 	// Requests.
-	Request       uint64 `protobuf:"varint,14,opt,name=request,proto3" json:"request,omitempty"`
+	Request uint64 `protobuf:"varint,14,opt,name=request,proto3" json:"request,omitempty"`
+	// Further prices, and where each price comes from. Needs cluster version 19.
+	Details       *PriceDetails `protobuf:"bytes,15,opt,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -323,6 +467,133 @@ func (x *PriceRate) GetRequest() uint64 {
 	return 0
 }
 
+func (x *PriceRate) GetDetails() *PriceDetails {
+	if x != nil {
+		return x.Details
+	}
+	return nil
+}
+
+// The rest of a `PriceRate`. Without it, images, video and cached audio cost as much as other tokens,
+// and file searches and code executions are not priced.
+type PriceDetails struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Image input tokens.
+	InputImage uint64 `protobuf:"varint,1,opt,name=input_image,json=inputImage,proto3" json:"input_image,omitempty"`
+	// Video input tokens.
+	InputVideo uint64 `protobuf:"varint,2,opt,name=input_video,json=inputVideo,proto3" json:"input_video,omitempty"`
+	// Audio input tokens that are read from the cache.
+	CachedAudio uint64 `protobuf:"varint,3,opt,name=cached_audio,json=cachedAudio,proto3" json:"cached_audio,omitempty"`
+	// Image input tokens that are read from the cache.
+	CachedImage uint64 `protobuf:"varint,4,opt,name=cached_image,json=cachedImage,proto3" json:"cached_image,omitempty"`
+	// Video output tokens.
+	OutputVideo uint64 `protobuf:"varint,5,opt,name=output_video,json=outputVideo,proto3" json:"output_video,omitempty"`
+	// File searches.
+	FileSearch uint64 `protobuf:"varint,6,opt,name=file_search,json=fileSearch,proto3" json:"file_search,omitempty"`
+	// Responses for which the provider ran code.
+	CodeExecution uint64 `protobuf:"varint,7,opt,name=code_execution,json=codeExecution,proto3" json:"code_execution,omitempty"`
+	// The items whose price is not known, so that the rate has a default. A call that uses one is
+	// recorded as partly priced.
+	Assumed []PriceItem `protobuf:"varint,8,rep,packed,name=assumed,proto3,enum=chancery.v1.PriceItem" json:"assumed,omitempty"`
+	// The items that an operator set by hand.
+	Manual        []PriceItem `protobuf:"varint,9,rep,packed,name=manual,proto3,enum=chancery.v1.PriceItem" json:"manual,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PriceDetails) Reset() {
+	*x = PriceDetails{}
+	mi := &file_chancery_v1_price_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PriceDetails) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PriceDetails) ProtoMessage() {}
+
+func (x *PriceDetails) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_price_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PriceDetails.ProtoReflect.Descriptor instead.
+func (*PriceDetails) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_price_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PriceDetails) GetInputImage() uint64 {
+	if x != nil {
+		return x.InputImage
+	}
+	return 0
+}
+
+func (x *PriceDetails) GetInputVideo() uint64 {
+	if x != nil {
+		return x.InputVideo
+	}
+	return 0
+}
+
+func (x *PriceDetails) GetCachedAudio() uint64 {
+	if x != nil {
+		return x.CachedAudio
+	}
+	return 0
+}
+
+func (x *PriceDetails) GetCachedImage() uint64 {
+	if x != nil {
+		return x.CachedImage
+	}
+	return 0
+}
+
+func (x *PriceDetails) GetOutputVideo() uint64 {
+	if x != nil {
+		return x.OutputVideo
+	}
+	return 0
+}
+
+func (x *PriceDetails) GetFileSearch() uint64 {
+	if x != nil {
+		return x.FileSearch
+	}
+	return 0
+}
+
+func (x *PriceDetails) GetCodeExecution() uint64 {
+	if x != nil {
+		return x.CodeExecution
+	}
+	return 0
+}
+
+func (x *PriceDetails) GetAssumed() []PriceItem {
+	if x != nil {
+		return x.Assumed
+	}
+	return nil
+}
+
+func (x *PriceDetails) GetManual() []PriceItem {
+	if x != nil {
+		return x.Manual
+	}
+	return nil
+}
+
 // The request of `PriceService.PutPrices`, at most 1 MiB.
 type PutPricesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -337,7 +608,7 @@ type PutPricesRequest struct {
 
 func (x *PutPricesRequest) Reset() {
 	*x = PutPricesRequest{}
-	mi := &file_chancery_v1_price_proto_msgTypes[3]
+	mi := &file_chancery_v1_price_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -349,7 +620,7 @@ func (x *PutPricesRequest) String() string {
 func (*PutPricesRequest) ProtoMessage() {}
 
 func (x *PutPricesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_price_proto_msgTypes[3]
+	mi := &file_chancery_v1_price_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -362,7 +633,7 @@ func (x *PutPricesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPricesRequest.ProtoReflect.Descriptor instead.
 func (*PutPricesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_price_proto_rawDescGZIP(), []int{3}
+	return file_chancery_v1_price_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PutPricesRequest) GetMeta() *CommandMeta {
@@ -390,7 +661,7 @@ type PutPricesResponse struct {
 
 func (x *PutPricesResponse) Reset() {
 	*x = PutPricesResponse{}
-	mi := &file_chancery_v1_price_proto_msgTypes[4]
+	mi := &file_chancery_v1_price_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -402,7 +673,7 @@ func (x *PutPricesResponse) String() string {
 func (*PutPricesResponse) ProtoMessage() {}
 
 func (x *PutPricesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_price_proto_msgTypes[4]
+	mi := &file_chancery_v1_price_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -415,7 +686,7 @@ func (x *PutPricesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPricesResponse.ProtoReflect.Descriptor instead.
 func (*PutPricesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_price_proto_rawDescGZIP(), []int{4}
+	return file_chancery_v1_price_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PutPricesResponse) GetCommitted() *Committed {
@@ -438,7 +709,7 @@ type GetPricesRequest struct {
 
 func (x *GetPricesRequest) Reset() {
 	*x = GetPricesRequest{}
-	mi := &file_chancery_v1_price_proto_msgTypes[5]
+	mi := &file_chancery_v1_price_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -450,7 +721,7 @@ func (x *GetPricesRequest) String() string {
 func (*GetPricesRequest) ProtoMessage() {}
 
 func (x *GetPricesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_price_proto_msgTypes[5]
+	mi := &file_chancery_v1_price_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -463,7 +734,7 @@ func (x *GetPricesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPricesRequest.ProtoReflect.Descriptor instead.
 func (*GetPricesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_price_proto_rawDescGZIP(), []int{5}
+	return file_chancery_v1_price_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetPricesRequest) GetConnection() string {
@@ -486,14 +757,16 @@ type GetPricesResponse struct {
 	// The consistency token of the state that this response reflects.
 	ConsistencyToken string `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
 	// The prices. The list has no models if none are set.
-	Prices        *PriceList `protobuf:"bytes,2,opt,name=prices,proto3" json:"prices,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Prices *PriceList `protobuf:"bytes,2,opt,name=prices,proto3" json:"prices,omitempty"`
+	// Whether the cluster stores the fields that need cluster version 19.
+	SupportsDetails *bool `protobuf:"varint,3,opt,name=supports_details,json=supportsDetails,proto3,oneof" json:"supports_details,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GetPricesResponse) Reset() {
 	*x = GetPricesResponse{}
-	mi := &file_chancery_v1_price_proto_msgTypes[6]
+	mi := &file_chancery_v1_price_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -505,7 +778,7 @@ func (x *GetPricesResponse) String() string {
 func (*GetPricesResponse) ProtoMessage() {}
 
 func (x *GetPricesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_price_proto_msgTypes[6]
+	mi := &file_chancery_v1_price_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -518,7 +791,7 @@ func (x *GetPricesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPricesResponse.ProtoReflect.Descriptor instead.
 func (*GetPricesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_price_proto_rawDescGZIP(), []int{6}
+	return file_chancery_v1_price_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetPricesResponse) GetConsistencyToken() string {
@@ -535,23 +808,37 @@ func (x *GetPricesResponse) GetPrices() *PriceList {
 	return nil
 }
 
+func (x *GetPricesResponse) GetSupportsDetails() bool {
+	if x != nil && x.SupportsDetails != nil {
+		return *x.SupportsDetails
+	}
+	return false
+}
+
 var File_chancery_v1_price_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_price_proto_rawDesc = "" +
 	"\n" +
-	"\x17chancery/v1/price.proto\x12\vchancery.v1\x1a\x1dchancery/v1/consistency.proto\"x\n" +
+	"\x17chancery/v1/price.proto\x12\vchancery.v1\x1a\x1dchancery/v1/consistency.proto\"\x9c\x01\n" +
 	"\tPriceList\x12\x1e\n" +
 	"\n" +
 	"connection\x18\x01 \x01(\tR\n" +
 	"connection\x12/\n" +
 	"\x06models\x18\x02 \x03(\v2\x17.chancery.v1.ModelPriceR\x06models\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x04R\brevision\"\x87\x01\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x18\n" +
+	"\x05as_of\x18\x04 \x01(\x04H\x00R\x04asOf\x88\x01\x01B\b\n" +
+	"\x06_as_of\"\x81\x02\n" +
 	"\n" +
 	"ModelPrice\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bpatterns\x18\x02 \x03(\tR\bpatterns\x12,\n" +
 	"\x05rates\x18\x03 \x03(\v2\x16.chancery.v1.PriceRateR\x05rates\x12\x1b\n" +
-	"\tis_manual\x18\x04 \x01(\bR\bisManual\"\xca\x03\n" +
+	"\tis_manual\x18\x04 \x01(\bR\bisManual\x12\"\n" +
+	"\n" +
+	"max_output\x18\x05 \x01(\x04H\x00R\tmaxOutput\x88\x01\x01\x12/\n" +
+	"\x11tokens_per_second\x18\x06 \x01(\x04H\x01R\x0ftokensPerSecond\x88\x01\x01B\r\n" +
+	"\v_max_outputB\x14\n" +
+	"\x12_tokens_per_second\"\xff\x03\n" +
 	"\tPriceRate\x12!\n" +
 	"\fservice_tier\x18\x01 \x01(\tR\vserviceTier\x12\x1b\n" +
 	"\tstarts_at\x18\x02 \x01(\x04R\bstartsAt\x12+\n" +
@@ -571,7 +858,21 @@ const file_chancery_v1_price_proto_rawDesc = "" +
 	"\foutput_image\x18\f \x01(\x04R\voutputImage\x12\x1d\n" +
 	"\n" +
 	"web_search\x18\r \x01(\x04R\twebSearch\x12\x18\n" +
-	"\arequest\x18\x0e \x01(\x04R\arequest\"p\n" +
+	"\arequest\x18\x0e \x01(\x04R\arequest\x123\n" +
+	"\adetails\x18\x0f \x01(\v2\x19.chancery.v1.PriceDetailsR\adetails\"\xe3\x02\n" +
+	"\fPriceDetails\x12\x1f\n" +
+	"\vinput_image\x18\x01 \x01(\x04R\n" +
+	"inputImage\x12\x1f\n" +
+	"\vinput_video\x18\x02 \x01(\x04R\n" +
+	"inputVideo\x12!\n" +
+	"\fcached_audio\x18\x03 \x01(\x04R\vcachedAudio\x12!\n" +
+	"\fcached_image\x18\x04 \x01(\x04R\vcachedImage\x12!\n" +
+	"\foutput_video\x18\x05 \x01(\x04R\voutputVideo\x12\x1f\n" +
+	"\vfile_search\x18\x06 \x01(\x04R\n" +
+	"fileSearch\x12%\n" +
+	"\x0ecode_execution\x18\a \x01(\x04R\rcodeExecution\x120\n" +
+	"\aassumed\x18\b \x03(\x0e2\x16.chancery.v1.PriceItemR\aassumed\x12.\n" +
+	"\x06manual\x18\t \x03(\x0e2\x16.chancery.v1.PriceItemR\x06manual\"p\n" +
 	"\x10PutPricesRequest\x12,\n" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12.\n" +
 	"\x06prices\x18\x02 \x01(\v2\x16.chancery.v1.PriceListR\x06prices\"I\n" +
@@ -581,10 +882,32 @@ const file_chancery_v1_price_proto_rawDesc = "" +
 	"\n" +
 	"connection\x18\x01 \x01(\tR\n" +
 	"connection\x12!\n" +
-	"\fmin_revision\x18\x02 \x01(\tR\vminRevision\"p\n" +
+	"\fmin_revision\x18\x02 \x01(\tR\vminRevision\"\xb5\x01\n" +
 	"\x11GetPricesResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x12.\n" +
-	"\x06prices\x18\x02 \x01(\v2\x16.chancery.v1.PriceListR\x06prices2\xa6\x01\n" +
+	"\x06prices\x18\x02 \x01(\v2\x16.chancery.v1.PriceListR\x06prices\x12.\n" +
+	"\x10supports_details\x18\x03 \x01(\bH\x00R\x0fsupportsDetails\x88\x01\x01B\x13\n" +
+	"\x11_supports_details*\xfb\x03\n" +
+	"\tPriceItem\x12\x1a\n" +
+	"\x16PRICE_ITEM_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10PRICE_ITEM_INPUT\x10\x01\x12\x15\n" +
+	"\x11PRICE_ITEM_CACHED\x10\x02\x12\x1a\n" +
+	"\x16PRICE_ITEM_CACHE_WRITE\x10\x03\x12\x1f\n" +
+	"\x1bPRICE_ITEM_CACHE_WRITE_HOUR\x10\x04\x12\x1a\n" +
+	"\x16PRICE_ITEM_INPUT_AUDIO\x10\x05\x12\x15\n" +
+	"\x11PRICE_ITEM_OUTPUT\x10\x06\x12\x1b\n" +
+	"\x17PRICE_ITEM_OUTPUT_AUDIO\x10\a\x12\x1b\n" +
+	"\x17PRICE_ITEM_OUTPUT_IMAGE\x10\b\x12\x19\n" +
+	"\x15PRICE_ITEM_WEB_SEARCH\x10\t\x12\x16\n" +
+	"\x12PRICE_ITEM_REQUEST\x10\n" +
+	"\x12\x1a\n" +
+	"\x16PRICE_ITEM_INPUT_IMAGE\x10\v\x12\x1a\n" +
+	"\x16PRICE_ITEM_INPUT_VIDEO\x10\f\x12\x1b\n" +
+	"\x17PRICE_ITEM_CACHED_AUDIO\x10\r\x12\x1b\n" +
+	"\x17PRICE_ITEM_CACHED_IMAGE\x10\x0e\x12\x1b\n" +
+	"\x17PRICE_ITEM_OUTPUT_VIDEO\x10\x0f\x12\x1a\n" +
+	"\x16PRICE_ITEM_FILE_SEARCH\x10\x10\x12\x1d\n" +
+	"\x19PRICE_ITEM_CODE_EXECUTION\x10\x112\xa6\x01\n" +
 	"\fPriceService\x12J\n" +
 	"\tPutPrices\x12\x1d.chancery.v1.PutPricesRequest\x1a\x1e.chancery.v1.PutPricesResponse\x12J\n" +
 	"\tGetPrices\x12\x1d.chancery.v1.GetPricesRequest\x1a\x1e.chancery.v1.GetPricesResponseB6\n" +
@@ -602,34 +925,40 @@ func file_chancery_v1_price_proto_rawDescGZIP() []byte {
 	return file_chancery_v1_price_proto_rawDescData
 }
 
-var file_chancery_v1_price_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_chancery_v1_price_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_chancery_v1_price_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_chancery_v1_price_proto_goTypes = []any{
-	(*PriceList)(nil),         // 0: chancery.v1.PriceList
-	(*ModelPrice)(nil),        // 1: chancery.v1.ModelPrice
-	(*PriceRate)(nil),         // 2: chancery.v1.PriceRate
-	(*PutPricesRequest)(nil),  // 3: chancery.v1.PutPricesRequest
-	(*PutPricesResponse)(nil), // 4: chancery.v1.PutPricesResponse
-	(*GetPricesRequest)(nil),  // 5: chancery.v1.GetPricesRequest
-	(*GetPricesResponse)(nil), // 6: chancery.v1.GetPricesResponse
-	(*CommandMeta)(nil),       // 7: chancery.v1.CommandMeta
-	(*Committed)(nil),         // 8: chancery.v1.Committed
+	(PriceItem)(0),            // 0: chancery.v1.PriceItem
+	(*PriceList)(nil),         // 1: chancery.v1.PriceList
+	(*ModelPrice)(nil),        // 2: chancery.v1.ModelPrice
+	(*PriceRate)(nil),         // 3: chancery.v1.PriceRate
+	(*PriceDetails)(nil),      // 4: chancery.v1.PriceDetails
+	(*PutPricesRequest)(nil),  // 5: chancery.v1.PutPricesRequest
+	(*PutPricesResponse)(nil), // 6: chancery.v1.PutPricesResponse
+	(*GetPricesRequest)(nil),  // 7: chancery.v1.GetPricesRequest
+	(*GetPricesResponse)(nil), // 8: chancery.v1.GetPricesResponse
+	(*CommandMeta)(nil),       // 9: chancery.v1.CommandMeta
+	(*Committed)(nil),         // 10: chancery.v1.Committed
 }
 var file_chancery_v1_price_proto_depIdxs = []int32{
-	1, // 0: chancery.v1.PriceList.models:type_name -> chancery.v1.ModelPrice
-	2, // 1: chancery.v1.ModelPrice.rates:type_name -> chancery.v1.PriceRate
-	7, // 2: chancery.v1.PutPricesRequest.meta:type_name -> chancery.v1.CommandMeta
-	0, // 3: chancery.v1.PutPricesRequest.prices:type_name -> chancery.v1.PriceList
-	8, // 4: chancery.v1.PutPricesResponse.committed:type_name -> chancery.v1.Committed
-	0, // 5: chancery.v1.GetPricesResponse.prices:type_name -> chancery.v1.PriceList
-	3, // 6: chancery.v1.PriceService.PutPrices:input_type -> chancery.v1.PutPricesRequest
-	5, // 7: chancery.v1.PriceService.GetPrices:input_type -> chancery.v1.GetPricesRequest
-	4, // 8: chancery.v1.PriceService.PutPrices:output_type -> chancery.v1.PutPricesResponse
-	6, // 9: chancery.v1.PriceService.GetPrices:output_type -> chancery.v1.GetPricesResponse
-	8, // [8:10] is the sub-list for method output_type
-	6, // [6:8] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	2,  // 0: chancery.v1.PriceList.models:type_name -> chancery.v1.ModelPrice
+	3,  // 1: chancery.v1.ModelPrice.rates:type_name -> chancery.v1.PriceRate
+	4,  // 2: chancery.v1.PriceRate.details:type_name -> chancery.v1.PriceDetails
+	0,  // 3: chancery.v1.PriceDetails.assumed:type_name -> chancery.v1.PriceItem
+	0,  // 4: chancery.v1.PriceDetails.manual:type_name -> chancery.v1.PriceItem
+	9,  // 5: chancery.v1.PutPricesRequest.meta:type_name -> chancery.v1.CommandMeta
+	1,  // 6: chancery.v1.PutPricesRequest.prices:type_name -> chancery.v1.PriceList
+	10, // 7: chancery.v1.PutPricesResponse.committed:type_name -> chancery.v1.Committed
+	1,  // 8: chancery.v1.GetPricesResponse.prices:type_name -> chancery.v1.PriceList
+	5,  // 9: chancery.v1.PriceService.PutPrices:input_type -> chancery.v1.PutPricesRequest
+	7,  // 10: chancery.v1.PriceService.GetPrices:input_type -> chancery.v1.GetPricesRequest
+	6,  // 11: chancery.v1.PriceService.PutPrices:output_type -> chancery.v1.PutPricesResponse
+	8,  // 12: chancery.v1.PriceService.GetPrices:output_type -> chancery.v1.GetPricesResponse
+	11, // [11:13] is the sub-list for method output_type
+	9,  // [9:11] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_price_proto_init() }
@@ -638,18 +967,22 @@ func file_chancery_v1_price_proto_init() {
 		return
 	}
 	file_chancery_v1_consistency_proto_init()
+	file_chancery_v1_price_proto_msgTypes[0].OneofWrappers = []any{}
+	file_chancery_v1_price_proto_msgTypes[1].OneofWrappers = []any{}
+	file_chancery_v1_price_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_price_proto_rawDesc), len(file_chancery_v1_price_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   7,
+			NumEnums:      1,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_chancery_v1_price_proto_goTypes,
 		DependencyIndexes: file_chancery_v1_price_proto_depIdxs,
+		EnumInfos:         file_chancery_v1_price_proto_enumTypes,
 		MessageInfos:      file_chancery_v1_price_proto_msgTypes,
 	}.Build()
 	File_chancery_v1_price_proto = out.File

@@ -81,11 +81,11 @@ impl Output {
         let mut table = bare_table();
         table.set_header(columns.iter().map(|(heading, _)| heading.to_uppercase()));
         for value in &values {
-            table.add_row(
-                columns.iter().map(|(_, pointer)| {
-                    value.pointer(pointer).map_or_else(|| "-".to_owned(), cell)
-                }),
-            );
+            table.add_row(columns.iter().map(|(_, pointer)| {
+                value
+                    .pointer(pointer)
+                    .map_or_else(|| "-".to_owned(), |it| cell_at(pointer, it))
+            }));
         }
         print(&lines_of(table))
     }
@@ -99,9 +99,9 @@ impl Output {
         }
         let cells: Vec<_> = columns
             .iter()
-            .filter_map(|(_, pointer)| value.pointer(pointer))
-            .filter(|member| !member.is_null())
-            .map(cell)
+            .filter_map(|(_, pointer)| Some((pointer, value.pointer(pointer)?)))
+            .filter(|(_, member)| !member.is_null())
+            .map(|(pointer, member)| cell_at(pointer, member))
             .collect();
         print(&cells.join("  "))
     }
@@ -179,6 +179,12 @@ fn lines_of(mut table: Table) -> String {
         .map(|line| line.trim_end().to_owned())
         .collect();
     lines.join("\n")
+}
+
+/// A table shows nanodollars as money.
+fn cell_at(pointer: &str, value: &Value) -> String {
+    let nanodollars = value.as_u64().filter(|_| pointer.ends_with("_nanodollars"));
+    nanodollars.map_or_else(|| cell(value), chancery_connection::digest::dollars)
 }
 
 fn cell(value: &Value) -> String {

@@ -63,7 +63,7 @@ def generate(rng: random.Random, start: int) -> dict[str, Any] | None:
         return {**call, "nanodollars": None}
     when = datetime.fromtimestamp(at, UTC)
     prices = {key: it for key, it in vars(model.get_prices(when)).items() if it is not None}
-    if prices and not any(key.endswith("_mtok") for key in prices):
+    if any(not key.endswith(("_mtok", "_kcount")) or "reasoning" in key for key in prices):
         return None
     is_own = any(it is model for it in provider.models)
     variants = [it.when for it in model.price_variants or [] if is_own]

@@ -12,6 +12,7 @@
 
 #![forbid(unsafe_code)]
 
+mod call_details;
 mod conversions;
 pub mod headers;
 pub mod reasons;
@@ -48,6 +49,10 @@ pub mod v1 {
 }
 
 include!(concat!(env!("OUT_DIR"), "/rpcs.rs"));
+
+/// The name of a probable operation of which only a resource is known.
+#[doc(hidden)]
+pub const UNKNOWN_OPERATION: &str = "unknown";
 
 /// Descriptors of the public API, for reflection and for tests that cover every method.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/chancery.v1.bin"));

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use chancery_admin::{Failure, caller::agent_id, time::Moment};
 use chancery_budget::Unit;
 use chancery_client::api;
+use chancery_connection::digest::{Totals, cost};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -27,15 +28,15 @@ const AMOUNTS: [Column; 6] = [
     ("cached", "/cached_tokens"),
     ("cache write", "/cache_write_tokens"),
     ("output", "/output_tokens"),
-    ("usd", "/cost_usd"),
+    ("cost", "/cost"),
 ];
 
 /// Arguments of `spending`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Nodes keep daily totals for 400 days, so a period is widened to whole days in UTC. A call counts for
-the agent that made it, and for every owner in its delegation chain. The total counts it once. Any
-operator may run this command.")]
+the agent that made it, and for every owner in its delegation chain. The total counts it once. With
+AGENT, a further line has what its delegates spent. Any operator may run this command.")]
 pub struct SpendingArgs {
     /// Agent name (`billing`) or full SPIFFE ID [default: all agents]
     agent: Option<String>,
@@ -96,7 +97,7 @@ pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
         }
     })?;
     let (groups, total) = (
-        Vec::from_iter(sums.groups.iter().map(view)),
+        Vec::from_iter(sums.groups.iter().map(|it| view(it, output))),
         sums.total.unwrap_or_default(),
     );
     let [counted_since, counted_until] =
@@ -104,7 +105,8 @@ pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
     if output.is_json() {
         let answer = json!({
             "groups": groups,
-            "total": view(&total),
+            "total": view(&total, output),
+            "delegated": sums.delegated.as_ref().map(|it| view(it, output)),
             "truncated": sums.is_truncated,
             "has_gaps": sums.has_gaps,
             "counted_since": counted_since,
@@ -115,21 +117,32 @@ pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
     columns.extend(AMOUNTS);
     output.list(&groups, &columns)?;
     print(&format!(
-        "total since {}: ${}",
+        "total since {}: {}",
         date(since_ms),
-        Unit::Nanodollars.amount(total.cost_nanodollars)
+        cost(total.cost_nanodollars, total.unpriced_calls)
     ))?;
-    let (unpriced, estimated) = (total.unpriced_calls, total.estimated_calls);
+    if let Some(delegated) = &sums.delegated {
+        let spent = cost(delegated.cost_nanodollars, delegated.unpriced_calls);
+        print(&format!(
+            "spent by its delegates, which also counts against its budgets: {spent}"
+        ))?;
+    }
+    let unknown = Totals {
+        unpriced: total.unpriced_calls,
+        partly_priced: total.partly_priced_calls(),
+        estimated: total.estimated_calls,
+        ..Totals::default()
+    };
+    unknown
+        .caveats()
+        .iter()
+        .for_each(|note| output.note_always(note));
     let is_filtered = args.agent.is_some() || args.owner.is_some() || args.connection.is_some();
     for (applies, note) in [
-        (is_filtered && total.calls == 0, "no model calls match: names match exactly, and an owner needs --owner; `chancery spending --by owner,agent,connection` lists them".to_owned()),
+        (is_filtered && total.calls == 0 && sums.delegated.is_none(), "no model calls match: names match exactly, and an owner needs --owner; `chancery spending --by owner,agent,connection` lists them".to_owned()),
         (
-            unpriced > 0,
-            format!("calls without a price: {unpriced}; see `chancery price import`"),
-        ),
-        (
-            estimated > 0,
-            format!("calls that ended without their final usage: {estimated}"),
+            unknown.unpriced + unknown.partly_priced > 0,
+            "`chancery price import` adds missing prices, but endpoints such as batches and speech report no usage".to_owned(),
         ),
         (
             sums.has_gaps,
@@ -155,9 +168,9 @@ pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-fn view(sum: &api::Spending) -> Value {
+fn view(sum: &api::Spending, output: Output) -> Value {
     let is_priced = sum.calls == 0 || sum.unpriced_calls < sum.calls;
-    json!({
+    let mut view = json!({
         "day": (sum.day_ms != 0).then(|| date(sum.day_ms)),
         "owner": sum.owner,
         "agent": sum.agent,
@@ -170,9 +183,17 @@ fn view(sum: &api::Spending) -> Value {
         "output_tokens": sum.output_tokens,
         "cost_nanodollars": sum.cost_nanodollars,
         "unpriced_calls": sum.unpriced_calls,
+        "partly_priced_calls": sum.partly_priced_calls(),
         "estimated_calls": sum.estimated_calls,
         "cost_usd": is_priced.then(|| Unit::Nanodollars.amount(sum.cost_nanodollars)),
-    })
+    });
+    if let Some(members) = view.as_object_mut().filter(|_| !output.is_json()) {
+        members.insert(
+            "cost".to_owned(),
+            cost(sum.cost_nanodollars, sum.unpriced_calls).into(),
+        );
+    }
+    view
 }
 
 fn date(time_ms: u64) -> String {

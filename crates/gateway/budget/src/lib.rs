@@ -9,6 +9,9 @@
 
 #![forbid(unsafe_code)]
 
+mod growth;
+mod output;
+mod overdraft;
 pub mod prices;
 mod sizing;
 #[cfg(test)]
@@ -18,9 +21,12 @@ mod usage;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use chancery_wire::api::{SliceLease, SliceReport};
+use chancery_wire::api::{OverdraftClaim, OverdraftState, SliceLease, SliceReport};
+
+use self::overdraft::Overdraft;
 
 pub use self::{
+    output::{BYTES_PER_TOKEN, DEFAULT_MAX_OUTPUT, DEFAULT_TOKENS_PER_SECOND, OutputEstimate},
     sizing::Urgency,
     unit::{ALL_CONNECTIONS, DOLLAR, Unit},
     usage::Usage,
@@ -39,6 +45,14 @@ pub struct Account {
     generation: u64,
     /// The amounts that calls are waiting for, each with the number of such calls.
     waiting: BTreeMap<u64, u64>,
+    /// The part of the waiting amounts that calls in flight want. They go before new calls.
+    waiting_to_grow: u64,
+    /// The number of calls that wait for the overdraft.
+    waiting_to_overdraw: u64,
+    /// Whether a call has found the slice too small since the last report.
+    is_short: bool,
+    /// The limit of a budget of tokens or money, whose slices keep only a small share spare.
+    limit: Option<u64>,
     /// When a call last asked for an amount, and how much.
     last_call: (Duration, u64),
     /// Whether the slice must be returned before it is used again.
@@ -63,6 +77,7 @@ struct Slice {
     refused: Option<u64>,
     /// When the cluster was last told of a refusal.
     refusal_reported_at: Option<Duration>,
+    overdraft: Overdraft,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -71,6 +86,7 @@ struct Sent {
     spent: u64,
     is_recall: bool,
     has_refusal: bool,
+    overdraft: OverdraftClaim,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -80,6 +96,7 @@ struct Lease {
     left: u64,
     resets_ms: u64,
     ends_at: Duration,
+    overdraft: OverdraftState,
 }
 
 /// An amount that a call in flight holds. Pass it to [`Account::settle`].
@@ -87,14 +104,23 @@ struct Lease {
 #[must_use]
 pub struct Reservation {
     generation: u64,
+    /// The part in the current slice.
     amount: u64,
+    /// The part that the overdraft covers, if the call has it.
+    overdraft: Option<u64>,
+    /// The part that was in an earlier slice. It is not charged again.
+    carried: u64,
 }
 
 impl Reservation {
     /// How much is reserved.
     #[must_use]
-    pub const fn amount(&self) -> u64 {
-        self.amount
+    pub fn amount(&self) -> u64 {
+        self.amount.saturating_add(self.outside_slice())
+    }
+
+    fn outside_slice(&self) -> u64 {
+        self.overdraft.unwrap_or(0).saturating_add(self.carried)
     }
 }
 
@@ -103,6 +129,8 @@ impl Reservation {
 pub enum Shortage {
     /// The slice is too small. A lease, or the end of another call, may change that.
     Slice,
+    /// Less than the amount is left, but the call can wait for the overdraft.
+    Overdraft,
     /// Less than the amount is left in this period.
     Exhausted {
         /// How much of the budget is left in this period.
@@ -123,6 +151,12 @@ impl Slice {
         self.size.saturating_sub(self.used())
     }
 
+    /// What is left of the budget, as far as this gateway knows.
+    fn left(&self) -> Option<u64> {
+        let lease = self.lease?;
+        Some(lease.left.saturating_sub(self.spent - lease.report.spent))
+    }
+
     /// Whether all spending has been reported and the slice's unused part has been returned to the
     /// cluster.
     fn is_returned(&self) -> bool {
@@ -134,6 +168,11 @@ impl Slice {
 }
 
 impl Account {
+    /// Makes this the account of a budget of tokens or money, with this limit.
+    pub const fn set_limit(&mut self, limit: u64) {
+        self.limit = Some(limit);
+    }
+
     /// Reserves an amount for a call.
     ///
     /// # Errors
@@ -142,16 +181,17 @@ impl Account {
         self.expire(now);
         self.last_call = (now, amount);
         let slice = &mut self.slice;
-        if amount <= slice.free() {
-            slice.reserved += amount;
-            let generation = self.generation;
-            return Ok(Reservation { generation, amount });
+        if amount <= slice.free().saturating_sub(self.waiting_to_grow) {
+            return Ok(self.take(amount));
         }
-        let lease = slice.lease.ok_or(Shortage::Slice)?;
-        let left = lease.left.saturating_sub(slice.spent - lease.report.spent);
-        if amount <= left {
+        let Some((lease, left)) = slice
+            .lease
+            .zip(slice.left())
+            .filter(|(_, left)| amount > *left)
+        else {
+            self.is_short = true;
             return Err(Shortage::Slice);
-        }
+        };
         slice.refused = (left > 0).then_some(amount);
         Err(Shortage::Exhausted {
             left,
@@ -160,12 +200,26 @@ impl Account {
         })
     }
 
+    const fn take(&mut self, amount: u64) -> Reservation {
+        self.slice.reserved += amount;
+        Reservation {
+            generation: self.generation,
+            amount,
+            overdraft: None,
+            carried: 0,
+        }
+    }
+
     /// Replaces a reservation by what the call has cost, which may be more. A call belongs to the
     /// period in which it began.
     pub fn settle(&mut self, reservation: Reservation, cost: u64) {
         if reservation.generation == self.generation {
             self.slice.reserved -= reservation.amount;
+            let cost = cost.saturating_sub(reservation.carried);
             self.slice.spent = self.slice.spent.saturating_add(cost);
+            if reservation.overdraft.is_some() {
+                self.slice.overdraft = Overdraft::Used;
+            }
         }
     }
 
@@ -208,6 +262,7 @@ impl Account {
         if let Some(lease) = &mut self.slice.lease {
             lease.left = lease.left.saturating_add(amount);
             lease.unleased = lease.unleased.saturating_add(amount);
+            lease.overdraft = lease.overdraft.max(OverdraftState::Available);
         }
     }
 
@@ -222,6 +277,8 @@ impl Account {
             wanted = wanted.min(self.slice.size);
             needed = wanted.saturating_add(amount);
         }
+        let overdraft = self.claim_overdraft();
+        self.is_short = false;
         let slice = &mut self.slice;
         if slice.sequence == 0 {
             slice.id = random;
@@ -233,6 +290,7 @@ impl Account {
             spent: slice.spent,
             is_recall: self.is_recalled,
             has_refusal: refused.is_some(),
+            overdraft,
         });
         SliceReport {
             budget,
@@ -242,6 +300,7 @@ impl Account {
             wanted,
             needed,
             is_new: slice.lease.is_none(),
+            overdraft: (overdraft != OverdraftClaim::Unspecified).then_some(overdraft.into()),
         }
     }
 
@@ -259,6 +318,11 @@ impl Account {
         // Ignore the granted size if the slice was recalled while the report was in flight.
         if !self.is_recalled {
             self.slice.size = size;
+            if (report.overdraft, response.overdraft())
+                == (OverdraftClaim::Wanted, OverdraftState::Granted)
+            {
+                self.slice.overdraft = Overdraft::Granted;
+            }
         }
         if report.has_refusal {
             (self.slice.refused, self.slice.refusal_reported_at) = (None, Some(report.at));
@@ -270,6 +334,7 @@ impl Account {
             left: response.left,
             resets_ms: response.resets_ms,
             ends_at: report.at.saturating_add(resets_in),
+            overdraft: response.overdraft(),
         });
     }
 

@@ -12,6 +12,9 @@ const QUICK_RENEWAL: Duration = Duration::from_secs(2);
 const RUNWAY: Duration = Duration::from_secs(30);
 /// The smallest slice lasts for this many calls like the last one.
 const MIN_CALLS: u64 = 8;
+/// A crash strands a slice's spare part. For tokens and money, that is at most what is left divided by
+/// the first number or, to fit one more call like the last, by the second.
+const SPARE_DIVISORS: (u64, u64) = (32, 8);
 /// An unused slice is returned after this time.
 const IDLE: Duration = Duration::from_secs(60);
 /// An unused slice is returned after this shorter time if other gateways may be waiting for it.
@@ -36,7 +39,12 @@ impl Account {
         if self.has_waiting_calls() {
             return Some(Urgency::Waiting);
         }
-        if self.is_recalled || slice.sent.is_some() || self.refusal_to_report(now).is_some() {
+        if self.is_recalled
+            || self.is_short
+            || self.holds_unused_overdraft()
+            || slice.sent.is_some()
+            || self.refusal_to_report(now).is_some()
+        {
             return Some(Urgency::Due);
         }
         let report = slice.lease?.report;
@@ -88,8 +96,17 @@ impl Account {
             Some(remainder) if self.is_scarce() => self.runway(now).min(remainder / 2),
             _ => self.runway(now).max(free),
         };
-        let wanted = used.saturating_add(waiting).saturating_add(spare);
+        let wanted = used
+            .saturating_add(waiting)
+            .saturating_add(spare.min(self.max_spare()));
         (wanted, used.saturating_add(needed))
+    }
+
+    fn max_spare(&self) -> u64 {
+        self.limit.map_or(u64::MAX, |limit| {
+            let left = self.slice.left().unwrap_or(limit);
+            (left / SPARE_DIVISORS.0).max(self.last_call.1.min(left / SPARE_DIVISORS.1))
+        })
     }
 
     fn runway(&self, now: Duration) -> u64 {

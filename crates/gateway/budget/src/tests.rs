@@ -14,6 +14,7 @@ fn lease(size: u64, unleased: u64, left: u64) -> SliceLease {
         left,
         resets_ms: HOUR * 1_000,
         resets_in: at(HOUR).try_into().ok(),
+        overdraft: None,
     }
 }
 
@@ -165,4 +166,68 @@ fn a_refusal_is_reported_until_the_cluster_answers_and_then_rarely() {
     assert!(account.reserve(150, at(2)).is_err());
     assert_eq!(account.refusal_to_report(at(2)), None);
     assert_eq!(account.refusal_to_report(at(16)), Some(150));
+}
+
+#[test]
+fn a_slice_of_money_keeps_only_a_small_share_spare() {
+    let mut account = holding(9, 3_200);
+    account.set_limit(3_200);
+    for (amount, spare) in [(50, 100), (300, 300), (3_000, 400)] {
+        assert!(account.reserve(amount, at(1)).is_err());
+        assert_eq!(account.report(7, 0, at(1)).wanted, spare);
+    }
+}
+
+#[test]
+fn a_stream_grows_before_a_new_call_and_pays_the_rest_in_the_next_period() {
+    let mut account = holding(10, 1_000);
+    let mut stream = account.reserve(4, at(1)).unwrap();
+    assert!(!account.resize(&mut stream, 11, at(1)));
+    account.start_waiting_to_grow(7);
+    assert_eq!(account.reserve(1, at(1)).unwrap_err(), Shortage::Slice);
+    account.stop_waiting_to_grow(7);
+    assert!(account.resize(&mut stream, 10, at(1)));
+    assert!(
+        account.resize(&mut stream, 10, at(HOUR)) && !account.resize(&mut stream, 11, at(HOUR))
+    );
+    account.settle(stream, 13);
+    assert_eq!(account.report(7, 0, at(HOUR)).spent, 3);
+}
+
+#[test]
+fn each_grant_of_the_overdraft_admits_one_call() {
+    let mut account = holding(9, 100);
+    assert!(matches!(
+        account.reserve_or_overdraw(101, at(1)),
+        Err(Shortage::Exhausted { .. })
+    ));
+    account.raise(0);
+    assert_eq!(
+        account.reserve_or_overdraw(101, at(1)).unwrap_err(),
+        Shortage::Overdraft
+    );
+    account.start_waiting_to_overdraw();
+    assert_eq!(
+        account.report(7, 0, at(1)).overdraft(),
+        OverdraftClaim::Wanted
+    );
+    let granted = SliceLease {
+        overdraft: Some(OverdraftState::Granted.into()),
+        ..lease(9, 91, 100)
+    };
+    answer(&mut account, granted);
+    let call = account.reserve_or_overdraw(101, at(1)).unwrap();
+    assert_eq!(
+        account.report(7, 0, at(2)).overdraft(),
+        OverdraftClaim::InUse
+    );
+    account.settle(call, 5);
+    answer(&mut account, granted);
+    assert_eq!(
+        account.reserve_or_overdraw(101, at(2)).unwrap_err(),
+        Shortage::Overdraft
+    );
+    account.stop_waiting_to_overdraw();
+    assert_eq!(account.urgency(at(2)), Some(Urgency::Due));
+    assert_eq!(account.report(7, 0, at(3)).overdraft, None);
 }

@@ -55,6 +55,26 @@ impl Unit {
         }
     }
 
+    /// An exact amount for a reader, such as `500`, `$5.00` or `$0.125`.
+    #[must_use]
+    pub fn exact(self, amount: u64) -> String {
+        let number = self.amount(amount);
+        match (self, number.split_once('.')) {
+            (Self::Nanodollars, Some((whole, fraction))) => format!("${whole}.{fraction:0<2}"),
+            (Self::Nanodollars, None) => format!("${number}.00"),
+            _ => number,
+        }
+    }
+
+    /// An exact amount with its unit, such as `500 calls` or `$5.00`.
+    #[must_use]
+    pub fn quantity(self, amount: u64) -> String {
+        match self {
+            Self::Nanodollars => self.exact(amount),
+            _ => format!("{amount} {}", self.name()),
+        }
+    }
+
     /// An amount as an exact number of calls, tokens or dollars.
     #[must_use]
     pub fn amount(self, amount: u64) -> String {

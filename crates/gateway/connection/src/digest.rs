@@ -50,6 +50,17 @@ pub enum Effect {
     Unknown,
 }
 
+impl Effect {
+    fn of(calls: &api::CallCount, details: Option<&api::CallDetails>) -> Self {
+        match details {
+            _ if calls.outcome() != api::CallOutcome::Accepted => Self::Refusal,
+            Some(details) if details.is_change => Self::Change,
+            Some(_) => Self::Read,
+            None => Self::Unknown,
+        }
+    }
+}
+
 /// What the calls of one group have in common.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Group {
@@ -80,6 +91,10 @@ pub struct Totals {
     pub model_calls: u64,
     /// The model calls without a price.
     pub unpriced: u64,
+    /// The model calls for which only a part of the usage had a price.
+    pub partly_priced: u64,
+    /// The accepted calls whose operations are not known for certain.
+    pub unclassified: u64,
     /// The model calls that ended without their final usage.
     pub estimated: u64,
     /// Input tokens, including cached ones.
@@ -109,12 +124,7 @@ impl Digest {
             return;
         };
         let details = record.details.as_ref();
-        let effect = match details {
-            _ if calls.outcome() != api::CallOutcome::Accepted => Effect::Refusal,
-            Some(details) if details.is_change => Effect::Change,
-            Some(_) => Effect::Read,
-            None => Effect::Unknown,
-        };
+        let effect = Effect::of(calls, details);
         let result = match details.filter(|_| effect != Effect::Refusal) {
             Some(details) if !details.error.is_empty() => details.error.clone(),
             Some(details) if details.status == 0 => "result unknown".to_owned(),
@@ -133,7 +143,7 @@ impl Digest {
                 .is_some_and(|it| it.error.is_empty() && (1..400).contains(&it.status)),
         };
         for totals in [self.groups.entry(group).or_default(), &mut self.totals] {
-            totals.count(effect, calls, details);
+            totals.add(calls, details);
         }
     }
 
@@ -147,12 +157,34 @@ impl Digest {
 }
 
 impl Totals {
-    fn count(
-        &mut self,
-        effect: Effect,
-        calls: &api::CallCount,
-        details: Option<&api::CallDetails>,
-    ) {
+    /// Says how many calls are not fully known, such as `2 calls could not be classified`.
+    #[must_use]
+    pub fn caveats(&self) -> Vec<String> {
+        let counts = [
+            (self.unclassified, "could not be classified"),
+            (self.unpriced, "had no price"),
+            (
+                self.partly_priced,
+                "had a price for only a part of the usage",
+            ),
+            (
+                self.estimated,
+                "ended without final usage, which was estimated",
+            ),
+            (self.pending, "had no recorded result"),
+        ];
+        let sentence =
+            |(count, what)| format!("{count} call{} {what}", if count == 1 { "" } else { "s" });
+        counts
+            .into_iter()
+            .filter(|(count, _)| *count > 0)
+            .map(sentence)
+            .collect()
+    }
+
+    /// Adds the calls of one record.
+    pub fn add(&mut self, calls: &api::CallCount, details: Option<&api::CallDetails>) {
+        let effect = Effect::of(calls, details);
         if self.calls == 0 || calls.time_ms < self.first_ms {
             self.first_ms = calls.time_ms;
         }
@@ -165,9 +197,13 @@ impl Totals {
             Effect::Read | Effect::Unknown => {}
         }
         self.pending += u64::from(details.is_some_and(|it| it.is_pending));
+        self.unclassified += u64::from(
+            effect != Effect::Refusal && details.is_some_and(api::CallDetails::is_unclassified),
+        );
         if let Some(usage) = details.and_then(|it| it.usage.as_ref()) {
             self.model_calls += 1;
             self.unpriced += u64::from(usage.cost_nanodollars.is_none());
+            self.partly_priced += u64::from(usage.is_partly_priced());
             self.estimated += u64::from(usage.is_estimate);
             let input = [
                 usage.input_tokens,
@@ -190,8 +226,8 @@ impl Totals {
 pub fn action(call: &api::CallCount, details: Option<&api::CallDetails>) -> String {
     let (method, tool) = (&call.method, &call.tool);
     match details {
-        Some(details) if !details.operations.is_empty() => {
-            let mut words = Vec::from_iter(details.operations.iter().map(describe));
+        Some(details) if details.all_operations().next().is_some() => {
+            let mut words = describe_all(details);
             words.extend(details.has_more_operations.then(|| "and more".to_owned()));
             words.join(" ")
         }
@@ -203,6 +239,24 @@ pub fn action(call: &api::CallCount, details: Option<&api::CallDetails>) -> Stri
         None if tool.starts_with('/') => format!("{method} {tool}"),
         None => tool.clone(),
     }
+}
+
+/// Describes each operation of a call, and then the probable ones.
+#[must_use]
+pub fn describe_all(details: &api::CallDetails) -> Vec<String> {
+    let probable = details
+        .probable_operations
+        .iter()
+        .map(|operation| match &*operation.name {
+            chancery_client::UNKNOWN_OPERATION => describe(operation),
+            _ => format!("probably {}", describe(operation)),
+        });
+    details
+        .operations
+        .iter()
+        .map(describe)
+        .chain(probable)
+        .collect()
 }
 
 /// `pulls.merge(repo=acme/app)`. A `?` follows a value that is not exact.

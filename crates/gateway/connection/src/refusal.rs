@@ -79,6 +79,23 @@ impl Refusal {
         response
     }
 
+    /// The server-sent event that ends a model's stream. Anthropic's SDKs, and OpenAI's for both of its
+    /// APIs, raise it as an error.
+    #[must_use]
+    pub fn stream_event(&self) -> String {
+        let (code, message) = (
+            self.reason.to_ascii_lowercase(),
+            format!("Chancery: {}", self.message),
+        );
+        let kind = match self.retry_after {
+            Some(_) => "invalid_request_error",
+            None => "rate_limit_error",
+        };
+        let error = json!({ "type": kind, "code": code, "message": message, "param": null });
+        let event = json!({ "type": "error", "code": code, "message": message, "param": null, "error": error });
+        format!("event: error\ndata: {event}\n\n")
+    }
+
     fn body(&self, spec: Option<&api::ConnectionSpec>) -> Value {
         let message = format!("Chancery: {}", self.message);
         let (reason, code) = (&self.reason, self.reason.to_ascii_lowercase());

@@ -1,6 +1,6 @@
 //! Per-agent limits on streams, buffers and sockets, so that one agent cannot starve another.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use chancery_connection::Refusal;
 use chancery_credential::SpiffeId;
@@ -16,6 +16,8 @@ use crate::{
 const MIN_BUFFER_BYTES_PER_AGENT: usize = 16 << 20;
 /// The gateway's total buffer memory, as a multiple of one agent's limit.
 const BUFFER_SHARES: usize = 16;
+/// How long a body waits for memory. A model request holds its own until the response begins.
+const MEMORY_WAIT: Duration = Duration::from_secs(5 * 60);
 
 /// The agents that have open streams or pooled sockets.
 pub(crate) struct Agents {
@@ -39,6 +41,19 @@ pub(crate) struct Agent {
 /// Bytes of request bodies that are held in memory.
 #[derive(Default)]
 pub(crate) struct Reservation(Option<[OwnedSemaphorePermit; 2]>);
+
+impl Reservation {
+    /// Returns what exceeds this many bytes.
+    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+        for permit in self.0.iter_mut().flatten() {
+            drop(permit.split(permit.num_permits().saturating_sub(bytes)));
+        }
+    }
+}
+
+fn buffers_full() -> Refusal {
+    BUFFERS_FULL.because("too many large requests are open: try again")
+}
 
 impl Agents {
     pub(crate) fn new(limits: &Limits) -> Self {
@@ -108,7 +123,7 @@ impl Agent {
             let permit = from
                 .clone()
                 .try_acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX));
-            permit.map_err(|_| BUFFERS_FULL.because("too many large requests are open: try again"))
+            permit.map_err(|_| buffers_full())
         };
         let share = reservation
             .0
@@ -126,6 +141,24 @@ impl Agent {
             None => reservation.0 = Some(more),
         }
         Ok(())
+    }
+
+    /// Waits in turn until a body of this size fits into the agent's and the gateway's limit.
+    pub(crate) async fn wait_for_memory(&self, bytes: usize) -> Result<Reservation, Refusal> {
+        let take = |from: &Arc<Semaphore>, bytes: usize| {
+            from.clone()
+                .acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX))
+        };
+        let both = async {
+            let own = take(&self.own_buffers, bytes.min(self.max_share))
+                .await
+                .ok()?;
+            Some([own, take(&self.all_buffers, bytes).await.ok()?])
+        };
+        let permits = tokio::time::timeout(MEMORY_WAIT, both).await.ok().flatten();
+        permits
+            .map(|it| Reservation(Some(it)))
+            .ok_or_else(buffers_full)
     }
 
     fn open_streams(&self) -> usize {

@@ -142,7 +142,7 @@ pub fn model_usage(input: &[u8]) -> bool {
         }
         passed.extend_from_slice(&filter.apply(b"", true));
         report.complete();
-        (report.cost(), passed)
+        (report.cost(&Default::default()), passed)
     });
     assert!(results.iter().all(|it| *it == results[0]));
     matches!(results[0].0, Cost::Exactly(_))
@@ -241,12 +241,15 @@ pub fn response_outcome(input: &[u8]) -> bool {
         OutcomeFormat::Graphql,
         OutcomeFormat::Mcp,
     ];
+    let is_other = [OutcomeFormat::Slack, OutcomeFormat::S3]
+        .iter()
+        .any(|it| it.is_failure(input));
     let [push, graphql, mcp] = formats.map(|it| it.is_failure(input));
     for cut in [1, 4, input.len() / 2] {
         let (start, _) = input.split_at(input.len().saturating_sub(cut));
         assert!(push || !OutcomeFormat::GitPush.is_failure(start));
     }
-    push || graphql || mcp
+    push || graphql || mcp || is_other
 }
 
 #[cfg(test)]

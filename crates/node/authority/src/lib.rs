@@ -91,7 +91,9 @@ pub use bounds::*;
 pub use budget::{
     BUDGET_SIGNAL, BudgetKey, BudgetLedger, BudgetPeriod, BudgetRecord, BudgetScope, BudgetSubject,
     BudgetUnit, BudgetUsage, MAX_BUDGET_FINDINGS, MAX_BUDGET_LIMIT, MAX_BUDGETS, MAX_SLICE_REPORTS,
-    MAX_SLICES, ModelPrice, PriceList, PriceRate, Requirements, Slice, SliceLease, SliceReport,
+    MAX_SLICES, ModelPrice, OverdraftClaim, OverdraftState, PriceList, PriceRate,
+    RESERVATION_RULES_SINCE, RateDetails, Requirements, ReservationRule, Slice, SliceLease,
+    SliceReport,
 };
 pub use chancery_transparency::RecordsTree;
 pub use cluster::restore::first_node_after;

@@ -1,6 +1,9 @@
 //! A validated `ListCallsRequest`.
 
-use chancery_wire::api::{self, CallOutcome};
+use chancery_wire::{
+    UNKNOWN_OPERATION,
+    api::{self, CallOutcome},
+};
 use thiserror::Error;
 
 use crate::{
@@ -171,7 +174,10 @@ impl Query {
                 || was_pending && self.has_outcome(CallOutcome::Accepted as i32))
             && (!self.filter.only_changes
                 || details.map_or_else(|| may_be_change(token, call), |it| it.is_change))
-            && self.matches_details(details)
+            && match self.filter.only_uncertain() {
+                true => !self.matches_details(details) && self.may_match(token, call, details),
+                false => self.matches_details(details),
+            }
     }
 
     fn has_outcome(&self, outcome: i32) -> bool {
@@ -189,8 +195,40 @@ impl Query {
                 })
         };
         filter.operation.is_empty() && filter.resources.is_empty()
-            || details
-                .is_some_and(|it| it.has_more_operations || it.operations.iter().any(is_match))
+            || details.is_some_and(|it| it.has_more_operations || it.all_operations().any(is_match))
+    }
+
+    /// Whether an accepted call could match the operation and the resources, if all were known.
+    fn may_match(
+        &self,
+        token: &api::CallToken,
+        call: &api::CallCount,
+        details: Option<&api::CallDetails>,
+    ) -> bool {
+        let Some(details) = details else {
+            return may_be_change(token, call);
+        };
+        let filter = &self.filter;
+        let may_have = |operation: &api::CallOperation, wanted: &api::CallResource| {
+            let found = operation.resources.iter().find(|it| it.name == wanted.name);
+            found.map_or(operation.name == UNKNOWN_OPERATION, |it| {
+                let known = format!("{}*", it.value);
+                matches_pattern(&wanted.value, &it.value)
+                    || it.is_inexact && matches_pattern(&known, &wanted.value)
+            })
+        };
+        let may_be = |operation: &api::CallOperation| {
+            (filter.operation.is_empty()
+                || operation.name == UNKNOWN_OPERATION
+                || matches_pattern(&filter.operation, &operation.name))
+                && filter
+                    .resources
+                    .iter()
+                    .all(|wanted| may_have(operation, wanted))
+        };
+        let is_blank = details.is_unclassified() && details.probable_operations.is_empty();
+        call.outcome() == CallOutcome::Accepted
+            && (is_blank || details.all_operations().any(may_be))
     }
 }
 

@@ -1,6 +1,9 @@
 //! One day's spending totals, and their sums for `ListSpending`.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use chancery_wire::api;
 use prost::Message;
@@ -18,6 +21,9 @@ pub(crate) struct Day {
     rows: BTreeMap<String, api::Spending>,
     #[prost(bool, tag = "2")]
     pub has_gaps: bool,
+    /// The same calls again, for each agent that delegated their token, with that agent in the key.
+    #[prost(btree_map = "string, message", tag = "3")]
+    delegated: BTreeMap<String, api::Spending>,
 }
 
 impl Day {
@@ -25,6 +31,7 @@ impl Day {
         Self {
             rows: BTreeMap::new(),
             has_gaps: true,
+            delegated: BTreeMap::new(),
         }
     }
 
@@ -54,7 +61,16 @@ impl Day {
         call.cost_nanodollars = usage.cost_nanodollars.unwrap_or(0);
         call.unpriced_calls = usage.cost_nanodollars.is_none().into();
         call.estimated_calls = usage.is_estimate.into();
+        call.partly_priced_calls = usage.is_partly_priced().then_some(1);
         add_amounts(self.rows.entry(key).or_default(), &call);
+        let chain = BTreeSet::from_iter(token.actors.iter().chain([&token.subject]));
+        for delegator in chain.into_iter().filter(|it| *it != agent) {
+            let key = format!("{delegator}\n{connection}\n\n{owners}");
+            match self.delegated.len() < MAX_ROWS || self.delegated.contains_key(&key) {
+                true => add_amounts(self.delegated.entry(key).or_default(), &call),
+                false => self.has_gaps = true,
+            }
+        }
     }
 }
 
@@ -71,6 +87,9 @@ fn add_amounts(sum: &mut api::Spending, more: &api::Spending) {
     ] {
         *sum = sum.saturating_add(more);
     }
+    if let Some(more) = more.partly_priced_calls {
+        sum.partly_priced_calls = Some(sum.partly_priced_calls().saturating_add(more));
+    }
 }
 
 #[derive(Default)]
@@ -84,7 +103,9 @@ impl Sums {
         let is_grouped = |by: &str| request.group_by.iter().any(|it| it == by);
         let passes = |filter: &str, value: &str| filter.is_empty() || filter == value;
         self.response.has_gaps |= day.has_gaps;
-        for (key, row) in &day.rows {
+        let delegated = day.delegated.iter().filter(|_| !request.agent.is_empty());
+        let rows = day.rows.iter().map(|row| (row, false));
+        for ((key, row), is_delegated) in rows.chain(delegated.map(|row| (row, true))) {
             let mut fields = key.split('\n');
             let [agent, connection, model] = [(); 3].map(|()| fields.next().unwrap_or_default());
             let mut owners = Vec::from_iter(fields.filter(|it| passes(&request.owner, it)));
@@ -92,6 +113,10 @@ impl Sums {
                 || !passes(&request.agent, agent)
                 || !passes(&request.connection, connection)
             {
+                continue;
+            }
+            if is_delegated {
+                add_amounts(self.response.delegated.get_or_insert_default(), row);
                 continue;
             }
             add_amounts(self.response.total.get_or_insert_default(), row);

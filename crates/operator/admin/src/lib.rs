@@ -22,6 +22,7 @@ mod node_failures;
 mod notes;
 pub mod pages;
 pub mod plain;
+pub mod price;
 pub mod profile;
 pub mod redaction;
 pub mod time;

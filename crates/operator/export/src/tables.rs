@@ -71,29 +71,42 @@ impl Call {
     }
 
     fn operations(&self) -> Vec<String> {
-        distinct(self.details.operations.iter().map(|it| it.name.clone()))
+        distinct(self.details.all_operations().map(|it| it.name.clone()))
     }
 
     fn resources(&self) -> Vec<String> {
-        distinct(self.details.operations.iter().flat_map(resources_of))
+        distinct(
+            self.details
+                .all_operations()
+                .flat_map(|it| resources_of(it, str::to_owned)),
+        )
     }
 
     /// Each operation with its own resources, such as `pulls.merge(repo=acme/app)`.
     fn summary(&self) -> String {
-        let describe = |operation: &api::CallOperation| match resources_of(operation).join(",") {
-            resources if resources.is_empty() => operation.name.clone(),
-            resources => format!("{}({resources})", operation.name),
-        };
-        Vec::from_iter(self.details.operations.iter().map(describe)).join(" ")
+        let describe =
+            |operation: &api::CallOperation| match resources_of(operation, quoted).join(",") {
+                resources if resources.is_empty() => operation.name.clone(),
+                resources => format!("{}({resources})", operation.name),
+            };
+        Vec::from_iter(self.details.all_operations().map(describe)).join(" ")
     }
 }
 
-fn resources_of(operation: &api::CallOperation) -> Vec<String> {
+fn resources_of(operation: &api::CallOperation, write: fn(&str) -> String) -> Vec<String> {
     let describe = |resource: &api::CallResource| {
         let mark = if resource.is_inexact { "…" } else { "" };
-        format!("{}={}{mark}", resource.name, resource.value)
+        format!("{}={}{mark}", resource.name, write(&resource.value))
     };
     operation.resources.iter().map(describe).collect()
+}
+
+/// An agent chooses the values, and must not be able to imitate the text around them.
+fn quoted(value: &str) -> String {
+    match value.contains(|it: char| it.is_whitespace() || ",()\"…".contains(it)) {
+        true => format!("{value:?}"),
+        false => value.to_owned(),
+    }
 }
 
 fn distinct(texts: impl Iterator<Item = String>) -> Vec<String> {
@@ -177,6 +190,17 @@ impl Row for Call {
             Integer(|it| it.usage()?.cost_nanodollars),
         ),
         ("is_estimate", Flag(|it| Some(it.usage()?.is_estimate))),
+        (
+            "is_partly_priced",
+            Flag(|it| Some(it.usage()?.is_partly_priced())),
+        ),
+        (
+            "is_unclassified",
+            Flag(|it| {
+                it.has_details
+                    .then(|| it.outcome() == "accepted" && it.details.is_unclassified())
+            }),
+        ),
     ];
 
     fn partition_ms(&self) -> u64 {

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use chancery_admin::{
     Failure, Notes,
     budget::{
-        list_budgets,
-        syntax::{Measure, describe, subject_of},
+        list_budgets, require_rules,
+        syntax::{Measure, RULES, describe, rule_of, subject_of},
     },
     connection::{Registry, delivery},
 };
@@ -28,18 +28,24 @@ pub struct DesiredBudget {
     connection: String,
     limit: u64,
     measure: Measure,
+    /// `None` keeps the budget's rule for reservations.
+    rule: Option<api::ReservationRule>,
 }
 
-/// Reads lines such as `openai 10k calls/day`.
+/// Reads lines such as `openai 10k calls/day` or `5 usd/day reserve=worst-case`.
 pub fn parse(lines: &[String]) -> Result<Vec<DesiredBudget>, String> {
     let mut budgets: Vec<DesiredBudget> = Vec::new();
     for line in lines {
-        let (connection, limit, measure) = match line.split_whitespace().collect::<Vec<_>>()[..] {
+        let mut words = Vec::from_iter(line.split_whitespace());
+        let rule = words
+            .pop_if(|word| word.starts_with("reserve="))
+            .and_then(|word| word.split_once('='));
+        let (connection, limit, measure) = match words[..] {
             [connection, limit, measure] => (Some(connection), limit, measure),
             [limit, measure] => (None, limit, measure),
             _ => {
                 return Err(format!(
-                    "the budget `{line}` must have the form [CONNECTION] AMOUNT UNIT/PERIOD, such \
+                    "the budget `{line}` must have the form [CONNECTION] AMOUNT UNIT/PERIOD [reserve=RULE], such \
                  as `openai 10k calls/day` or `20 usd/day`"
                 ));
             }
@@ -55,6 +61,7 @@ pub fn parse(lines: &[String]) -> Result<Vec<DesiredBudget>, String> {
             connection: connection.to_owned(),
             limit: measure.limit(limit)?,
             measure,
+            rule: rule.map(|(_, name)| measure.rule(name)).transpose()?,
         });
     }
     Ok(budgets)
@@ -90,6 +97,12 @@ pub async fn extend(
             registry.get(&budget.connection)?;
         }
     }
+    if lists(desired)
+        .flat_map(|(_, list)| list)
+        .any(|it| it.rule.is_some())
+    {
+        require_rules(client).await?;
+    }
     let found = list_budgets(client, api::ListBudgetsRequest::default()).await?;
     let found: Vec<_> = found.into_iter().filter_map(|it| it.budget).collect();
     insert(desired, &found, planned);
@@ -102,7 +115,7 @@ pub async fn extend(
 pub fn insert(desired: &DesiredState, found: &[api::Budget], planned: &mut Vec<Planned>) {
     let found = found
         .iter()
-        .filter_map(|it| Some((it.key.as_ref()?, it.limit)))
+        .filter_map(|it| Some((it.key.as_ref()?, it)))
         .filter(|(key, _)| Unit::of(key) != Unit::Unknown);
     let mut found: BTreeMap<_, _> = found.map(|it| (describe(it.0), it)).collect();
     let (mut tighter, mut looser, mut listed) = (Vec::new(), Vec::new(), BTreeSet::new());
@@ -117,21 +130,42 @@ pub fn insert(desired: &DesiredState, found: &[api::Budget], planned: &mut Vec<P
             let change = Change::Budget {
                 key,
                 limit: Some(limit),
+                rule: budget.rule,
             };
-            let text = |amount| budget.measure.unit().amount(amount);
+            let text = |amount| budget.measure.unit().exact(amount);
+            let rule = RULES
+                .iter()
+                .find(|(_, rule)| budget.rule == Some(*rule))
+                .map(|(name, _)| *name);
             let (steps, action, difference) = match found.remove(&name) {
-                None => (&mut tighter, "add", format!("limit {}", text(limit))),
-                Some((_, old)) if old == limit => continue,
+                None => {
+                    let rule = rule
+                        .map(|name| format!(", reserve {name}"))
+                        .unwrap_or_default();
+                    (&mut tighter, "add", format!("limit {}{rule}", text(limit)))
+                }
                 Some((_, old)) => {
-                    let steps = if limit < old {
-                        &mut tighter
-                    } else {
-                        &mut looser
-                    };
+                    let rules = rule_of(old).zip(rule).filter(|(old, new)| old != new);
+                    let limits = (old.limit != limit)
+                        .then(|| format!("limit: {} → {}", text(old.limit), text(limit)));
+                    let changes = Vec::from_iter(
+                        limits
+                            .into_iter()
+                            .chain(rules.map(|(old, new)| format!("reserve: {old} → {new}"))),
+                    );
+                    if changes.is_empty() {
+                        continue;
+                    }
+                    let is_tighter =
+                        limit <= old.limit && rules.is_none_or(|(_, new)| new == "worst-case");
                     (
-                        steps,
+                        if is_tighter {
+                            &mut tighter
+                        } else {
+                            &mut looser
+                        },
                         "change",
-                        format!("limit: {} → {}", text(old), text(limit)),
+                        changes.join(", "),
                     )
                 }
             };
@@ -140,9 +174,13 @@ pub fn insert(desired: &DesiredState, found: &[api::Budget], planned: &mut Vec<P
     }
     for (name, (key, old)) in found {
         if listed.contains(&subject_of(key)) {
-            let old = Unit::of(key).amount(old);
+            let old = Unit::of(key).exact(old.limit);
             let (key, difference) = (key.clone(), format!("limit: {old} → none"));
-            let change = Change::Budget { key, limit: None };
+            let change = Change::Budget {
+                key,
+                limit: None,
+                rule: None,
+            };
             looser.push(Planned::new("remove", "budget", &name, difference, change));
         }
     }

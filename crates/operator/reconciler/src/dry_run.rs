@@ -96,14 +96,16 @@ fn message(change: Change) -> Option<api::RegistryChange> {
         Change::PutRoutes(_) | Change::PutRecording(_) | Change::PutProviderPolicy(_) => {
             return None;
         }
+        // Planning has validated them too.
+        Change::PutPrices(_) => return None,
         Change::RemoveGateway(it) => Kind::RemoveGateway(it),
         Change::RemoveConnection(it) => Kind::RemoveConnection(it),
-        Change::Budget { key, limit } => match limit {
+        Change::Budget { key, limit, rule } => match limit {
             Some(limit) => Kind::PutBudget(api::PutBudgetRequest {
                 meta: None,
                 key: Some(key),
                 limit,
-                ..Default::default()
+                reservation: rule.map(i32::from),
             }),
             None => Kind::RemoveBudget(key),
         },

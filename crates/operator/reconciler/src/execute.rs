@@ -28,7 +28,7 @@ macro_rules! send {
     }};
 }
 
-/// Applies all changes. Returns the consistency token of the last budget change, if any.
+/// Applies all changes. Returns the consistency token of the last change of a budget or of prices, if any.
 pub async fn all(
     client: &Client,
     planned: &[Planned],
@@ -221,9 +221,17 @@ async fn one(
             };
             send!(client, reason, request)
         }
-        Change::Budget { key, limit } => {
-            let committed = send_budget(client, &WriteRequest::step(reason)?, key, limit).await?;
+        Change::Budget { key, limit, rule } => {
+            let committed =
+                send_budget(client, &WriteRequest::step(reason)?, key, limit, rule).await?;
             *last_budget = Some(committed.consistency_token);
+            Ok(())
+        }
+        Change::PutPrices(mut request) => {
+            let write = WriteRequest::step(reason)?;
+            request.meta = write.meta();
+            let committed = write.send(client.send(request)).await?.committed;
+            *last_budget = committed.map(|it| it.consistency_token);
             Ok(())
         }
         Change::RemoveService(name) => {

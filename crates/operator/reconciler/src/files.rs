@@ -21,6 +21,7 @@ use serde::Deserialize;
 use crate::{
     budgets::{self, DesiredBudget},
     connections::{DesiredConnection, DesiredGateway},
+    prices::{self, DesiredPrices},
     unchanged::{Durations, is_duration},
 };
 
@@ -47,6 +48,8 @@ pub struct DesiredState {
     pub recording: BTreeMap<String, api::RecordingSettings>,
     /// The policy for each listed connection's provider operations.
     pub provider_operations: BTreeMap<String, ProviderPolicy>,
+    /// The prices of each listed connection.
+    pub prices: BTreeMap<String, DesiredPrices>,
     pub complete: Complete,
     /// Ignored `*.toml.txt` files, which an editor has probably misnamed.
     pub unread: Vec<PathBuf>,
@@ -126,6 +129,8 @@ struct File {
     recording: BTreeMap<String, Vec<String>>,
     #[serde(default, rename = "provider-operations")]
     provider_operations: BTreeMap<String, ProviderPolicy>,
+    #[serde(default)]
+    prices: BTreeMap<String, prices::Entry>,
     #[serde(default)]
     complete: Complete,
 }
@@ -277,6 +282,7 @@ fn add(desired: &mut DesiredState, file: File, path: &Path) -> Result<(), String
         routes,
         recording,
         provider_operations,
+        prices,
         complete,
     } = file;
     for (name, owner) in owner {
@@ -334,6 +340,13 @@ fn add(desired: &mut DesiredState, file: File, path: &Path) -> Result<(), String
     for (name, policy) in provider_operations {
         once(desired, "the provider operations of", &name, path)?;
         desired.provider_operations.insert(name, policy);
+    }
+    for (name, entry) in prices {
+        once(desired, "the prices of", &name, path)?;
+        let prices = entry
+            .read(path)
+            .map_err(|why| format!("the prices of {name}: {why}"))?;
+        desired.prices.insert(name, prices);
     }
     for (name, words) in recording {
         once(desired, "the recording of", &name, path)?;

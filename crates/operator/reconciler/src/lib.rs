@@ -14,6 +14,7 @@ mod files;
 mod impact;
 mod operations;
 mod plan;
+mod prices;
 mod provider_policy;
 mod recording;
 mod registered;
@@ -55,6 +56,8 @@ pub struct Plan {
     /// Whether the files list no agent for an owner in `complete.agents-of`. That usually means that
     /// a file was emptied by mistake.
     empties_owner: bool,
+    /// The connections whose prices the files manage.
+    priced: Vec<String>,
 }
 
 impl Plan {
@@ -85,6 +88,7 @@ impl Plan {
         operations.extend(&desired, &mut planned, notes).await?;
         connections::extend(client, &desired, &mut planned).await?;
         budgets::extend(client, &desired, &mut planned).await?;
+        prices::extend(client, &desired, &mut planned, notes).await?;
         if planned.iter().any(Planned::removes) {
             let siblings = Siblings::of(path, &desired);
             for Planned { view, .. } in planned.iter_mut().filter(|it| it.removes()) {
@@ -108,6 +112,7 @@ impl Plan {
                 .next("rename the file to end in .toml, or move it to another directory"))
             }
             _ => Ok(Self {
+                priced: desired.prices.into_keys().collect(),
                 planned,
                 found,
                 empties_owner,
@@ -169,6 +174,7 @@ impl Plan {
     /// `check_safe` first.
     pub async fn apply(&self, client: &Client, reason: &str, notes: Notes) -> Result<(), Failure> {
         let last_budget = execute::all(client, &self.planned, reason, notes).await?;
+        prices::import_missing(client, &self.planned, &self.priced, notes).await?;
         connections::report_accounts(client, &self.planned, notes).await;
         connections::confirm(client, &self.planned, notes).await?;
         budgets::confirm(client, last_budget, notes).await

@@ -43,12 +43,14 @@ pub enum Change {
     PutRoutes(api::PutRoutesRequest),
     PutRecording(api::PutRecordingRequest),
     PutProviderPolicy(api::PutProviderPolicyRequest),
+    PutPrices(api::PutPricesRequest),
     RemoveGateway(String),
     RemoveConnection(String),
     /// Sets a budget or, without a limit, removes it.
     Budget {
         key: api::BudgetKey,
         limit: Option<u64>,
+        rule: Option<api::ReservationRule>,
     },
 }
 

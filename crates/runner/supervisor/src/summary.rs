@@ -20,6 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const REPORT_DELAY: Duration = Duration::from_millis(1_250);
 /// How far a gateway's clock may be behind this machine's.
 const CLOCK_SKEW: Duration = Duration::from_secs(300);
+/// The proxy's error for a request that it sent to a gateway, which then failed.
+const INTERRUPTED: &str = "GATEWAY_INTERRUPTED";
 /// The most lines of changes, and of refusals.
 const MAX_LINES: usize = 8;
 
@@ -96,11 +98,17 @@ impl Summary {
                 .map(|it| format!("the call log could not be read ({})", it.message)),
             Err(_) => Some("some records did not arrive in time".to_owned()),
         };
+        let problem = problem.or_else(|| {
+            traffic
+                .refusals
+                .contains_key(INTERRUPTED)
+                .then(|| "a gateway failed during a call".to_owned())
+        });
         let name = self.agent.splitn(4, '/').last().unwrap_or_default();
         let is_complete = problem.is_none() && found.groups(Effect::Unknown).is_empty();
         let mut lines = vec![format!(
             "Run {number} of {name}: {}{}",
-            calls(attempts(&found.totals, &traffic)),
+            calls(attempts(&found, &traffic)),
             if is_complete && found.totals.changes == 0 {
                 ", no changes"
             } else {
@@ -148,32 +156,70 @@ impl Summary {
 }
 
 /// The number of calls, including those that the proxy refused or whose records are missing.
-fn attempts(recorded: &Totals, traffic: &Traffic) -> u64 {
+fn attempts(found: &Digest, traffic: &Traffic) -> u64 {
     let refused: u64 = traffic.refusals.values().sum();
-    (recorded.calls + refused.saturating_sub(recorded.refused)).max(traffic.answered)
+    let failed: u64 = traffic
+        .refusals
+        .keys()
+        .map(|reason| failed_with(found, reason))
+        .sum();
+    let recorded = &found.totals;
+    (recorded.calls + refused.saturating_sub(recorded.refused + failed)).max(traffic.answered)
+}
+
+/// The calls that were sent, and for which the program then got this error instead of a response.
+fn failed_with(found: &Digest, reason: &str) -> u64 {
+    let sent = [Effect::Change, Effect::Read]
+        .into_iter()
+        .flat_map(|effect| found.groups(effect));
+    sent.filter(|it| it.0.result == reason)
+        .map(|it| it.1.calls)
+        .sum()
 }
 
 fn sections(found: &Digest, traffic: &Traffic) -> Vec<String> {
     let mut refusals = found.groups(Effect::Refusal);
     refusals.retain(|it| traffic.has_websocket || traffic.refusals.contains_key(&it.0.result));
-    let unrecorded = traffic.refusals.iter().filter_map(|(reason, count)| {
-        let recorded = refusals.iter().filter(|it| it.0.result == *reason);
-        let missing = count.saturating_sub(recorded.map(|it| it.1.calls).sum());
-        (missing > 0).then(|| format!("{}: {reason}", calls(missing)))
-    });
+    let unrecorded = traffic
+        .refusals
+        .iter()
+        .filter(|it| it.0 != INTERRUPTED)
+        .filter_map(|(reason, count)| {
+            let recorded = refusals.iter().filter(|it| it.0.result == *reason);
+            let missing = count.saturating_sub(
+                recorded.map(|it| it.1.calls).sum::<u64>() + failed_with(found, reason),
+            );
+            (missing > 0).then(|| format!("{}: {reason}", calls(missing)))
+        });
     let (changed, failed): (Vec<_>, Vec<_>) = found
         .groups(Effect::Change)
         .into_iter()
         .partition(|it| it.0.is_success);
+    let mut broken = found.groups(Effect::Read);
+    broken.retain(|it| !it.0.is_success && !it.0.result.starts_with("HTTP "));
+    let interrupted = traffic.refusals.get(INTERRUPTED).map(|count| {
+        format!(
+            "{} got no answer from the gateway, and may have been executed and billed",
+            calls(*count)
+        )
+    });
     let mut lines = Vec::new();
     for (label, mut texts) in [
         ("Changed", Vec::from_iter(changed.iter().rev().map(line))),
         ("Tried", failed.iter().rev().map(line).collect()),
+        ("Failed", broken.iter().rev().map(line).collect()),
         (
             "Refused",
             refusals.iter().rev().map(line).chain(unrecorded).collect(),
         ),
         ("Used", usage(&found.totals).into_iter().collect()),
+        (
+            "Unknown",
+            interrupted
+                .into_iter()
+                .chain(found.totals.caveats())
+                .collect(),
+        ),
     ] {
         if texts.len() > MAX_LINES {
             let hidden = texts.split_off(MAX_LINES - 1).len();
@@ -207,15 +253,10 @@ fn line((group, totals): &(&Group, &Totals)) -> String {
 fn usage(totals: &Totals) -> Option<String> {
     (totals.model_calls > 0).then(|| {
         format!(
-            "{} input and {} output tokens, {}{}",
+            "{} input and {} output tokens, {}",
             totals.input_tokens,
             totals.output_tokens,
             digest::cost(totals.nanodollars, totals.unpriced),
-            if totals.estimated > 0 {
-                ", partly estimated"
-            } else {
-                ""
-            }
         )
     })
 }
@@ -288,7 +329,7 @@ mod tests {
             refusals: [("AGENT_SUSPENDED".to_owned(), 10)].into(),
             ..Traffic::default()
         };
-        assert_eq!(attempts(&found.totals, &traffic), 11);
+        assert_eq!(attempts(&found, &traffic), 11);
         assert_eq!(
             sections(&found, &traffic)[2],
             "  Refused  9 calls: AGENT_SUSPENDED"

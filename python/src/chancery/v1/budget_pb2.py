@@ -26,7 +26,7 @@ from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb
 from chancery.v1 import consistency_pb2 as chancery_dot_v1_dot_consistency__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18\x63hancery/v1/budget.proto\x12\x0b\x63hancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1d\x63hancery/v1/consistency.proto\"\x9e\x01\n\tBudgetKey\x12\x12\n\nconnection\x18\x01 \x01(\t\x12\x0f\n\x05\x61gent\x18\x02 \x01(\tH\x00\x12\x0f\n\x05owner\x18\x03 \x01(\tH\x00\x12%\n\x04unit\x18\x04 \x01(\x0e\x32\x17.chancery.v1.BudgetUnit\x12)\n\x06period\x18\x05 \x01(\x0e\x32\x19.chancery.v1.BudgetPeriodB\t\n\x07subject\"q\n\x06\x42udget\x12#\n\x03key\x18\x01 \x01(\x0b\x32\x16.chancery.v1.BudgetKey\x12\r\n\x05limit\x18\x02 \x01(\x04\x12\n\n\x02id\x18\x03 \x01(\x04\x12\'\n\x05usage\x18\x04 \x01(\x0b\x32\x18.chancery.v1.BudgetUsage\"M\n\x0b\x42udgetUsage\x12\r\n\x05spent\x18\x01 \x01(\x04\x12\x0e\n\x06leased\x18\x02 \x01(\x04\x12\x0c\n\x04left\x18\x03 \x01(\x04\x12\x11\n\tresets_ms\x18\x04 \x01(\x04\"n\n\x10PutBudgetRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12#\n\x03key\x18\x02 \x01(\x0b\x32\x16.chancery.v1.BudgetKey\x12\r\n\x05limit\x18\x03 \x01(\x04\">\n\x11PutBudgetResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"b\n\x13RemoveBudgetRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12#\n\x03key\x18\x02 \x01(\x0b\x32\x16.chancery.v1.BudgetKey\"A\n\x14RemoveBudgetResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"\x83\x01\n\x12ListBudgetsRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12\x14\n\x0cmin_revision\x18\x03 \x01(\t\x12\x12\n\nconnection\x18\x04 \x01(\t\x12\r\n\x05\x61gent\x18\x05 \x01(\t\x12\r\n\x05owner\x18\x06 \x01(\t\"o\n\x13ListBudgetsResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12$\n\x07\x62udgets\x18\x02 \x03(\x0b\x32\x13.chancery.v1.Budget\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"[\n\x13LeaseBudgetsRequest\x12)\n\x07reports\x18\x01 \x03(\x0b\x32\x18.chancery.v1.SliceReport\x12\x19\n\x11\x63onsistency_token\x18\x02 \x01(\t\"}\n\x0bSliceReport\x12\x0e\n\x06\x62udget\x18\x01 \x01(\x04\x12\r\n\x05slice\x18\x02 \x01(\x04\x12\x10\n\x08sequence\x18\x03 \x01(\x04\x12\r\n\x05spent\x18\x04 \x01(\x04\x12\x0e\n\x06wanted\x18\x05 \x01(\x04\x12\x0e\n\x06needed\x18\x06 \x01(\x04\x12\x0e\n\x06is_new\x18\x07 \x01(\x08\"?\n\x14LeaseBudgetsResponse\x12\'\n\x06leases\x18\x01 \x03(\x0b\x32\x17.chancery.v1.SliceLease\"\x9b\x01\n\nSliceLease\x12\x11\n\x04size\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12\x10\n\x08unleased\x18\x02 \x01(\x04\x12\x0c\n\x04left\x18\x03 \x01(\x04\x12\x11\n\tresets_ms\x18\x04 \x01(\x04\x12,\n\tresets_in\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x10\n\x08sequence\x18\x06 \x01(\x04\x42\x07\n\x05_size\"K\n\x19ListBudgetStatusesRequest\x12.\n\x05query\x18\x01 \x01(\x0b\x32\x1f.chancery.v1.ListBudgetsRequest\"}\n\x1aListBudgetStatusesResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12+\n\x08statuses\x18\x02 \x03(\x0b\x32\x19.chancery.v1.BudgetStatus\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"D\n\x0c\x42udgetStatus\x12#\n\x06\x62udget\x18\x01 \x01(\x0b\x32\x13.chancery.v1.Budget\x12\x0f\n\x07refused\x18\x02 \x01(\x04*X\n\nBudgetUnit\x12\x1b\n\x17\x42UDGET_UNIT_UNSPECIFIED\x10\x00\x12\x15\n\x11\x42UDGET_UNIT_CALLS\x10\x01\x12\x16\n\x12\x42UDGET_UNIT_TOKENS\x10\x02*`\n\x12\x45xtendedBudgetUnit\x12$\n EXTENDED_BUDGET_UNIT_UNSPECIFIED\x10\x00\x12$\n EXTENDED_BUDGET_UNIT_NANODOLLARS\x10\x03*u\n\x0c\x42udgetPeriod\x12\x1d\n\x19\x42UDGET_PERIOD_UNSPECIFIED\x10\x00\x12\x16\n\x12\x42UDGET_PERIOD_HOUR\x10\x01\x12\x15\n\x11\x42UDGET_PERIOD_DAY\x10\x02\x12\x17\n\x13\x42UDGET_PERIOD_MONTH\x10\x03\x32\xbe\x03\n\rBudgetService\x12J\n\tPutBudget\x12\x1d.chancery.v1.PutBudgetRequest\x1a\x1e.chancery.v1.PutBudgetResponse\x12S\n\x0cRemoveBudget\x12 .chancery.v1.RemoveBudgetRequest\x1a!.chancery.v1.RemoveBudgetResponse\x12P\n\x0bListBudgets\x12\x1f.chancery.v1.ListBudgetsRequest\x1a .chancery.v1.ListBudgetsResponse\x12\x65\n\x12ListBudgetStatuses\x12&.chancery.v1.ListBudgetStatusesRequest\x1a\'.chancery.v1.ListBudgetStatusesResponse\x12S\n\x0cLeaseBudgets\x12 .chancery.v1.LeaseBudgetsRequest\x1a!.chancery.v1.LeaseBudgetsResponseB7\n\x0b\x63hancery.v1B\x10\x42udgetOuterClassZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18\x63hancery/v1/budget.proto\x12\x0b\x63hancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1d\x63hancery/v1/consistency.proto\"\x9e\x01\n\tBudgetKey\x12\x12\n\nconnection\x18\x01 \x01(\t\x12\x0f\n\x05\x61gent\x18\x02 \x01(\tH\x00\x12\x0f\n\x05owner\x18\x03 \x01(\tH\x00\x12%\n\x04unit\x18\x04 \x01(\x0e\x32\x17.chancery.v1.BudgetUnit\x12)\n\x06period\x18\x05 \x01(\x0e\x32\x19.chancery.v1.BudgetPeriodB\t\n\x07subject\"\xb9\x01\n\x06\x42udget\x12#\n\x03key\x18\x01 \x01(\x0b\x32\x16.chancery.v1.BudgetKey\x12\r\n\x05limit\x18\x02 \x01(\x04\x12\n\n\x02id\x18\x03 \x01(\x04\x12\'\n\x05usage\x18\x04 \x01(\x0b\x32\x18.chancery.v1.BudgetUsage\x12\x36\n\x0breservation\x18\x05 \x01(\x0e\x32\x1c.chancery.v1.ReservationRuleH\x00\x88\x01\x01\x42\x0e\n\x0c_reservation\"M\n\x0b\x42udgetUsage\x12\r\n\x05spent\x18\x01 \x01(\x04\x12\x0e\n\x06leased\x18\x02 \x01(\x04\x12\x0c\n\x04left\x18\x03 \x01(\x04\x12\x11\n\tresets_ms\x18\x04 \x01(\x04\"\xb6\x01\n\x10PutBudgetRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12#\n\x03key\x18\x02 \x01(\x0b\x32\x16.chancery.v1.BudgetKey\x12\r\n\x05limit\x18\x03 \x01(\x04\x12\x36\n\x0breservation\x18\x04 \x01(\x0e\x32\x1c.chancery.v1.ReservationRuleH\x00\x88\x01\x01\x42\x0e\n\x0c_reservation\">\n\x11PutBudgetResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"b\n\x13RemoveBudgetRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12#\n\x03key\x18\x02 \x01(\x0b\x32\x16.chancery.v1.BudgetKey\"A\n\x14RemoveBudgetResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"\x83\x01\n\x12ListBudgetsRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12\x14\n\x0cmin_revision\x18\x03 \x01(\t\x12\x12\n\nconnection\x18\x04 \x01(\t\x12\r\n\x05\x61gent\x18\x05 \x01(\t\x12\r\n\x05owner\x18\x06 \x01(\t\"o\n\x13ListBudgetsResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12$\n\x07\x62udgets\x18\x02 \x03(\x0b\x32\x13.chancery.v1.Budget\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"[\n\x13LeaseBudgetsRequest\x12)\n\x07reports\x18\x01 \x03(\x0b\x32\x18.chancery.v1.SliceReport\x12\x19\n\x11\x63onsistency_token\x18\x02 \x01(\t\"\xc0\x01\n\x0bSliceReport\x12\x0e\n\x06\x62udget\x18\x01 \x01(\x04\x12\r\n\x05slice\x18\x02 \x01(\x04\x12\x10\n\x08sequence\x18\x03 \x01(\x04\x12\r\n\x05spent\x18\x04 \x01(\x04\x12\x0e\n\x06wanted\x18\x05 \x01(\x04\x12\x0e\n\x06needed\x18\x06 \x01(\x04\x12\x0e\n\x06is_new\x18\x07 \x01(\x08\x12\x33\n\toverdraft\x18\x08 \x01(\x0e\x32\x1b.chancery.v1.OverdraftClaimH\x00\x88\x01\x01\x42\x0c\n\n_overdraft\"?\n\x14LeaseBudgetsResponse\x12\'\n\x06leases\x18\x01 \x03(\x0b\x32\x17.chancery.v1.SliceLease\"\xde\x01\n\nSliceLease\x12\x11\n\x04size\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12\x10\n\x08unleased\x18\x02 \x01(\x04\x12\x0c\n\x04left\x18\x03 \x01(\x04\x12\x11\n\tresets_ms\x18\x04 \x01(\x04\x12,\n\tresets_in\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x10\n\x08sequence\x18\x06 \x01(\x04\x12\x33\n\toverdraft\x18\x07 \x01(\x0e\x32\x1b.chancery.v1.OverdraftStateH\x01\x88\x01\x01\x42\x07\n\x05_sizeB\x0c\n\n_overdraft\"K\n\x19ListBudgetStatusesRequest\x12.\n\x05query\x18\x01 \x01(\x0b\x32\x1f.chancery.v1.ListBudgetsRequest\"}\n\x1aListBudgetStatusesResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12+\n\x08statuses\x18\x02 \x03(\x0b\x32\x19.chancery.v1.BudgetStatus\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"D\n\x0c\x42udgetStatus\x12#\n\x06\x62udget\x18\x01 \x01(\x0b\x32\x13.chancery.v1.Budget\x12\x0f\n\x07refused\x18\x02 \x01(\x04*X\n\nBudgetUnit\x12\x1b\n\x17\x42UDGET_UNIT_UNSPECIFIED\x10\x00\x12\x15\n\x11\x42UDGET_UNIT_CALLS\x10\x01\x12\x16\n\x12\x42UDGET_UNIT_TOKENS\x10\x02*`\n\x12\x45xtendedBudgetUnit\x12$\n EXTENDED_BUDGET_UNIT_UNSPECIFIED\x10\x00\x12$\n EXTENDED_BUDGET_UNIT_NANODOLLARS\x10\x03*u\n\x0c\x42udgetPeriod\x12\x1d\n\x19\x42UDGET_PERIOD_UNSPECIFIED\x10\x00\x12\x16\n\x12\x42UDGET_PERIOD_HOUR\x10\x01\x12\x15\n\x11\x42UDGET_PERIOD_DAY\x10\x02\x12\x17\n\x13\x42UDGET_PERIOD_MONTH\x10\x03*\x96\x01\n\x0fReservationRule\x12 \n\x1cRESERVATION_RULE_UNSPECIFIED\x10\x00\x12\x1e\n\x1aRESERVATION_RULE_REQUESTED\x10\x01\x12 \n\x1cRESERVATION_RULE_INCREMENTAL\x10\x02\x12\x1f\n\x1bRESERVATION_RULE_WORST_CASE\x10\x03*i\n\x0eOverdraftClaim\x12\x1f\n\x1bOVERDRAFT_CLAIM_UNSPECIFIED\x10\x00\x12\x1a\n\x16OVERDRAFT_CLAIM_WANTED\x10\x01\x12\x1a\n\x16OVERDRAFT_CLAIM_IN_USE\x10\x02*m\n\x0eOverdraftState\x12\x1f\n\x1bOVERDRAFT_STATE_UNSPECIFIED\x10\x00\x12\x1d\n\x19OVERDRAFT_STATE_AVAILABLE\x10\x01\x12\x1b\n\x17OVERDRAFT_STATE_GRANTED\x10\x02\x32\xbe\x03\n\rBudgetService\x12J\n\tPutBudget\x12\x1d.chancery.v1.PutBudgetRequest\x1a\x1e.chancery.v1.PutBudgetResponse\x12S\n\x0cRemoveBudget\x12 .chancery.v1.RemoveBudgetRequest\x1a!.chancery.v1.RemoveBudgetResponse\x12P\n\x0bListBudgets\x12\x1f.chancery.v1.ListBudgetsRequest\x1a .chancery.v1.ListBudgetsResponse\x12\x65\n\x12ListBudgetStatuses\x12&.chancery.v1.ListBudgetStatusesRequest\x1a\'.chancery.v1.ListBudgetStatusesResponse\x12S\n\x0cLeaseBudgets\x12 .chancery.v1.LeaseBudgetsRequest\x1a!.chancery.v1.LeaseBudgetsResponseB7\n\x0b\x63hancery.v1B\x10\x42udgetOuterClassZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,44 +34,50 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'chancery.v1.budget_pb2', _g
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013chancery.v1B\020BudgetOuterClassZ\026chancery/v1;chanceryv1'
-  _globals['_BUDGETUNIT']._serialized_start=1766
-  _globals['_BUDGETUNIT']._serialized_end=1854
-  _globals['_EXTENDEDBUDGETUNIT']._serialized_start=1856
-  _globals['_EXTENDEDBUDGETUNIT']._serialized_end=1952
-  _globals['_BUDGETPERIOD']._serialized_start=1954
-  _globals['_BUDGETPERIOD']._serialized_end=2071
+  _globals['_BUDGETUNIT']._serialized_start=2047
+  _globals['_BUDGETUNIT']._serialized_end=2135
+  _globals['_EXTENDEDBUDGETUNIT']._serialized_start=2137
+  _globals['_EXTENDEDBUDGETUNIT']._serialized_end=2233
+  _globals['_BUDGETPERIOD']._serialized_start=2235
+  _globals['_BUDGETPERIOD']._serialized_end=2352
+  _globals['_RESERVATIONRULE']._serialized_start=2355
+  _globals['_RESERVATIONRULE']._serialized_end=2505
+  _globals['_OVERDRAFTCLAIM']._serialized_start=2507
+  _globals['_OVERDRAFTCLAIM']._serialized_end=2612
+  _globals['_OVERDRAFTSTATE']._serialized_start=2614
+  _globals['_OVERDRAFTSTATE']._serialized_end=2723
   _globals['_BUDGETKEY']._serialized_start=105
   _globals['_BUDGETKEY']._serialized_end=263
-  _globals['_BUDGET']._serialized_start=265
-  _globals['_BUDGET']._serialized_end=378
-  _globals['_BUDGETUSAGE']._serialized_start=380
-  _globals['_BUDGETUSAGE']._serialized_end=457
-  _globals['_PUTBUDGETREQUEST']._serialized_start=459
-  _globals['_PUTBUDGETREQUEST']._serialized_end=569
-  _globals['_PUTBUDGETRESPONSE']._serialized_start=571
-  _globals['_PUTBUDGETRESPONSE']._serialized_end=633
-  _globals['_REMOVEBUDGETREQUEST']._serialized_start=635
-  _globals['_REMOVEBUDGETREQUEST']._serialized_end=733
-  _globals['_REMOVEBUDGETRESPONSE']._serialized_start=735
-  _globals['_REMOVEBUDGETRESPONSE']._serialized_end=800
-  _globals['_LISTBUDGETSREQUEST']._serialized_start=803
-  _globals['_LISTBUDGETSREQUEST']._serialized_end=934
-  _globals['_LISTBUDGETSRESPONSE']._serialized_start=936
-  _globals['_LISTBUDGETSRESPONSE']._serialized_end=1047
-  _globals['_LEASEBUDGETSREQUEST']._serialized_start=1049
-  _globals['_LEASEBUDGETSREQUEST']._serialized_end=1140
-  _globals['_SLICEREPORT']._serialized_start=1142
-  _globals['_SLICEREPORT']._serialized_end=1267
-  _globals['_LEASEBUDGETSRESPONSE']._serialized_start=1269
-  _globals['_LEASEBUDGETSRESPONSE']._serialized_end=1332
-  _globals['_SLICELEASE']._serialized_start=1335
-  _globals['_SLICELEASE']._serialized_end=1490
-  _globals['_LISTBUDGETSTATUSESREQUEST']._serialized_start=1492
-  _globals['_LISTBUDGETSTATUSESREQUEST']._serialized_end=1567
-  _globals['_LISTBUDGETSTATUSESRESPONSE']._serialized_start=1569
-  _globals['_LISTBUDGETSTATUSESRESPONSE']._serialized_end=1694
-  _globals['_BUDGETSTATUS']._serialized_start=1696
-  _globals['_BUDGETSTATUS']._serialized_end=1764
-  _globals['_BUDGETSERVICE']._serialized_start=2074
-  _globals['_BUDGETSERVICE']._serialized_end=2520
+  _globals['_BUDGET']._serialized_start=266
+  _globals['_BUDGET']._serialized_end=451
+  _globals['_BUDGETUSAGE']._serialized_start=453
+  _globals['_BUDGETUSAGE']._serialized_end=530
+  _globals['_PUTBUDGETREQUEST']._serialized_start=533
+  _globals['_PUTBUDGETREQUEST']._serialized_end=715
+  _globals['_PUTBUDGETRESPONSE']._serialized_start=717
+  _globals['_PUTBUDGETRESPONSE']._serialized_end=779
+  _globals['_REMOVEBUDGETREQUEST']._serialized_start=781
+  _globals['_REMOVEBUDGETREQUEST']._serialized_end=879
+  _globals['_REMOVEBUDGETRESPONSE']._serialized_start=881
+  _globals['_REMOVEBUDGETRESPONSE']._serialized_end=946
+  _globals['_LISTBUDGETSREQUEST']._serialized_start=949
+  _globals['_LISTBUDGETSREQUEST']._serialized_end=1080
+  _globals['_LISTBUDGETSRESPONSE']._serialized_start=1082
+  _globals['_LISTBUDGETSRESPONSE']._serialized_end=1193
+  _globals['_LEASEBUDGETSREQUEST']._serialized_start=1195
+  _globals['_LEASEBUDGETSREQUEST']._serialized_end=1286
+  _globals['_SLICEREPORT']._serialized_start=1289
+  _globals['_SLICEREPORT']._serialized_end=1481
+  _globals['_LEASEBUDGETSRESPONSE']._serialized_start=1483
+  _globals['_LEASEBUDGETSRESPONSE']._serialized_end=1546
+  _globals['_SLICELEASE']._serialized_start=1549
+  _globals['_SLICELEASE']._serialized_end=1771
+  _globals['_LISTBUDGETSTATUSESREQUEST']._serialized_start=1773
+  _globals['_LISTBUDGETSTATUSESREQUEST']._serialized_end=1848
+  _globals['_LISTBUDGETSTATUSESRESPONSE']._serialized_start=1850
+  _globals['_LISTBUDGETSTATUSESRESPONSE']._serialized_end=1975
+  _globals['_BUDGETSTATUS']._serialized_start=1977
+  _globals['_BUDGETSTATUS']._serialized_end=2045
+  _globals['_BUDGETSERVICE']._serialized_start=2726
+  _globals['_BUDGETSERVICE']._serialized_end=3172
 # @@protoc_insertion_point(module_scope)

@@ -95,6 +95,90 @@ BUDGET_PERIOD_MONTH: BudgetPeriod.ValueType  # 3
 """On the first day of every month."""
 Global___BudgetPeriod: _TypeAlias = BudgetPeriod  # noqa: Y015
 
+class _ReservationRule:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _ReservationRuleEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ReservationRule.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    RESERVATION_RULE_UNSPECIFIED: _ReservationRule.ValueType  # 0
+    """In a request: an existing budget keeps its rule, and a new one is incremental from cluster version
+    19 on. In a response: a budget of calls, or an older node.
+    """
+    RESERVATION_RULE_REQUESTED: _ReservationRule.ValueType  # 1
+    """The request's maximum output, or else 4,096 tokens. Older gateways use this rule for every budget."""
+    RESERVATION_RULE_INCREMENTAL: _ReservationRule.ValueType  # 2
+    """A stream reserves ahead of its output. Any other call reserves its maximum, and one call at a time
+    may overdraw the budget.
+    """
+    RESERVATION_RULE_WORST_CASE: _ReservationRule.ValueType  # 3
+    """Every call reserves the request's maximum output, or else the model's."""
+
+class ReservationRule(_ReservationRule, metaclass=_ReservationRuleEnumTypeWrapper):
+    """What a model call reserves in a budget of tokens or money."""
+
+RESERVATION_RULE_UNSPECIFIED: ReservationRule.ValueType  # 0
+"""In a request: an existing budget keeps its rule, and a new one is incremental from cluster version
+19 on. In a response: a budget of calls, or an older node.
+"""
+RESERVATION_RULE_REQUESTED: ReservationRule.ValueType  # 1
+"""The request's maximum output, or else 4,096 tokens. Older gateways use this rule for every budget."""
+RESERVATION_RULE_INCREMENTAL: ReservationRule.ValueType  # 2
+"""A stream reserves ahead of its output. Any other call reserves its maximum, and one call at a time
+may overdraw the budget.
+"""
+RESERVATION_RULE_WORST_CASE: ReservationRule.ValueType  # 3
+"""Every call reserves the request's maximum output, or else the model's."""
+Global___ReservationRule: _TypeAlias = ReservationRule  # noqa: Y015
+
+class _OverdraftClaim:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _OverdraftClaimEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_OverdraftClaim.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    OVERDRAFT_CLAIM_UNSPECIFIED: _OverdraftClaim.ValueType  # 0
+    """Nothing. If the slice has the overdraft, this returns it."""
+    OVERDRAFT_CLAIM_WANTED: _OverdraftClaim.ValueType  # 1
+    """A call waits for it."""
+    OVERDRAFT_CLAIM_IN_USE: _OverdraftClaim.ValueType  # 2
+    """A call in flight has it."""
+
+class OverdraftClaim(_OverdraftClaim, metaclass=_OverdraftClaimEnumTypeWrapper):
+    """What a gateway wants of a budget's overdraft, which admits one call that does not fit."""
+
+OVERDRAFT_CLAIM_UNSPECIFIED: OverdraftClaim.ValueType  # 0
+"""Nothing. If the slice has the overdraft, this returns it."""
+OVERDRAFT_CLAIM_WANTED: OverdraftClaim.ValueType  # 1
+"""A call waits for it."""
+OVERDRAFT_CLAIM_IN_USE: OverdraftClaim.ValueType  # 2
+"""A call in flight has it."""
+Global___OverdraftClaim: _TypeAlias = OverdraftClaim  # noqa: Y015
+
+class _OverdraftState:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _OverdraftStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_OverdraftState.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    OVERDRAFT_STATE_UNSPECIFIED: _OverdraftState.ValueType  # 0
+    """There is none: the budget has another rule or is 90 % spent, or its holder has crashed."""
+    OVERDRAFT_STATE_AVAILABLE: _OverdraftState.ValueType  # 1
+    """The slice can get it, once no other call has it."""
+    OVERDRAFT_STATE_GRANTED: _OverdraftState.ValueType  # 2
+    """The slice has it, for one call."""
+
+class OverdraftState(_OverdraftState, metaclass=_OverdraftStateEnumTypeWrapper):
+    """The state of a budget's overdraft."""
+
+OVERDRAFT_STATE_UNSPECIFIED: OverdraftState.ValueType  # 0
+"""There is none: the budget has another rule or is 90 % spent, or its holder has crashed."""
+OVERDRAFT_STATE_AVAILABLE: OverdraftState.ValueType  # 1
+"""The slice can get it, once no other call has it."""
+OVERDRAFT_STATE_GRANTED: OverdraftState.ValueType  # 2
+"""The slice has it, for one call."""
+Global___OverdraftState: _TypeAlias = OverdraftState  # noqa: Y015
+
 @_typing.final
 class BudgetKey(_message.Message):
     """Identifies a budget. A subject can have one budget for each connection, unit and period."""
@@ -147,12 +231,15 @@ class Budget(_message.Message):
     LIMIT_FIELD_NUMBER: _builtins.int
     ID_FIELD_NUMBER: _builtins.int
     USAGE_FIELD_NUMBER: _builtins.int
+    RESERVATION_FIELD_NUMBER: _builtins.int
     limit: _builtins.int
     """How much may be spent in one period."""
     id: _builtins.int
     """The number by which gateways refer to the budget. A budget that is removed and created again
     gets a new number.
     """
+    reservation: Global___ReservationRule.ValueType
+    """What model calls reserve."""
     @_builtins.property
     def key(self) -> Global___BudgetKey:
         """Whose calls it limits, where, and in what way."""
@@ -168,12 +255,15 @@ class Budget(_message.Message):
         limit: _builtins.int = ...,
         id: _builtins.int = ...,
         usage: Global___BudgetUsage | None = ...,
+        reservation: Global___ReservationRule.ValueType | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "usage", b"usage"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_reservation", b"_reservation", "key", b"key", "reservation", b"reservation", "usage", b"usage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "key", b"key", "limit", b"limit", "usage", b"usage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_reservation", b"_reservation", "id", b"id", "key", b"key", "limit", b"limit", "reservation", b"reservation", "usage", b"usage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__reservation: _TypeAlias = _typing.Literal["reservation"]  # noqa: Y015
+    _WhichOneofArgType__reservation: _TypeAlias = _typing.Literal["_reservation", b"_reservation"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__reservation) -> _WhichOneofReturnType__reservation | None: ...
 
 Global___Budget: _TypeAlias = Budget  # noqa: Y015
 
@@ -222,8 +312,13 @@ class PutBudgetRequest(_message.Message):
     META_FIELD_NUMBER: _builtins.int
     KEY_FIELD_NUMBER: _builtins.int
     LIMIT_FIELD_NUMBER: _builtins.int
+    RESERVATION_FIELD_NUMBER: _builtins.int
     limit: _builtins.int
     """How much may be spent in one period: 0 to 10^15, or to 10^18 nanodollars."""
+    reservation: Global___ReservationRule.ValueType
+    """What model calls reserve. Needs cluster version 19. Any change other than to the worst case may
+    need approval.
+    """
     @_builtins.property
     def meta(self) -> _consistency_pb2.CommandMeta:
         """The request id, the reason and how long to wait."""
@@ -238,12 +333,15 @@ class PutBudgetRequest(_message.Message):
         meta: _consistency_pb2.CommandMeta | None = ...,
         key: Global___BudgetKey | None = ...,
         limit: _builtins.int = ...,
+        reservation: Global___ReservationRule.ValueType | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "meta", b"meta"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_reservation", b"_reservation", "key", b"key", "meta", b"meta", "reservation", b"reservation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "limit", b"limit", "meta", b"meta"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_reservation", b"_reservation", "key", b"key", "limit", b"limit", "meta", b"meta", "reservation", b"reservation"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__reservation: _TypeAlias = _typing.Literal["reservation"]  # noqa: Y015
+    _WhichOneofArgType__reservation: _TypeAlias = _typing.Literal["_reservation", b"_reservation"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__reservation) -> _WhichOneofReturnType__reservation | None: ...
 
 Global___PutBudgetRequest: _TypeAlias = PutBudgetRequest  # noqa: Y015
 
@@ -444,6 +542,7 @@ class SliceReport(_message.Message):
     WANTED_FIELD_NUMBER: _builtins.int
     NEEDED_FIELD_NUMBER: _builtins.int
     IS_NEW_FIELD_NUMBER: _builtins.int
+    OVERDRAFT_FIELD_NUMBER: _builtins.int
     budget: _builtins.int
     """The budget's `id`."""
     slice: _builtins.int
@@ -465,6 +564,8 @@ class SliceReport(_message.Message):
     """
     is_new: _builtins.bool
     """Whether no response has confirmed this slice yet. Only such a report starts a slice."""
+    overdraft: Global___OverdraftClaim.ValueType
+    """What the slice wants of the overdraft."""
     def __init__(
         self,
         *,
@@ -475,12 +576,15 @@ class SliceReport(_message.Message):
         wanted: _builtins.int = ...,
         needed: _builtins.int = ...,
         is_new: _builtins.bool = ...,
+        overdraft: Global___OverdraftClaim.ValueType | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_overdraft", b"_overdraft", "overdraft", b"overdraft"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["budget", b"budget", "is_new", b"is_new", "needed", b"needed", "sequence", b"sequence", "slice", b"slice", "spent", b"spent", "wanted", b"wanted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_overdraft", b"_overdraft", "budget", b"budget", "is_new", b"is_new", "needed", b"needed", "overdraft", b"overdraft", "sequence", b"sequence", "slice", b"slice", "spent", b"spent", "wanted", b"wanted"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__overdraft: _TypeAlias = _typing.Literal["overdraft"]  # noqa: Y015
+    _WhichOneofArgType__overdraft: _TypeAlias = _typing.Literal["_overdraft", b"_overdraft"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__overdraft) -> _WhichOneofReturnType__overdraft | None: ...
 
 Global___SliceReport: _TypeAlias = SliceReport  # noqa: Y015
 
@@ -520,6 +624,7 @@ class SliceLease(_message.Message):
     RESETS_MS_FIELD_NUMBER: _builtins.int
     RESETS_IN_FIELD_NUMBER: _builtins.int
     SEQUENCE_FIELD_NUMBER: _builtins.int
+    OVERDRAFT_FIELD_NUMBER: _builtins.int
     size: _builtins.int
     """The slice's size: how much the gateway may have spent of it in total. Unset if the slice does
     not exist, because its period has ended, it was given up as lost, or its budget was removed.
@@ -534,6 +639,8 @@ class SliceLease(_message.Message):
     """The number of the last report that was applied to the slice. If it is not that of the request's
     report, the cluster has skipped the report, and the gateway must treat it as lost.
     """
+    overdraft: Global___OverdraftState.ValueType
+    """Whether the slice has the overdraft, or can get it."""
     @_builtins.property
     def resets_in(self) -> _duration_pb2.Duration:
         """How long it is until then. The gateway counts from when it sent the request."""
@@ -547,13 +654,19 @@ class SliceLease(_message.Message):
         resets_ms: _builtins.int = ...,
         resets_in: _duration_pb2.Duration | None = ...,
         sequence: _builtins.int = ...,
+        overdraft: Global___OverdraftState.ValueType | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_size", b"_size", "resets_in", b"resets_in", "size", b"size"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_overdraft", b"_overdraft", "_size", b"_size", "overdraft", b"overdraft", "resets_in", b"resets_in", "size", b"size"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_size", b"_size", "left", b"left", "resets_in", b"resets_in", "resets_ms", b"resets_ms", "sequence", b"sequence", "size", b"size", "unleased", b"unleased"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_overdraft", b"_overdraft", "_size", b"_size", "left", b"left", "overdraft", b"overdraft", "resets_in", b"resets_in", "resets_ms", b"resets_ms", "sequence", b"sequence", "size", b"size", "unleased", b"unleased"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__overdraft: _TypeAlias = _typing.Literal["overdraft"]  # noqa: Y015
+    _WhichOneofArgType__overdraft: _TypeAlias = _typing.Literal["_overdraft", b"_overdraft"]  # noqa: Y015
     _WhichOneofReturnType__size: _TypeAlias = _typing.Literal["size"]  # noqa: Y015
     _WhichOneofArgType__size: _TypeAlias = _typing.Literal["_size", b"_size"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__overdraft) -> _WhichOneofReturnType__overdraft | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__size) -> _WhichOneofReturnType__size | None: ...
 
 Global___SliceLease: _TypeAlias = SliceLease  # noqa: Y015

@@ -529,6 +529,8 @@ class CallDetails(_message.Message):
     NUMBER_FIELD_NUMBER: _builtins.int
     IS_PENDING_FIELD_NUMBER: _builtins.int
     IS_ANONYMOUS_FIELD_NUMBER: _builtins.int
+    UNCLASSIFIED_FIELD_NUMBER: _builtins.int
+    PROBABLE_OPERATIONS_FIELD_NUMBER: _builtins.int
     has_more_operations: _builtins.bool
     """Whether further operations did not fit into the record."""
     is_change: _builtins.bool
@@ -557,6 +559,10 @@ class CallDetails(_message.Message):
     """
     is_anonymous: _builtins.bool
     """Whether the call was sent without the connection's credential."""
+    unclassified: _builtins.bool
+    """Whether the connection has operations, and those of this permitted call could not be determined.
+    Older gateways leave it unset.
+    """
     @_builtins.property
     def operations(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallOperation]:
         """What the call does, changes first. For an MCP server, the tool. Empty if the request was not
@@ -565,11 +571,17 @@ class CallDetails(_message.Message):
 
     @_builtins.property
     def usage(self) -> Global___CallUsage:
-        """Set for a model call, unless the provider rejected it."""
+        """Set for a model call, unless the provider rejected it. It has no tokens and no cost if the endpoint
+        reports no usage.
+        """
 
     @_builtins.property
     def owners(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The owners of the agents in the token."""
+
+    @_builtins.property
+    def probable_operations(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallOperation]:
+        """What is known about an unclassified call. The name is `unknown` if only a resource is known."""
 
     def __init__(
         self,
@@ -587,12 +599,16 @@ class CallDetails(_message.Message):
         number: _builtins.int = ...,
         is_pending: _builtins.bool = ...,
         is_anonymous: _builtins.bool = ...,
+        unclassified: _builtins.bool | None = ...,
+        probable_operations: _abc.Iterable[Global___CallOperation] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["usage", b"usage"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_unclassified", b"_unclassified", "unclassified", b"unclassified", "usage", b"usage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["duration_ms", b"duration_ms", "error", b"error", "has_more_operations", b"has_more_operations", "host", b"host", "is_anonymous", b"is_anonymous", "is_change", b"is_change", "is_pending", b"is_pending", "number", b"number", "operations", b"operations", "owners", b"owners", "path", b"path", "status", b"status", "usage", b"usage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unclassified", b"_unclassified", "duration_ms", b"duration_ms", "error", b"error", "has_more_operations", b"has_more_operations", "host", b"host", "is_anonymous", b"is_anonymous", "is_change", b"is_change", "is_pending", b"is_pending", "number", b"number", "operations", b"operations", "owners", b"owners", "path", b"path", "probable_operations", b"probable_operations", "status", b"status", "unclassified", b"unclassified", "usage", b"usage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__unclassified: _TypeAlias = _typing.Literal["unclassified"]  # noqa: Y015
+    _WhichOneofArgType__unclassified: _TypeAlias = _typing.Literal["_unclassified", b"_unclassified"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__unclassified) -> _WhichOneofReturnType__unclassified | None: ...
 
 Global___CallDetails: _TypeAlias = CallDetails  # noqa: Y015
 
@@ -669,6 +685,7 @@ class CallUsage(_message.Message):
     OUTPUT_TOKENS_FIELD_NUMBER: _builtins.int
     COST_NANODOLLARS_FIELD_NUMBER: _builtins.int
     IS_ESTIMATE_FIELD_NUMBER: _builtins.int
+    IS_PARTLY_PRICED_FIELD_NUMBER: _builtins.int
     model: _builtins.str
     """The model that the response names, or else the requested one. May be empty."""
     input_tokens: _builtins.int
@@ -685,6 +702,8 @@ class CallUsage(_message.Message):
     """
     is_estimate: _builtins.bool
     """Whether the response ended without its final usage."""
+    is_partly_priced: _builtins.bool
+    """Whether a part of the usage had no known price, so that the cost has a default for it or omits it."""
     def __init__(
         self,
         *,
@@ -695,14 +714,20 @@ class CallUsage(_message.Message):
         output_tokens: _builtins.int = ...,
         cost_nanodollars: _builtins.int | None = ...,
         is_estimate: _builtins.bool = ...,
+        is_partly_priced: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_cost_nanodollars", b"_cost_nanodollars", "cost_nanodollars", b"cost_nanodollars"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_cost_nanodollars", b"_cost_nanodollars", "_is_partly_priced", b"_is_partly_priced", "cost_nanodollars", b"cost_nanodollars", "is_partly_priced", b"is_partly_priced"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_cost_nanodollars", b"_cost_nanodollars", "cache_write_tokens", b"cache_write_tokens", "cached_tokens", b"cached_tokens", "cost_nanodollars", b"cost_nanodollars", "input_tokens", b"input_tokens", "is_estimate", b"is_estimate", "model", b"model", "output_tokens", b"output_tokens"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_cost_nanodollars", b"_cost_nanodollars", "_is_partly_priced", b"_is_partly_priced", "cache_write_tokens", b"cache_write_tokens", "cached_tokens", b"cached_tokens", "cost_nanodollars", b"cost_nanodollars", "input_tokens", b"input_tokens", "is_estimate", b"is_estimate", "is_partly_priced", b"is_partly_priced", "model", b"model", "output_tokens", b"output_tokens"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__cost_nanodollars: _TypeAlias = _typing.Literal["cost_nanodollars"]  # noqa: Y015
     _WhichOneofArgType__cost_nanodollars: _TypeAlias = _typing.Literal["_cost_nanodollars", b"_cost_nanodollars"]  # noqa: Y015
+    _WhichOneofReturnType__is_partly_priced: _TypeAlias = _typing.Literal["is_partly_priced"]  # noqa: Y015
+    _WhichOneofArgType__is_partly_priced: _TypeAlias = _typing.Literal["_is_partly_priced", b"_is_partly_priced"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__cost_nanodollars) -> _WhichOneofReturnType__cost_nanodollars | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__is_partly_priced) -> _WhichOneofReturnType__is_partly_priced | None: ...
 
 Global___CallUsage: _TypeAlias = CallUsage  # noqa: Y015
 
@@ -931,10 +956,15 @@ class CallFilter(_message.Message):
     ONLY_CHANGES_FIELD_NUMBER: _builtins.int
     OPERATION_FIELD_NUMBER: _builtins.int
     RESOURCES_FIELD_NUMBER: _builtins.int
+    ONLY_UNCERTAIN_FIELD_NUMBER: _builtins.int
     only_changes: _builtins.bool
     """Lists only calls that may change something."""
     operation: _builtins.str
     """An operation's name, or a prefix followed by `*`."""
+    only_uncertain: _builtins.bool
+    """Lists, instead of the calls that match `operation` and `resources`, the accepted calls that may
+    match, because their operations or resources are not known.
+    """
     @_builtins.property
     def resources(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallResource]:
         """Resources that the same operation must have. Values ignore ASCII case, and may end in `*`."""
@@ -945,12 +975,15 @@ class CallFilter(_message.Message):
         only_changes: _builtins.bool = ...,
         operation: _builtins.str = ...,
         resources: _abc.Iterable[Global___CallResource] | None = ...,
+        only_uncertain: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_only_uncertain", b"_only_uncertain", "only_uncertain", b"only_uncertain"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["only_changes", b"only_changes", "operation", b"operation", "resources", b"resources"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_only_uncertain", b"_only_uncertain", "only_changes", b"only_changes", "only_uncertain", b"only_uncertain", "operation", b"operation", "resources", b"resources"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__only_uncertain: _TypeAlias = _typing.Literal["only_uncertain"]  # noqa: Y015
+    _WhichOneofArgType__only_uncertain: _TypeAlias = _typing.Literal["_only_uncertain", b"_only_uncertain"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__only_uncertain) -> _WhichOneofReturnType__only_uncertain | None: ...
 
 Global___CallFilter: _TypeAlias = CallFilter  # noqa: Y015
 
@@ -1227,6 +1260,7 @@ class Spending(_message.Message):
     COST_NANODOLLARS_FIELD_NUMBER: _builtins.int
     UNPRICED_CALLS_FIELD_NUMBER: _builtins.int
     ESTIMATED_CALLS_FIELD_NUMBER: _builtins.int
+    PARTLY_PRICED_CALLS_FIELD_NUMBER: _builtins.int
     day_ms: _builtins.int
     """The start of the day in UTC, in milliseconds since the Unix epoch."""
     owner: _builtins.str
@@ -1253,6 +1287,8 @@ class Spending(_message.Message):
     """The number of calls without a price."""
     estimated_calls: _builtins.int
     """The number of calls that ended without their final usage."""
+    partly_priced_calls: _builtins.int
+    """The number of calls for which only a part of the usage had a known price."""
     def __init__(
         self,
         *,
@@ -1269,12 +1305,15 @@ class Spending(_message.Message):
         cost_nanodollars: _builtins.int = ...,
         unpriced_calls: _builtins.int = ...,
         estimated_calls: _builtins.int = ...,
+        partly_priced_calls: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_partly_priced_calls", b"_partly_priced_calls", "partly_priced_calls", b"partly_priced_calls"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "cache_write_tokens", b"cache_write_tokens", "cached_tokens", b"cached_tokens", "calls", b"calls", "connection", b"connection", "cost_nanodollars", b"cost_nanodollars", "day_ms", b"day_ms", "estimated_calls", b"estimated_calls", "input_tokens", b"input_tokens", "model", b"model", "output_tokens", b"output_tokens", "owner", b"owner", "unpriced_calls", b"unpriced_calls"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_partly_priced_calls", b"_partly_priced_calls", "agent", b"agent", "cache_write_tokens", b"cache_write_tokens", "cached_tokens", b"cached_tokens", "calls", b"calls", "connection", b"connection", "cost_nanodollars", b"cost_nanodollars", "day_ms", b"day_ms", "estimated_calls", b"estimated_calls", "input_tokens", b"input_tokens", "model", b"model", "output_tokens", b"output_tokens", "owner", b"owner", "partly_priced_calls", b"partly_priced_calls", "unpriced_calls", b"unpriced_calls"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__partly_priced_calls: _TypeAlias = _typing.Literal["partly_priced_calls"]  # noqa: Y015
+    _WhichOneofArgType__partly_priced_calls: _TypeAlias = _typing.Literal["_partly_priced_calls", b"_partly_priced_calls"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__partly_priced_calls) -> _WhichOneofReturnType__partly_priced_calls | None: ...
 
 Global___Spending: _TypeAlias = Spending  # noqa: Y015
 
@@ -1334,6 +1373,7 @@ class ListSpendingResponse(_message.Message):
     HAS_GAPS_FIELD_NUMBER: _builtins.int
     COUNTED_SINCE_MS_FIELD_NUMBER: _builtins.int
     COUNTED_UNTIL_MS_FIELD_NUMBER: _builtins.int
+    DELEGATED_FIELD_NUMBER: _builtins.int
     is_truncated: _builtins.bool
     """Whether groups were left out, because the response is limited to 2 MiB. `total` includes them."""
     has_gaps: _builtins.bool
@@ -1350,6 +1390,12 @@ class ListSpendingResponse(_message.Message):
     def total(self) -> Global___Spending:
         """The total, in which each call counts once."""
 
+    @_builtins.property
+    def delegated(self) -> Global___Spending:
+        """If the request names an agent: the total of the calls that other agents made with tokens that it
+        delegated. They count against its budgets, but are not in `total`.
+        """
+
     def __init__(
         self,
         *,
@@ -1359,10 +1405,11 @@ class ListSpendingResponse(_message.Message):
         has_gaps: _builtins.bool = ...,
         counted_since_ms: _builtins.int = ...,
         counted_until_ms: _builtins.int = ...,
+        delegated: Global___Spending | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["total", b"total"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["delegated", b"delegated", "total", b"total"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["counted_since_ms", b"counted_since_ms", "counted_until_ms", b"counted_until_ms", "groups", b"groups", "has_gaps", b"has_gaps", "is_truncated", b"is_truncated", "total", b"total"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["counted_since_ms", b"counted_since_ms", "counted_until_ms", b"counted_until_ms", "delegated", b"delegated", "groups", b"groups", "has_gaps", b"has_gaps", "is_truncated", b"is_truncated", "total", b"total"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from chancery.v1 import consistency_pb2 as chancery_dot_v1_dot_consistency__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17\x63hancery/v1/price.proto\x12\x0b\x63hancery.v1\x1a\x1d\x63hancery/v1/consistency.proto\"Z\n\tPriceList\x12\x12\n\nconnection\x18\x01 \x01(\t\x12\'\n\x06models\x18\x02 \x03(\x0b\x32\x17.chancery.v1.ModelPrice\x12\x10\n\x08revision\x18\x03 \x01(\x04\"f\n\nModelPrice\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08patterns\x18\x02 \x03(\t\x12%\n\x05rates\x18\x03 \x03(\x0b\x32\x16.chancery.v1.PriceRate\x12\x11\n\tis_manual\x18\x04 \x01(\x08\"\xa9\x02\n\tPriceRate\x12\x14\n\x0cservice_tier\x18\x01 \x01(\t\x12\x11\n\tstarts_at\x18\x02 \x01(\x04\x12\x1a\n\x12\x66rom_second_of_day\x18\x03 \x01(\r\x12\x13\n\x0bmin_context\x18\x04 \x01(\x04\x12\r\n\x05input\x18\x05 \x01(\x04\x12\x0e\n\x06\x63\x61\x63hed\x18\x06 \x01(\x04\x12\x13\n\x0b\x63\x61\x63he_write\x18\x07 \x01(\x04\x12\x18\n\x10\x63\x61\x63he_write_hour\x18\x08 \x01(\x04\x12\x13\n\x0binput_audio\x18\t \x01(\x04\x12\x0e\n\x06output\x18\n \x01(\x04\x12\x14\n\x0coutput_audio\x18\x0b \x01(\x04\x12\x14\n\x0coutput_image\x18\x0c \x01(\x04\x12\x12\n\nweb_search\x18\r \x01(\x04\x12\x0f\n\x07request\x18\x0e \x01(\x04\"b\n\x10PutPricesRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12&\n\x06prices\x18\x02 \x01(\x0b\x32\x16.chancery.v1.PriceList\">\n\x11PutPricesResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"<\n\x10GetPricesRequest\x12\x12\n\nconnection\x18\x01 \x01(\t\x12\x14\n\x0cmin_revision\x18\x02 \x01(\t\"V\n\x11GetPricesResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12&\n\x06prices\x18\x02 \x01(\x0b\x32\x16.chancery.v1.PriceList2\xa6\x01\n\x0cPriceService\x12J\n\tPutPrices\x12\x1d.chancery.v1.PutPricesRequest\x1a\x1e.chancery.v1.PutPricesResponse\x12J\n\tGetPrices\x12\x1d.chancery.v1.GetPricesRequest\x1a\x1e.chancery.v1.GetPricesResponseB6\n\x0b\x63hancery.v1B\x0fPriceOuterClassZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17\x63hancery/v1/price.proto\x12\x0b\x63hancery.v1\x1a\x1d\x63hancery/v1/consistency.proto\"x\n\tPriceList\x12\x12\n\nconnection\x18\x01 \x01(\t\x12\'\n\x06models\x18\x02 \x03(\x0b\x32\x17.chancery.v1.ModelPrice\x12\x10\n\x08revision\x18\x03 \x01(\x04\x12\x12\n\x05\x61s_of\x18\x04 \x01(\x04H\x00\x88\x01\x01\x42\x08\n\x06_as_of\"\xc4\x01\n\nModelPrice\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08patterns\x18\x02 \x03(\t\x12%\n\x05rates\x18\x03 \x03(\x0b\x32\x16.chancery.v1.PriceRate\x12\x11\n\tis_manual\x18\x04 \x01(\x08\x12\x17\n\nmax_output\x18\x05 \x01(\x04H\x00\x88\x01\x01\x12\x1e\n\x11tokens_per_second\x18\x06 \x01(\x04H\x01\x88\x01\x01\x42\r\n\x0b_max_outputB\x14\n\x12_tokens_per_second\"\xd5\x02\n\tPriceRate\x12\x14\n\x0cservice_tier\x18\x01 \x01(\t\x12\x11\n\tstarts_at\x18\x02 \x01(\x04\x12\x1a\n\x12\x66rom_second_of_day\x18\x03 \x01(\r\x12\x13\n\x0bmin_context\x18\x04 \x01(\x04\x12\r\n\x05input\x18\x05 \x01(\x04\x12\x0e\n\x06\x63\x61\x63hed\x18\x06 \x01(\x04\x12\x13\n\x0b\x63\x61\x63he_write\x18\x07 \x01(\x04\x12\x18\n\x10\x63\x61\x63he_write_hour\x18\x08 \x01(\x04\x12\x13\n\x0binput_audio\x18\t \x01(\x04\x12\x0e\n\x06output\x18\n \x01(\x04\x12\x14\n\x0coutput_audio\x18\x0b \x01(\x04\x12\x14\n\x0coutput_image\x18\x0c \x01(\x04\x12\x12\n\nweb_search\x18\r \x01(\x04\x12\x0f\n\x07request\x18\x0e \x01(\x04\x12*\n\x07\x64\x65tails\x18\x0f \x01(\x0b\x32\x19.chancery.v1.PriceDetails\"\xf8\x01\n\x0cPriceDetails\x12\x13\n\x0binput_image\x18\x01 \x01(\x04\x12\x13\n\x0binput_video\x18\x02 \x01(\x04\x12\x14\n\x0c\x63\x61\x63hed_audio\x18\x03 \x01(\x04\x12\x14\n\x0c\x63\x61\x63hed_image\x18\x04 \x01(\x04\x12\x14\n\x0coutput_video\x18\x05 \x01(\x04\x12\x13\n\x0b\x66ile_search\x18\x06 \x01(\x04\x12\x16\n\x0e\x63ode_execution\x18\x07 \x01(\x04\x12\'\n\x07\x61ssumed\x18\x08 \x03(\x0e\x32\x16.chancery.v1.PriceItem\x12&\n\x06manual\x18\t \x03(\x0e\x32\x16.chancery.v1.PriceItem\"b\n\x10PutPricesRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12&\n\x06prices\x18\x02 \x01(\x0b\x32\x16.chancery.v1.PriceList\">\n\x11PutPricesResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"<\n\x10GetPricesRequest\x12\x12\n\nconnection\x18\x01 \x01(\t\x12\x14\n\x0cmin_revision\x18\x02 \x01(\t\"\x8a\x01\n\x11GetPricesResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12&\n\x06prices\x18\x02 \x01(\x0b\x32\x16.chancery.v1.PriceList\x12\x1d\n\x10supports_details\x18\x03 \x01(\x08H\x00\x88\x01\x01\x42\x13\n\x11_supports_details*\xfb\x03\n\tPriceItem\x12\x1a\n\x16PRICE_ITEM_UNSPECIFIED\x10\x00\x12\x14\n\x10PRICE_ITEM_INPUT\x10\x01\x12\x15\n\x11PRICE_ITEM_CACHED\x10\x02\x12\x1a\n\x16PRICE_ITEM_CACHE_WRITE\x10\x03\x12\x1f\n\x1bPRICE_ITEM_CACHE_WRITE_HOUR\x10\x04\x12\x1a\n\x16PRICE_ITEM_INPUT_AUDIO\x10\x05\x12\x15\n\x11PRICE_ITEM_OUTPUT\x10\x06\x12\x1b\n\x17PRICE_ITEM_OUTPUT_AUDIO\x10\x07\x12\x1b\n\x17PRICE_ITEM_OUTPUT_IMAGE\x10\x08\x12\x19\n\x15PRICE_ITEM_WEB_SEARCH\x10\t\x12\x16\n\x12PRICE_ITEM_REQUEST\x10\n\x12\x1a\n\x16PRICE_ITEM_INPUT_IMAGE\x10\x0b\x12\x1a\n\x16PRICE_ITEM_INPUT_VIDEO\x10\x0c\x12\x1b\n\x17PRICE_ITEM_CACHED_AUDIO\x10\r\x12\x1b\n\x17PRICE_ITEM_CACHED_IMAGE\x10\x0e\x12\x1b\n\x17PRICE_ITEM_OUTPUT_VIDEO\x10\x0f\x12\x1a\n\x16PRICE_ITEM_FILE_SEARCH\x10\x10\x12\x1d\n\x19PRICE_ITEM_CODE_EXECUTION\x10\x11\x32\xa6\x01\n\x0cPriceService\x12J\n\tPutPrices\x12\x1d.chancery.v1.PutPricesRequest\x1a\x1e.chancery.v1.PutPricesResponse\x12J\n\tGetPrices\x12\x1d.chancery.v1.GetPricesRequest\x1a\x1e.chancery.v1.GetPricesResponseB6\n\x0b\x63hancery.v1B\x0fPriceOuterClassZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,20 +33,24 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'chancery.v1.price_pb2', _gl
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013chancery.v1B\017PriceOuterClassZ\026chancery/v1;chanceryv1'
+  _globals['_PRICEITEM']._serialized_start=1355
+  _globals['_PRICEITEM']._serialized_end=1862
   _globals['_PRICELIST']._serialized_start=71
-  _globals['_PRICELIST']._serialized_end=161
-  _globals['_MODELPRICE']._serialized_start=163
-  _globals['_MODELPRICE']._serialized_end=265
-  _globals['_PRICERATE']._serialized_start=268
-  _globals['_PRICERATE']._serialized_end=565
-  _globals['_PUTPRICESREQUEST']._serialized_start=567
-  _globals['_PUTPRICESREQUEST']._serialized_end=665
-  _globals['_PUTPRICESRESPONSE']._serialized_start=667
-  _globals['_PUTPRICESRESPONSE']._serialized_end=729
-  _globals['_GETPRICESREQUEST']._serialized_start=731
-  _globals['_GETPRICESREQUEST']._serialized_end=791
-  _globals['_GETPRICESRESPONSE']._serialized_start=793
-  _globals['_GETPRICESRESPONSE']._serialized_end=879
-  _globals['_PRICESERVICE']._serialized_start=882
-  _globals['_PRICESERVICE']._serialized_end=1048
+  _globals['_PRICELIST']._serialized_end=191
+  _globals['_MODELPRICE']._serialized_start=194
+  _globals['_MODELPRICE']._serialized_end=390
+  _globals['_PRICERATE']._serialized_start=393
+  _globals['_PRICERATE']._serialized_end=734
+  _globals['_PRICEDETAILS']._serialized_start=737
+  _globals['_PRICEDETAILS']._serialized_end=985
+  _globals['_PUTPRICESREQUEST']._serialized_start=987
+  _globals['_PUTPRICESREQUEST']._serialized_end=1085
+  _globals['_PUTPRICESRESPONSE']._serialized_start=1087
+  _globals['_PUTPRICESRESPONSE']._serialized_end=1149
+  _globals['_GETPRICESREQUEST']._serialized_start=1151
+  _globals['_GETPRICESREQUEST']._serialized_end=1211
+  _globals['_GETPRICESRESPONSE']._serialized_start=1214
+  _globals['_GETPRICESRESPONSE']._serialized_end=1352
+  _globals['_PRICESERVICE']._serialized_start=1865
+  _globals['_PRICESERVICE']._serialized_end=2031
 # @@protoc_insertion_point(module_scope)

@@ -8,6 +8,7 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -19,6 +20,90 @@ else:
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class _PriceItem:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _PriceItemEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PriceItem.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    PRICE_ITEM_UNSPECIFIED: _PriceItem.ValueType  # 0
+    """Invalid."""
+    PRICE_ITEM_INPUT: _PriceItem.ValueType  # 1
+    """`input`."""
+    PRICE_ITEM_CACHED: _PriceItem.ValueType  # 2
+    """`cached`."""
+    PRICE_ITEM_CACHE_WRITE: _PriceItem.ValueType  # 3
+    """`cache_write`."""
+    PRICE_ITEM_CACHE_WRITE_HOUR: _PriceItem.ValueType  # 4
+    """`cache_write_hour`."""
+    PRICE_ITEM_INPUT_AUDIO: _PriceItem.ValueType  # 5
+    """`input_audio`."""
+    PRICE_ITEM_OUTPUT: _PriceItem.ValueType  # 6
+    """`output`."""
+    PRICE_ITEM_OUTPUT_AUDIO: _PriceItem.ValueType  # 7
+    """`output_audio`."""
+    PRICE_ITEM_OUTPUT_IMAGE: _PriceItem.ValueType  # 8
+    """`output_image`."""
+    PRICE_ITEM_WEB_SEARCH: _PriceItem.ValueType  # 9
+    """`web_search`."""
+    PRICE_ITEM_REQUEST: _PriceItem.ValueType  # 10
+    """`request`."""
+    PRICE_ITEM_INPUT_IMAGE: _PriceItem.ValueType  # 11
+    """`input_image`."""
+    PRICE_ITEM_INPUT_VIDEO: _PriceItem.ValueType  # 12
+    """`input_video`."""
+    PRICE_ITEM_CACHED_AUDIO: _PriceItem.ValueType  # 13
+    """`cached_audio`."""
+    PRICE_ITEM_CACHED_IMAGE: _PriceItem.ValueType  # 14
+    """`cached_image`."""
+    PRICE_ITEM_OUTPUT_VIDEO: _PriceItem.ValueType  # 15
+    """`output_video`."""
+    PRICE_ITEM_FILE_SEARCH: _PriceItem.ValueType  # 16
+    """`file_search`."""
+    PRICE_ITEM_CODE_EXECUTION: _PriceItem.ValueType  # 17
+    """`code_execution`."""
+
+class PriceItem(_PriceItem, metaclass=_PriceItemEnumTypeWrapper):
+    """One of the prices of a `PriceRate` or of its details."""
+
+PRICE_ITEM_UNSPECIFIED: PriceItem.ValueType  # 0
+"""Invalid."""
+PRICE_ITEM_INPUT: PriceItem.ValueType  # 1
+"""`input`."""
+PRICE_ITEM_CACHED: PriceItem.ValueType  # 2
+"""`cached`."""
+PRICE_ITEM_CACHE_WRITE: PriceItem.ValueType  # 3
+"""`cache_write`."""
+PRICE_ITEM_CACHE_WRITE_HOUR: PriceItem.ValueType  # 4
+"""`cache_write_hour`."""
+PRICE_ITEM_INPUT_AUDIO: PriceItem.ValueType  # 5
+"""`input_audio`."""
+PRICE_ITEM_OUTPUT: PriceItem.ValueType  # 6
+"""`output`."""
+PRICE_ITEM_OUTPUT_AUDIO: PriceItem.ValueType  # 7
+"""`output_audio`."""
+PRICE_ITEM_OUTPUT_IMAGE: PriceItem.ValueType  # 8
+"""`output_image`."""
+PRICE_ITEM_WEB_SEARCH: PriceItem.ValueType  # 9
+"""`web_search`."""
+PRICE_ITEM_REQUEST: PriceItem.ValueType  # 10
+"""`request`."""
+PRICE_ITEM_INPUT_IMAGE: PriceItem.ValueType  # 11
+"""`input_image`."""
+PRICE_ITEM_INPUT_VIDEO: PriceItem.ValueType  # 12
+"""`input_video`."""
+PRICE_ITEM_CACHED_AUDIO: PriceItem.ValueType  # 13
+"""`cached_audio`."""
+PRICE_ITEM_CACHED_IMAGE: PriceItem.ValueType  # 14
+"""`cached_image`."""
+PRICE_ITEM_OUTPUT_VIDEO: PriceItem.ValueType  # 15
+"""`output_video`."""
+PRICE_ITEM_FILE_SEARCH: PriceItem.ValueType  # 16
+"""`file_search`."""
+PRICE_ITEM_CODE_EXECUTION: PriceItem.ValueType  # 17
+"""`code_execution`."""
+Global___PriceItem: _TypeAlias = PriceItem  # noqa: Y015
+
 @_typing.final
 class PriceList(_message.Message):
     """The prices of the models at one connection."""
@@ -28,10 +113,13 @@ class PriceList(_message.Message):
     CONNECTION_FIELD_NUMBER: _builtins.int
     MODELS_FIELD_NUMBER: _builtins.int
     REVISION_FIELD_NUMBER: _builtins.int
+    AS_OF_FIELD_NUMBER: _builtins.int
     connection: _builtins.str
     """The connection's name."""
     revision: _builtins.int
     """The revision of the last change, or 0 if the connection has no prices."""
+    as_of: _builtins.int
+    """When the imported prices were current, in seconds since the Unix epoch. Needs cluster version 19."""
     @_builtins.property
     def models(self) -> _containers.RepeatedCompositeFieldContainer[Global___ModelPrice]:
         """The models, with different names. A call has the price of the first one that matches."""
@@ -42,12 +130,15 @@ class PriceList(_message.Message):
         connection: _builtins.str = ...,
         models: _abc.Iterable[Global___ModelPrice] | None = ...,
         revision: _builtins.int = ...,
+        as_of: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_as_of", b"_as_of", "as_of", b"as_of"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["connection", b"connection", "models", b"models", "revision", b"revision"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_as_of", b"_as_of", "as_of", b"as_of", "connection", b"connection", "models", b"models", "revision", b"revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__as_of: _TypeAlias = _typing.Literal["as_of"]  # noqa: Y015
+    _WhichOneofArgType__as_of: _TypeAlias = _typing.Literal["_as_of", b"_as_of"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__as_of) -> _WhichOneofReturnType__as_of | None: ...
 
 Global___PriceList: _TypeAlias = PriceList  # noqa: Y015
 
@@ -61,10 +152,20 @@ class ModelPrice(_message.Message):
     PATTERNS_FIELD_NUMBER: _builtins.int
     RATES_FIELD_NUMBER: _builtins.int
     IS_MANUAL_FIELD_NUMBER: _builtins.int
+    MAX_OUTPUT_FIELD_NUMBER: _builtins.int
+    TOKENS_PER_SECOND_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The model's name: 1 to 256 printable ASCII characters."""
     is_manual: _builtins.bool
-    """Whether an operator set it by hand. An import keeps such entries."""
+    """Whether an operator set any of it by hand. An import keeps the `manual` items of its rates, or the
+    whole entry if they have no details.
+    """
+    max_output: _builtins.int
+    """The most output tokens of one response. The default is 128,000. Needs cluster version 19."""
+    tokens_per_second: _builtins.int
+    """The most tokens that the model generates in a second while it sends none. The default is 200.
+    Needs cluster version 19.
+    """
     @_builtins.property
     def patterns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The entry matches if any pattern matches the lower-case model name of a call. A pattern is
@@ -83,12 +184,21 @@ class ModelPrice(_message.Message):
         patterns: _abc.Iterable[_builtins.str] | None = ...,
         rates: _abc.Iterable[Global___PriceRate] | None = ...,
         is_manual: _builtins.bool = ...,
+        max_output: _builtins.int | None = ...,
+        tokens_per_second: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_max_output", b"_max_output", "_tokens_per_second", b"_tokens_per_second", "max_output", b"max_output", "tokens_per_second", b"tokens_per_second"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_manual", b"is_manual", "name", b"name", "patterns", b"patterns", "rates", b"rates"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_max_output", b"_max_output", "_tokens_per_second", b"_tokens_per_second", "is_manual", b"is_manual", "max_output", b"max_output", "name", b"name", "patterns", b"patterns", "rates", b"rates", "tokens_per_second", b"tokens_per_second"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__max_output: _TypeAlias = _typing.Literal["max_output"]  # noqa: Y015
+    _WhichOneofArgType__max_output: _TypeAlias = _typing.Literal["_max_output", b"_max_output"]  # noqa: Y015
+    _WhichOneofReturnType__tokens_per_second: _TypeAlias = _typing.Literal["tokens_per_second"]  # noqa: Y015
+    _WhichOneofArgType__tokens_per_second: _TypeAlias = _typing.Literal["_tokens_per_second", b"_tokens_per_second"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__max_output) -> _WhichOneofReturnType__max_output | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__tokens_per_second) -> _WhichOneofReturnType__tokens_per_second | None: ...
 
 Global___ModelPrice: _TypeAlias = ModelPrice  # noqa: Y015
 
@@ -112,6 +222,7 @@ class PriceRate(_message.Message):
     OUTPUT_IMAGE_FIELD_NUMBER: _builtins.int
     WEB_SEARCH_FIELD_NUMBER: _builtins.int
     REQUEST_FIELD_NUMBER: _builtins.int
+    DETAILS_FIELD_NUMBER: _builtins.int
     service_tier: _builtins.str
     """The call's service tier, such as `priority`. Empty for any tier."""
     starts_at: _builtins.int
@@ -127,7 +238,7 @@ class PriceRate(_message.Message):
     cache_write: _builtins.int
     """Input tokens that are written to the cache."""
     cache_write_hour: _builtins.int
-    """Input tokens that are written to the cache for an hour."""
+    """Input tokens that are written to the cache for an hour or longer."""
     input_audio: _builtins.int
     """Audio input tokens."""
     output: _builtins.int
@@ -140,6 +251,10 @@ class PriceRate(_message.Message):
     """Web searches."""
     request: _builtins.int
     """Requests."""
+    @_builtins.property
+    def details(self) -> Global___PriceDetails:
+        """Further prices, and where each price comes from. Needs cluster version 19."""
+
     def __init__(
         self,
         *,
@@ -157,14 +272,77 @@ class PriceRate(_message.Message):
         output_image: _builtins.int = ...,
         web_search: _builtins.int = ...,
         request: _builtins.int = ...,
+        details: Global___PriceDetails | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["details", b"details"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cache_write", b"cache_write", "cache_write_hour", b"cache_write_hour", "cached", b"cached", "from_second_of_day", b"from_second_of_day", "input", b"input", "input_audio", b"input_audio", "min_context", b"min_context", "output", b"output", "output_audio", b"output_audio", "output_image", b"output_image", "request", b"request", "service_tier", b"service_tier", "starts_at", b"starts_at", "web_search", b"web_search"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cache_write", b"cache_write", "cache_write_hour", b"cache_write_hour", "cached", b"cached", "details", b"details", "from_second_of_day", b"from_second_of_day", "input", b"input", "input_audio", b"input_audio", "min_context", b"min_context", "output", b"output", "output_audio", b"output_audio", "output_image", b"output_image", "request", b"request", "service_tier", b"service_tier", "starts_at", b"starts_at", "web_search", b"web_search"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PriceRate: _TypeAlias = PriceRate  # noqa: Y015
+
+@_typing.final
+class PriceDetails(_message.Message):
+    """The rest of a `PriceRate`. Without it, images, video and cached audio cost as much as other tokens,
+    and file searches and code executions are not priced.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    INPUT_IMAGE_FIELD_NUMBER: _builtins.int
+    INPUT_VIDEO_FIELD_NUMBER: _builtins.int
+    CACHED_AUDIO_FIELD_NUMBER: _builtins.int
+    CACHED_IMAGE_FIELD_NUMBER: _builtins.int
+    OUTPUT_VIDEO_FIELD_NUMBER: _builtins.int
+    FILE_SEARCH_FIELD_NUMBER: _builtins.int
+    CODE_EXECUTION_FIELD_NUMBER: _builtins.int
+    ASSUMED_FIELD_NUMBER: _builtins.int
+    MANUAL_FIELD_NUMBER: _builtins.int
+    input_image: _builtins.int
+    """Image input tokens."""
+    input_video: _builtins.int
+    """Video input tokens."""
+    cached_audio: _builtins.int
+    """Audio input tokens that are read from the cache."""
+    cached_image: _builtins.int
+    """Image input tokens that are read from the cache."""
+    output_video: _builtins.int
+    """Video output tokens."""
+    file_search: _builtins.int
+    """File searches."""
+    code_execution: _builtins.int
+    """Responses for which the provider ran code."""
+    @_builtins.property
+    def assumed(self) -> _containers.RepeatedScalarFieldContainer[Global___PriceItem.ValueType]:
+        """The items whose price is not known, so that the rate has a default. A call that uses one is
+        recorded as partly priced.
+        """
+
+    @_builtins.property
+    def manual(self) -> _containers.RepeatedScalarFieldContainer[Global___PriceItem.ValueType]:
+        """The items that an operator set by hand."""
+
+    def __init__(
+        self,
+        *,
+        input_image: _builtins.int = ...,
+        input_video: _builtins.int = ...,
+        cached_audio: _builtins.int = ...,
+        cached_image: _builtins.int = ...,
+        output_video: _builtins.int = ...,
+        file_search: _builtins.int = ...,
+        code_execution: _builtins.int = ...,
+        assumed: _abc.Iterable[Global___PriceItem.ValueType] | None = ...,
+        manual: _abc.Iterable[Global___PriceItem.ValueType] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assumed", b"assumed", "cached_audio", b"cached_audio", "cached_image", b"cached_image", "code_execution", b"code_execution", "file_search", b"file_search", "input_image", b"input_image", "input_video", b"input_video", "manual", b"manual", "output_video", b"output_video"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PriceDetails: _TypeAlias = PriceDetails  # noqa: Y015
 
 @_typing.final
 class PutPricesRequest(_message.Message):
@@ -256,8 +434,11 @@ class GetPricesResponse(_message.Message):
 
     CONSISTENCY_TOKEN_FIELD_NUMBER: _builtins.int
     PRICES_FIELD_NUMBER: _builtins.int
+    SUPPORTS_DETAILS_FIELD_NUMBER: _builtins.int
     consistency_token: _builtins.str
     """The consistency token of the state that this response reflects."""
+    supports_details: _builtins.bool
+    """Whether the cluster stores the fields that need cluster version 19."""
     @_builtins.property
     def prices(self) -> Global___PriceList:
         """The prices. The list has no models if none are set."""
@@ -267,11 +448,14 @@ class GetPricesResponse(_message.Message):
         *,
         consistency_token: _builtins.str = ...,
         prices: Global___PriceList | None = ...,
+        supports_details: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["prices", b"prices"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_supports_details", b"_supports_details", "prices", b"prices", "supports_details", b"supports_details"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["consistency_token", b"consistency_token", "prices", b"prices"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_supports_details", b"_supports_details", "consistency_token", b"consistency_token", "prices", b"prices", "supports_details", b"supports_details"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__supports_details: _TypeAlias = _typing.Literal["supports_details"]  # noqa: Y015
+    _WhichOneofArgType__supports_details: _TypeAlias = _typing.Literal["_supports_details", b"_supports_details"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__supports_details) -> _WhichOneofReturnType__supports_details | None: ...
 
 Global___GetPricesResponse: _TypeAlias = GetPricesResponse  # noqa: Y015

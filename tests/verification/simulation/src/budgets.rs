@@ -68,7 +68,11 @@ async fn raise(client: &mut Client) {
         period: BudgetPeriod::Hour,
     };
     client
-        .retry_until_applied(Command::PutBudget { key, limit })
+        .retry_until_applied(Command::PutBudget {
+            key,
+            limit,
+            reservation: None,
+        })
         .await;
 }
 
@@ -87,6 +91,7 @@ pub async fn lease(
         wanted: report.wanted,
         needed: report.needed,
         is_new: report.is_new,
+        overdraft: Default::default(),
     };
     let proposal = Proposal {
         actor: Actor::Service(gateway_name(gateway)),
@@ -118,6 +123,7 @@ fn response(state: &State, report: &SliceReport) -> Option<api::SliceLease> {
         left: lease.left,
         resets_ms: lease.resets_ms,
         resets_in: resets_in.try_into().ok(),
+        overdraft: None,
     })
 }
 

@@ -70,7 +70,10 @@ pub async fn get(args: &GetArgs, output: Output) -> Result<(), Failure> {
     });
     let view = GetView {
         agent: AgentView::from(agent),
-        budgets: budgets.iter().map(BudgetView::from).collect(),
+        budgets: budgets
+            .iter()
+            .map(|it| BudgetView::new(it, output))
+            .collect(),
     };
     output.record(&view, &COLUMNS)?;
     if output.is_json() || view.budgets.is_empty() {

@@ -6,14 +6,15 @@ use chancery_admin::{
     Failure,
     agent::get_agent,
     budget::{
-        list_budgets, send_budget,
-        syntax::{Measure, describe, subject_of},
+        list_budgets, require_rules, send_budget,
+        syntax::{Measure, RULES, describe, subject_of},
     },
     caller::agent_id,
     connection::{
         Registry,
         delivery::{self, Delivery},
     },
+    price,
     write::CommittedView,
 };
 use chancery_budget::{ALL_CONNECTIONS, Unit};
@@ -26,7 +27,6 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::price::get_prices;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
@@ -43,8 +43,8 @@ pub enum BudgetCommand {
     /// tokens, input and output together) or `usd`. PERIOD is `hour`, `day` or `month`, by the
     /// calendar in UTC. What was spent in the current period stays spent.
     ///
-    /// A budget in `usd` needs prices: see `chancery price`. Without CONNECTION it covers all model
-    /// APIs together.
+    /// A budget in `usd` without CONNECTION covers all model APIs together. A connection that has no
+    /// prices yet gets those that ship with Chancery: see `chancery price`.
     ///
     /// The command gives each reachable gateway 5 seconds to confirm that it has the budget.
     /// Raising a budget may need two-person approval.
@@ -52,7 +52,7 @@ pub enum BudgetCommand {
         override_usage = "chancery budget set [OPTIONS] <AGENT|--owner NAME> [CONNECTION] <AMOUNT> <UNIT/PERIOD>"
     )]
     #[command(visible_aliases = ["add", "update"])]
-    Set(ChangeArgs),
+    Set(SetArgs),
     /// List budgets, with what is spent and what is left
     ///
     /// Gateways report what they have spent every few seconds.
@@ -62,6 +62,20 @@ pub enum BudgetCommand {
         override_usage = "chancery budget remove [OPTIONS] <AGENT|--owner NAME> [CONNECTION] <UNIT/PERIOD>"
     )]
     Remove(ChangeArgs),
+}
+
+/// Arguments of `budget set`.
+#[derive(Debug, Args)]
+pub struct SetArgs {
+    /// What a model call reserves [default: the budget's present rule, or `incremental` for a new one]
+    ///
+    /// With `incremental`, a stream reserves as it goes, and is cut if the budget runs out. With
+    /// `worst-case`, every call reserves its maximum output, or else its model's. With `requested`, it
+    /// reserves its maximum output, or else 4,096 tokens.
+    #[arg(long, value_name = "RULE", value_parser = RULES.map(|it| it.0))]
+    reserve: Option<String>,
+    #[command(flatten)]
+    change: ChangeArgs,
 }
 
 /// Arguments of `budget set` and `budget remove`.
@@ -101,15 +115,26 @@ const COLUMNS: [Column; 6] = [
 impl BudgetCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
-            Self::Set(args) => {
+            Self::Set(SetArgs {
+                reserve,
+                change: args,
+            }) => {
                 let (key, [limit]) = args.split::<1>("[CONNECTION] AMOUNT UNIT/PERIOD")?;
                 let limit = Measure::of(&key).limit(limit).map_err(Failure::usage)?;
-                change(args, key, Some(limit), output).await
+                let rule = reserve.as_ref().map(|name| Measure::of(&key).rule(name));
+                change(
+                    args,
+                    key,
+                    Some(limit),
+                    rule.transpose().map_err(Failure::usage)?,
+                    output,
+                )
+                .await
             }
             Self::List(args) => read::list(args, output).await,
             Self::Remove(args) => {
                 let (key, _) = args.split::<0>("[CONNECTION] UNIT/PERIOD")?;
-                change(args, key, None, output).await
+                change(args, key, None, None, output).await
             }
         }
     }
@@ -150,6 +175,7 @@ async fn change(
     args: &ChangeArgs,
     mut key: api::BudgetKey,
     limit: Option<u64>,
+    rule: Option<api::ReservationRule>,
     output: Output,
 ) -> Result<(), Failure> {
     let client = args.cluster.client()?;
@@ -158,7 +184,10 @@ async fn change(
         registry.get(&key.connection)?;
     }
     if limit.is_some() {
-        warn(&client, &registry, &key, output).await?;
+        warn(&registry, &key, output);
+    }
+    if rule.is_some() {
+        require_rules(&client).await?;
     }
     let mut same = api::ListBudgetsRequest {
         connection: key.connection.clone(),
@@ -188,19 +217,29 @@ async fn change(
     if let Some(verb) = Verb::typed("budget") {
         verb.check("budget", &budget, previous.is_some(), &args.write)?;
     }
+    if limit.is_some() && Unit::of(&key) == Unit::Nanodollars {
+        price::import_missing(
+            &client,
+            &price::covered_by(&registry, &key.connection),
+            output.notes(),
+        )
+        .await;
+    }
     let write = args.write.request()?;
-    let committed = send_budget(&client, &write, key.clone(), limit).await?;
+    let committed = send_budget(&client, &write, key.clone(), limit, rule).await?;
     let committed = write.committed(Some(committed)).await?;
     // Gateways are sent nothing if nothing has changed.
-    let awaited = match previous_limit == limit {
+    let awaited = match previous_limit == limit
+        && rule.is_none_or(|rule| previous.is_some_and(|it| it.reservation() == rule))
+    {
         true => "",
         false => committed.consistency_token.as_str(),
     };
     let gateways = delivery::wait_for_budget(&client, &key.connection, awaited).await?;
     let view = ChangeView {
         budget,
-        limit: limit.map(|it| read::number(Unit::of(&key), it)),
-        previous_limit: previous_limit.map(|it| read::number(Unit::of(&key), it)),
+        limit: limit.map(|it| read::exact(Unit::of(&key), it, output)),
+        previous_limit: previous_limit.map(|it| read::exact(Unit::of(&key), it, output)),
         committed: delivery::qualify(committed, &gateways),
         gateways,
     };
@@ -209,41 +248,28 @@ async fn change(
 }
 
 /// Warns if a budget will refuse calls whatever is left of it, or covers less than it may seem to.
-async fn warn(
-    client: &Client,
-    registry: &Registry,
-    key: &api::BudgetKey,
-    output: Output,
-) -> Result<(), Failure> {
-    let mut covered = vec![key.connection.as_str()];
+fn warn(registry: &Registry, key: &api::BudgetKey, output: Output) {
     if key.connection == ALL_CONNECTIONS {
         let names = registry
             .specs()
             .filter(|it| it.mcp_path.is_empty())
             .map(|it| it.name.as_str());
-        let others: Vec<_>;
-        (covered, others) = names.partition(|name| registry.is_model_api(name));
+        let others = Vec::from_iter(names.filter(|name| !registry.is_model_api(name)));
         if !others.is_empty() {
             output.note_always(&format!(
                 "not covered, because they are not known as model APIs and have no prices: {}",
                 others.join(", ")
             ));
         }
+    } else if Unit::of(key) == Unit::Tokens
+        && !registry.requirements.is_empty()
+        && !registry.is_model_api(&key.connection)
+    {
+        output.note_always(
+            "warning: this connection is not known as a model API. Calls whose usage cannot be \
+             counted are refused",
+        );
     }
-    for name in covered {
-        match Unit::of(key) {
-            Unit::Tokens if !registry.requirements.is_empty() && !registry.is_model_api(name) => output.note_always(
-                "warning: this connection is not known as a model API. Calls whose usage cannot \
-                 be counted are refused",
-            ),
-            Unit::Nanodollars if get_prices(client, name, String::new()).await?.models.is_empty() => output.note_always(&format!(
-                "warning: {name} has no prices, so this budget refuses model calls there: run \
-                 `chancery price import` or `chancery price set`"
-            )),
-            _ => {}
-        }
-    }
-    Ok(())
 }
 
 async fn has_known_subject(client: &Client, key: &api::BudgetKey) -> Result<bool, Failure> {

@@ -4,13 +4,14 @@ use chancery_admin::{
     Failure,
     budget::{
         list_budgets,
-        syntax::{Measure, subject_of},
+        syntax::{Measure, rule_of, subject_of},
     },
     caller::agent_id,
     time::instant,
 };
 use chancery_budget::Unit;
 use chancery_client::{Client, api};
+use chancery_connection::digest;
 use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
@@ -61,6 +62,9 @@ pub struct BudgetView {
     #[serde(skip_serializing_if = "Option::is_none")]
     refused: Option<Value>,
     resets_at: Option<String>,
+    /// The rule for reservations. A budget of calls has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reserve: Option<&'static str>,
 }
 
 pub const COLUMNS: [Column; 8] = [
@@ -74,21 +78,31 @@ pub const COLUMNS: [Column; 8] = [
     ("resets", "/resets_at"),
 ];
 
-/// An amount as a JSON number of calls, tokens or dollars.
-pub fn number(unit: Unit, amount: u64) -> Value {
-    unit.amount(amount).parse().unwrap_or_default()
+/// A limit or a price: in JSON a number of calls, tokens or dollars, and otherwise exact text.
+pub fn exact(unit: Unit, amount: u64, output: Output) -> Value {
+    match output.is_json() {
+        true => unit.amount(amount).parse().unwrap_or_default(),
+        false => unit.exact(amount).into(),
+    }
 }
 
-impl From<&api::BudgetStatus> for BudgetView {
-    fn from(status: &api::BudgetStatus) -> Self {
+impl BudgetView {
+    pub fn new(status: &api::BudgetStatus, output: Output) -> Self {
         let budget = status.budget.clone().unwrap_or_default();
+        let reserve = rule_of(&budget);
         let key = budget.key.unwrap_or_default();
         let (measure, usage) = (Measure::of(&key), budget.usage.unwrap_or_default());
-        let number = |amount| number(measure.unit(), amount);
+        let number = |amount| match measure.unit() {
+            Unit::Nanodollars if !output.is_json() => {
+                digest::dollars(amount).replace("under ", "<").into()
+            }
+            unit => exact(unit, amount, output),
+        };
         Self {
+            reserve,
             subject: subject_of(&key),
             connection: key.connection,
-            limit: number(budget.limit),
+            limit: exact(measure.unit(), budget.limit, output),
             unit: measure.unit().name(),
             period: measure.period(),
             spent: number(usage.spent),
@@ -112,12 +126,29 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
         min_revision: args.read.min_revision(),
         ..api::ListBudgetsRequest::default()
     };
-    let budgets = list_budgets(&client, request).await?;
-    let mut views: Vec<_> = budgets.iter().map(BudgetView::from).collect();
-    views.retain(|view| !args.exhausted || view.left == 0 || view.refused.is_some());
+    let mut budgets = list_budgets(&client, request).await?;
+    let left = |status: &api::BudgetStatus| {
+        status
+            .budget
+            .as_ref()
+            .and_then(|it| it.usage)
+            .map_or(0, |it| it.left)
+    };
+    budgets.retain(|status| !args.exhausted || left(status) == 0 || status.refused > 0);
+    let views: Vec<_> = budgets
+        .iter()
+        .map(|it| BudgetView::new(it, output))
+        .collect();
     let is_blocking = views.iter().any(|view| view.refused.is_some());
     let refused = is_blocking.then_some(("refused call", "/refused"));
-    output.list(&views, &Vec::from_iter(COLUMNS.into_iter().chain(refused)))
+    let has_other_rule = views
+        .iter()
+        .any(|view| view.reserve.is_some_and(|it| it != "incremental"));
+    let rule = has_other_rule.then_some(("reserve", "/reserve"));
+    output.list(
+        &views,
+        &Vec::from_iter(COLUMNS.into_iter().chain(rule).chain(refused)),
+    )
 }
 
 /// The budgets that limit an agent: its own, and those of its templates and owners.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use chancery_budget::Unit;
 use chancery_client::api;
-use chancery_connection::digest::describe;
+use chancery_connection::digest::describe_all;
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -14,6 +14,9 @@ pub struct DetailsView {
     /// The status, a reason code, or `unknown` while the record is pending.
     result: String,
     operations: Vec<OperationView>,
+    is_unclassified: bool,
+    /// What is known about an unclassified call.
+    probable_operations: Vec<OperationView>,
     has_more_operations: bool,
     is_change: bool,
     is_pending: bool,
@@ -45,11 +48,12 @@ struct UsageView {
     cost_nanodollars: Option<u64>,
     cost_usd: Option<String>,
     is_estimate: bool,
+    is_partly_priced: bool,
 }
 
 impl DetailsView {
     pub fn of(details: api::CallDetails, call: &api::CallCount) -> Self {
-        let mut action = Vec::from_iter(details.operations.iter().map(describe));
+        let mut action = describe_all(&details);
         if action.is_empty() || !details.path.is_empty() {
             let target = if details.host.is_empty() {
                 &call.tool
@@ -83,6 +87,13 @@ impl DetailsView {
             result: reason
                 .or(status.map(|it| it.to_string()))
                 .unwrap_or_else(|| "unknown".to_owned()),
+            is_unclassified: call.outcome() == api::CallOutcome::Accepted
+                && details.is_unclassified(),
+            probable_operations: details
+                .probable_operations
+                .into_iter()
+                .map(operation)
+                .collect(),
             operations: details.operations.into_iter().map(operation).collect(),
             status,
             has_more_operations: details.has_more_operations,
@@ -95,6 +106,7 @@ impl DetailsView {
             duration_ms: details.duration_ms,
             owners: details.owners,
             usage: details.usage.map(|it| UsageView {
+                is_partly_priced: it.is_partly_priced(),
                 model: it.model,
                 input_tokens: it.input_tokens,
                 cached_tokens: it.cached_tokens,

@@ -11,6 +11,7 @@ use std::{path::PathBuf, time::SystemTime};
 
 use chancery_admin::{Failure, caller::agent_id, time::Moment};
 use chancery_client::{Client, Error, api};
+use chancery_connection::digest::Totals;
 use chancery_credential::TokenId;
 use clap::{Args, ValueEnum};
 use prost::Message as _;
@@ -39,8 +40,8 @@ the call logs of all nodes, and by default summarizes the last hour. Any operato
 AGENT and --person match a token's subject and every agent in its delegation chain. A record
 stands for one call, or for several calls with the same token, method, tool and outcome.
 
-Notes on standard error say when a node did not answer, when calls are missing, and when the
-result stopped at --limit. To verify or archive a node's call log, run `chancery records verify
+Notes on standard error say when a node did not answer, when calls are missing, how many
+could not be classified or priced, and when the result stopped at --limit. To verify or archive a node's call log, run `chancery records verify
 --calls` or `chancery records archive --calls`.")]
 pub struct CallsArgs {
     /// Agent name (`billing`) or full SPIFFE ID [default: all agents]
@@ -69,6 +70,9 @@ pub struct CallsArgs {
     /// List only operations on this resource, such as `repo=acme/app` or `repo=acme/*` (repeatable)
     #[arg(long, value_name = "NAME=VALUE")]
     resource: Vec<String>,
+    /// List the calls that may match --operation and --resource, instead of those that do
+    #[arg(long)]
+    uncertain: bool,
     /// Read all of this archive, oldest first, instead of the cluster. Repeat it for each node's archive
     #[arg(long, value_name = "DIR", conflicts_with_all = ["follow", "limit", "person"])]
     archive: Vec<PathBuf>,
@@ -111,34 +115,42 @@ pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
         return sequential::follow(&client, request, &filter, &listing, output).await;
     }
     let is_listed = args.each || is_by_details;
-    let visit = |record| {
+    let client = match args.archive.is_empty() {
+        true => Some(connect(args, &mut request, output).await?),
+        false => None,
+    };
+    let limit = match args.limit {
+        Some(0) => usize::MAX,
+        Some(limit) => limit,
+        None if args.each => EACH_LIMIT,
+        None => SUMMARY_LIMIT,
+    };
+    let mut totals = Totals::default();
+    let visit = |record: api::DetailedRecord| {
+        totals.add(
+            &record.calls.clone().unwrap_or_default(),
+            record.details.as_ref(),
+        );
         if is_listed {
             return listing.add(record);
         }
         summary.add(record);
         Ok(())
     };
-    let notes = if args.archive.is_empty() {
-        let limit = match args.limit {
-            Some(0) => usize::MAX,
-            Some(limit) => limit,
-            None if args.each => EACH_LIMIT,
-            None => SUMMARY_LIMIT,
+    let mut notes = args
+        .search(client.as_ref(), request.clone(), &filter, limit, visit)
+        .await?;
+    notes.totals = totals;
+    if !args.uncertain && (args.operation.is_some() || !args.resource.is_empty()) {
+        let filter = api::CallFilter {
+            only_uncertain: Some(true),
+            ..filter
         };
-        let client = connect(args, &mut request, output).await?;
-        read(&client, request, &filter, limit, visit).await?
-    } else {
-        let mut name = args.agent.clone();
-        request.principal = name
-            .take_if(|it| it.starts_with("spiffe://"))
-            .unwrap_or_default();
-        sequential::archives(
-            &args.archive,
-            &sequential::query_of(&request, &filter)?,
-            name.as_deref(),
-            visit,
-        )?
-    };
+        notes.uncertain = args
+            .search(client.as_ref(), request, &filter, PAGE, |_| Ok(()))
+            .await?
+            .records;
+    }
     if is_listed {
         listing.finish()?;
     } else if output.is_json() {
@@ -207,7 +219,16 @@ async fn read(
     let mut notes = Notes::default();
     loop {
         request.page_size = PAGE.min(limit - notes.records) as u32;
-        let page = search(client, &request, filter).await?;
+        let mut page = search(client, &request, filter).await?;
+        if filter.only_uncertain() {
+            // An older node ignores the option, and lists the certain matches.
+            let certain = api::CallFilter {
+                only_uncertain: None,
+                ..filter.clone()
+            };
+            let certain = sequential::query_of(&request, &certain)?;
+            page.records.retain(|record| !certain.matches(record));
+        }
         notes.add(&page);
         page.records.into_iter().try_for_each(&mut visit)?;
         notes.truncated = !page.next_page_token.is_empty();
@@ -250,6 +271,30 @@ fn failure(error: Error) -> Failure {
 }
 
 impl CallsArgs {
+    /// Reads the cluster's call logs or, without a client, the archives.
+    async fn search(
+        &self,
+        client: Option<&Client>,
+        mut request: api::ListCallsRequest,
+        filter: &api::CallFilter,
+        limit: usize,
+        visit: impl FnMut(api::DetailedRecord) -> Result<(), Failure>,
+    ) -> Result<Notes, Failure> {
+        if let Some(client) = client {
+            return read(client, request, filter, limit, visit).await;
+        }
+        let mut name = self.agent.clone();
+        request.principal = name
+            .take_if(|it| it.starts_with("spiffe://"))
+            .unwrap_or_default();
+        sequential::archives(
+            &self.archive,
+            &sequential::query_of(&request, filter)?,
+            name.as_deref(),
+            visit,
+        )
+    }
+
     /// The likely reasons why a search found nothing.
     fn hints(&self) -> impl Iterator<Item = &'static str> {
         let hints = [
@@ -277,8 +322,14 @@ impl CallsArgs {
         let mut filter = api::CallFilter {
             only_changes: self.changes,
             operation: self.operation.clone().unwrap_or_default(),
+            only_uncertain: self.uncertain.then_some(true),
             ..Default::default()
         };
+        if self.uncertain && self.operation.is_none() && self.resource.is_empty() {
+            return Err(Failure::usage(
+                "--uncertain needs --operation or --resource",
+            ));
+        }
         for text in &self.resource {
             let (name, value) = text.split_once('=').ok_or_else(|| {
                 Failure::usage("--resource needs a name and a value, such as repo=acme/app")

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use chancery_admin::time::Moment;
 use chancery_calls::MAX_GAPS;
 use chancery_client::api;
-use serde::Serialize;
+use chancery_connection::digest::Totals;
+use serde::{Serialize, Serializer};
 
 #[derive(Default, Serialize)]
 pub struct Notes {
@@ -15,6 +16,12 @@ pub struct Notes {
     pub truncated: bool,
     pub unanswered_nodes: BTreeSet<String>,
     pub gaps: Vec<GapView>,
+    /// The records that were read, of which only the counts of what is not known are shown.
+    #[serde(rename = "unknown", serialize_with = "unknown")]
+    pub totals: Totals,
+    /// The number of calls that may match the filters, because they are not fully known.
+    #[serde(skip)]
+    pub uncertain: usize,
     /// The node's clock when the search began.
     #[serde(skip)]
     pub began_ms: Option<u64>,
@@ -30,6 +37,16 @@ pub struct GapView {
     pub count: u64,
     reporter: String,
     cause: String,
+}
+
+fn unknown<S: Serializer>(totals: &Totals, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map([
+        ("unclassified", totals.unclassified),
+        ("unpriced", totals.unpriced),
+        ("partly_priced", totals.partly_priced),
+        ("estimated", totals.estimated),
+        ("pending", totals.pending),
+    ])
 }
 
 impl Notes {
@@ -54,7 +71,14 @@ impl Notes {
     }
 
     pub fn sentences(&self) -> Vec<String> {
-        let mut sentences = Vec::new();
+        let mut sentences = self.totals.caveats();
+        if self.uncertain > 0 {
+            sentences.push(format!(
+                "{}{} more may match, because operations or resources are not known: add --uncertain to list those calls",
+                if self.uncertain >= super::PAGE { "at least " } else { "" },
+                self.uncertain
+            ));
+        }
         if !self.unanswered_nodes.is_empty() {
             let names = Vec::from_iter(self.unanswered_nodes.iter().map(String::as_str));
             sentences.push(format!(

@@ -29,7 +29,7 @@ pub const DETAIL_COLUMNS: [Column; 4] = [
     ("operations", "/action"),
     ("result", "/result"),
     ("model", "/usage/model"),
-    ("usd", "/usage/cost_usd"),
+    ("cost", "/usage/cost_nanodollars"),
 ];
 /// The columns of a search by details.
 pub const ACTION_COLUMNS: [Column; 5] = [

@@ -482,6 +482,7 @@ impl<'a> Change<'a> {
             )
             .next("run `chancery doctor` to check the nodes and the gateways")
         })?;
+        chancery_admin::price::import_if_budgeted(&self.client, &[spec], output.notes()).await;
         let gateways = delivery::wait(&changed, &[&spec.name]).await;
         Ok(PutView {
             name: spec.name.clone(),

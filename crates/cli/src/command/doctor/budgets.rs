@@ -1,19 +1,31 @@
-//! Reports budgets that are exhausted, or too small for the calls that are made.
+//! Reports budgets that are exhausted or too small, old prices, and gateways that ignore a budget's rule.
+
+use std::collections::BTreeSet;
 
 use chancery_admin::{
     budget::{list_budgets, syntax::describe},
+    connection::{Registry, delivery::Probe},
+    price::{self, Stored},
     time::instant,
 };
 use chancery_budget::Unit;
 use chancery_client::{Client, api};
+
+use chancery_connection::digest;
 
 use super::finding::Finding;
 
 /// The most exhausted budgets that the report lists by name.
 const MAX_NAMED: usize = 10;
 
-/// Returns warnings for exhausted budgets, except those with a deliberate limit of 0.
-pub(super) async fn check(client: &Client) -> Vec<Finding> {
+/// Imported prices are reported once they are this many days old.
+const MAX_PRICE_DAYS: u64 = 90;
+
+pub(super) async fn check(
+    client: &Client,
+    registry: &Registry,
+    probes: &[Probe<'_>],
+) -> Vec<Finding> {
     let budgets = match list_budgets(client, api::ListBudgetsRequest::default()).await {
         Ok(budgets) => budgets,
         Err(failure) => {
@@ -21,10 +33,91 @@ pub(super) async fn check(client: &Client) -> Vec<Finding> {
             return vec![Finding::warning(None, what, failure.next)];
         }
     };
+    let mut findings = exhausted(&budgets);
+    findings.extend(old_gateways(&budgets, probes));
+    findings.extend(prices(client, registry, &budgets).await);
+    findings
+}
+
+/// Names the gateways that reserve by the rule `requested`, if a budget has another.
+fn old_gateways(budgets: &[api::BudgetStatus], probes: &[Probe<'_>]) -> Vec<Finding> {
+    let mut rules = budgets
+        .iter()
+        .flat_map(|it| &it.budget)
+        .map(api::Budget::reservation);
+    if rules.all(|rule| rule <= api::ReservationRule::Requested) {
+        return Vec::new();
+    }
+    let is_old = |probe: &&Probe<'_>| {
+        probe
+            .status
+            .as_ref()
+            .is_ok_and(|it| !it.capabilities.iter().any(|it| it == "reservation-rules"))
+    };
+    let finding = |probe: &Probe<'_>| {
+        let what = format!(
+            "gateway {} at {} ignores the budgets' rules for reservations, so it can refuse calls too early or overspend",
+            probe.gateway.name, probe.address
+        );
+        Finding::warning(None, what, "upgrade that gateway")
+    };
+    probes.iter().filter(is_old).map(finding).collect()
+}
+
+/// Reports missing and old prices at the connections that a money budget covers.
+async fn prices(
+    client: &Client,
+    registry: &Registry,
+    budgets: &[api::BudgetStatus],
+) -> Vec<Finding> {
+    let keys = budgets
+        .iter()
+        .filter_map(|it| it.budget.as_ref()?.key.as_ref());
+    let scopes = BTreeSet::from_iter(
+        keys.filter(|key| Unit::of(key) == Unit::Nanodollars)
+            .map(|key| &key.connection),
+    );
+    let covered = scopes
+        .into_iter()
+        .flat_map(|scope| price::covered_by(registry, scope));
+    let mut findings = Vec::new();
+    for name in BTreeSet::from_iter(covered.map(|spec| &spec.name)) {
+        let what = match Stored::read(client, name, String::new()).await {
+            Err(failure) => format!("the prices of {name} were not checked: {}", failure.message),
+            Ok(Stored { list, .. }) if list.models.is_empty() => {
+                format!("{name} has no prices, so money budgets refuse model calls there")
+            }
+            Ok(Stored {
+                list,
+                supports_details,
+            }) => match list.as_of {
+                Some(as_of) if price::now().saturating_sub(as_of) > MAX_PRICE_DAYS * 86_400 => {
+                    format!(
+                        "the prices of {name} are from {}, which is over {MAX_PRICE_DAYS} days ago",
+                        price::date(as_of)
+                    )
+                }
+                None if supports_details && list.models.iter().any(|it| !it.is_manual) => {
+                    format!("the prices of {name} have no date, and may be old")
+                }
+                _ => continue,
+            },
+        };
+        let next = "run `chancery price import` with the latest release, or with the file at https://genai-prices.pydantic.dev/v1/prices";
+        findings.push(Finding::warning(None, what, next));
+    }
+    findings
+}
+
+/// Returns warnings for exhausted budgets, except those with a deliberate limit of 0.
+fn exhausted(budgets: &[api::BudgetStatus]) -> Vec<Finding> {
     let mut exhausted = budgets.iter().filter_map(|status| {
         let budget = status.budget.as_ref()?;
         let (key, usage) = (budget.key.as_ref()?, budget.usage.as_ref()?);
-        let [left, refused] = [usage.left, status.refused].map(|it| Unit::of(key).amount(it));
+        let [left, refused] = [usage.left, status.refused].map(|it| match Unit::of(key) {
+            Unit::Nanodollars => digest::dollars(it),
+            unit => unit.amount(it),
+        });
         let state = match (budget.limit, usage.left, status.refused) {
             (0, ..) | (_, 1.., 0) => return None,
             (_, 0, _) => "is exhausted".to_owned(),

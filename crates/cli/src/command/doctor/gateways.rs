@@ -26,7 +26,7 @@ pub(super) async fn check(client: &Client, published: Option<&Destination>) -> V
     found.extend(upgrades::check(client, &registry, &probes).await);
     found.extend(registry.accounts.iter().filter_map(accounts::finding));
     if !registry.connections.is_empty() {
-        found.extend(budgets::check(client).await);
+        found.extend(budgets::check(client, &registry, &probes).await);
     }
     if published.is_some() || registry.specs().any(uses_assertions) {
         found.extend(discovery::check(client, published).await);

@@ -45,7 +45,7 @@ const ISOLATION_WORKS: &str = "`agent run --isolate` works on this machine";
 Checks every member of the cluster. One reachable node is enough: it forwards the checks to the
 others. Requires an operator's profile, with any role. After a restore or a recovery, the command
 also checks the addresses of the previous cluster's nodes. It asks each gateway whether it is ready
-and can open every connection's secret, and reports exhausted budgets. If a connection uses workload
+and can open every connection's secret, and reports exhausted budgets and old prices. If a connection uses workload
 identity federation, it compares the documents at the issuer URL with the current signing keys.
 It also names the clients that would not find another node if theirs were removed, and exporters
 that have stopped or fallen behind. While the cluster has no quorum, it leaves out the problems that

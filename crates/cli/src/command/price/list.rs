@@ -1,15 +1,17 @@
 //! `price list`.
 
-use chancery_admin::{Failure, connection::Registry, time::instant};
-use chancery_budget::{Unit, prices::Prices};
+use chancery_admin::{Failure, connection::Registry, price::Stored, time::instant};
+use chancery_budget::{
+    Unit,
+    prices::{ITEMS, Prices, Rate, item_name, item_scale},
+};
 use chancery_client::api;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::get_prices;
 use crate::{
     cluster_args::ClusterArgs,
-    command::budget::read::number,
+    command::budget::read::exact,
     output::{Column, Output},
     read::ReadArgs,
 };
@@ -52,18 +54,33 @@ pub(super) async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> 
     };
     let mut views = Vec::new();
     for connection in names {
-        let mut models = get_prices(&client, connection, args.read.min_revision())
+        let mut models = Stored::read(&client, connection, args.read.min_revision())
             .await?
+            .list
             .models;
         if let Some(name) = &args.model {
             let prices = Prices::new(&models).map_err(Failure::local)?;
             models = Vec::from_iter(prices.find(name).map(|it| api::ModelPrice::clone(it)));
         }
         for model in &models {
-            views.extend(model.rates.iter().map(|rate| view(connection, model, rate)));
+            views.extend(
+                model
+                    .rates
+                    .iter()
+                    .map(|rate| view(connection, model, rate, output)),
+            );
         }
     }
     output.list(&views, &COLUMNS)?;
+    if views.iter().any(|view| {
+        COLUMNS.iter().any(|(_, at)| {
+            view.pointer(at)
+                .and_then(Value::as_str)
+                .is_some_and(|it| it.starts_with('$') && it.ends_with('?'))
+        })
+    }) {
+        output.note("a price with ? is not known: calls that need it are charged this default, and marked as partly priced");
+    }
     if views.is_empty() {
         output
             .note("no prices found: add them with `chancery price import` or `chancery price set`");
@@ -71,10 +88,11 @@ pub(super) async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> 
     Ok(())
 }
 
-fn view(connection: &str, model: &api::ModelPrice, rate: &api::PriceRate) -> Value {
-    let usd = |price| number(Unit::Nanodollars, price);
+fn view(connection: &str, model: &api::ModelPrice, rate: &api::PriceRate, output: Output) -> Value {
+    let prices = Rate::of(rate);
+    let key = |item| item_name(item).replace('-', "_");
     let minute = rate.from_second_of_day / 60;
-    json!({
+    let mut view = json!({
         "connection": connection,
         "model": model.name,
         "patterns": model.patterns,
@@ -85,15 +103,26 @@ fn view(connection: &str, model: &api::ModelPrice, rate: &api::PriceRate) -> Val
             "from": instant(rate.starts_at).filter(|_| rate.starts_at > 0),
             "daily_from": (minute > 0).then(|| format!("{:02}:{:02}Z", minute / 60, minute % 60)),
         },
-        "input": usd(rate.input),
-        "cached": usd(rate.cached),
-        "cache_write": usd(rate.cache_write),
-        "cache_write_1h": usd(rate.cache_write_hour),
-        "input_audio": usd(rate.input_audio),
-        "output": usd(rate.output),
-        "output_audio": usd(rate.output_audio),
-        "output_image": usd(rate.output_image),
-        "per_search": usd(rate.web_search / 1_000_000),
-        "per_request": usd(rate.request / 1_000_000),
-    })
+        "assumed": Vec::from_iter(prices.assumed.iter().map(key)),
+        "manual": Vec::from_iter(prices.manual.iter().map(key)),
+        "max_output": model.max_output,
+        "tokens_per_second": model.tokens_per_second,
+    });
+    let amounts = ITEMS.map(|item| {
+        let price = match exact(
+            Unit::Nanodollars,
+            prices.get(item) / item_scale(item),
+            output,
+        ) {
+            Value::String(text) if prices.assumed.has(item) && !prices.is_free() => {
+                format!("{text}?").into()
+            }
+            price => price,
+        };
+        (key(item), price)
+    });
+    view.as_object_mut()
+        .into_iter()
+        .for_each(|members| members.extend(amounts.clone()));
+    view
 }

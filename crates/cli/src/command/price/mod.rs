@@ -2,17 +2,17 @@
 
 mod import;
 mod list;
+mod set;
 
 use chancery_admin::{
     Failure,
-    budget::syntax::{amount, dollars},
     connection::{
         Registry,
         delivery::{self, Delivery},
     },
+    price::{Stored, is_covered_only_by_prices},
     write::{CommittedView, WriteRequest},
 };
-use chancery_budget::prices::{Prices, edit};
 use chancery_client::{Client, api};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -20,77 +20,28 @@ use serde::Serialize;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    verb::Verb,
     write_args::WriteArgs,
 };
 
 /// Prices.
 #[derive(Debug, Subcommand)]
 pub enum PriceCommand {
-    /// Import prices from a file in the JSON format of genai-prices
+    /// Import the prices that ship with Chancery, or a file of genai-prices
     ///
     /// Each connection gets the prices of the provider that serves its host. They replace earlier
     /// imports, but not prices that were set by hand. Chancery never downloads prices itself.
     Import(import::ImportArgs),
     /// Set a model's prices by hand, in US dollars per million tokens
     ///
-    /// The command sets the standard rate, or that of one tier. The model's other tiers stay, and
-    /// imports no longer change it. Lowering or adding a price may need two-person approval.
+    /// The command changes only the prices that you give, in the standard rate or in that of one tier.
+    /// The others are imported ones, or else defaults. Later imports keep what you have set. Lowering
+    /// or adding a price may need two-person approval.
     #[command(visible_aliases = ["add", "update"])]
-    Set(Box<SetArgs>),
+    Set(Box<set::SetArgs>),
     /// List prices, in US dollars per million tokens
     List(list::ListArgs),
     /// Remove a model's prices, or all prices of a connection
     Remove(RemoveArgs),
-}
-
-/// Arguments of `price set`.
-#[derive(Debug, Args)]
-pub struct SetArgs {
-    /// The connection's name
-    connection: String,
-    /// The model's name. With a `*` at its start or end, it covers models that have no other price
-    model: String,
-    /// The price of a million input tokens
-    #[arg(value_parser = dollars)]
-    input: u64,
-    /// The price of a million output tokens
-    #[arg(value_name = "OUTPUT", value_parser = dollars)]
-    output_tokens: u64,
-    /// Input tokens that are read from the cache [default: as input tokens]
-    #[arg(long, value_name = "USD", value_parser = dollars)]
-    cached: Option<u64>,
-    /// Input tokens that are written to the cache [default: as input tokens]
-    #[arg(long, value_name = "USD", value_parser = dollars)]
-    cache_write: Option<u64>,
-    /// Input tokens that are cached for an hour [default: as --cache-write]
-    #[arg(long, value_name = "USD", value_parser = dollars)]
-    cache_write_1h: Option<u64>,
-    /// Audio input tokens [default: as input tokens]
-    #[arg(long, value_name = "USD", value_parser = dollars)]
-    input_audio: Option<u64>,
-    /// Audio output tokens [default: as output tokens]
-    #[arg(long, value_name = "USD", value_parser = dollars)]
-    output_audio: Option<u64>,
-    /// Image output tokens [default: as output tokens]
-    #[arg(long, value_name = "USD", value_parser = dollars)]
-    output_image: Option<u64>,
-    /// The price of one web search
-    #[arg(long, value_name = "USD", value_parser = dollars, default_value = "0")]
-    per_search: u64,
-    /// The price of one request, in addition to its tokens
-    #[arg(long, value_name = "USD", value_parser = dollars, default_value = "0")]
-    per_request: u64,
-    /// Set the rate of this service tier, such as `priority`
-    #[arg(long, value_name = "TIER")]
-    service_tier: Option<String>,
-    /// Set the rate of calls with more input tokens than this, such as 200k
-    #[arg(long, value_name = "COUNT", value_parser = amount)]
-    above: Option<u64>,
-    #[command(flatten)]
-    write: WriteArgs,
-    #[command(flatten)]
-    cluster: ClusterArgs,
 }
 
 /// Arguments of `price remove`.
@@ -133,32 +84,8 @@ impl PriceCommand {
         let view = match self {
             Self::Import(args) => return import::run(args, output).await,
             Self::List(args) => return list::run(args, output).await,
-            Self::Set(args) => {
-                let set = |models: &mut Vec<api::ModelPrice>| {
-                    if let Some(verb) = Verb::typed("price") {
-                        let exists = models.iter().any(|price| price.name == args.model);
-                        verb.check("price", &args.model, exists, &args.write)?;
-                    }
-                    edit::set(models, &args.model, args.rate(), now()).map_err(Failure::refused)
-                };
-                change(
-                    &args.cluster.client()?,
-                    &args.write.request()?,
-                    &args.connection,
-                    set,
-                )
-                .await?
-            }
-            Self::Remove(args) => {
-                let remove = |models: &mut _| args.remove(models);
-                change(
-                    &args.cluster.client()?,
-                    &args.write.request()?,
-                    &args.connection,
-                    remove,
-                )
-                .await?
-            }
+            Self::Set(args) => set::run(args, output).await?,
+            Self::Remove(args) => args.run(output).await?,
         };
         output.record(&view, &COLUMNS)?;
         view.report(output)
@@ -174,101 +101,68 @@ impl ChangeView {
     }
 }
 
-impl SetArgs {
-    fn rate(&self) -> api::PriceRate {
-        let mut rate = api::PriceRate {
-            service_tier: self
-                .service_tier
-                .as_deref()
-                .unwrap_or_default()
-                .to_ascii_lowercase(),
-            min_context: self.above.map_or(0, |tokens| tokens + 1),
-            input: self.input,
-            ..Default::default()
-        };
-        rate.cached = self.cached.unwrap_or(rate.input);
-        rate.cache_write = self.cache_write.unwrap_or(rate.input);
-        rate.cache_write_hour = self.cache_write_1h.unwrap_or(rate.cache_write);
-        rate.input_audio = self.input_audio.unwrap_or(rate.input);
-        rate.output = self.output_tokens;
-        rate.output_audio = self.output_audio.unwrap_or(rate.output);
-        rate.output_image = self.output_image.unwrap_or(rate.output);
-        rate.web_search = self.per_search.saturating_mul(1_000_000);
-        rate.request = self.per_request.saturating_mul(1_000_000);
-        rate
-    }
-}
-
 impl RemoveArgs {
-    fn remove(&self, models: &mut Vec<api::ModelPrice>) -> Result<(), Failure> {
-        let (name, count) = (self.model.as_deref().unwrap_or_default(), models.len());
-        models.retain(|it| !self.all && !it.name.eq_ignore_ascii_case(name));
-        if !self.all && models.len() == count {
+    async fn run(&self, output: Output) -> Result<ChangeView, Failure> {
+        let (client, connection) = (self.cluster.client()?, &self.connection);
+        let registry = Registry::read(&client, String::new()).await?;
+        let spec = registry.spec(connection)?;
+        let stored = Stored::read(&client, connection, String::new()).await?;
+        let (name, mut next) = (
+            self.model.as_deref().unwrap_or_default(),
+            stored.list.clone(),
+        );
+        next.models
+            .retain(|it| !self.all && !it.name.eq_ignore_ascii_case(name));
+        if !self.all && next == stored.list {
             return Err(Failure::refused(format_args!(
-                "there is no price named `{name}` at {}",
-                self.connection
+                "there is no price named `{name}` at {connection}"
             ))
             .next("`chancery price list` shows the names"));
         }
-        Ok(())
+        if next.models.is_empty()
+            && next != stored.list
+            && is_covered_only_by_prices(&client, spec).await?
+        {
+            let effect = format!(
+                "without prices, {connection} is not known as a model API, so budgets across all connections stop limiting it"
+            );
+            if !self.all {
+                return Err(Failure::refused(format_args!(
+                    "`{name}` is the last price, and {effect}"
+                ))
+                .next(format_args!(
+                    "set another price first, or run `chancery price remove {connection} --all`"
+                )));
+            }
+            output.note_always(&format!("warning: {effect}"));
+        }
+        store(&client, &self.write.request()?, &stored, next, output).await
     }
 }
 
-fn now() -> u64 {
-    std::time::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_secs())
-}
-
-pub(super) async fn get_prices(
-    client: &Client,
-    connection: &str,
-    min_revision: String,
-) -> Result<api::PriceList, Failure> {
-    let request = api::GetPricesRequest {
-        connection: connection.to_owned(),
-        min_revision,
-        ..Default::default()
-    };
-    match client.send(request).await {
-        Err(error) if error.is_unknown_method() => Err(Failure::refused(
-            "the node runs a release without prices and money budgets",
-        )
-        .next("upgrade every node, and then run `chancery cluster upgrade`")),
-        response => response?
-            .prices
-            .ok_or_else(|| Failure::unexpected("prices")),
-    }
-}
-
-/// Edits a connection's prices, and waits until the gateways have them.
-async fn change(
+/// Replaces a connection's prices, and waits until the gateways have them.
+async fn store(
     client: &Client,
     write: &WriteRequest,
-    connection: &str,
-    edit: impl FnOnce(&mut Vec<api::ModelPrice>) -> Result<(), Failure>,
+    stored: &Stored,
+    next: api::PriceList,
+    output: Output,
 ) -> Result<ChangeView, Failure> {
-    Registry::read(client, String::new())
-        .await?
-        .get(connection)?;
-    let current = get_prices(client, connection, String::new()).await?;
-    let mut next = current.clone();
-    edit(&mut next.models)?;
-    Prices::new(&next.models).map_err(Failure::usage)?;
     let mut view = ChangeView {
-        connection: connection.to_owned(),
+        connection: next.connection.clone(),
         models: next.models.len(),
         committed: None,
         state: "unchanged".to_owned(),
         gateways: Vec::new(),
     };
-    if next == current {
+    let Some(mut request) = stored.request(next, output.notes())? else {
         return Ok(view);
-    }
-    let mut request = api::PutPricesRequest::default();
-    (request.meta, request.prices) = (write.meta(), Some(next));
+    };
+    request.meta = write.meta();
     let committed = write.send(client.send(request)).await?.committed;
     let committed = write.committed(committed).await?;
     view.gateways =
-        delivery::wait_for_budget(client, connection, &committed.consistency_token).await?;
+        delivery::wait_for_budget(client, &view.connection, &committed.consistency_token).await?;
     let committed = delivery::qualify(committed, &view.gateways);
     view.state.clone_from(&committed.reached);
     view.committed = Some(committed);

@@ -5,31 +5,64 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chancery_wire::api::{ModelPrice, PriceRate};
+use chancery_wire::api::{ModelPrice, PriceItem as Item, PriceRate};
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::{
-    DAY, amounts,
+    DAY, ITEMS, Prices, Rate,
+    clause::{Clause, MAX_COMBINATIONS, regex_pattern},
     pattern::{AND, Pattern},
-    set_amounts,
+    rate::parent,
 };
 
-/// Limits the expansion of one model's conditions, and of its match clauses.
-const MAX_COMBINATIONS: usize = 4_096;
-/// For each price of a rate: the keys that can supply it, the most specific first.
-const SOURCES: [&[&str]; 10] = [
-    &["input_mtok"],
-    &["cache_read_mtok", "input_mtok"],
-    &["cache_write_mtok", "input_mtok"],
-    &["cache_write_1h_mtok", "cache_write_mtok", "input_mtok"],
-    &["input_audio_mtok", "input_mtok"],
-    &["output_mtok"],
-    &["output_audio_mtok", "output_mtok"],
-    &["output_image_mtok", "output_mtok"],
-    &["web_searches_kcount"],
-    &["requests_kcount"],
+/// Bounds the time of an import in which nearly every model is skipped.
+const MAX_EXCLUDED: usize = 256;
+/// The key of each price. A model with any other key is not imported.
+const KEYS: [(&str, Item); 18] = [
+    ("input_mtok", Item::Input),
+    ("cache_read_mtok", Item::Cached),
+    ("cache_write_5m_mtok", Item::CacheWrite),
+    ("cache_write_mtok", Item::CacheWrite),
+    ("cache_write_1h_mtok", Item::CacheWriteHour),
+    ("input_audio_mtok", Item::InputAudio),
+    ("input_image_mtok", Item::InputImage),
+    ("input_video_mtok", Item::InputVideo),
+    ("cache_audio_read_mtok", Item::CachedAudio),
+    ("cache_image_read_mtok", Item::CachedImage),
+    ("output_mtok", Item::Output),
+    ("output_audio_mtok", Item::OutputAudio),
+    ("output_image_mtok", Item::OutputImage),
+    ("output_video_mtok", Item::OutputVideo),
+    ("web_searches_kcount", Item::WebSearch),
+    ("storage_searches_kcount", Item::FileSearch),
+    ("code_executions_kcount", Item::CodeExecution),
+    ("requests_kcount", Item::Request),
+];
+/// In this format, a general price covers every kind of its tokens. The absence of these says nothing.
+const UNKNOWN_IF_ABSENT: [Item; 5] = [
+    Item::Cached,
+    Item::CacheWriteHour,
+    Item::WebSearch,
+    Item::FileSearch,
+    Item::CodeExecution,
+];
+/// The members of a model that are read, or that are only notes.
+const MEMBERS: [&str; 13] = [
+    "id",
+    "match",
+    "prices",
+    "price_variants",
+    "context_window",
+    "name",
+    "description",
+    "deprecated",
+    "removed",
+    "collapse",
+    "price_comments",
+    "price_discrepancies",
+    "prices_checked",
 ];
 
 /// The providers of a file.
@@ -63,18 +96,6 @@ struct Model {
     price_variants: Option<Vec<Conditional>>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Clause {
-    Equals(String),
-    StartsWith(String),
-    EndsWith(String),
-    Contains(String),
-    Regex(String),
-    Or(Vec<Clause>),
-    And(Vec<Clause>),
-}
-
 type PriceMap = BTreeMap<String, Option<Price>>;
 
 #[derive(Deserialize)]
@@ -85,6 +106,7 @@ enum Standard {
 }
 
 #[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Conditional {
     constraint: Option<Constraint>,
     #[serde(default)]
@@ -93,13 +115,14 @@ struct Conditional {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, deny_unknown_fields)]
 enum Price {
     Flat(Nanodollars),
     Tiered { base: Nanodollars, tiers: Vec<Tier> },
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Tier {
     /// The tier applies above this number of input tokens.
     start: u64,
@@ -200,8 +223,12 @@ impl Catalog {
         let (mut imported, mut names) = (Imported::default(), BTreeSet::new());
         for provider in [own].into_iter().chain(resold) {
             for value in &provider.models {
-                match convert(value, provider.id == id, now) {
+                // A reseller does not offer the service tiers of a model's own provider, except that
+                // Azure has OpenAI's.
+                let with_variants = provider.id == id || [id, &provider.id] == ["azure", "openai"];
+                match convert(value, with_variants, now) {
                     Ok(mut model) => {
+                        exclude(&mut model, &imported.skipped);
                         if !names.insert(model.name.clone()) {
                             model.name = format!("{}:{}", provider.id, model.name);
                         }
@@ -218,8 +245,35 @@ impl Catalog {
     }
 }
 
-/// A reseller does not offer the service tiers of the model's own provider.
+/// Keeps the models that were skipped from getting the price of a later, wider pattern.
+fn exclude(model: &mut ModelPrice, skipped: &[(String, String)]) {
+    let Some(Ok(prices)) = (!skipped.is_empty()).then(|| Prices::new(std::slice::from_ref(model)))
+    else {
+        return;
+    };
+    let names = skipped
+        .iter()
+        .take(MAX_EXCLUDED)
+        .map(|(name, _)| name.to_ascii_lowercase());
+    for name in names.filter(|name| {
+        prices.find(name).is_some() && !model.name.to_ascii_lowercase().starts_with(name)
+    }) {
+        if !name.contains(['*', '&']) && !name.starts_with('/') {
+            model
+                .patterns
+                .iter_mut()
+                .for_each(|pattern| pattern.extend([AND, "!", &name, "*"]));
+        }
+    }
+}
+
 fn convert(value: &Value, with_variants: bool, now: u64) -> Result<ModelPrice, String> {
+    let mut members = value.as_object().into_iter().flatten();
+    if let Some((name, _)) =
+        members.find(|(name, it)| !it.is_null() && !MEMBERS.contains(&name.as_str()))
+    {
+        return Err(format!("it has the unknown member `{name:.64}`"));
+    }
     let model = Model::deserialize(value).map_err(|error| error.to_string())?;
     let standard = match model.prices {
         Standard::Always(prices) => vec![Conditional {
@@ -229,6 +283,10 @@ fn convert(value: &Value, with_variants: bool, now: u64) -> Result<ModelPrice, S
         Standard::Conditional(list) => list,
     };
     let mut variants = model.price_variants.unwrap_or_default();
+    standard
+        .iter()
+        .chain(&variants)
+        .try_for_each(Conditional::check)?;
     variants.retain(|it| with_variants && it.service_tier().is_some());
     let converted = ModelPrice {
         name: model.id,
@@ -276,14 +334,12 @@ fn rates(
         for &(date, second) in &times {
             let is_active = |it: &&Conditional| it.is_active(date.max(now), second);
             let base = standard.iter().rfind(is_active).or(standard.first());
-            let base = base
-                .filter(|it| it.is_countable())
-                .ok_or("it is not priced by tokens")?;
+            let base = base.ok_or("it has no prices")?;
             let overrides = variants.iter().filter(|it| it.service_tier() == Some(tier));
             let layers: Vec<_> = overrides.filter(is_active).chain([base]).collect();
             for &context in &contexts {
-                let prices = SOURCES.map(|keys| resolve(keys, &layers, context));
-                if context > 0 && rates.last().map(amounts) == Some(prices) {
+                let prices = resolve(&layers, context);
+                if context > 0 && rates.last().map(Rate::of) == Some(prices) {
                     continue;
                 }
                 let mut rate = PriceRate {
@@ -293,7 +349,7 @@ fn rates(
                     min_context: context,
                     ..Default::default()
                 };
-                set_amounts(&mut rate, prices);
+                prices.write(&mut rate);
                 rates.push(rate);
             }
         }
@@ -301,25 +357,36 @@ fn rates(
     Ok(rates)
 }
 
-/// The price per million units under the first key that any layer has.
-fn resolve(keys: &[&str], layers: &[&Conditional], context: u64) -> u64 {
-    let price = keys.iter().find_map(|&key| {
-        let Nanodollars(price) = match layers.iter().find_map(|it| it.prices.get(key)?.as_ref())? {
-            Price::Flat(price) => *price,
-            Price::Tiered { base, tiers } => {
+/// Each price comes from the first layer that has it.
+fn resolve(layers: &[&Conditional], context: u64) -> Rate {
+    let mut rate = Rate::default();
+    for item in ITEMS {
+        let mut keys = KEYS.iter().filter(|(_, of)| *of == item);
+        let stated = keys.find_map(|&(key, _)| {
+            let price = layers.iter().find_map(|it| it.prices.get(key)?.as_ref())?;
+            let scale = if key.ends_with("_kcount") { 1_000 } else { 1 };
+            Some(price.at(context) * scale)
+        });
+        let is_unknown = UNKNOWN_IF_ABSENT.contains(&item)
+            || parent(item).is_some_and(|it| rate.assumed.has(it));
+        rate.assumed.set(item, stated.is_none() && is_unknown);
+        rate.put(item, stated.unwrap_or_else(|| rate.default_for(item)));
+    }
+    rate
+}
+
+impl Price {
+    fn at(&self, context: u64) -> u64 {
+        match self {
+            Self::Flat(price) => price.0,
+            Self::Tiered { base, tiers } => {
                 let reached = tiers.iter().filter(|it| context > it.start);
                 reached
                     .max_by_key(|it| it.start)
-                    .map_or(*base, |it| it.price)
+                    .map_or(base.0, |it| it.price.0)
             }
-        };
-        Some(if key.ends_with("_kcount") {
-            price * 1_000
-        } else {
-            price
-        })
-    });
-    price.unwrap_or(0)
+        }
+    }
 }
 
 impl Conditional {
@@ -338,77 +405,18 @@ impl Conditional {
         }
     }
 
-    /// A model without any price is free. One that is priced only by hours or pages must not seem so.
-    fn is_countable(&self) -> bool {
-        let mut keys = self
-            .prices
-            .iter()
-            .filter(|(_, price)| price.is_some())
-            .peekable();
-        keys.peek().is_none()
-            || keys.any(|(key, _)| SOURCES.iter().any(|it| it.contains(&key.as_str())))
+    /// Refuses what would be billed and not charged. A model without any price is free.
+    fn check(&self) -> Result<(), String> {
+        let is_batch = self.when.get("processing").is_some_and(|it| it == "batch");
+        if !self.when.is_empty() && !is_batch && self.service_tier().is_none() {
+            return Err("one of its prices has an unknown condition".to_owned());
+        }
+        let mut keys = self.prices.iter().filter(|(_, price)| price.is_some());
+        match keys.find(|(key, _)| !is_batch && KEYS.iter().all(|(known, _)| known != key)) {
+            Some((key, _)) => Err(format!(
+                "it is priced by `{key:.64}`, which gateways cannot count"
+            )),
+            None => Ok(()),
+        }
     }
-}
-
-impl Clause {
-    /// The clause in disjunctive normal form.
-    fn patterns(&self) -> Result<Vec<String>, String> {
-        let literal = |before: &str, text: &str, after: &str| {
-            let text = text.to_ascii_lowercase();
-            if !text.contains(['*', '&']) && !text.starts_with(['!', '/']) {
-                return format!("{before}{text}{after}");
-            }
-            let [before, after] = [before, after].map(|it| it.replace('*', ".*"));
-            format!("/^{before}{}{after}$/", regex_lite::escape(&text))
-        };
-        let pattern = match self {
-            Self::Equals(text) => literal("", text, ""),
-            Self::StartsWith(text) => literal("", text, "*"),
-            Self::EndsWith(text) => literal("*", text, ""),
-            Self::Contains(text) => literal("*", text, "*"),
-            Self::Regex(regex) => regex_pattern(regex),
-            Self::Or(clauses) => {
-                let all: Result<Vec<_>, _> = clauses.iter().map(Self::patterns).collect();
-                return Ok(all?.concat());
-            }
-            Self::And(clauses) => {
-                let mut all = clauses.iter().map(Self::patterns);
-                let first = all.next().ok_or("a match clause is empty")??;
-                return all.try_fold(first, |left, right| conjunction(&left, &right?));
-            }
-        };
-        Pattern::parse(&pattern)?;
-        Ok(vec![pattern])
-    }
-}
-
-fn conjunction(left: &[String], right: &[String]) -> Result<Vec<String>, String> {
-    if left.len().saturating_mul(right.len()) > MAX_COMBINATIONS {
-        return Err("it has too many match clauses".to_owned());
-    }
-    let pairs = left
-        .iter()
-        .flat_map(|left| right.iter().map(move |right| format!("{left}{AND}{right}")));
-    Ok(pairs.collect())
-}
-
-/// Rewrites a negative lookahead after a fixed prefix, which the regex engine lacks, as a negated test.
-fn regex_pattern(regex: &str) -> String {
-    let rewritten = regex.split_once("(?!").and_then(|(prefix, rest)| {
-        let is_fixed = !prefix
-            .strip_prefix('^')?
-            .contains(['*', '+', '?', '{', '|', '(']);
-        let is_whole = |end: &usize| {
-            rest.get(..*end)
-                .is_some_and(|it| regex_lite::Regex::new(it).is_ok())
-        };
-        let end = rest
-            .match_indices(')')
-            .map(|(end, _)| end)
-            .take(16)
-            .find(is_whole)?;
-        let (excluded, rest) = (rest.get(..end)?, rest.get(end + 1..)?);
-        is_fixed.then(|| format!("!/{prefix}(?:{excluded})/{AND}/{prefix}{rest}/"))
-    });
-    rewritten.unwrap_or_else(|| format!("/{regex}/"))
 }

@@ -1,18 +1,22 @@
 //! Finds a model's prices, and computes what a call costs. Prices are in nanodollars per million
 //! units, and times in seconds since the Unix epoch.
 
+mod clause;
 pub mod edit;
 pub mod import;
 mod pattern;
+mod rate;
+pub mod snapshot;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use chancery_wire::api::{ModelPrice, PriceRate};
+use chancery_wire::api::{ModelPrice, PriceItem, PriceRate};
 
 use self::pattern::Pattern;
-use crate::Usage;
+pub use self::rate::{ITEMS, Items, Priced, Rate, item_name, item_scale};
+use crate::{DOLLAR, Usage};
 
 const DAY: u64 = 86_400;
 /// Longer names are not matched. An ARN of Bedrock can have 2,048 characters.
@@ -32,38 +36,20 @@ const STANDARD_TIERS: [&str; 9] = [
     "batch",
 ];
 
-/// A rate's prices, in the order of its fields.
-#[must_use]
-pub const fn amounts(rate: &PriceRate) -> [u64; 10] {
-    [
-        rate.input,
-        rate.cached,
-        rate.cache_write,
-        rate.cache_write_hour,
-        rate.input_audio,
-        rate.output,
-        rate.output_audio,
-        rate.output_image,
-        rate.web_search,
-        rate.request,
-    ]
-}
-
-/// The inverse of [`amounts`].
-pub const fn set_amounts(rate: &mut PriceRate, amounts: [u64; 10]) {
-    [
-        rate.input,
-        rate.cached,
-        rate.cache_write,
-        rate.cache_write_hour,
-        rate.input_audio,
-        rate.output,
-        rate.output_audio,
-        rate.output_image,
-        rate.web_search,
-        rate.request,
-    ] = amounts;
-}
+/// Stands for a model that has run, or that a router will choose, and that has no price. Few cost more.
+static UNKNOWN_MODEL: LazyLock<Arc<ModelPrice>> = LazyLock::new(|| {
+    let (mut prices, mut rate) = (Rate::unknown(), PriceRate::default());
+    prices.overlay(&[
+        (PriceItem::Input, 10 * DOLLAR),
+        (PriceItem::Output, 50 * DOLLAR),
+    ]);
+    prices.assumed = Rate::unknown().assumed;
+    prices.write(&mut rate);
+    Arc::new(ModelPrice {
+        rates: vec![rate],
+        ..ModelPrice::default()
+    })
+});
 
 /// The prices at one connection, prepared for lookups.
 #[derive(Debug, Default)]
@@ -85,6 +71,8 @@ pub struct Quote {
     requested: Arc<ModelPrice>,
     service_tier: String,
     at: u64,
+    /// Whether the provider chooses the model, and states what each call costs.
+    is_routed: bool,
 }
 
 impl Prices {
@@ -116,6 +104,7 @@ impl Prices {
     }
 
     /// The first entry that matches a model's name, or else that name with its date in dashed form.
+    /// Gemini's prefix `models/` is optional.
     #[must_use]
     pub fn find(&self, name: &str) -> Option<&Arc<ModelPrice>> {
         let first = |name: &str| {
@@ -124,83 +113,164 @@ impl Prices {
                 .find(|(patterns, _)| patterns.iter().any(|it| it.matches(name)))
         };
         let name = (name.len() <= MAX_NAME_BYTES).then(|| name.to_ascii_lowercase())?;
-        first(&name)
-            .or_else(|| first(&with_dashed_date(&name)?))
-            .map(|(_, model)| model)
+        let whole = first(&name).or_else(|| first(&with_dashed_date(&name)?));
+        let found = match whole {
+            Some((_, model)) if !model.name.contains('*') => whole,
+            _ => name.strip_prefix("models/").and_then(first).or(whole),
+        };
+        found.map(|(_, model)| model)
     }
 
-    /// Fixes the prices of a call, and returns them with the cost of its estimated usage.
+    /// Fixes the prices of a call.
     ///
     /// # Errors
     /// [`Unpriced`].
-    pub fn quote(self: &Arc<Self>, estimate: &Usage, at: u64) -> Result<(Quote, u64), Unpriced> {
-        let model = self.find(&estimate.model).ok_or(Unpriced::Model)?;
-        let tier = estimate.service_tier.as_str();
-        let rates = model.rates.iter().map(|it| it.service_tier.as_str());
-        if !STANDARD_TIERS
-            .into_iter()
-            .chain(rates)
-            .any(|it| it.eq_ignore_ascii_case(tier))
-        {
-            return Err(Unpriced::ServiceTier);
+    pub fn quote(self: &Arc<Self>, model: &str, tier: &str, at: u64) -> Result<Quote, Unpriced> {
+        let model = self.find(model).ok_or(Unpriced::Model)?;
+        match has_tier(model, tier) {
+            true => Ok(self.quote_of(model, tier, at, false)),
+            false => Err(Unpriced::ServiceTier),
         }
-        let estimated = cost(model, tier, estimate, 1, at).ok_or(Unpriced::Model)?;
-        let quote = Quote {
+    }
+
+    /// Fixes the prices of a call to a provider that states each call's cost, so that any name is
+    /// admitted. A suffix such as `:nitro` selects a route to the same model.
+    #[must_use]
+    pub fn quote_routed(self: &Arc<Self>, model: &str, tier: &str, at: u64) -> Quote {
+        let found = self
+            .find(model)
+            .or_else(|| self.find(model.split_once(':')?.0));
+        self.quote_of(found.unwrap_or(&UNKNOWN_MODEL), tier, at, true)
+    }
+
+    fn quote_of(
+        self: &Arc<Self>,
+        model: &Arc<ModelPrice>,
+        tier: &str,
+        at: u64,
+        is_routed: bool,
+    ) -> Quote {
+        Quote {
             prices: self.clone(),
             requested: model.clone(),
             service_tier: tier.to_owned(),
             at,
-        };
-        Ok((quote, estimated))
+            is_routed,
+        }
     }
 }
 
 impl Quote {
-    /// The cost in nanodollars. The response's model and tier take precedence over the request's,
-    /// because providers route calls. It is never less than what the provider says that it bills.
+    /// The entry of the requested model.
     #[must_use]
-    pub fn cost(&self, usage: &Usage) -> Option<u64> {
+    pub fn model(&self) -> &ModelPrice {
+        &self.requested
+    }
+
+    /// What some usage of the requested model and tier would cost.
+    #[must_use]
+    pub fn estimate(&self, usage: &Usage) -> u64 {
+        self.cost_of(&self.requested, &self.service_tier, usage, 1)
+            .nanodollars
+    }
+
+    /// What a call costs. The response's model and tier take precedence over the request's, because
+    /// providers route calls. It is never less than what the provider says that it bills.
+    #[must_use]
+    pub fn cost(&self, usage: &Usage) -> Priced {
         let tier = match usage.service_tier.as_str() {
             "" => &self.service_tier,
             reported => reported,
         };
-        if usage.iterations.is_empty() {
-            return Some(
-                self.cost_at(&usage.model, tier, usage, 1)?
-                    .max(usage.billed),
-            );
-        }
         let fees = Usage {
             web_searches: usage.web_searches,
+            file_searches: usage.file_searches,
+            code_executions: usage.code_executions,
             ..Usage::default()
         };
-        let mut total = self.cost_at(&usage.model, tier, &fees, 1)?;
-        for iteration in &usage.iterations {
-            let model = match iteration.model.as_str() {
-                "" => &usage.model,
-                own => own,
-            };
-            total = total.saturating_add(self.cost_at(model, tier, iteration, 0)?);
+        let own = if usage.iterations.is_empty() {
+            usage
+        } else {
+            &fees
+        };
+        let mut total = self.cost_at(&usage.model, tier, own, 1);
+        for run in &usage.iterations {
+            total = total.plus(match run.model.is_empty() || run.model == usage.model {
+                true => self.cost_at(&usage.model, tier, run, 0),
+                false => self.cost_of_further(tier, run),
+            });
         }
-        Some(total.max(usage.billed))
+        for run in &usage.tools {
+            total = total.plus(self.cost_of_further("", run));
+        }
+        total = total.plus(Priced {
+            nanodollars: (total.nanodollars / 100).saturating_mul(usage.surcharge_percent),
+            is_partial: usage.is_partial || usage.surcharge_percent > 0,
+        });
+        let is_stated = self.is_routed && !self.requested.is_manual;
+        match usage
+            .billed
+            .filter(|billed| is_stated || *billed >= total.nanodollars)
+        {
+            Some(nanodollars) => Priced {
+                nanodollars,
+                is_partial: false,
+            },
+            None => total,
+        }
     }
 
     /// A price set by hand also covers its model's dated snapshots.
-    fn cost_at(&self, name: &str, tier: &str, usage: &Usage, requests: u64) -> Option<u64> {
+    fn is_requested(&self, name: &str) -> bool {
         let suffix = name.strip_prefix(self.requested.name.as_str());
-        let is_requested = name.is_empty()
-            || self.requested.is_manual && suffix.is_some_and(|it| it.starts_with("-20"));
-        let model = match is_requested {
+        name.is_empty()
+            || self.requested.is_manual && suffix.is_some_and(|it| it.starts_with("-20"))
+    }
+
+    fn cost_at(&self, name: &str, tier: &str, usage: &Usage, requests: u64) -> Priced {
+        let model = match self.is_requested(name) {
             true => &self.requested,
             false => self.prices.find(name).unwrap_or(&self.requested),
         };
-        let cost = |model: &ModelPrice| cost(model, tier, usage, requests, self.at);
+        let cost = |model: &ModelPrice| self.cost_of(model, tier, usage, requests);
         // A name that only a wildcard matches may just be the server's name for the requested model.
         match model.name.contains('*') {
-            true => cost(model).max(cost(&self.requested)),
+            true => dearer(cost(model), cost(&self.requested)),
             false => cost(model),
         }
     }
+
+    /// The cost of a second model, which has run whether or not it has a price.
+    fn cost_of_further(&self, tier: &str, run: &Usage) -> Priced {
+        if self.is_requested(&run.model) || self.prices.find(&run.model).is_some() {
+            return self.cost_at(&run.model, tier, run, 0);
+        }
+        let [unknown, requested] =
+            [&*UNKNOWN_MODEL, &self.requested].map(|model| self.cost_of(model, tier, run, 0));
+        Priced {
+            is_partial: true,
+            ..dearer(unknown, requested)
+        }
+    }
+
+    fn cost_of(&self, model: &ModelPrice, tier: &str, usage: &Usage, requests: u64) -> Priced {
+        let rate = rate_of(model, tier, usage.context(), self.at).or(UNKNOWN_MODEL.rates.first());
+        let mut cost = rate.map(Rate::of).unwrap_or_default().cost(usage, requests);
+        cost.is_partial |= !has_tier(model, tier);
+        cost
+    }
+}
+
+fn dearer(one: Priced, other: Priced) -> Priced {
+    std::cmp::max_by_key(other, one, |cost| cost.nanodollars)
+}
+
+fn has_tier(model: &ModelPrice, tier: &str) -> bool {
+    let own = model.rates.iter().map(|it| it.service_tier.as_str());
+    STANDARD_TIERS
+        .into_iter()
+        .chain(own)
+        .any(|it| it.eq_ignore_ascii_case(tier))
 }
 
 fn rate_of<'a>(model: &'a ModelPrice, tier: &str, context: u64, at: u64) -> Option<&'a PriceRate> {
@@ -210,30 +280,6 @@ fn rate_of<'a>(model: &'a ModelPrice, tier: &str, context: u64, at: u64) -> Opti
             && u64::from(rate.from_second_of_day) <= at % DAY
             && rate.min_context <= context
     })
-}
-
-/// Rounds up to a whole nanodollar, once for all items.
-fn cost(model: &ModelPrice, tier: &str, usage: &Usage, requests: u64, at: u64) -> Option<u64> {
-    let rate = rate_of(model, tier, usage.context(), at)?;
-    let media = usage.output_audio.saturating_add(usage.output_image);
-    let items = [
-        (usage.input.saturating_sub(usage.input_audio), rate.input),
-        (usage.cached, rate.cached),
-        (
-            usage.cache_write.saturating_sub(usage.cache_write_1h),
-            rate.cache_write,
-        ),
-        (usage.cache_write_1h, rate.cache_write_hour),
-        (usage.input_audio, rate.input_audio),
-        (usage.output.saturating_sub(media), rate.output),
-        (usage.output_audio, rate.output_audio),
-        (usage.output_image, rate.output_image),
-        (usage.web_searches, rate.web_search),
-        (requests, rate.request),
-    ];
-    let products = items.map(|(count, price)| u128::from(count) * u128::from(price));
-    let total = products.into_iter().fold(0, u128::saturating_add);
-    Some(u64::try_from(total.div_ceil(1_000_000)).unwrap_or(u64::MAX))
 }
 
 /// Turns `gpt-5-20250807`, as OpenRouter writes it, into `gpt-5-2025-08-07`.

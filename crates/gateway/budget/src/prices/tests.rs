@@ -36,7 +36,32 @@ fn usage(model: &str, tier: &str, [input, cached, cache_write, output]: [u64; 4]
 }
 
 fn estimate(models: &[ModelPrice], usage: &Usage, at: u64) -> Result<u64, Unpriced> {
-    Ok(Arc::new(Prices::new(models).unwrap()).quote(usage, at)?.1)
+    Ok(quote(models, usage, at)?.estimate(usage))
+}
+
+fn quote(models: &[ModelPrice], usage: &Usage, at: u64) -> Result<Quote, Unpriced> {
+    Arc::new(Prices::new(models).unwrap()).quote(&usage.model, &usage.service_tier, at)
+}
+
+fn cost(models: &[ModelPrice], usage: &Usage) -> (u64, bool) {
+    let priced = quote(models, usage, snapshot::AS_OF).unwrap().cost(usage);
+    (priced.nanodollars, priced.is_partial)
+}
+
+fn set(models: &mut Vec<ModelPrice>, name: &str, prices: &[(PriceItem, u64)]) {
+    let overlay = edit::Overlay {
+        prices: prices.to_vec(),
+        ..Default::default()
+    };
+    edit::set(models, name, &overlay, &Prices::default()).unwrap();
+}
+
+fn bundled(provider: &str) -> Vec<ModelPrice> {
+    snapshot::catalog()
+        .unwrap()
+        .import(provider, snapshot::AS_OF)
+        .unwrap()
+        .models
 }
 
 #[test]
@@ -78,39 +103,36 @@ fn prices_follow_the_date_and_the_time_of_day() {
 
 #[test]
 fn the_reported_model_and_tier_replace_the_requested_ones() {
-    let prices = Arc::new(Prices::new(&imported()).unwrap());
-    let (quote, _) = prices.quote(&usage("big", "priority", [0; 4]), 0).unwrap();
+    let quote = quote(&imported(), &usage("big", "priority", [0; 4]), 0).unwrap();
     for (model, tier, expected) in [
         ("unknown", "", 22_000),
         ("", "default", 12_000),
         ("timed-20290102", "", 1_000),
     ] {
         assert_eq!(
-            quote.cost(&usage(model, tier, [1, 0, 0, 1])),
-            Some(expected)
+            quote.cost(&usage(model, tier, [1, 0, 0, 1])).nanodollars,
+            expected
         );
     }
 }
 
 #[test]
 fn each_iteration_has_its_own_model_and_context_tier() {
-    let prices = Arc::new(Prices::new(&imported()).unwrap());
     let mut call = usage("big", "", [180, 0, 0, 0]);
-    let (quote, _) = prices.quote(&call, 0).unwrap();
+    let quote = quote(&imported(), &call, 0).unwrap();
     call.iterations = ["", "big", "timed-20290102"]
         .map(|model| usage(model, "", [60, 0, 0, 0]))
         .into();
-    assert_eq!(quote.cost(&call), Some(60 * (2_000 + 2_000 + 1_000)));
+    assert_eq!(quote.cost(&call).nanodollars, 60 * (2_000 + 2_000 + 1_000));
 }
 
 #[test]
 fn a_call_costs_at_least_what_the_provider_bills() {
-    let prices = Arc::new(Prices::new(&imported()).unwrap());
     let mut call = usage("big", "", [1, 0, 0, 0]);
-    let (quote, _) = prices.quote(&call, 0).unwrap();
+    let quote = quote(&imported(), &call, 0).unwrap();
     for (billed, expected) in [(1, 2_000), (9_000, 9_000)] {
-        call.billed = billed;
-        assert_eq!(quote.cost(&call), Some(expected));
+        call.billed = Some(billed);
+        assert_eq!(quote.cost(&call).nanodollars, expected);
     }
 }
 
@@ -118,11 +140,14 @@ fn a_call_costs_at_least_what_the_provider_bills() {
 fn manual_prices_keep_other_tiers_and_survive_an_import() {
     let mut models = imported();
     for (name, price) in [("big", 7), ("big-2", 8), ("x*", 6), ("*", 9)] {
-        let rate = PriceRate {
-            output: price * 1_000_000,
-            ..PriceRate::default()
-        };
-        edit::set(&mut models, name, rate, 0).unwrap();
+        set(
+            &mut models,
+            name,
+            &[
+                (PriceItem::Input, 1),
+                (PriceItem::Output, price * 1_000_000),
+            ],
+        );
     }
     assert_eq!(edit::merge(&models, imported()), models);
     for (model, tier, expected) in [
@@ -145,4 +170,192 @@ fn a_provider_is_recognized_by_its_url() {
     let catalog = Catalog::parse(CATALOG).unwrap();
     assert_eq!(catalog.provider_at("https://api.acme.test/"), Some("acme"));
     assert_eq!(catalog.provider_at("https://docs.acme.test/"), None);
+}
+
+#[test]
+fn a_manual_price_replaces_only_its_own_fields_also_after_an_import() {
+    let (mut models, call) = (imported(), usage("big", "", [0, 10, 0, 1]));
+    set(&mut models, "big", &[(PriceItem::Output, DOLLAR)]);
+    assert_eq!(cost(&models, &call), (5 + 1_000, false));
+    let newer = Catalog::parse(&CATALOG.replace("0.0005", "0.05")).unwrap();
+    let merged = edit::merge(&models, newer.import("acme", 0).unwrap().models);
+    assert_eq!(cost(&merged, &call), (500 + 1_000, false));
+}
+
+#[test]
+fn a_new_manual_price_takes_the_rest_from_the_bundled_prices() {
+    let (mut models, reference) = (Vec::new(), Prices::new(&bundled("openai")).unwrap());
+    let prices = vec![
+        (PriceItem::Input, DOLLAR * 5 / 4),
+        (PriceItem::Output, 10 * DOLLAR),
+    ];
+    edit::set(
+        &mut models,
+        "gpt-5",
+        &edit::Overlay {
+            prices,
+            ..Default::default()
+        },
+        &reference,
+    )
+    .unwrap();
+    assert_eq!(
+        cost(&models, &usage("gpt-5", "", [5_000, 95_000, 0, 1_000])),
+        (28_125_000, false)
+    );
+}
+
+#[test]
+fn an_entry_that_was_set_before_there_were_details_keeps_its_costs() {
+    let mut list = chancery_wire::api::PriceList::default();
+    set(
+        &mut list.models,
+        "big",
+        &[
+            (PriceItem::Input, DOLLAR),
+            (PriceItem::Output, DOLLAR),
+            (PriceItem::Cached, 0),
+        ],
+    );
+    edit::remove_details(&mut list);
+    assert_eq!(edit::merge(&list.models, imported())[0], list.models[0]);
+    set(&mut list.models, "big", &[(PriceItem::Output, 2 * DOLLAR)]);
+    assert_eq!(
+        cost(
+            &edit::merge(&list.models, imported()),
+            &usage("big", "", [1, 9, 0, 1])
+        ),
+        (3_000, false)
+    );
+}
+
+#[test]
+fn an_unknown_rate_is_never_free_and_marks_the_call() {
+    let mut models = Vec::new();
+    set(
+        &mut models,
+        "m",
+        &[(PriceItem::Input, DOLLAR), (PriceItem::Output, DOLLAR)],
+    );
+    let plain = usage("m", "", [1, 0, 0, 0]);
+    let second = Usage {
+        model: "advisor".to_owned(),
+        output: 1,
+        ..Usage::default()
+    };
+    for (call, expected) in [
+        (plain.clone(), (1_000, false)),
+        (usage("m", "", [0, 1, 0, 0]), (1_000, true)),
+        (
+            Usage {
+                cache_write_1h: 1,
+                ..usage("m", "", [0, 0, 1, 0])
+            },
+            (2_000, true),
+        ),
+        (
+            Usage {
+                web_searches: 1,
+                ..plain.clone()
+            },
+            (25_001_000, true),
+        ),
+        (
+            Usage {
+                tools: vec![second],
+                ..plain.clone()
+            },
+            (51_000, true),
+        ),
+    ] {
+        assert_eq!(cost(&models, &call), expected, "{call:?}");
+    }
+    let reported = quote(&models, &plain, 0)
+        .unwrap()
+        .cost(&usage("m", "priority", [1, 0, 0, 0]));
+    assert!(reported.is_partial);
+}
+
+#[test]
+fn a_router_admits_any_name_and_charges_what_it_states() {
+    let prices = Arc::new(Prices::new(&imported()).unwrap());
+    let mut call = usage("", "", [1, 0, 0, 0]);
+    for (name, reserved) in [("timed-2029-01-02:nitro", 1_000), ("auto", 10_000)] {
+        let quote = prices.quote_routed(name, "", 0);
+        call.billed = None;
+        assert_eq!(
+            (quote.estimate(&call), quote.cost(&call).is_partial),
+            (reserved, name == "auto")
+        );
+        call.billed = Some(7);
+        assert_eq!(
+            quote.cost(&call),
+            Priced {
+                nanodollars: 7,
+                is_partial: false
+            }
+        );
+    }
+}
+
+#[test]
+fn a_model_that_is_only_partly_understood_is_neither_priced_nor_matched_by_another() {
+    for member in [
+        r#""prices": {"input_mtok": 1, "audio_hours": 1}"#,
+        r#""prices": {"input_mtok": 1}, "surcharge": 2"#,
+        r#""prices": {"input_mtok": 1}, "price_variants": [{"when": {"region": "us"}, "prices": {"input_mtok": 2}}]"#,
+        r#""prices": {"input_mtok": {"base": 1, "tiers": [], "minimum": 5}}"#,
+    ] {
+        let text = format!(
+            r#"[{{"id": "a", "models": [{{"id": "m-voice", "match": {{"equals": "m-voice"}}, {member}}},
+            {{"id": "m", "match": {{"starts_with": "m"}}, "prices": {{"input_mtok": 1}}}}]}}]"#
+        );
+        let imported = Catalog::parse(&text).unwrap().import("a", 0).unwrap();
+        let prices = Prices::new(&imported.models).unwrap();
+        assert!(
+            imported.skipped.len() == 1
+                && prices.find("m-voice").is_none()
+                && prices.find("m-2").is_some(),
+            "{member}"
+        );
+    }
+}
+
+#[test]
+fn a_model_that_becomes_free_is_named() {
+    let mut models = imported();
+    set(
+        &mut models,
+        "*",
+        &[(PriceItem::Input, 0), (PriceItem::Output, 0)],
+    );
+    assert!(edit::made_free(&imported(), &models, 0).is_empty());
+    assert_eq!(edit::made_free(&models, &models[1..], 0), ["big"]);
+}
+
+#[test]
+fn the_bundled_prices_cover_each_presets_host() {
+    let catalog = snapshot::catalog().unwrap();
+    for (url, model, tier) in [
+        ("https://api.anthropic.com/", "claude-opus-4-7", ""),
+        ("https://api.openai.com/v1/", "gpt-5", "flex"),
+        ("https://a.openai.azure.com/", "gpt-5", "priority"),
+        (
+            "https://bedrock-runtime.us-east-1.amazonaws.com/",
+            "us.anthropic.claude-sonnet-4-6",
+            "",
+        ),
+        (
+            "https://generativelanguage.googleapis.com/",
+            "models/gemini-2.5-pro",
+            "",
+        ),
+        ("https://openrouter.ai/api/v1/", "openai/gpt-5", ""),
+    ] {
+        let (nanodollars, is_partial) = cost(
+            &bundled(catalog.provider_at(url).unwrap()),
+            &usage(model, tier, [1, 1, 0, 1]),
+        );
+        assert!(nanodollars > 0 && !is_partial, "{url}");
+    }
 }

@@ -148,6 +148,12 @@ impl Api {
         all.filter(|it| self.kind != ApiKind::Http || !it.routes.is_empty())
     }
 
+    /// Whether any request can be classified.
+    #[must_use]
+    pub fn has_routes(&self) -> bool {
+        self.built_in.is_some() || !self.custom.definitions.is_empty()
+    }
+
     /// The operation with this name.
     #[must_use]
     pub fn definition(&self, name: &str) -> Option<&Definition> {
@@ -207,6 +213,19 @@ impl Api {
             }
         }
         Ok(operations)
+    }
+
+    /// What is known about a request that could not be classified. This is for its record: a server
+    /// may read the request differently, so no rule may rely on it.
+    #[must_use]
+    pub fn probable_operations(&self, request: &Request<'_>) -> Vec<Operation> {
+        match self.kind {
+            ApiKind::GitHub => github::probable::operations(self, request),
+            _ if self.s3.is_some() && !s3::is_bedrock(request) => {
+                s3::probable_operation(self, request).into_iter().collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     fn classify_built_in(&self, request: &Request<'_>) -> Result<Vec<Operation>, Unclassified> {

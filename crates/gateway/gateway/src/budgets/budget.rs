@@ -3,13 +3,16 @@
 use std::{
     fmt,
     pin::pin,
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use chancery_budget::{ALL_CONNECTIONS, Account, Reservation, Shortage, Unit};
-use chancery_client::api::{self, BudgetPeriod, budget_key::Subject};
-use chancery_connection::Refusal;
+use chancery_client::api::{self, BudgetPeriod, ReservationRule, budget_key::Subject};
+use chancery_connection::{Refusal, digest};
 use metrics::Counter;
 use parking_lot::Mutex;
 use tokio::{
@@ -23,31 +26,56 @@ use crate::{
     telemetry::Telemetry,
 };
 
-/// How long a call waits for a lease, or for other calls to end.
-const MAX_WAIT: Duration = Duration::from_secs(5);
+/// How long a call waits for a lease.
+pub(super) const LEASE_WAIT: Duration = Duration::from_secs(5);
+/// How long a model call waits for other calls to end, unless its rule is `Requested`.
+const CALL_WAIT: Duration = Duration::from_secs(60);
 
 pub(super) struct Budget {
     pub(super) id: u64,
     key: api::BudgetKey,
     pub(super) unit: Unit,
     limit: AtomicU64,
+    rule: AtomicI32,
+    is_removed: AtomicBool,
+    /// Wakes the task that leases slices.
+    pub(super) demand: Arc<Notify>,
     pub(super) account: Mutex<Account>,
     /// Notified when a waiting call may be able to proceed.
     pub(super) changed: Notify,
     spent: Counter,
 }
 
-/// Counts a call as waiting for this amount of the budget, until it is dropped.
-struct Waiting<'a>(&'a Budget, u64);
+/// What a call waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    Slice(u64),
+    Overdraft,
+    /// More for a call in flight.
+    Growth(u64),
+}
 
-impl Drop for Waiting<'_> {
+/// Counts a call as waiting, until it is dropped.
+pub(super) struct Waiting(Arc<Budget>, Need);
+
+impl Drop for Waiting {
     fn drop(&mut self) {
-        self.0.account.lock().stop_waiting(self.1);
+        let mut account = self.0.account.lock();
+        match self.1 {
+            Need::Slice(amount) => account.stop_waiting(amount),
+            Need::Overdraft => account.stop_waiting_to_overdraw(),
+            Need::Growth(amount) => account.stop_waiting_to_grow(amount),
+        }
     }
 }
 
 impl Budget {
-    pub(super) fn new(id: u64, key: api::BudgetKey, telemetry: &Telemetry) -> Self {
+    pub(super) fn new(
+        id: u64,
+        key: api::BudgetKey,
+        demand: Arc<Notify>,
+        telemetry: &Telemetry,
+    ) -> Self {
         let unit = Unit::of(&key);
         Self {
             id,
@@ -59,6 +87,9 @@ impl Budget {
             },
             key,
             limit: AtomicU64::new(0),
+            rule: AtomicI32::new(ReservationRule::Requested.into()),
+            is_removed: AtomicBool::new(false),
+            demand,
             account: Mutex::default(),
             changed: Notify::new(),
         }
@@ -68,20 +99,58 @@ impl Budget {
         self.key.connection == ALL_CONNECTIONS
     }
 
-    pub(super) fn set_limit(&self, limit: u64) {
+    pub(super) fn set_terms(&self, limit: u64, rule: ReservationRule) {
+        let mut account = self.account.lock();
+        let rule = i32::from(rule.max(ReservationRule::Requested));
+        let is_same_rule = self.rule.swap(rule, Relaxed) == rule;
         match limit.checked_sub(self.limit.swap(limit, Relaxed)) {
-            Some(0) => {}
-            Some(raise) => self.account.lock().raise(raise),
-            None => self.account.lock().recall(),
+            Some(0) if is_same_rule => {}
+            Some(raise) => account.raise(raise),
+            None => account.recall(),
+        }
+        if self.unit != Unit::Calls {
+            account.set_limit(limit);
         }
     }
 
-    /// Returns `None` if the call has to wait.
-    pub(super) fn try_reserve(&self, amount: u64) -> Result<Option<Reservation>, Refusal> {
-        let reserved = self.account.lock().reserve(amount, now());
+    /// A rule of a later release is treated as the strictest.
+    pub(super) fn rule(&self) -> ReservationRule {
+        self.rule
+            .load(Relaxed)
+            .try_into()
+            .unwrap_or(ReservationRule::WorstCase)
+    }
+
+    /// Notes that the budget no longer exists, so that the calls in flight need no more of it.
+    pub(super) fn remove(&self) {
+        self.is_removed.store(true, Relaxed);
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        self.is_removed.load(Relaxed)
+    }
+
+    pub(super) fn wait_for(self: &Arc<Self>, need: Need) -> Waiting {
+        let mut account = self.account.lock();
+        match need {
+            Need::Slice(amount) => account.start_waiting(amount),
+            Need::Overdraft => account.start_waiting_to_overdraw(),
+            Need::Growth(amount) => account.start_waiting_to_grow(amount),
+        }
+        self.demand.notify_one();
+        Waiting(self.clone(), need)
+    }
+
+    /// The inner error says what the call has to wait for.
+    pub(super) fn try_reserve(&self, amount: u64) -> Result<Result<Reservation, Need>, Refusal> {
+        let reserved = match self.rule() {
+            ReservationRule::Incremental => self.account.lock().reserve_or_overdraw(amount, now()),
+            _ => self.account.lock().reserve(amount, now()),
+        };
         match reserved {
-            Ok(reservation) => Ok(Some(reservation)),
-            Err(Shortage::Slice) => Ok(None),
+            Ok(reservation) => Ok(Ok(reservation)),
+            Err(Shortage::Slice) => Ok(Err(Need::Slice(amount))),
+            Err(Shortage::Overdraft) => Ok(Err(Need::Overdraft)),
             Err(Shortage::Exhausted {
                 left,
                 resets_ms,
@@ -93,34 +162,69 @@ impl Budget {
         }
     }
 
-    /// Waits until the amount can be reserved. `demand` wakes the task that leases slices.
+    /// Waits until the amount can be reserved. The call has waited for other budgets since `began`.
     pub(super) async fn reserve(
-        &self,
+        self: &Arc<Self>,
         amount: u64,
-        demand: &Notify,
+        began: Instant,
     ) -> Result<Reservation, Refusal> {
-        let (began, deadline) = (now(), Instant::now() + MAX_WAIT);
-        self.account.lock().start_waiting(amount);
-        let _waiting = Waiting(self, amount);
-        demand.notify_one();
+        let mut waiting: Option<Waiting> = None;
         loop {
-            let changed = pin!(self.changed.notified());
-            if let Some(reservation) = self.try_reserve(amount)? {
-                return Ok(reservation);
+            let (asked_at, deadline) = (now(), Instant::now() + LEASE_WAIT);
+            loop {
+                let changed = pin!(self.changed.notified());
+                match self.try_reserve(amount)? {
+                    Ok(reservation) => return Ok(reservation),
+                    Err(need) if waiting.as_ref().is_some_and(|it| it.1 == need) => {}
+                    Err(need) => waiting = Some(self.wait_for(need)),
+                }
+                if timeout_at(deadline, changed).await.is_err() {
+                    break;
+                }
             }
-            if timeout_at(deadline, changed).await.is_err() {
-                break;
+            let is_leasing = self
+                .account
+                .lock()
+                .leased_at()
+                .is_some_and(|at| at >= asked_at);
+            if !is_leasing
+                || self.rule() == ReservationRule::Requested
+                || began.elapsed() >= CALL_WAIT
+            {
+                return Err(self.unobtainable(is_leasing));
             }
         }
-        let leased_at = self.account.lock().leased_at();
-        Err(match leased_at.is_some_and(|at| at >= began) {
+    }
+
+    fn unobtainable(&self, is_leasing: bool) -> Refusal {
+        match is_leasing {
             true => BUDGET_RESERVED.because(format!(
                 "the rest of {self} is held by other calls or gateways: try again"
             )),
             false => BUDGET_UNAVAILABLE.because(format!(
                 "the gateway cannot lease a part of {self} from the cluster: try again"
             )),
-        })
+        }
+    }
+
+    /// Why a stream is cut that has waited to grow since `asked_at`.
+    pub(super) fn cut(&self, asked_at: Duration) -> Refusal {
+        let account = self.account.lock();
+        let is_leasing = account.leased_at().is_some_and(|at| at >= asked_at);
+        let mut refusal = match account.unreserved() {
+            Some((left, resets_ms)) if is_leasing && left <= self.limit.load(Relaxed) / 10 => {
+                let now_ms = jiff::Timestamp::now().as_millisecond().cast_unsigned();
+                Refusal {
+                    retry_after: Some(Duration::from_millis(resets_ms.saturating_sub(now_ms))),
+                    ..BUDGET_EXHAUSTED.because(self.exhaustion(0, 0, resets_ms))
+                }
+            }
+            _ => self.unobtainable(is_leasing),
+        };
+        refusal
+            .message
+            .insert_str(0, "the answer was stopped, because ");
+        refusal
     }
 
     pub(super) fn settle(&self, reservation: Reservation, cost: u64) {
@@ -170,7 +274,7 @@ impl Budget {
         let resets = resets.unwrap_or(jiff::Timestamp::MAX);
         let is_spent = left == 0;
         let [left, amount] = [left, amount].map(|it| match self.unit {
-            Unit::Nanodollars => format!("{} usd", self.unit.amount(it)),
+            Unit::Nanodollars => digest::dollars(it),
             _ => self.unit.amount(it),
         });
         match is_spent {
@@ -188,14 +292,14 @@ impl Budget {
 impl fmt::Display for Budget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ((kind, name), period) = (self.subject(), self.period());
-        let (limit, unit) = (self.unit.amount(self.limit.load(Relaxed)), self.unit.name());
+        let limit = self.unit.quantity(self.limit.load(Relaxed));
         let connection = match self.is_across_connections() {
             true => "all connections",
             false => &self.key.connection,
         };
         write!(
             f,
-            "the budget of {kind} {name} ({limit} {unit}/{period} at {connection})"
+            "the budget of {kind} {name} ({limit}/{period} at {connection})"
         )
     }
 }

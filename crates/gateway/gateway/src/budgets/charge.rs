@@ -1,61 +1,119 @@
-//! Reserves and settles one call's cost in the budgets that cover it.
+//! A call's reservations: how they grow while it streams, and what it is charged in the end.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use chancery_budget::{
     Reservation, Unit, Usage,
-    prices::{Prices, Quote, Unpriced},
+    prices::{Priced, Quote},
 };
+use chancery_client::api::ReservationRule;
 use chancery_connection::Refusal;
-use futures::future::try_join_all;
 use metrics::Counter;
-use tokio::sync::Notify;
 
-use super::Budget;
-use crate::refusals::NOT_PRICED;
-
-/// The budgets that cover a call.
-pub(crate) struct CoveringBudgets<'a> {
-    pub(super) budgets: Vec<Arc<Budget>>,
-    /// `None` unless a budget covers the call, and the connection is a model API.
-    pub(super) pricing: Option<Arc<Pricing>>,
-    pub(super) demand: &'a Notify,
-}
-
-/// The prices at a model API.
-pub(super) struct Pricing {
-    pub(super) connection: String,
-    pub(super) revision: u64,
-    pub(super) has_bedrock: bool,
-    pub(super) prices: Arc<Prices>,
-    /// What calls have cost, however many budgets each was charged to.
-    pub(super) spent: Counter,
-}
+use super::{
+    Budget,
+    budget::{LEASE_WAIT, Need, Waiting},
+    now,
+};
 
 /// A call's reservations. If it is dropped, the call costs what it reserved, or nothing if it was not
 /// sent.
 #[derive(Default)]
 pub(crate) struct Charge {
-    held: Vec<Held>,
+    pub(super) held: Vec<Held>,
     is_sent: bool,
-    quote: Option<Box<(Quote, Counter)>>,
+    /// Set under a money budget, with the counter of what calls have cost.
+    pub(super) quote: Option<Box<(Quote, Counter)>>,
 }
 
 /// A reservation in one budget. If it is dropped before it is settled, it costs nothing.
-struct Held {
+pub(super) struct Held {
     budget: Arc<Budget>,
+    /// The budget's rule when the call began.
+    rule: ReservationRule,
     reservation: Option<Reservation>,
+    /// Set while the reservation waits to grow, with the time at which it began to.
+    growth: Option<(Waiting, Duration)>,
+    /// Since when the reservation has not covered the call.
+    short_since: Option<Duration>,
+}
+
+/// Whether a stream may go on.
+pub(crate) enum Funds {
+    /// Its reservations are well ahead of it.
+    Ahead,
+    /// They cover it, and wait to grow.
+    Low,
+    /// It must wait for the cluster.
+    Paused,
+    /// It must end.
+    Refused(Refusal),
+}
+
+/// A call whose final usage did not arrive.
+pub(crate) struct Unfinished<'a> {
+    /// What the response reported or showed.
+    pub(crate) seen: &'a Usage,
+    /// The estimate of all that it used.
+    pub(crate) estimate: &'a Usage,
+    /// Whether the provider may be going on with it.
+    pub(crate) may_continue: bool,
 }
 
 impl Held {
+    pub(super) fn new(
+        budget: &Arc<Budget>,
+        rule: ReservationRule,
+        reservation: Reservation,
+    ) -> Self {
+        Self {
+            budget: budget.clone(),
+            rule,
+            reservation: Some(reservation),
+            growth: None,
+            short_since: None,
+        }
+    }
+
     /// Returns the cost, which `cost` computes from the reserved amount.
     fn settle(&mut self, cost: impl FnOnce(u64) -> u64) -> u64 {
+        self.growth = None;
         let Some(reservation) = self.reservation.take() else {
             return 0;
         };
         let cost = cost(reservation.amount());
         self.budget.settle(reservation, cost);
         cost
+    }
+
+    /// Makes the reservation `wanted`. The call must not go on with less than `needed`.
+    fn fund(&mut self, needed: u64, wanted: u64) -> Funds {
+        let (budget, now) = (&self.budget, now());
+        let asked_at = self.growth.take().map_or(now, |(_, at)| at);
+        let Some(reservation) = self.reservation.as_mut().filter(|_| !budget.is_removed()) else {
+            return Funds::Ahead;
+        };
+        let frees_some = wanted < reservation.amount();
+        if budget.account.lock().resize(reservation, wanted, now) {
+            self.short_since = None;
+            if frees_some {
+                budget.changed.notify_waiters();
+            }
+            return Funds::Ahead;
+        }
+        let is_covered = reservation.amount() >= needed
+            || budget.account.lock().resize(reservation, needed, now);
+        let missing = wanted.saturating_sub(reservation.amount());
+        self.growth = Some((budget.wait_for(Need::Growth(missing)), asked_at));
+        if is_covered {
+            self.short_since = None;
+            return Funds::Low;
+        }
+        let is_refused = budget.account.lock().is_growth_refused(asked_at);
+        match is_refused || now >= *self.short_since.get_or_insert(now) + LEASE_WAIT {
+            true => Funds::Refused(budget.cut(asked_at.max(now.saturating_sub(LEASE_WAIT)))),
+            false => Funds::Paused,
+        }
     }
 }
 
@@ -65,105 +123,19 @@ impl Drop for Held {
     }
 }
 
-impl CoveringBudgets<'_> {
-    /// Whether a token or money budget covers the call.
-    pub(crate) fn counts_tokens(&self) -> bool {
-        self.budgets.iter().any(|it| it.unit != Unit::Calls)
+fn amount(quote: Option<&(Quote, Counter)>, unit: Unit, usage: &Usage) -> u64 {
+    match (unit, quote) {
+        (Unit::Nanodollars, Some((quote, _))) => quote.estimate(usage),
+        _ => usage.tokens(),
     }
-
-    /// The commands that remove every token and money budget that covers the call.
-    pub(crate) fn commands_to_stop_counting_tokens(&self) -> String {
-        let counting = self.budgets.iter().filter(|it| it.unit != Unit::Calls);
-        let commands: Vec<_> = counting.map(|it| it.removal_command()).collect();
-        commands.join(" && ")
-    }
-
-    /// One connection can reach both Bedrock and other AWS services. A budget across all connections
-    /// covers only Bedrock.
-    pub(crate) fn at_host(mut self, host: &str) -> Self {
-        if self.pricing.as_ref().is_some_and(|it| it.has_bedrock)
-            && chancery_connection::provider::is_aws_host(host)
-            && !host.contains("bedrock")
-        {
-            self.budgets.retain(|it| !it.is_across_connections());
-        }
-        self
-    }
-
-    /// Reserves one call and its estimated usage in every budget, or nothing in any. A call without
-    /// an estimate runs no model.
-    pub(crate) async fn reserve(&self, estimate: Option<&Usage>) -> Result<Charge, Refusal> {
-        let (mut charge, mut short, mut cost) = (Charge::default(), Vec::new(), 0);
-        if let Some(estimate) = estimate
-            && self.budgets.iter().any(|it| it.unit == Unit::Nanodollars)
-        {
-            let pricing = self.pricing.as_ref().ok_or_else(|| {
-                NOT_PRICED.because("a money budget applies, and this connection has no prices: run `chancery price import` or `chancery price set`")
-            })?;
-            let (quote, estimated) = pricing.quote(estimate)?;
-            (charge.quote, cost) = (Some(Box::new((quote, pricing.spent.clone()))), estimated);
-        }
-        for budget in self.budgets.iter().cloned() {
-            // Even a free model reserves something, because the provider may route to another.
-            let amount = match (budget.unit, estimate) {
-                (Unit::Calls, _) => 1,
-                (Unit::Unknown, _) => u64::MAX,
-                (_, None) => continue,
-                (Unit::Tokens, Some(estimate)) => estimate.tokens().max(1),
-                (Unit::Nanodollars, Some(_)) => cost.max(1),
-            };
-            match budget.try_reserve(amount)? {
-                None => short.push((budget, amount)),
-                reservation => charge.held.push(Held {
-                    budget,
-                    reservation,
-                }),
-            }
-        }
-        if !short.is_empty() {
-            let wait = |(budget, amount): (Arc<Budget>, u64)| async move {
-                let reservation = budget.reserve(amount, self.demand).await?;
-                Ok::<_, Refusal>(Held {
-                    budget,
-                    reservation: Some(reservation),
-                })
-            };
-            charge
-                .held
-                .extend(Box::pin(try_join_all(short.into_iter().map(wait))).await?);
-        }
-        Ok(charge)
-    }
-}
-
-impl Pricing {
-    fn quote(&self, estimate: &Usage) -> Result<(Quote, u64), Refusal> {
-        let now = u64::try_from(jiff::Timestamp::now().as_second()).unwrap_or(0);
-        self.prices.quote(estimate, now).map_err(|unpriced| {
-            let (model, tier) = (printable(&estimate.model), printable(&estimate.service_tier));
-            let what = match unpriced {
-                Unpriced::Model if model.is_empty() => "a request that names no model".to_owned(),
-                Unpriced::Model => format!("the model `{model}`"),
-                Unpriced::ServiceTier => format!("the service tier `{tier}` of `{model}`"),
-            };
-            NOT_PRICED.because(format!(
-                "a money budget applies, and {what} has no price at {0}: run `chancery price import` \
-                 or `chancery price set {0} MODEL INPUT OUTPUT`",
-                self.connection
-            ))
-        })
-    }
-}
-
-/// The agent chooses these names, and refusals are shown in terminals.
-fn printable(name: &str) -> String {
-    name.chars()
-        .take(128)
-        .filter(char::is_ascii_graphic)
-        .collect()
 }
 
 impl Charge {
+    /// What some usage of the requested model amounts to in a budget of tokens or money.
+    pub(super) fn amount(&self, unit: Unit, usage: &Usage) -> u64 {
+        amount(self.quote.as_deref(), unit, usage)
+    }
+
     /// Marks the request as sent, so that it is charged even if it fails. Call budgets are settled
     /// now.
     pub(crate) fn sent(&mut self) {
@@ -181,23 +153,45 @@ impl Charge {
         self.held.iter().any(|it| it.budget.unit != Unit::Calls)
     }
 
-    /// What the call has reserved in a money budget.
-    pub(crate) fn reserved_money(&self) -> Option<u64> {
-        let held = self
-            .held
+    /// Whether one of the reservations was made under this rule.
+    pub(crate) fn has_rule(&self, rule: ReservationRule) -> bool {
+        self.held
             .iter()
-            .find(|it| it.budget.unit == Unit::Nanodollars)?;
-        held.reservation.as_ref().map(Reservation::amount)
+            .any(|it| it.rule == rule && it.budget.unit != Unit::Calls)
+    }
+
+    /// Makes the incremental reservations cover `wanted`, or at least `needed`.
+    pub(crate) fn fund(&mut self, needed: &Usage, wanted: &Usage) -> Funds {
+        let mut worst = Funds::Ahead;
+        for held in self
+            .held
+            .iter_mut()
+            .filter(|it| it.rule == ReservationRule::Incremental)
+        {
+            let [needed, wanted] =
+                [needed, wanted].map(|it| amount(self.quote.as_deref(), held.budget.unit, it));
+            worst = match (worst, held.fund(needed, wanted.max(needed))) {
+                (worst @ Funds::Refused(_), _)
+                | (worst @ Funds::Paused, Funds::Low)
+                | (worst, Funds::Ahead) => worst,
+                (_, worse) => worse,
+            };
+        }
+        worst
     }
 
     /// Charges the call's final usage. Returns what a money budget was charged.
-    pub(crate) fn settle(mut self, usage: &Usage) -> Option<u64> {
-        self.close(Some(usage), |_, used| used)
+    pub(crate) fn settle(mut self, usage: &Usage) -> Option<Priced> {
+        self.close(|_| (usage, false))
     }
 
-    /// Charges the reservation, or the usage so far if that is more.
-    pub(crate) fn settle_at_least(mut self, usage: &Usage) -> Option<u64> {
-        self.close(Some(usage), u64::max)
+    /// Charges a call without final usage, in each budget by its rule.
+    pub(crate) fn settle_unfinished(mut self, call: &Unfinished<'_>) -> Option<Priced> {
+        self.close(|rule| match rule {
+            ReservationRule::Unspecified | ReservationRule::Requested => (call.seen, true),
+            ReservationRule::Incremental => (call.estimate, false),
+            ReservationRule::WorstCase => (call.estimate, call.may_continue),
+        })
     }
 
     /// Charges no tokens and no money.
@@ -205,25 +199,28 @@ impl Charge {
         self.held.clear();
     }
 
-    /// `choose` gets the reserved amount and the used one.
-    fn close(&mut self, usage: Option<&Usage>, choose: fn(u64, u64) -> u64) -> Option<u64> {
+    /// `choose` returns the usage to charge, and whether the reservation is the least that it costs.
+    fn close<'a>(
+        &mut self,
+        choose: impl Fn(ReservationRule) -> (&'a Usage, bool),
+    ) -> Option<Priced> {
         let mut money = None;
-        let (quote, mut spent) = self.quote.take().map(|it| *it).unzip();
-        let cost = quote
-            .zip(usage)
-            .and_then(|(quote, usage)| quote.cost(usage));
+        let quote = self.quote.take();
         for mut held in self.held.drain(..) {
-            let unit = held.budget.unit;
-            let used = match unit {
-                Unit::Tokens => usage.map(Usage::tokens),
-                Unit::Nanodollars => cost,
-                Unit::Calls | Unit::Unknown => None,
-            };
-            let charged =
-                held.settle(|reserved| used.map_or(reserved, |used| choose(reserved, used)));
-            if let Some(spent) = spent.take_if(|_| unit == Unit::Nanodollars) {
-                spent.increment(charged);
-                money = Some(charged);
+            let (usage, is_floor) = choose(held.rule);
+            let quote = quote
+                .as_deref()
+                .filter(|_| held.budget.unit == Unit::Nanodollars);
+            let priced = quote.map(|(quote, _)| quote.cost(usage));
+            let used = priced.map_or_else(|| usage.tokens(), |it| it.nanodollars);
+            let nanodollars =
+                held.settle(|reserved| if is_floor { reserved.max(used) } else { used });
+            if let (None, Some(priced), Some((_, spent))) = (money, priced, quote) {
+                spent.increment(nanodollars);
+                money = Some(Priced {
+                    nanodollars,
+                    ..priced
+                });
             }
         }
         money
@@ -232,8 +229,9 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        if self.is_sent {
-            self.close(None, u64::max);
+        if self.is_sent && !self.held.is_empty() {
+            let nothing = Usage::default();
+            self.close(|_| (&nothing, true));
         }
     }
 }

@@ -28,6 +28,18 @@ impl Budgets {
             deadline: TIMEOUT,
             ..RetryPolicy::default()
         });
+        let send = |request: api::LeaseBudgetsRequest| {
+            leases.increment(1);
+            let response = client.send(request);
+            async { response.await.map_err(|error| error.to_string()) }
+        };
+        self.lease_with(send).await;
+    }
+
+    pub(super) async fn lease_with<F>(&self, send: impl Fn(api::LeaseBudgetsRequest) -> F)
+    where
+        F: Future<Output = Result<api::LeaseBudgetsResponse, String>>,
+    {
         let (mut is_recalled, mut last_problem) = (false, String::new());
         loop {
             if self.finishing.is_cancelled() && !std::mem::replace(&mut is_recalled, true) {
@@ -46,8 +58,10 @@ impl Budgets {
                 self.finishing.run_until_cancelled(demand).await;
                 continue;
             }
-            leases.increment(1);
-            match exchange(&client, &budgets, request).await {
+            match send(request)
+                .await
+                .and_then(|response| accept(&budgets, &response.leases))
+            {
                 Ok(()) if is_recalled && budgets.len() < MAX_REPORTS => return,
                 Ok(()) => last_problem.clear(),
                 Err(problem) if problem == last_problem => {}
@@ -99,17 +113,11 @@ impl Budgets {
     }
 }
 
-async fn exchange(
-    client: &Client,
-    budgets: &[Arc<Budget>],
-    request: api::LeaseBudgetsRequest,
-) -> Result<(), String> {
-    let response = client.send(request).await;
-    let leases = response.map_err(|error| error.to_string())?.leases;
+fn accept(budgets: &[Arc<Budget>], leases: &[api::SliceLease]) -> Result<(), String> {
     if leases.len() != budgets.len() {
         return Err("the response does not match the request".to_owned());
     }
-    for (budget, lease) in budgets.iter().zip(&leases) {
+    for (budget, lease) in budgets.iter().zip(leases) {
         budget.account.lock().leased(lease);
         budget.changed.notify_waiters();
     }

@@ -4,25 +4,33 @@
 mod budget;
 mod charge;
 mod leasing;
+mod reserve;
+#[cfg(test)]
+mod simulation;
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+#[cfg(not(test))]
+use std::time::Duration;
+use std::{collections::HashMap, sync::Arc};
 
 use chancery_budget::{ALL_CONNECTIONS, prices::Prices};
-use chancery_client::{SystemClock, api, api::budget_key::Subject};
+use chancery_client::{api, api::budget_key::Subject};
 use chancery_credential::{Claims, ConsistencyToken, GrantSetName};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::charge::{Charge, CoveringBudgets};
-use self::{budget::Budget, charge::Pricing};
+use self::{budget::Budget, reserve::Pricing};
+pub(crate) use self::{
+    charge::{Charge, Funds, Unfinished},
+    reserve::CoveringBudgets,
+};
 use crate::telemetry::Telemetry;
 
 #[derive(Default)]
 pub(crate) struct Budgets {
     table: RwLock<Arc<Table>>,
     /// Notified when a call begins to wait for a lease.
-    demand: Notify,
+    demand: Arc<Notify>,
     finishing: CancellationToken,
 }
 
@@ -45,9 +53,13 @@ struct Subjects {
 }
 
 /// The time on a clock that also counts while the machine sleeps, so that no slice outlasts its period.
+#[cfg(not(test))]
 fn now() -> Duration {
-    Duration::from_nanos(SystemClock::boot().0)
+    Duration::from_nanos(chancery_client::SystemClock::boot().0)
 }
+
+#[cfg(test)]
+use self::simulation::now;
 
 /// Unchanged prices are not compiled again. Prices that cannot be read leave every model unpriced.
 fn pricing(
@@ -122,9 +134,14 @@ impl Budgets {
             let Some(key) = &listed.key else { continue };
             let budget = match previous.by_id.get(&listed.id).filter(|_| is_same_cluster) {
                 Some(budget) => budget.clone(),
-                None => Arc::new(Budget::new(listed.id, key.clone(), telemetry)),
+                None => Arc::new(Budget::new(
+                    listed.id,
+                    key.clone(),
+                    self.demand.clone(),
+                    telemetry,
+                )),
             };
-            budget.set_limit(listed.limit);
+            budget.set_terms(listed.limit, listed.reservation());
             let subjects = next
                 .by_connection
                 .entry(key.connection.clone())
@@ -147,6 +164,15 @@ impl Budgets {
             }
             next.by_id.insert(listed.id, budget);
         }
+        for (id, budget) in &previous.by_id {
+            if next
+                .by_id
+                .get(id)
+                .is_none_or(|kept| !Arc::ptr_eq(kept, budget))
+            {
+                budget.remove();
+            }
+        }
         *self.table.write() = Arc::new(next);
     }
 
@@ -161,7 +187,7 @@ impl Budgets {
 
     /// The budgets of every agent, template and owner in the token, so that delegation evades no
     /// budget.
-    pub(crate) fn covering(&self, connection: &str, token: &Claims) -> CoveringBudgets<'_> {
+    pub(crate) fn covering(&self, connection: &str, token: &Claims) -> CoveringBudgets {
         let mut budgets: Vec<Arc<Budget>> = Vec::new();
         let table = self.table.read();
         let pricing = table.model_apis.get(connection);
@@ -183,10 +209,11 @@ impl Budgets {
                 }
             }
         }
+        // Calls wait for their budgets in one order, so that no two wait for each other.
+        budgets.sort_unstable_by_key(|budget| budget.id);
         CoveringBudgets {
             pricing: pricing.filter(|_| !budgets.is_empty()).cloned(),
             budgets,
-            demand: &self.demand,
         }
     }
 }
@@ -202,7 +229,7 @@ impl Budgets {
                 size: Some(left),
                 sequence,
                 left,
-                resets_in: Duration::from_secs(3_600).try_into().ok(),
+                resets_in: std::time::Duration::from_secs(3_600).try_into().ok(),
                 ..api::SliceLease::default()
             });
         }

@@ -13,6 +13,8 @@ const CAPABILITIES: &[&str] = &[
     "plain-http",
     "provider-grants",
     "required-recording",
+    // No connection needs this one. `doctor` names the gateways that lack it.
+    "reservation-rules",
 ];
 
 pub(super) fn declared() -> Vec<String> {

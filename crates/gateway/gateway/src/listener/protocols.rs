@@ -19,7 +19,8 @@ use crate::{Limits, response::ResponseBody};
 
 const PING_INTERVAL: Duration = Duration::from_secs(60);
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
-const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// The largest window that HTTP/2 allows.
+const MAX_WINDOW_BYTES: u32 = (1 << 31) - 1;
 const BUFFER_BYTES: usize = 128 << 10;
 
 type Io = TokioIo<TlsStream<ClientSocket>>;
@@ -79,6 +80,11 @@ impl Protocols {
         let mut http1 = http1::Builder::new();
         // `Peer::is_expired` bounds the time for headers, for both versions of HTTP.
         (http1.header_read_timeout(None)).max_buf_size(head_bytes.max(BUFFER_BYTES));
+        // Bodies that wait for memory fill their own windows, and must not fill the connection's.
+        let window = u32::try_from(streams)
+            .unwrap_or(u32::MAX)
+            .saturating_mul(2 * STREAM_WINDOW_BYTES)
+            .min(MAX_WINDOW_BYTES);
         let mut http2 = http2::Builder::new(TokioExecutor::new());
         http2
             .timer(TokioTimer::new())
@@ -86,7 +92,7 @@ impl Protocols {
             .max_header_list_size(u32::try_from(head_bytes).unwrap_or(u32::MAX))
             .max_concurrent_streams(u32::try_from(streams).ok())
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .initial_connection_window_size(window)
             .max_send_buf_size(BUFFER_BYTES);
         Self { http1, http2 }
     }

@@ -1,38 +1,75 @@
 //! Checks that a model request can be counted, and estimates what it will use.
 
-use chancery_budget::Usage;
+use std::sync::Arc;
+
+use chancery_budget::{
+    BYTES_PER_TOKEN, DEFAULT_MAX_OUTPUT, DEFAULT_TOKENS_PER_SECOND, OutputEstimate, Usage,
+    prices::{Prices, Quote, Unpriced},
+};
+use chancery_client::api::ModelPrice;
 use chancery_connection::{
     Refusal, Target,
     operations::{
+        Operation,
         models::{Format, Metered, Metering},
         multipart_text,
     },
 };
 use http::{HeaderMap, header};
+use memchr::memmem;
 use percent_encoding::percent_decode_str;
 
 use super::{
-    apis::{Requested, anthropic, bedrock, gemini, openai, requested_tier},
+    apis::{Requested, anthropic, bedrock, bills_after_disconnect, gemini, openai, requested_tier},
     object::{Member, Object},
-    stream_usage,
 };
 use crate::{hygiene::has_only, refusals::NOT_METERED};
 
-/// English text has about four bytes in a token, and code about three.
-const BYTES_PER_TOKEN: u64 = 3;
 /// Inline files have far fewer tokens for their size than text, so it is divided by this.
 const FILE_DIVISOR: usize = 100;
-/// Reserved for the output of a request that sets no maximum.
-const DEFAULT_OUTPUT: u64 = 4_096;
+/// The rule `Requested` reserves this for a request that sets no maximum output.
+const REQUESTED_OUTPUT: u64 = 4_096;
+/// The most tokens of one image or transcription, unless its price says otherwise.
+const MEDIA_OUTPUT: u64 = 16_384;
+/// A stream reserves this many seconds of hidden output in advance, which is time for several leases.
+const LEAD_SECONDS: u64 = 5;
+/// The name under which an image tool is priced if the request names no model for it.
+const IMAGE_TOOL: &str = "image_generation";
 
+/// What a request says about its cost.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Estimate {
-    /// What the call reserves.
+    /// The model, the tier and the input, with the output that the rule `Requested` reserves.
     pub(crate) usage: Usage,
     /// Whether the request limits its output, and contains all of its input as text.
     pub(crate) is_bounded: bool,
-    /// A body to send instead of the agent's, which asks for usage.
-    pub(crate) replacement: Option<Vec<u8>>,
+    /// Whether the call is a stream at a provider that stops billing when it is closed.
+    pub(crate) can_be_cut: bool,
+    /// Whether the input includes files, or something that the provider stores.
+    pub(super) has_hidden_input: bool,
+    /// Whether the provider may search, fetch, run code or run another model.
+    pub(super) has_tools: bool,
+    /// Whether the call is known to make a search that its usage does not show.
+    pub(super) always_searches: bool,
+    /// Whether the provider may run code.
+    pub(super) may_run_code: bool,
+    pub(super) image_model: Option<String>,
+    pub(super) metering: Option<Metering>,
+    is_routed: bool,
+    caching: Caching,
+    /// The request's maximum for each choice, and the model's.
+    max_output: [Option<u64>; 2],
+    choices: u64,
+    tokens_per_second: Option<u64>,
+}
+
+/// For how long a request asks the provider to cache its input, which costs more than other input.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Caching {
+    #[default]
+    None,
+    Minutes,
+    Hours,
 }
 
 /// The refusal of a request that a budget could not count.
@@ -53,7 +90,7 @@ impl Estimate {
             gemini::check_response_format(target.query(), headers)?;
         }
         if content_type.to_ascii_lowercase().starts_with("multipart/") {
-            if operation.metering != Metering::Media {
+            if !is_media(operation) {
                 return Err(uncountable(
                     "this endpoint takes JSON: send `Content-Type: application/json`",
                 ));
@@ -75,15 +112,147 @@ impl Estimate {
         if let Some(tier) = requested_tier(operation.format, headers) {
             estimate.usage.service_tier = tier;
         }
-        if stream_usage::is_opt_in(operation, host) {
-            estimate.replacement = stream_usage::request(&body)?;
-        }
+        let is_stream = match operation.format {
+            Format::OpenAi | Format::Anthropic => matches!(body.flag("stream"), Ok(Some(true))),
+            // Google and AWS bill a stream that is closed.
+            Format::Gemini | Format::Bedrock => false,
+        };
+        estimate.can_be_cut = is_stream && estimate.can_stream_at(host);
         Ok(estimate)
     }
 
-    pub(crate) fn of_object(operation: Metered<'_>, body: &Object<'_>) -> Result<Self, Refusal> {
+    /// Whether a stream of this call could be cut.
+    pub(crate) fn can_stream_at(&self, host: &str) -> bool {
+        matches!(
+            self.metering,
+            Some(Metering::Generation | Metering::Completion)
+        ) && !bills_after_disconnect(host)
+    }
+
+    /// The estimate of a request whose body has not been read. It is only for the record.
+    pub(crate) fn of_unread(operation: Metered<'_>) -> Self {
+        Self::new(operation, Requested::default(), 0)
+    }
+
+    /// Adds what the host and the request's operations show.
+    pub(crate) fn add_context(
+        &mut self,
+        host: &str,
+        operations: &[Operation],
+        provider_operations: &[Operation],
+    ) {
+        let mut models = operations
+            .iter()
+            .filter_map(|it| it.arguments.get("model")?.as_str());
+        if self.usage.model.is_empty() {
+            models
+                .clone()
+                .next()
+                .unwrap_or_default()
+                .clone_into(&mut self.usage.model);
+        }
+        self.image_model = models
+            .find(|it| it.contains("image") && *it != self.usage.model)
+            .map(str::to_owned);
+        let has = |name: &str| provider_operations.iter().any(|it| it.name == name);
+        self.has_tools |= operations.len() > 1 || !provider_operations.is_empty();
+        // The search models of chat completions search once in every call.
+        self.always_searches = self.metering == Some(Metering::Completion)
+            && (has("provider.search") || self.usage.model.contains("-search-"));
+        self.may_run_code = has("provider.code");
+        self.is_routed = openai::states_cost(host);
+    }
+
+    /// The estimate of a response that the server starts by itself, after this one.
+    pub(crate) fn continued(&self) -> Self {
+        Self {
+            is_bounded: false,
+            has_hidden_input: true,
+            ..self.clone()
+        }
+    }
+
+    /// The name under which the image tool's tokens are priced.
+    pub(super) fn image_tool(&self) -> &str {
+        self.image_model.as_deref().unwrap_or(IMAGE_TOOL)
+    }
+
+    /// The prices of the requested model.
+    pub(crate) fn quote(&self, prices: &Arc<Prices>, at: u64) -> Result<Quote, Unpriced> {
+        let Usage {
+            model,
+            service_tier,
+            ..
+        } = &self.usage;
+        match self.is_routed {
+            true => Ok(prices.quote_routed(model, service_tier, at)),
+            false => prices.quote(model, service_tier, at),
+        }
+    }
+
+    pub(crate) fn use_limits_of(&mut self, model: &ModelPrice) {
+        self.max_output[1] = model.max_output.filter(|it| *it > 0);
+        self.tokens_per_second = model.tokens_per_second.filter(|it| *it > 0);
+    }
+
+    /// The most output of all choices together.
+    pub(super) fn max_output(&self) -> u64 {
+        let each = match (self.metering, self.max_output.into_iter().flatten().min()) {
+            (Some(Metering::Embedding), _) => 0,
+            (_, Some(stated)) => stated,
+            (Some(Metering::Image | Metering::Media), None) => MEDIA_OUTPUT,
+            (_, None) => DEFAULT_MAX_OUTPUT,
+        };
+        each.saturating_mul(self.choices.max(1))
+    }
+
+    /// How fast all choices together may generate hidden tokens.
+    pub(super) fn tokens_per_second(&self) -> u64 {
+        self.tokens_per_second
+            .unwrap_or(DEFAULT_TOKENS_PER_SECOND)
+            .saturating_mul(self.choices.max(1))
+    }
+
+    pub(super) fn output(&self) -> OutputEstimate {
+        OutputEstimate::new(self.tokens_per_second(), self.max_output())
+    }
+
+    /// How many output tokens a stream reserves in advance.
+    pub(crate) fn lead(&self) -> u64 {
+        self.tokens_per_second().saturating_mul(LEAD_SECONDS)
+    }
+
+    /// The input, as if none of it were cached yet, with this much output or else the most.
+    pub(crate) fn with_output(&self, output: u64) -> Usage {
+        let written = |caching: &[Caching]| {
+            if caching.contains(&self.caching) {
+                self.usage.input
+            } else {
+                0
+            }
+        };
+        let output = output.min(self.max_output());
+        Usage {
+            input: written(&[Caching::None]),
+            cache_write: written(&[Caching::Minutes, Caching::Hours]),
+            cache_write_1h: written(&[Caching::Hours]),
+            output,
+            output_image: if self.metering == Some(Metering::Image) {
+                output
+            } else {
+                0
+            },
+            ..Usage::default()
+        }
+    }
+
+    pub(crate) fn worst_case(&self) -> Usage {
+        self.with_output(u64::MAX)
+    }
+
+    fn of_object(operation: Metered<'_>, body: &Object<'_>) -> Result<Self, Refusal> {
         // In an image request, `background` describes the picture.
-        if operation.metering != Metering::Media && body.flag("background")? == Some(true) {
+        if !is_media(operation) && body.flag("background")? == Some(true) {
             return Err(uncountable(
                 "a background response cannot be counted: make an ordinary call",
             ));
@@ -98,14 +267,35 @@ impl Estimate {
         let input_bytes = body.text.len() - file_bytes + file_bytes / FILE_DIVISOR;
         let mut estimate = Self::new(operation, requested, input_bytes);
         estimate.is_bounded &= file_bytes == 0 && body.members.iter().all(adds_no_hidden_cost);
+        estimate.has_hidden_input =
+            file_bytes > 0 || body.members.iter().any(refers_to_stored_input);
+        estimate.has_tools = body
+            .members
+            .iter()
+            .any(|it| it.key == "tools" && it.has_reference);
+        let has = |text: &str| memmem::find(body.text, text.as_bytes()).is_some();
+        estimate.caching = match operation.format {
+            Format::Gemini => Caching::None,
+            Format::OpenAi if has("\"12h\"") => Caching::Hours,
+            _ if !has("\"cache_control\"")
+                && (operation.format != Format::Bedrock || !has("\"cachePoint\"")) =>
+            {
+                Caching::None
+            }
+            _ if has("\"1h\"") => Caching::Hours,
+            _ => Caching::Minutes,
+        };
         Ok(estimate)
     }
 
     fn new(operation: Metered<'_>, requested: Requested, input_bytes: usize) -> Self {
         let each = match operation.metering {
             Metering::Embedding => 0,
-            _ => requested.max_output.unwrap_or(DEFAULT_OUTPUT),
+            _ => requested.max_output.unwrap_or(REQUESTED_OUTPUT),
         };
+        // Some servers take a maximum of 0 for no limit.
+        let may_ignore_zero =
+            operation.metering == Metering::Completion || operation.format == Format::Gemini;
         Self {
             usage: Usage {
                 model: match operation.model {
@@ -117,9 +307,17 @@ impl Estimate {
                 output: each.saturating_mul(requested.choices.unwrap_or(1).max(1)),
                 ..Usage::default()
             },
-            // Some servers take a maximum of 0 for no limit.
             is_bounded: requested.max_output.is_some() && each > 0,
-            replacement: None,
+            has_hidden_input: true,
+            metering: Some(operation.metering),
+            max_output: [
+                requested
+                    .max_output
+                    .filter(|it| *it > 0 || !may_ignore_zero),
+                None,
+            ],
+            choices: requested.choices.unwrap_or(1),
+            ..Self::default()
         }
     }
 }
@@ -188,5 +386,22 @@ fn adds_no_hidden_cost(member: &Member<'_>) -> bool {
         | "generationConfig"
         | "inferenceConfig" => true,
         _ => member.value == b"null",
+    }
+}
+
+const fn is_media(operation: Metered<'_>) -> bool {
+    matches!(operation.metering, Metering::Image | Metering::Media)
+}
+
+/// Whether a member may bring in more input than its own text.
+fn refers_to_stored_input(member: &Member<'_>) -> bool {
+    match &*member.key {
+        "previous_response_id" | "previous_interaction_id" | "conversation" | "container" => {
+            member.value != b"null"
+        }
+        // An item that has only an id stands for a stored one.
+        "input" if memmem::find(member.value, b"\"id\"").is_some() => true,
+        "prompt" => !member.value.starts_with(b"\""),
+        _ => member.has_reference,
     }
 }

@@ -1,126 +1,277 @@
-//! Ties a model call's charge to its response.
+//! Follows a model call from when it is sent: keeps its reservations ahead of it, and settles them.
 
 use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use chancery_connection::operations::models::{Format, Metered};
-use http::{header, response::Parts};
+use chancery_budget::{
+    OutputEstimate, Usage,
+    prices::{Priced, Prices},
+};
+use chancery_client::api::ReservationRule;
+use chancery_connection::operations::models::{Format, Metering};
+use tokio::time::Instant;
 
 use super::{
-    reader::Reader,
+    Estimate,
     report::{Cost, Report},
-    stream_usage::Filter,
 };
-use crate::{budgets::Charge, connections::Connection, recording::OpenRecord};
+use crate::budgets::{Charge, Funds, Unfinished};
 
-/// How long to wait for the usage of a call whose reservation does not bound its cost.
-pub(crate) const USAGE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// How often a stream's reservations are checked while nothing arrives.
+pub(crate) const FUNDING_INTERVAL: Duration = Duration::from_millis(500);
+/// How long to wait for the usage of a call that its agent has left, if no estimate can replace it.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// How long to wait otherwise. Some clients hang up after the last word, just before the usage.
-const GRACE: Duration = Duration::from_secs(1);
+pub(crate) const GRACE: Duration = Duration::from_secs(1);
+/// The wait is a second for this many input tokens, until the provider says how many were cached. An
+/// estimate would charge them all in full, which is more than the output of that second costs.
+const INPUT_TOKENS_PER_SECOND_OF_GRACE: u64 = 10_000;
+/// A provider that does not stop with the gateway is assumed to go on for this long.
+const CONTINUATION: Duration = Duration::from_secs(60);
 
-/// A model call that has been sent. Dropping it settles the charge and completes the record.
+/// A model call that has been sent.
 pub(crate) struct Meter {
     pub(crate) report: Report,
     charge: Charge,
-    connection: Arc<Connection>,
+    estimate: Estimate,
     format: Format,
-    is_bounded: bool,
-    record: OpenRecord,
+    /// For the record of a call that no money budget covers.
+    prices: Option<Arc<Prices>>,
+    sent_at: Instant,
+    output: OutputEstimate,
+    /// The usage that the provider has reported so far, once that includes the input.
+    input: Option<Usage>,
+    /// The output tokens at which the reservations must be checked again. `None` if they never grow.
+    check_at: Option<u64>,
+    is_check_due: bool,
+}
+
+/// What a call has cost.
+pub(crate) struct Settlement {
+    pub(crate) usage: Usage,
+    /// `None` if the model has no price.
+    pub(crate) cost: Option<Priced>,
+    pub(crate) is_estimate: bool,
 }
 
 impl Meter {
     pub(crate) fn new(
-        operation: Metered<'_>,
-        connection: Arc<Connection>,
-        charge: Charge,
-        is_bounded: bool,
-        record: OpenRecord,
+        format: Format,
+        estimate: Estimate,
+        mut charge: Charge,
+        prices: Option<Arc<Prices>>,
     ) -> Self {
+        charge.sent();
+        let grows = estimate.can_be_cut && charge.has_rule(ReservationRule::Incremental);
         Self {
             report: Report::default(),
             charge,
-            connection,
-            format: operation.format,
-            record,
-            is_bounded,
+            output: estimate.output(),
+            check_at: grows.then(|| estimate.tokens_per_second()),
+            estimate,
+            format,
+            prices,
+            sent_at: Instant::now(),
+            input: None,
+            is_check_due: false,
+        }
+    }
+
+    /// Notes that the call has been queued until now.
+    pub(crate) fn start(&mut self) {
+        self.sent_at = Instant::now();
+    }
+
+    /// Whether the call must be [funded](Self::fund) while it runs.
+    pub(crate) const fn grows(&self) -> bool {
+        self.check_at.is_some()
+    }
+
+    /// Whether the response must not be read until the reservations have been checked.
+    pub(crate) const fn is_paused(&self) -> bool {
+        self.is_check_due
+    }
+
+    /// Whether the provider reported an error under status 200.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.report.has_failed()
+    }
+
+    /// Follows whatever has been read into the report.
+    pub(crate) fn advance(&mut self) {
+        let (answer, reasoning) = self.report.take_output();
+        if answer + reasoning > 0 {
+            let elapsed = self.sent_at.elapsed();
+            self.output.add(answer, reasoning, elapsed);
+            self.is_check_due |= self
+                .check_at
+                .is_some_and(|at| self.output.tokens(elapsed) >= at);
+        }
+        if self.input.is_none() && self.charge.awaits_usage() && !self.report.is_over() {
+            self.input = self.report.so_far();
+            self.is_check_due |= self.input.is_some();
+        }
+    }
+
+    /// Like [`fund`](Self::fund), but only if the output has come close to the reservations.
+    pub(crate) fn fund_if_due(&mut self) -> Funds {
+        match self.is_check_due {
+            true => self.fund(),
+            false => Funds::Ahead,
+        }
+    }
+
+    /// Keeps the reservations ahead of the output. Call it every [`FUNDING_INTERVAL`].
+    pub(crate) fn fund(&mut self) -> Funds {
+        if !self.grows() || self.report.is_over() {
+            return Funds::Ahead;
+        }
+        let (tokens, rate) = (
+            self.output.tokens(self.sent_at.elapsed()),
+            self.estimate.tokens_per_second(),
+        );
+        let [needed, wanted] = [rate.div_ceil(2), self.estimate.lead()]
+            .map(|ahead| self.usage_with(tokens.saturating_add(ahead)));
+        let funds = self.charge.fund(&needed, &wanted);
+        self.check_at = Some(tokens.saturating_add(match funds {
+            Funds::Ahead => rate,
+            _ => rate / 4,
+        }));
+        self.is_check_due = matches!(funds, Funds::Paused | Funds::Refused(_));
+        funds
+    }
+
+    fn usage_with(&self, output: u64) -> Usage {
+        let estimated = self.estimate.with_output(output);
+        match &self.input {
+            Some(input) => Usage {
+                output: estimated.output.max(input.output),
+                ..input.clone()
+            },
+            None => estimated,
         }
     }
 
     /// How long to read on if the agent hangs up now. `None` if no budget needs the usage.
     pub(crate) fn read_on_for(&self) -> Option<Duration> {
-        let limit = match self.is_bounded || self.report.is_final() {
-            true => GRACE,
-            false => USAGE_TIMEOUT,
+        let estimate = &self.estimate;
+        let has_rule = |rule| self.charge.has_rule(rule);
+        let is_input_known = self.input.is_some();
+        let can_estimate = estimate.can_be_cut
+            && !estimate.has_tools
+            && (is_input_known || !estimate.has_hidden_input);
+        let is_estimated =
+            has_rule(ReservationRule::Incremental) || has_rule(ReservationRule::WorstCase);
+        let limit = if self.report.is_over() {
+            GRACE
+        } else if has_rule(ReservationRule::Requested)
+            && !estimate.is_bounded
+            && !self.report.is_final()
+            || is_estimated && !can_estimate
+        {
+            USAGE_TIMEOUT
+        } else if is_estimated && !is_input_known {
+            Duration::from_secs(estimate.usage.input / INPUT_TOKENS_PER_SECOND_OF_GRACE)
+                .clamp(GRACE, USAGE_TIMEOUT)
+        } else {
+            GRACE
         };
         self.charge.awaits_usage().then_some(limit)
     }
-}
 
-impl Drop for Meter {
-    fn drop(&mut self) {
-        let charge = std::mem::take(&mut self.charge);
-        let mut cost = std::mem::take(&mut self.report).cost();
-        if let Cost::Exactly(usage) | Cost::AtLeast(usage) = &mut cost {
-            self.connection.meters.count_usage(usage);
-            // Bedrock's price depends on the ID in the path, not on the name that the model reports.
-            if self.format == Format::Bedrock {
-                usage.model.clear();
-                for iteration in &mut usage.iterations {
-                    iteration.model.clear();
-                }
-            }
-        }
-        match cost {
-            Cost::Exactly(usage) => self.record.set_usage(&usage, charge.settle(&usage), false),
-            Cost::AtLeast(usage) => {
-                self.record
-                    .set_usage(&usage, charge.settle_at_least(&usage), true)
-            }
+    /// Charges nothing, because the provider has not run the call.
+    pub(crate) fn release(self) {
+        self.charge.release();
+    }
+
+    /// Charges the budgets. `None` if the provider rejected the call. `at` is when the call began, in
+    /// seconds since the Unix epoch.
+    pub(crate) fn settle(mut self, at: u64) -> Option<Settlement> {
+        self.advance();
+        let is_complete = self.report.is_complete();
+        let (mut usage, is_estimate) = match std::mem::take(&mut self.report).cost(&self.estimate) {
+            Cost::Exactly(usage) => (usage, false),
+            Cost::AtLeast(usage) => (usage, true),
             Cost::Nothing => {
-                charge.release();
-                self.record.clear_usage();
+                self.release();
+                return None;
             }
+        };
+        // Bedrock's price depends on the ID in the path, not on the name that the model reports.
+        if self.format == Format::Bedrock {
+            usage.model.clear();
+            usage.iterations.iter_mut().for_each(|it| it.model.clear());
         }
-    }
-}
-
-/// Meters an HTTP response.
-pub(crate) struct BodyMeter {
-    pub(crate) meter: Meter,
-    reader: Reader,
-    filter: Option<Filter>,
-}
-
-impl BodyMeter {
-    /// `hides_usage` says that the gateway asked for the usage, and the agent did not.
-    pub(crate) fn new(mut meter: Meter, head: &mut Parts, hides_usage: bool) -> Self {
-        meter.report.read_head(head.status, &head.headers);
-        let content_type = head.headers.get(header::CONTENT_TYPE);
-        let reader = Reader::new(content_type.map(|it| it.as_bytes()).unwrap_or_default());
-        let filter = (hides_usage && reader.has_server_sent_events()).then(Filter::default);
-        if filter.is_some() {
-            head.headers.remove(header::CONTENT_LENGTH);
-        }
-        Self {
-            meter,
-            reader,
-            filter,
-        }
-    }
-
-    pub(crate) const fn changes_length(&self) -> bool {
-        self.filter.is_some()
+        let charge = std::mem::take(&mut self.charge);
+        let charged = if is_estimate {
+            let may_continue = !is_complete && !self.estimate.can_be_cut;
+            let seen = usage;
+            usage = self.estimated(&seen, may_continue);
+            charge.settle_unfinished(&Unfinished {
+                seen: &seen,
+                estimate: &usage,
+                may_continue,
+            })
+        } else {
+            charge.settle(&usage)
+        };
+        let cost = charged.or_else(|| self.price(&usage, at));
+        Some(Settlement {
+            usage,
+            cost,
+            is_estimate,
+        })
     }
 
-    /// Reads the next part of the body, and returns what the agent gets of it.
-    pub(crate) fn pass(&mut self, data: Bytes, is_last: bool) -> Bytes {
-        self.reader.read(&data, &mut self.meter.report);
-        if is_last {
-            self.meter.report.complete();
+    /// Completes what a response without final usage has shown.
+    fn estimated(&self, seen: &Usage, may_continue: bool) -> Usage {
+        let elapsed = self.sent_at.elapsed()
+            + if may_continue {
+                CONTINUATION
+            } else {
+                Duration::ZERO
+            };
+        let output = match self.estimate.metering {
+            // The time says nothing about the tokens of an image.
+            Some(Metering::Image | Metering::Media) => self.estimate.usage.output,
+            _ => self.output.tokens(elapsed),
+        };
+        let estimated = self.estimate.with_output(output);
+        let mut usage = Usage {
+            output: seen.output.max(estimated.output),
+            output_image: seen.output_image.max(estimated.output_image),
+            iterations: Vec::new(),
+            billed: None,
+            ..seen.clone()
+        };
+        if seen.context() == 0 {
+            (usage.input, usage.cache_write, usage.cache_write_1h) = (
+                estimated.input,
+                estimated.cache_write,
+                estimated.cache_write_1h,
+            );
         }
-        match &mut self.filter {
-            Some(filter) => filter.apply(&data, is_last),
-            None => data,
-        }
+        usage
+    }
+
+    /// The cost of a call that no money budget covers. Its model or its tier may have no price.
+    fn price(&self, usage: &Usage, at: u64) -> Option<Priced> {
+        let listed = self.prices.as_ref().and_then(|prices| {
+            let requested = self.estimate.quote(prices, at).ok();
+            let mut names = [&self.estimate.usage.model, &usage.model].into_iter();
+            let tier = [&usage.service_tier, &self.estimate.usage.service_tier]
+                .into_iter()
+                .find(|it| !it.is_empty());
+            let usage = Usage {
+                service_tier: tier.cloned().unwrap_or_default(),
+                ..usage.clone()
+            };
+            let quote =
+                requested.or_else(|| names.find_map(|model| prices.quote(model, "", at).ok()))?;
+            Some(quote.cost(&usage))
+        });
+        listed.or(usage.billed.map(|nanodollars| Priced {
+            nanodollars,
+            is_partial: false,
+        }))
     }
 }

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! request  ─► apis: which endpoint? ─► estimate ─► budgets: reserve
-//! response ─► reader: framing ─► scanner: JSON ─► report ─► meter: settle
+//! response ─► reader: framing ─► scanner: JSON ─► report ─► meter: grow the reservation, settle
 //! ```
 //!
 //! `apis` has one module for each provider's formats. Without a token or money
 //! budget, no request is refused, and usage goes only to the call log and the metrics.
 
 mod apis;
+mod body;
 mod estimate;
 mod meter;
 pub(crate) mod object;
@@ -18,9 +19,11 @@ pub(crate) mod scanner;
 pub(crate) mod stream_usage;
 #[cfg(test)]
 mod tests;
+mod tools;
 
 pub(crate) use self::{
     apis::Endpoint,
+    body::BodyMeter,
     estimate::{Estimate, uncountable},
-    meter::{BodyMeter, Meter, USAGE_TIMEOUT},
+    meter::{FUNDING_INTERVAL, GRACE, Meter},
 };

@@ -31,6 +31,9 @@ pub(crate) struct Member<'a> {
     pub(super) is_text: bool,
     /// The bytes of inline files within the value, not counting the first `MIN_FILE_BYTES` of each.
     pub(super) file_bytes: usize,
+    /// Whether the value may name something that the provider stores, or a tool that uses it or
+    /// another model.
+    pub(super) has_reference: bool,
 }
 
 impl<'a> Object<'a> {
@@ -126,7 +129,7 @@ fn split(text: &[u8]) -> Option<Vec<Member<'_>>> {
             .or_else(|_| serde_json::from_slice::<String>(key).map(Cow::Owned))
             .ok()?;
         rest = after(tail, b':')?;
-        let (start, (length, is_text, file_bytes)) =
+        let (start, (length, is_text, file_bytes, has_reference)) =
             (text.len() - rest.len(), measure_value(rest)?);
         let (value, tail) = rest.split_at_checked(length)?;
         let value = value.trim_ascii_end();
@@ -136,6 +139,7 @@ fn split(text: &[u8]) -> Option<Vec<Member<'_>>> {
             range: start..start + value.len(),
             is_text,
             file_bytes,
+            has_reference,
         });
         rest = tail;
     }
@@ -175,11 +179,11 @@ fn is_file(key: &[u8], string: &[u8]) -> bool {
     })
 }
 
-/// The length of a member's value up to the next `,` or `}`, [`Member::is_text`] and
-/// [`Member::file_bytes`].
-fn measure_value(text: &[u8]) -> Option<(usize, bool, usize)> {
+/// The length of a member's value up to the next `,` or `}`, [`Member::is_text`],
+/// [`Member::file_bytes`] and [`Member::has_reference`].
+fn measure_value(text: &[u8]) -> Option<(usize, bool, usize, bool)> {
     let (mut at, mut depth, mut is_text, mut file_bytes) = (0, 0_usize, true, 0);
-    let mut string: &[u8] = &[];
+    let (mut string, mut has_reference): (&[u8], bool) = (&[], false);
     loop {
         match *text.get(at)? {
             b'"' => {
@@ -188,12 +192,23 @@ fn measure_value(text: &[u8]) -> Option<(usize, bool, usize)> {
                 if !is_text && is_file(previous, string) {
                     file_bytes += string.len() - MIN_FILE_BYTES;
                 }
+                has_reference |= previous == b"type"
+                    && (matches!(
+                        string,
+                        b"item_reference" | b"image_generation" | b"file_search"
+                    ) || string.contains(&b'\\'));
                 at = end;
             }
-            b',' | b'}' if depth == 0 => return (at > 0).then_some((at, is_text, file_bytes)),
+            b',' | b'}' if depth == 0 => {
+                return (at > 0).then_some((at, is_text, file_bytes, has_reference));
+            }
             b'{' | b'[' => depth += 1,
             b'}' | b']' => depth = depth.checked_sub(1)?,
             b':' if depth > 0 => {
+                has_reference |= matches!(
+                    string,
+                    b"file_id" | b"fileUri" | b"file_uri" | b"s3Location"
+                ) || string.contains(&b'\\');
                 is_text &= matches!(
                     string,
                     b"role" | b"content" | b"parts" | b"type" | b"text" | b"name"

@@ -1,12 +1,15 @@
 //! Collects what one response says about its usage, and decides what the call costs.
 
 use chancery_budget::Usage;
+use chancery_connection::operations::models::Metering;
 use http::{HeaderMap, StatusCode};
 use serde_json::{Map, Value};
 
 use super::{
-    apis::{self, bedrock, gemini},
+    Estimate,
+    apis::{self, bedrock, openai},
     scanner::{Document, Field},
+    tools::Tools,
 };
 
 const MAX_USAGE_MEMBERS: usize = 64;
@@ -14,7 +17,7 @@ const MAX_USAGE_MEMBERS: usize = 64;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Cost {
     Exactly(Usage),
-    /// The usage is incomplete. The call costs this or its reservation, whichever is more.
+    /// The usage is incomplete.
     AtLeast(Usage),
     /// The provider reported an error, and no usage.
     Nothing,
@@ -31,7 +34,13 @@ pub(crate) struct Report {
     service_tier: Option<String>,
     /// The tier in the headers, which overrides that in the body.
     billed_tier: Option<String>,
-    web_searches: u64,
+    pub(super) tools: Tools,
+    /// The bytes of answer and of reasoning that have not been taken yet.
+    new_output: (u64, u64),
+    /// Whether the latest document had the final usage, and no output.
+    is_over: bool,
+    /// Whether a usage had more members than are kept.
+    is_truncated: bool,
     /// The events that carry output. Nearly every one has at least one token.
     output_events: u64,
     status: StatusCode,
@@ -65,6 +74,9 @@ impl Report {
             self.has_error_event = true;
         } else if kind.is_empty() || kind.ends_with(b"delta") || kind.ends_with(b"item.added") {
             self.output_events += 1;
+            self.add_output(document);
+        } else if kind == b"message" {
+            self.add_output(document);
         }
         let object = |field| {
             let text = Some(document.raw(field)).filter(|it| it.starts_with(b"{"))?;
@@ -73,11 +85,7 @@ impl Report {
         if let Some(metrics) = object(Field::InvocationMetrics) {
             self.invocation = apis::usage(&Value::Object(metrics));
         }
-        let queries = document.raw(Field::SearchQueries);
-        if !queries.is_empty() {
-            let model = document.string(Field::Model).unwrap_or_default();
-            self.web_searches = self.web_searches.max(gemini::web_searches(queries, &model));
-        }
+        self.tools.read(document);
         let Some(usage) = object(Field::Usage).or_else(|| object(Field::UsageMetadata)) else {
             return;
         };
@@ -91,11 +99,15 @@ impl Report {
             _ if has_tokens && document.raw(Field::UsageMetadata).is_empty() => Progress::Final,
             _ => Progress::Running,
         };
+        self.is_over = self.progress == Progress::Final && document.counts.answer_bytes == 0
+            || kind.starts_with(b"response.") && self.progress == Progress::Final;
         for (key, value) in usage {
             // Later events give null or 0 for the counts that they do not repeat.
             let is_known = self.members.contains_key(&key);
             let is_placeholder = value.is_null() || is_known && value.as_u64() == Some(0);
-            if !is_placeholder && (is_known || self.members.len() < MAX_USAGE_MEMBERS) {
+            let fits = is_known || self.members.len() < MAX_USAGE_MEMBERS;
+            self.is_truncated |= !fits;
+            if !is_placeholder && fits {
                 self.members.insert(key, value);
             }
         }
@@ -110,7 +122,47 @@ impl Report {
         let tier = document.string(Field::ServiceTier).or_else(converse_tier);
         self.service_tier = tier.or(self.service_tier.take());
         self.model = document.string(Field::Model).or(self.model.take());
-        self.web_searches = self.web_searches.max(document.web_searches);
+    }
+
+    fn add_output(&mut self, document: &Document) {
+        let (answer, reasoning) = (
+            document.counts.answer_bytes,
+            document.counts.reasoning_bytes,
+        );
+        let kind = document.kind();
+        self.new_output.1 += reasoning;
+        match answer {
+            0 => return,
+            _ if kind.starts_with(b"response.reasoning") => self.new_output.1 += answer,
+            // Every event with text has at least one token.
+            _ => self.new_output.0 += answer.max(chancery_budget::BYTES_PER_TOKEN),
+        }
+        self.is_over = false;
+    }
+
+    /// The bytes of answer and of reasoning since the last call.
+    pub(super) fn take_output(&mut self) -> (u64, u64) {
+        std::mem::take(&mut self.new_output)
+    }
+
+    /// Whether the model has finished, although the response may not have ended.
+    pub(super) const fn is_over(&self) -> bool {
+        self.is_over || self.is_complete
+    }
+
+    pub(super) const fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    /// Whether the provider reported an error under status 200.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_error_event && self.status == StatusCode::OK
+    }
+
+    /// The usage so far, once that includes the input.
+    pub(super) fn so_far(&self) -> Option<Usage> {
+        let members = Some(&self.members).filter(|it| !it.is_empty())?;
+        apis::usage(&Value::Object(members.clone())).filter(|usage| usage.context() > 0)
     }
 
     /// Notes that the response has ended without being cut.
@@ -133,18 +185,23 @@ impl Report {
         }
     }
 
-    pub(crate) fn cost(self) -> Cost {
+    /// `request` says how to read what the usage leaves open.
+    pub(crate) fn cost(self, request: &Estimate) -> Cost {
         let (is_final, is_rejected) = (self.is_final(), self.is_rejected());
-        let (mut usage, is_exact) =
-            match (apis::usage(&Value::Object(self.members)), self.invocation) {
-                (Some(own), Some(billed)) if billed.tokens() <= own.tokens() => (own, true),
-                (_, Some(billed)) => (billed, true),
-                (Some(own), None) => (own, is_final || is_rejected),
-                (None, None) if is_rejected => return Cost::Nothing,
-                (None, None) => (Usage::default(), false),
-            };
+        let members = Value::Object(self.members);
+        let (mut usage, is_exact) = match (apis::usage(&members), self.invocation) {
+            (Some(own), Some(billed)) if billed.tokens() <= own.tokens() => (own, true),
+            (_, Some(billed)) => (billed, true),
+            (Some(own), None) => (own, is_final || is_rejected),
+            (None, None) if is_rejected => return Cost::Nothing,
+            (None, None) => (Usage::default(), false),
+        };
         usage.model = self.model.unwrap_or_default();
-        usage.web_searches = usage.web_searches.max(self.web_searches);
+        usage.is_partial |= self.is_truncated;
+        if request.metering == Some(Metering::Image) {
+            usage = openai::as_image(usage, &members);
+        }
+        self.tools.add_to(&mut usage, request);
         if let Some(tier) = self.billed_tier.or(self.service_tier) {
             usage.service_tier = tier;
         }

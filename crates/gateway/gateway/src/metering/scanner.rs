@@ -17,6 +17,14 @@ pub(crate) enum Field {
     InvocationMetrics,
     /// Gemini's `groundingMetadata.webSearchQueries`.
     SearchQueries,
+    /// Gemini's `groundingMetadata.imageSearchQueries`.
+    ImageQueries,
+    /// What OpenAI's tools used.
+    ToolUsage,
+    /// What the model used that wrote an SVG image.
+    SvgUsage,
+    /// Where Anthropic ran code.
+    Container,
     Model,
     ServiceTier,
     Error,
@@ -29,6 +37,9 @@ impl Field {
     fn named(key: &[u8], is_top_level: bool) -> Option<Self> {
         Some(match key {
             b"usage" => Self::Usage,
+            b"tool_usage" => Self::ToolUsage,
+            b"svg_usage" => Self::SvgUsage,
+            b"container" => Self::Container,
             b"usageMetadata" => Self::UsageMetadata,
             b"amazon-bedrock-invocationMetrics" => Self::InvocationMetrics,
             b"model" | b"modelVersion" => Self::Model,
@@ -46,8 +57,32 @@ impl Field {
 #[derive(Default)]
 pub(crate) struct Document {
     values: [Vec<u8>; Field::StreamId as usize + 1],
-    /// The items of a response's `output` that are web searches.
+    pub(super) counts: Counts,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Counts {
+    /// The bytes of the strings that hold a model's answer, and of those that hold its reasoning.
+    pub(super) answer_bytes: u64,
+    pub(super) reasoning_bytes: u64,
+    /// The items of a response's `output`, by their tool.
     pub(super) web_searches: u64,
+    pub(super) file_searches: u64,
+    pub(super) images: u64,
+    pub(super) has_code: bool,
+    /// Whether Gemini used maps or a data store, whose prices are not known.
+    pub(super) has_other_grounding: bool,
+}
+
+/// What the string after a key is.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Role {
+    #[default]
+    Other,
+    Answer,
+    Reasoning,
+    /// The type of an item of `output`, or of that item's action.
+    Type,
 }
 
 impl Document {
@@ -82,6 +117,9 @@ pub(crate) struct Scanner {
     is_escaped: bool,
     /// The beginning of the latest string. At a colon, that is the key.
     string: Vec<u8>,
+    role: Role,
+    /// Whether the current item of `output` is a web search.
+    in_search: bool,
     in_envelope: bool,
     in_candidates: bool,
     /// Within `output`, the depth of its items' members.
@@ -109,7 +147,7 @@ impl Scanner {
             if self.depth == 0 {
                 if byte == b'{' {
                     self.document.values.iter_mut().for_each(Vec::clear);
-                    self.document.web_searches = 0;
+                    self.document.counts = Counts::default();
                     self.depth = 1;
                 }
                 continue;
@@ -127,8 +165,9 @@ impl Scanner {
                     self.in_string = true;
                     self.string.clear();
                 }
-                b'{' | b'[' => self.depth += 1,
-                b'}' | b']' => self.depth -= 1,
+                b'{' | b'[' => (self.depth, self.role) = (self.depth + 1, Role::Other),
+                b'}' | b']' => (self.depth, self.role) = (self.depth - 1, Role::Other),
+                b',' => self.role = Role::Other,
                 _ => {}
             }
             if self.depth == 0 {
@@ -153,17 +192,54 @@ impl Scanner {
             [content @ .., b'"'] => (part, self.in_string) = (content, false),
             _ => self.is_escaped = part.ends_with(b"\\"),
         }
-        let is_in_item = self.item_depth == Some(self.depth);
-        if self.depth <= 2 || is_in_item || self.in_candidates {
-            append(&mut self.string, part, MAX_KEY_BYTES);
+        match self.role {
+            Role::Answer => self.document.counts.answer_bytes += part.len() as u64,
+            Role::Reasoning => self.document.counts.reasoning_bytes += part.len() as u64,
+            Role::Other | Role::Type => append(&mut self.string, part, MAX_KEY_BYTES),
         }
-        if is_in_item && !self.in_string && self.string == b"web_search_call" {
-            self.document.web_searches += 1;
+        if self.role == Role::Type && !self.in_string {
+            self.count_item();
+        }
+    }
+
+    fn count_item(&mut self) {
+        let (counts, is_item) = (
+            &mut self.document.counts,
+            self.item_depth == Some(self.depth),
+        );
+        match (is_item, self.string.as_slice()) {
+            (true, b"web_search_call") => counts.web_searches += 1,
+            (true, b"file_search_call") => counts.file_searches += 1,
+            (true, b"image_generation_call") => counts.images += 1,
+            (true, b"code_interpreter_call" | b"shell_call") => counts.has_code = true,
+            // The search tool also reads pages, which is free.
+            (false, b"open_page" | b"find_in_page" | b"find")
+                if std::mem::take(&mut self.in_search) =>
+            {
+                counts.web_searches = counts.web_searches.saturating_sub(1);
+            }
+            _ => {}
+        }
+        if is_item {
+            self.in_search = self.string == b"web_search_call";
         }
     }
 
     fn begin_member(&mut self) {
         let key = self.string.as_slice();
+        self.role = match key {
+            b"content" | b"text" | b"delta" | b"partial_json" | b"arguments" | b"refusal"
+            | b"reasoning_content" => Role::Answer,
+            b"thinking" | b"reasoning" => Role::Reasoning,
+            b"type"
+                if self
+                    .item_depth
+                    .is_some_and(|depth| (depth..=depth + 1).contains(&self.depth)) =>
+            {
+                Role::Type
+            }
+            _ => Role::Other,
+        };
         let field = match self.depth {
             1 => {
                 self.in_envelope = matches!(key, b"message" | b"response" | b"interaction");
@@ -171,7 +247,13 @@ impl Scanner {
                 Field::named(key, true)
             }
             2 if self.in_envelope => Field::named(key, false),
+            2 if key == b"container" => Some(Field::Container),
             4 if self.in_candidates && key == b"webSearchQueries" => Some(Field::SearchQueries),
+            4 if self.in_candidates && key == b"imageSearchQueries" => Some(Field::ImageQueries),
+            6 if self.in_candidates && matches!(key, b"maps" | b"retrievedContext") => {
+                self.document.counts.has_other_grounding = true;
+                return;
+            }
             _ => return,
         };
         self.item_depth = (key == b"output").then_some(self.depth + 2);

@@ -28,7 +28,8 @@ pub(crate) fn is_openai(host: &str) -> bool {
 }
 
 /// The body with `stream_options.include_usage`, if it asks for a stream without that.
-pub(super) fn request(body: &Object<'_>) -> Result<Option<Vec<u8>>, Refusal> {
+pub(crate) fn request(body: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
+    let body = Object::parse(if body.is_empty() { b"{}" } else { body })?;
     if body.flag("stream")? != Some(true)
         || body.flag("stream_options.include_usage")? == Some(true)
     {

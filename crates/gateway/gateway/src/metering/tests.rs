@@ -2,7 +2,10 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use chancery_budget::Usage;
-use chancery_connection::{Target, operations::Api};
+use chancery_connection::{
+    Target,
+    operations::{Api, Operation},
+};
 use http::{HeaderMap, HeaderName, Method, StatusCode};
 
 use super::{
@@ -61,7 +64,7 @@ fn cost(status: u16, header_lines: &str, body: &[u8], is_complete: bool) -> Cost
         if is_complete {
             report.complete();
         }
-        report.cost()
+        report.cost(&Estimate::default())
     });
     assert!(split.iter().all(|it| *it == whole), "{split:?} {whole:?}");
     whole
@@ -325,9 +328,8 @@ fn only_text_with_a_maximum_output_is_bounded() {
 #[test]
 fn usage_is_requested_only_for_a_stream_that_would_omit_it() {
     let sent = |body: &str| {
-        estimate(CHAT, "", body)
+        super::stream_usage::request(body.as_bytes())
             .unwrap()
-            .replacement
             .map(|it| String::from_utf8(it).unwrap())
     };
     let asking = r#"{"stream":true,"stream_options":{"include_usage":true} }"#;
@@ -417,7 +419,7 @@ fn every_token_is_counted_once_whatever_names_a_server_uses() {
 
 #[test]
 fn only_openrouters_cost_is_read() {
-    for (marker, billed) in [("is_byok", 250_000_000), ("other", 0)] {
+    for (marker, billed) in [("is_byok", Some(250_000_000)), ("other", None)] {
         let body = format!(r#"{{"usage":{{"prompt_tokens":1,"cost":0.25,"{marker}":false}}}}"#);
         assert_eq!(exact("", body).billed, billed);
     }
@@ -610,4 +612,111 @@ fn usage_that_is_invalid_or_written_by_the_model_does_not_count() {
             "{body}"
         );
     }
+}
+
+fn priced_parts(path: &str, request: &str, operations: &[Operation], response: &str) -> Usage {
+    let mut request = estimate(path, "", request).unwrap();
+    let (own, of_provider) = operations
+        .iter()
+        .cloned()
+        .partition::<Vec<_>, _>(|it| it.name == "generate");
+    request.add_context("api.test", &own, &of_provider);
+    let mut report = Report::default();
+    Reader::new(b"").read(response.as_bytes(), &mut report);
+    match report.cost(&request) {
+        Cost::Exactly(usage) => usage,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_providers_tools_are_counted_from_its_report_or_else_from_the_output() {
+    let output = r#""usage":{"input_tokens":1},"output":[{"type":"web_search_call","action":{"type":"search","query":"open_page"}},
+        {"type":"web_search_call","action":{"type":"open_page"}},{"type":"file_search_call"},{"type":"image_generation_call"},
+        {"type":"code_interpreter_call"},{"type":"function_call","name":"file_search_call"}]"#;
+    let reported = r#","tool_usage":{"web_search":{"num_requests":3},"image_gen":{"input_tokens":7,"input_tokens_details":{"image_tokens":5},"output_tokens":9}}"#;
+    let operations = [
+        Operation::new("generate").with("model", "gpt-image-2"),
+        Operation::new("provider.code"),
+    ];
+    for (rest, searches, image, is_partial) in
+        [("", 1, [0, 6_250], true), (reported, 3, [5, 9], false)]
+    {
+        let usage = priced_parts(
+            "/v1/responses",
+            r#"{"model":"m"}"#,
+            &operations,
+            &format!("{{{output}{rest}}}"),
+        );
+        assert_eq!(
+            [
+                usage.web_searches,
+                usage.file_searches,
+                usage.code_executions
+            ],
+            [searches, 1, 1]
+        );
+        let drawn = &usage.tools[0];
+        assert_eq!(
+            (
+                &*drawn.model,
+                [drawn.input_image, drawn.output_image],
+                usage.is_partial
+            ),
+            ("gpt-image-2", image, is_partial)
+        );
+    }
+}
+
+#[test]
+fn an_image_endpoints_output_is_an_image() {
+    let response = r#"{"usage":{"input_tokens":4,"input_tokens_details":{},"output_tokens":9}}"#;
+    let images = |path| priced_parts(path, "{}", &[], response).output_image;
+    assert_eq!(
+        [images("/v1/images/generations"), images("/v1/responses")],
+        [9, 0]
+    );
+}
+
+#[test]
+fn a_count_that_no_format_reads_marks_the_usage_as_partial() {
+    for (more, is_partial) in [
+        (r#""cache_creation":{"ephemeral_24h_input_tokens":7}"#, true),
+        (r#""server_tool_use":{"new_tool_requests":1}"#, true),
+        (
+            r#""server_tool_use":{"new_tool_requests":0},"queue_time":0.5"#,
+            false,
+        ),
+    ] {
+        assert_eq!(
+            exact("", format!(r#"{{"usage":{{"input_tokens":1,{more}}}}}"#)).is_partial,
+            is_partial,
+            "{more}"
+        );
+    }
+}
+
+#[test]
+fn a_call_is_not_cut_at_a_hang_up_if_its_input_or_its_tools_could_hide_a_cost() {
+    for (member, is_hidden) in [
+        (r#""tools":[{"type":"function","name":"shell"}]"#, false),
+        (r#""previous_response_id":"r""#, true),
+        (r#""input":[{"id":"stored"}]"#, true),
+        (r#""input":[{"content":[{"file\u005fid":"f"}]}]"#, true),
+        (r#""tools":[{"type":"image\u005fgeneration"}]"#, true),
+    ] {
+        let found = estimate(
+            "/v1/responses",
+            "",
+            &format!(r#"{{"stream":true,{member}}}"#),
+        )
+        .unwrap();
+        assert_eq!(
+            (found.can_be_cut, found.has_hidden_input),
+            (true, is_hidden),
+            "{member}"
+        );
+    }
+    let stream = estimate(CHAT, "", r#"{"stream":true}"#).unwrap();
+    assert!(!stream.can_stream_at("api.groq.com") && stream.can_stream_at("notgroq.com"));
 }

@@ -9,7 +9,6 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use chancery_budget::{Usage, prices::Prices};
 use chancery_client::{
     Accepted, Verifier,
     api::{self, CallOutcome},
@@ -26,12 +25,17 @@ pub(crate) use self::{
 use crate::{
     connections::Connection,
     issued::Issued,
+    metering::Meter,
     refusals::{INCOMPLETE, NOT_RECORDED},
 };
 
+/// The error of a call that the API rejected in the body of a successful response.
+const REPORTED_ERROR: &str = "UPSTREAM_REPORTED_ERROR";
+
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
 
-/// The record of a call in progress. Dropping it reports the call, however that has ended.
+/// The record of a call in progress. Dropping it settles a model call, and reports the call, however
+/// that has ended.
 pub(crate) struct OpenRecord {
     verifier: Verifier,
     token: Accepted,
@@ -41,7 +45,8 @@ pub(crate) struct OpenRecord {
     details: api::CallDetails,
     started: Instant,
     requested_model: String,
-    prices: Option<Arc<Prices>>,
+    /// Set once a model call has been sent.
+    pub(crate) meter: Option<Box<Meter>>,
 }
 
 impl OpenRecord {
@@ -59,6 +64,7 @@ impl OpenRecord {
         details.owners.dedup();
         details.host.clone_from(&summary.host);
         details.is_anonymous = summary.is_anonymous;
+        details.unclassified = Some(summary.is_unclassified);
         details.is_change = !matches!(&*summary.method, "GET" | "HEAD" | "OPTIONS");
         let (issued, mut tool) = (summary.issued.as_deref(), summary.tool.clone());
         if let Some(connection) = connection {
@@ -101,7 +107,7 @@ impl OpenRecord {
             details,
             started: Instant::now(),
             requested_model: model.unwrap_or_default().to_owned(),
-            prices: None,
+            meter: None,
         }
     }
 
@@ -148,6 +154,7 @@ impl OpenRecord {
     pub(crate) fn set_status(&mut self, status: StatusCode) {
         self.details.status = status.as_u16().into();
         self.details.error.clear();
+        self.details.usage.take_if(|_| status.as_u16() >= 300);
     }
 
     /// Notes why the call was refused or, if it was sent, why it failed.
@@ -158,60 +165,65 @@ impl OpenRecord {
         }
     }
 
-    /// Marks a model call, which costs what it has `reserved` unless a response says otherwise.
-    pub(crate) fn expect_usage(&mut self, prices: Option<Arc<Prices>>, reserved: Option<u64>) {
-        self.prices = prices;
-        self.set_usage(&Usage::default(), reserved, true);
+    /// Marks a call that a provider may bill, and whose usage the gateway cannot count.
+    pub(crate) fn mark_uncountable(&mut self) {
+        self.details.usage = Some(api::CallUsage {
+            model: self.model(""),
+            ..Default::default()
+        });
     }
 
-    /// `charged` is the cost according to a money budget, if one covers the call.
-    pub(crate) fn set_usage(&mut self, usage: &Usage, charged: Option<u64>, is_estimate: bool) {
-        let mut recorded = api::CallUsage::default();
-        if let Some(connection) = &self.connection {
-            let is_from_request = usage.model.is_empty() && connection.recording.resources;
-            recorded.model = label(
-                connection,
-                self.issued.as_deref(),
-                if is_from_request {
-                    &self.requested_model
-                } else {
-                    &usage.model
-                },
-                128,
-            );
-        }
-        (recorded.input_tokens, recorded.output_tokens) = (usage.input, usage.output);
-        (recorded.cached_tokens, recorded.cache_write_tokens) = (usage.cached, usage.cache_write);
-        recorded.cost_nanodollars = charged.or_else(|| self.price(usage));
-        recorded.is_estimate = is_estimate;
-        self.details.usage = Some(recorded);
-    }
-
+    /// Charges nothing, because the provider has not run the call.
     pub(crate) fn clear_usage(&mut self) {
         self.details.usage = None;
+        if let Some(meter) = self.meter.take() {
+            meter.release();
+        }
     }
 
-    fn price(&self, usage: &Usage) -> Option<u64> {
-        let cost = [&self.requested_model, &usage.model]
-            .into_iter()
-            .find_map(|model| {
-                let request = Usage {
-                    model: model.clone(),
-                    ..Usage::default()
-                };
-                let (quote, _) = self
-                    .prices
-                    .as_ref()?
-                    .quote(&request, self.call.time_ms / 1_000)
-                    .ok()?;
-                quote.cost(usage)
-            });
-        cost.or((usage.billed > 0).then_some(usage.billed))
+    /// The model that a response names, or else the requested one.
+    fn model(&self, reported: &str) -> String {
+        let Some(connection) = &self.connection else {
+            return String::new();
+        };
+        let is_from_request = reported.is_empty() && connection.recording.resources;
+        let name = if is_from_request {
+            &self.requested_model
+        } else {
+            reported
+        };
+        label(connection, self.issued.as_deref(), name, 128)
+    }
+
+    fn settle(&mut self, meter: Meter) {
+        if meter.has_failed() && self.details.error.is_empty() {
+            self.fail(REPORTED_ERROR);
+        }
+        let Some(settled) = meter.settle(self.call.time_ms / 1_000) else {
+            return;
+        };
+        let usage = &settled.usage;
+        if let Some(connection) = &self.connection {
+            connection.meters.count_usage(usage);
+        }
+        self.details.usage = Some(api::CallUsage {
+            model: self.model(&usage.model),
+            input_tokens: usage.input,
+            cached_tokens: usage.cached,
+            cache_write_tokens: usage.cache_write,
+            output_tokens: usage.output,
+            cost_nanodollars: settled.cost.map(|it| it.nanodollars),
+            is_estimate: settled.is_estimate,
+            is_partly_priced: settled.cost.and_then(|it| it.is_partial.then_some(true)),
+        });
     }
 }
 
 impl Drop for OpenRecord {
     fn drop(&mut self) {
+        if let Some(meter) = self.meter.take() {
+            self.settle(*meter);
+        }
         self.details.duration_ms = self
             .started
             .elapsed()

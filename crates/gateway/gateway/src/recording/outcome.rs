@@ -1,10 +1,10 @@
-//! Notices the failures that git, GraphQL and MCP report under status 200. A response that reports
+//! Notices the failures that git, GraphQL, MCP, Slack and S3 report under status 200. A response that reports
 //! any success, or that cannot be read, is not a failure.
 
 use chancery_connection::{ApiKind, pkt_line, sse};
 use serde_json::Value;
 
-use super::OpenRecord;
+use super::{OpenRecord, REPORTED_ERROR};
 
 /// Reports of failures are short.
 const MAX_BYTES: usize = 16 << 10;
@@ -14,12 +14,18 @@ pub(crate) enum OutcomeFormat {
     GitPush,
     Graphql,
     Mcp,
+    Slack,
+    /// A copy, or the completion of an upload.
+    S3,
 }
 
 impl OutcomeFormat {
-    pub(crate) fn of(kind: ApiKind, path: &str) -> Option<Self> {
+    /// An MCP server's other responses may be streams that stay open, and would delay their records.
+    pub(crate) fn of(kind: ApiKind, path: &str, is_change: bool, is_aws: bool) -> Option<Self> {
         match kind {
-            ApiKind::Mcp => Some(Self::Mcp),
+            ApiKind::Mcp => is_change.then_some(Self::Mcp),
+            ApiKind::Slack => Some(Self::Slack),
+            _ if is_aws => is_change.then_some(Self::S3),
             _ if path.ends_with("/git-receive-pack") => Some(Self::GitPush),
             _ => path.ends_with("/graphql").then_some(Self::Graphql),
         }
@@ -29,6 +35,13 @@ impl OutcomeFormat {
         let json = |text: &[u8]| serde_json::from_slice::<Value>(text).ok();
         match self {
             Self::GitPush => rejects_every_ref(body) == Some(true),
+            Self::Slack => json(body).is_some_and(|it| it.get("ok") == Some(&Value::Bool(false))),
+            Self::S3 => {
+                let mut elements = body.split(|byte| *byte == b'<').skip(1);
+                elements
+                    .find(|it| !it.starts_with(b"?"))
+                    .is_some_and(|it| it.starts_with(b"Error>"))
+            }
             Self::Graphql => json(body).is_some_and(|it| {
                 let fields = it.get("data").and_then(Value::as_object);
                 it.pointer("/errors/0").is_some()
@@ -74,7 +87,7 @@ impl OutcomeReader {
 impl Drop for OutcomeReader {
     fn drop(&mut self) {
         if self.format.is_failure(&self.body) {
-            self.record.fail("UPSTREAM_REPORTED_ERROR");
+            self.record.fail(REPORTED_ERROR);
         }
     }
 }
@@ -105,7 +118,7 @@ fn packets(bytes: &[u8]) -> Option<Vec<&[u8]>> {
 
 #[cfg(test)]
 mod tests {
-    use super::OutcomeFormat::{GitPush, Graphql, Mcp};
+    use super::OutcomeFormat::{GitPush, Graphql, Mcp, S3, Slack};
 
     fn framed(lines: &[&str]) -> String {
         Vec::from_iter(lines.iter().map(|it| format!("{:04x}{it}", it.len() + 4))).concat() + "0000"
@@ -134,6 +147,14 @@ mod tests {
                 false,
             ),
             (Graphql, r#"{"data":{"a":null}}"#, false),
+            (Slack, r#"{"ok":false,"error":"channel_not_found"}"#, true),
+            (Slack, r#"{"ok":true,"message":{"ok":false}}"#, false),
+            (
+                S3,
+                "<?xml version=\"1.0\"?>\n \n<Error><Code>SlowDown</Code></Error>",
+                true,
+            ),
+            (S3, "<DeleteResult><Error></Error></DeleteResult>", false),
             (Mcp, r#"{"error":{"code":-32602}}"#, true),
             (
                 Mcp,

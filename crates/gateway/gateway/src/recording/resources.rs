@@ -33,10 +33,15 @@ pub(super) fn add_operations(
     }
     details.is_change |= !summary.provider_operations.iter().all(reads_only);
     operations.extend(&summary.provider_operations);
+    let probable = summary.probable_operations.iter().map(|it| (it, true));
     let mut bytes = 0;
-    for operation in operations {
+    for (operation, is_probable) in operations.into_iter().map(|it| (it, false)).chain(probable) {
         let recorded = with_resources(connection, issued, operation);
-        if details.operations.contains(&recorded) {
+        let list = match is_probable {
+            true => &mut details.probable_operations,
+            false => &mut details.operations,
+        };
+        if list.contains(&recorded) {
             continue;
         }
         bytes += recorded.encoded_len();
@@ -44,7 +49,7 @@ pub(super) fn add_operations(
             details.has_more_operations = true;
             return;
         }
-        details.operations.push(recorded);
+        list.push(recorded);
     }
 }
 
@@ -57,12 +62,16 @@ fn with_resources(
         name: visible(&operation.name, 128),
         ..Default::default()
     };
-    let arguments = connection
-        .api
-        .definition(&operation.name)
+    let definition = connection.api.definition(&operation.name);
+    let declared = definition
         .into_iter()
-        .flat_map(|it| &it.arguments);
-    for name in arguments.filter(|it| it.is_resource).map(|it| &it.name) {
+        .flat_map(|it| &it.arguments)
+        .filter(|it| it.is_resource);
+    let of_unknown = operation
+        .arguments
+        .keys()
+        .filter(|_| operation.name == chancery_client::UNKNOWN_OPERATION && definition.is_none());
+    for name in declared.map(|it| &it.name).chain(of_unknown) {
         let is_unknown = operation.why_unknown(name).is_some()
             || operation.any.contains(name)
             || operation.lookups.iter().any(|it| it.argument == *name);

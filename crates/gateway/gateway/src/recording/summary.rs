@@ -22,6 +22,10 @@ pub(crate) struct Summary {
     pub(crate) operations: Vec<Operation>,
     /// What a model request makes the provider do.
     pub(crate) provider_operations: Vec<Operation>,
+    /// Whether the connection has operations, and those of the request could not be determined.
+    pub(crate) is_unclassified: bool,
+    /// What is known about such a request.
+    pub(crate) probable_operations: Vec<Operation>,
     pub(crate) is_anonymous: bool,
     /// The short-lived credential to mask.
     pub(crate) issued: Option<Arc<Issued>>,

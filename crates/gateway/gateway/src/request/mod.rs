@@ -5,7 +5,7 @@ mod connection_test;
 mod further_tokens;
 mod record;
 mod relay;
-mod stages;
+pub(crate) mod stages;
 
 use std::sync::Arc;
 

@@ -92,7 +92,8 @@ impl Decoder {
 }
 
 pub(crate) struct Decoded {
-    body: Received,
+    /// `None` once it has been closed.
+    body: Option<Received>,
     decoder: Option<Box<Decoder>>,
     /// What the decoder has yet to read. `None` until data arrives.
     input: Option<Bytes>,
@@ -101,10 +102,15 @@ pub(crate) struct Decoded {
 impl Decoded {
     pub(crate) fn new(body: Received, decoder: Option<Decoder>) -> Self {
         Self {
-            body,
+            body: Some(body),
             decoder: decoder.map(Box::new),
             input: None,
         }
+    }
+
+    /// Cancels the upstream request.
+    pub(super) fn close(&mut self) {
+        self.body = None;
     }
 
     /// Whether the data so far ends with a whole message. The server may now wait for a reply to it.
@@ -122,11 +128,10 @@ impl Body for Decoded {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Cut>>> {
         let this = self.get_mut();
-        let mut poll = || {
-            Pin::new(&mut this.body)
-                .poll_frame(cx)
-                .map_err(|_| Cut::Failed)
+        let Some(body) = &mut this.body else {
+            return Poll::Ready(Some(Err(Cut::Failed)));
         };
+        let mut poll = || Pin::new(&mut *body).poll_frame(cx).map_err(|_| Cut::Failed);
         let Some(decoder) = &mut this.decoder else {
             return poll();
         };
@@ -153,13 +158,13 @@ impl Body for Decoded {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.decoder.is_none() && self.body.is_end_stream()
+        self.decoder.is_none() && self.body.as_ref().is_some_and(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
         match self.decoder {
             Some(_) => SizeHint::default(),
-            None => self.body.size_hint(),
+            None => self.body.as_ref().map(Body::size_hint).unwrap_or_default(),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Reads on after an agent hangs up, until the response reports its usage.
+//! Follows a model call whatever its agent does: reads on after a hang-up until the response reports
+//! its usage, and keeps funding a stream that the agent does not read.
 //!
 //! hyper signals a hang-up by dropping the handler's future or the response's body. The wrappers
 //! here then move it to a task. It keeps its upstream socket, so a revocation still cuts it at once,
@@ -6,10 +7,7 @@
 
 use std::{
     pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock, Weak},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -18,19 +16,23 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
-use http_body_util::BodyExt;
-use tokio::{runtime::Handle, time::timeout};
+use parking_lot::Mutex;
+use tokio::{
+    runtime::Handle,
+    time::{Instant, sleep, timeout, timeout_at},
+};
 
 use super::{Relayed, ResponseBody};
-use crate::{body::Cut, metering::USAGE_TIMEOUT, shared::Shared};
+use crate::{body::Cut, metering::FUNDING_INTERVAL, shared::Shared};
 
-/// Set once a request has been sent whose response is needed even without the agent.
+/// Set once a request has been sent whose response is needed even without the agent, with how
+/// long to wait for it.
 #[derive(Clone, Default)]
-pub(crate) struct MustFinish(Arc<AtomicBool>);
+pub(crate) struct MustFinish(Arc<OnceLock<Duration>>);
 
 impl MustFinish {
-    pub(crate) fn set(&self) {
-        self.0.store(true, Ordering::Relaxed);
+    pub(crate) fn set(&self, limit: Duration) {
+        self.0.get_or_init(|| limit);
     }
 }
 
@@ -58,26 +60,51 @@ impl Drop for LingeringRequest {
     fn drop(&mut self) {
         if let Some(response) = self.response.take()
             && let Some((must_finish, shared)) = &self.lingering
-            && must_finish.0.load(Ordering::Relaxed)
+            && let Some(&limit) = must_finish.0.get()
         {
             // The body takes over when it is dropped in turn.
-            detach(shared, USAGE_TIMEOUT, async move { drop(response.await) });
+            detach(shared, async move { drop(timeout(limit, response).await) });
         }
     }
 }
 
 /// A relayed body.
-pub(crate) struct LingeringBody {
-    body: Option<Relayed>,
-    /// Set if a budget needs the usage.
-    shared: Option<Arc<Shared>>,
+#[expect(
+    clippy::large_enum_variant,
+    reason = "most bodies are plain, and need no allocation"
+)]
+pub(crate) enum LingeringBody {
+    Plain(Relayed),
+    /// A budget needs the usage.
+    Metered(Arc<Mutex<Relayed>>, Arc<Shared>),
 }
 
 impl LingeringBody {
-    pub(crate) fn new(body: Relayed, shared: &Arc<Shared>) -> Self {
-        Self {
-            shared: body.read_on_for().map(|_| shared.clone()),
-            body: Some(body),
+    pub(crate) fn new(mut body: Relayed, shared: &Arc<Shared>) -> Self {
+        if body.read_on_for().is_none() {
+            return Self::Plain(body);
+        }
+        let grows = body.growing_meter().is_some();
+        let body = Arc::new(Mutex::new(body));
+        if grows {
+            tokio::spawn(keep_funded(Arc::downgrade(&body)));
+        }
+        Self::Metered(body, shared.clone())
+    }
+
+    fn read<T>(&self, read: impl FnOnce(&Relayed) -> T) -> T {
+        match self {
+            Self::Plain(body) => read(body),
+            Self::Metered(body, _) => read(&body.lock()),
+        }
+    }
+}
+
+async fn keep_funded(body: Weak<Mutex<Relayed>>) {
+    loop {
+        sleep(FUNDING_INTERVAL).await;
+        if !body.upgrade().is_some_and(|body| body.lock().fund()) {
+            return;
         }
     }
 }
@@ -87,40 +114,52 @@ impl Body for LingeringBody {
     type Error = Cut;
 
     fn poll_frame(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Cut>>> {
-        self.body
-            .as_mut()
-            .map_or(Poll::Ready(None), |body| Pin::new(body).poll_frame(cx))
+        match self.get_mut() {
+            Self::Plain(body) => Pin::new(body).poll_frame(cx),
+            Self::Metered(body, _) => Pin::new(&mut *body.lock()).poll_frame(cx),
+        }
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.as_ref().is_none_or(Body::is_end_stream)
+        self.read(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.as_ref().map(Body::size_hint).unwrap_or_default()
+        self.read(Body::size_hint)
     }
 }
 
 impl Drop for LingeringBody {
     fn drop(&mut self) {
-        if let Some(shared) = &self.shared
-            && let Some(mut body) = self.body.take()
-            && let Some(limit) = body.read_on_for()
+        if let Self::Metered(body, shared) = self
+            && body.lock().read_on_for().is_some()
         {
-            detach(shared, limit, async move {
-                while let Some(Ok(_)) = body.frame().await {}
-            });
+            detach(shared, read_on(body.clone()));
         }
     }
 }
 
-fn detach(shared: &Shared, limit: Duration, work: impl Future<Output = ()> + Send + 'static) {
+/// The limit becomes shorter as the response tells more.
+async fn read_on(body: Arc<Mutex<Relayed>>) {
+    let hung_up_at = Instant::now();
+    let deadline =
+        || Some(hung_up_at + body.lock().read_on_for()?).filter(|at| *at > Instant::now());
+    while let Some(deadline) = deadline() {
+        let frame = std::future::poll_fn(|cx| Pin::new(&mut *body.lock()).poll_frame(cx));
+        if !matches!(timeout_at(deadline, frame).await, Ok(Some(Ok(_)))) {
+            return;
+        }
+    }
+}
+
+fn detach(shared: &Shared, work: impl Future<Output = ()> + Send + 'static) {
     if let Ok(runtime) = Handle::try_current() {
         let closing = shared.closing.child_token();
-        let task = async move { closing.run_until_cancelled(timeout(limit, work)).await };
-        shared.tasks.spawn_on(task, &runtime);
+        shared
+            .tasks
+            .spawn_on(closing.run_until_cancelled_owned(work), &runtime);
     }
 }

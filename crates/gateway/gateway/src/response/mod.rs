@@ -16,11 +16,12 @@ mod tests;
 use std::{
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, Waker},
     time::Duration,
 };
 
 use bytes::Bytes;
+use chancery_connection::Refusal;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{Either, Full};
@@ -33,9 +34,10 @@ pub(crate) use self::{
 };
 use crate::{
     body::{Cut, Stream},
+    budgets::Funds,
     hygiene,
-    metering::BodyMeter,
-    recording::OutcomeReader,
+    metering::{BodyMeter, Meter},
+    recording::{OpenRecord, OutcomeReader},
     scrub::Held,
     upstream::Lease,
 };
@@ -50,18 +52,22 @@ pub(crate) struct Relayed {
     stream: Arc<Stream>,
     held: Held,
     /// Set until the response of a model call has ended.
-    meter: Option<Box<BodyMeter>>,
+    meter: Option<Box<(BodyMeter, OpenRecord)>>,
     /// Set while the body may still say that a change failed.
     outcome: Option<Box<OutcomeReader>>,
     /// Fires at the maximum stream age. Created only when the body first has to wait for data.
     timer: Option<Pin<Box<Sleep>>>,
     /// The trailers or the error to return after the last data frame.
     ending: Option<Ending>,
+    /// Wakes the reader of a stream whose reservations grow.
+    reader: Option<Waker>,
 }
 
 enum Ending {
     Complete(Option<Box<HeaderMap>>),
     Cut(Cut),
+    /// The gateway has ended a model's stream, and this is the rest.
+    Stopped(Bytes),
 }
 
 impl Relayed {
@@ -70,7 +76,7 @@ impl Relayed {
         trim: Option<Trim>,
         lease: Lease,
         stream: Arc<Stream>,
-        meter: Option<Box<BodyMeter>>,
+        meter: Option<Box<(BodyMeter, OpenRecord)>>,
         outcome: Option<Box<OutcomeReader>>,
     ) -> Self {
         Self {
@@ -83,17 +89,75 @@ impl Relayed {
             outcome,
             timer: None,
             ending: None,
+            reader: None,
         }
     }
 
     /// How long to read on for the usage if the agent hangs up now.
     pub(crate) fn read_on_for(&self) -> Option<Duration> {
-        self.meter.as_ref()?.meter.read_on_for()
+        self.meter.as_ref()?.1.meter.as_ref()?.read_on_for()
+    }
+
+    /// The meter, if its reservations grow with the response.
+    fn growing_meter(&mut self) -> Option<&mut Meter> {
+        self.meter
+            .as_mut()?
+            .1
+            .meter
+            .as_deref_mut()
+            .filter(|it| it.grows())
+    }
+
+    /// Keeps the reservations ahead while nothing is read. Returns whether they still grow.
+    fn fund(&mut self) -> bool {
+        let Some(meter) = self.growing_meter() else {
+            return false;
+        };
+        let was_paused = meter.is_paused();
+        match meter.fund() {
+            Funds::Refused(refusal) => self.stop(&refusal),
+            _ if was_paused => {}
+            _ => return true,
+        }
+        self.reader.take().into_iter().for_each(Waker::wake);
+        true
+    }
+
+    /// Cancels the upstream request, and ends the stream with the API's own error.
+    fn stop(&mut self, refusal: &Refusal) {
+        self.body.close();
+        let event = self.meter.take().and_then(|mut metered| {
+            metered.1.fail(&refusal.reason);
+            metered.0.ending(refusal)
+        });
+        self.stream.connection.meters.count_refusal(refusal);
+        self.ending = Some(match event {
+            Some(event) => {
+                Ending::Stopped(self.stream.scrubber().chunk(&mut self.held, event, true))
+            }
+            None => Ending::Cut(Cut::Failed),
+        });
     }
 
     /// Polls the next scrubbed chunk, which may be empty. Sets `ending` after the last chunk.
     fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Cut>> {
-        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        let funds = self.growing_meter().map(Meter::fund_if_due);
+        if funds.is_some()
+            && self
+                .reader
+                .as_ref()
+                .is_none_or(|it| !it.will_wake(cx.waker()))
+        {
+            self.reader = Some(cx.waker().clone());
+        }
+        let polled = match funds {
+            Some(Funds::Refused(refusal)) => {
+                self.stop(&refusal);
+                return Poll::Ready(Ok(Bytes::new()));
+            }
+            Some(Funds::Paused) => Poll::Pending,
+            _ => Pin::new(&mut self.body).poll_frame(cx),
+        };
         if let Some(ended) = self.lease.socket().ended() {
             return Poll::Ready(Err(Cut::Ended(ended)));
         }
@@ -129,8 +193,10 @@ impl Relayed {
         {
             self.outcome = None;
         }
-        if let Some(meter) = &mut self.meter {
-            data = meter.pass(data, self.ending.is_some());
+        if let Some((body, record)) = self.meter.as_deref_mut()
+            && let Some(meter) = &mut record.meter
+        {
+            data = body.pass(meter, data, self.ending.is_some());
         }
         // Settle the charge before the agent sees the end of the response, so that the unused part
         // of the reservation is available to its next call.
@@ -163,6 +229,11 @@ impl Body for Relayed {
                 Some(Ending::Cut(cut)) => {
                     return Poll::Ready(Some(Err(std::mem::replace(cut, Cut::Failed))));
                 }
+                Some(Ending::Stopped(rest)) => {
+                    let rest = std::mem::take(rest);
+                    this.ending = Some(Ending::Complete(None));
+                    return Poll::Ready(Some(Ok(Frame::data(rest))));
+                }
                 None => {}
             }
             match std::task::ready!(this.poll_data(cx)) {
@@ -191,7 +262,9 @@ impl Body for Relayed {
         if let Some(trim) = &self.trim {
             return SizeHint::with_exact(trim.remaining());
         }
-        if self.meter.as_ref().is_some_and(|it| it.changes_length()) {
+        if self.meter.as_ref().is_some_and(|it| it.0.changes_length())
+            || matches!(self.ending, Some(Ending::Stopped(_)))
+        {
             return SizeHint::default();
         }
         let rest = self.body.size_hint().exact();

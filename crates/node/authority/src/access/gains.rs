@@ -16,7 +16,7 @@ use chancery_credential::{
 
 use crate::access::role::Role;
 use crate::agent::{AgentSpec, AgentTerms, Limits, is_covered, unlimited_last};
-use crate::budget::BudgetKey;
+use crate::budget::{BudgetKey, ReservationRule};
 use crate::command::Command;
 use crate::command::details::hash_of;
 use crate::command::stamped::Actor;
@@ -198,8 +198,8 @@ one(Grantee::Connection(connection.clone()), gains)
                 let gains = vec![setting("provider-operations", "recorded only")];
                 one(Grantee::Connection(connection.clone()), gains).filter(|_| is_lifted)
             }
-            Command::PutBudget { key, limit } => Some(self.of_budget(key, Some(*limit))),
-            Command::RemoveBudget(key) => Some(self.of_budget(key, None)),
+            Command::PutBudget { key, limit, reservation } => Some(self.of_budget(key, Some(*limit), *reservation)),
+            Command::RemoveBudget(key) => Some(self.of_budget(key, None, None)),
             Command::PutPrices(list) => {
                 let reductions = list.reductions(self.prices(&list.connection).map(|it| &**it));
                 Some(Effect {
@@ -424,7 +424,12 @@ one(Grantee::Connection(connection.clone()), gains)
 
     /// The effect of setting a budget's limit, or of removing the budget if `limit` is `None`. Only
     /// raising or removing an existing limit is a gain.
-    pub(crate) fn of_budget(&self, key: &BudgetKey, limit: Option<u64>) -> Effect {
+    pub(crate) fn of_budget(
+        &self,
+        key: &BudgetKey,
+        limit: Option<u64>,
+        reservation: Option<ReservationRule>,
+    ) -> Effect {
         let before = self.budget(key).map(|budget| budget.ledger.limit);
         let raised = before.filter(|before| limit.is_none_or(|limit| limit > *before));
         let gain = raised.map(|before| {
@@ -432,8 +437,20 @@ one(Grantee::Connection(connection.clone()), gains)
             let before = key.unit.amount(before);
             setting("budget", format_args!("{after} {key} (was {before})"))
         });
-        let (grantee, gains) = (Grantee::Budget(key.clone()), Vec::from_iter(gain));
-        Effect { grantee, gains }
+        // Under either of the other rules, some calls can overspend more than before.
+        let loosened = self.budget(key).and_then(|budget| {
+            let before = budget.ledger.reservation;
+            let after =
+                reservation.filter(|it| ![before, ReservationRule::WorstCase].contains(it))?;
+            Some(setting(
+                "budget",
+                format_args!("{after} reservations for {key} (was {before})"),
+            ))
+        });
+        Effect {
+            grantee: Grantee::Budget(key.clone()),
+            gains: gain.into_iter().chain(loosened).collect(),
+        }
     }
 
     /// The effect of replacing an agent's registration `before` with `after`.

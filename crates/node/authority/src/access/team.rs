@@ -10,7 +10,7 @@ use crate::access::role::{Role, Roles};
 use crate::access::{Operation, Who};
 use crate::agent::AgentSpec;
 use crate::bounds::EFFECTS_SINCE;
-use crate::budget::{BudgetKey, BudgetSubject};
+use crate::budget::{BudgetKey, BudgetSubject, ReservationRule};
 use crate::command::Command;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
@@ -143,7 +143,11 @@ impl Team<'_> {
                     None => Err(self.outside(format_args!("finding:{number}"))),
                 }
             }
-            Command::PutBudget { key, limit } => self.check_budget(key, *limit),
+            Command::PutBudget {
+                key,
+                limit,
+                reservation,
+            } => self.check_budget(key, *limit, *reservation),
             Command::SignOut => Ok(()),
             Command::Approve(number) | Command::Decline(number) => {
                 // A pending command is never an approval or a decline, so this recursion ends.
@@ -231,13 +235,23 @@ impl Team<'_> {
     }
 
     /// Checks that a budget is for one of the team's agents or owners, and is not being raised.
-    fn check_budget(&self, key: &BudgetKey, limit: u64) -> Result<(), Rejection> {
+    fn check_budget(
+        &self,
+        key: &BudgetKey,
+        limit: u64,
+        reservation: Option<ReservationRule>,
+    ) -> Result<(), Rejection> {
         match &key.subject {
             BudgetSubject::Agent(id) => self.check_has_all_owners(id)?,
             BudgetSubject::Owner(owner) if self.has(owner) => {}
             BudgetSubject::Owner(_) => return Err(self.outside(&key.subject)),
         }
-        match self.state.of_budget(key, Some(limit)).gains.is_empty() {
+        match self
+            .state
+            .of_budget(key, Some(limit), reservation)
+            .gains
+            .is_empty()
+        {
             true => Ok(()),
             false => Err(self.outside(format_args!("the budget for {key}"))),
         }

@@ -4,7 +4,7 @@
 
 use chancery_credential::Revision;
 
-use super::BudgetPeriod;
+use super::{BudgetPeriod, OverdraftClaim, OverdraftState, ReservationRule};
 
 /// Maximum number of slices of a budget at a time.
 pub const MAX_SLICES: usize = 256;
@@ -29,6 +29,10 @@ pub struct BudgetLedger {
     pub settled: u64,
     /// The slices leased to gateways, oldest first. At most [`MAX_SLICES`].
     pub slices: Vec<Slice>,
+    /// What model calls reserve.
+    pub reservation: ReservationRule,
+    /// The slice that has the overdraft. It may have been removed from `slices`.
+    pub overdraft: Option<u64>,
 }
 
 /// The part of a budget that one gateway process has leased.
@@ -65,6 +69,8 @@ pub struct SliceReport {
     pub needed: u64,
     /// Whether to create the slice if the ledger does not have it.
     pub is_new: bool,
+    /// What the slice wants of the overdraft.
+    pub overdraft: OverdraftClaim,
 }
 
 /// A budget's usage in the current period.
@@ -93,6 +99,8 @@ pub struct SliceLease {
     pub left: u64,
     /// When the period ends.
     pub resets_ms: u64,
+    /// Whether the slice has the overdraft, or can get it.
+    pub overdraft: OverdraftState,
 }
 
 impl Slice {
@@ -108,6 +116,10 @@ impl Slice {
 
     const fn age_ms(&self, now_ms: u64) -> u64 {
         now_ms.saturating_sub(self.updated_ms)
+    }
+
+    pub(super) const fn is_stale(&self, now_ms: u64) -> bool {
+        self.age_ms(now_ms) >= STALE_MS
     }
 
     const fn has_expired(&self, now_ms: u64) -> bool {
@@ -128,6 +140,8 @@ impl BudgetLedger {
             resets_ms: 0,
             settled: 0,
             slices: Vec::new(),
+            reservation: ReservationRule::Requested,
+            overdraft: None,
         }
     }
 
@@ -138,8 +152,7 @@ impl BudgetLedger {
         if now_ms < self.resets_ms {
             (spent, resets_ms) = (self.settled, self.resets_ms);
             for slice in &self.slices {
-                let is_stale = slice.age_ms(now_ms) >= STALE_MS;
-                let used = if is_stale {
+                let used = if slice.is_stale(now_ms) {
                     slice.charge()
                 } else {
                     slice.spent
@@ -159,7 +172,7 @@ impl BudgetLedger {
     /// The state of a slice at `now_ms`.
     #[must_use]
     pub fn lease(&self, slice: u64, now_ms: u64) -> SliceLease {
-        let usage = self.usage(now_ms);
+        let (usage, overdraft) = (self.usage(now_ms), self.overdraft_state(slice, now_ms));
         let slice = self.slices.iter().find(|it| it.id == slice);
         let slice = slice.filter(|slice| now_ms < self.resets_ms && !slice.has_expired(now_ms));
         SliceLease {
@@ -168,6 +181,7 @@ impl BudgetLedger {
             unleased: usage.left.saturating_sub(usage.leased),
             left: usage.left,
             resets_ms: usage.resets_ms,
+            overdraft,
         }
     }
 
@@ -176,7 +190,7 @@ impl BudgetLedger {
     pub fn report(&mut self, report: &SliceReport, gateways: usize, now_ms: u64) {
         let end_ms = self.period.end_ms(now_ms);
         if now_ms >= self.resets_ms {
-            (self.resets_ms, self.settled) = (end_ms, 0);
+            (self.resets_ms, self.settled, self.overdraft) = (end_ms, 0, None);
             self.slices.clear();
         } else if self.resets_ms > end_ms && self.resets_ms > self.period.end_ms(end_ms) {
             self.resets_ms = end_ms;
@@ -208,6 +222,7 @@ impl BudgetLedger {
             Some(former) => *former = slice,
             None => self.start(slice),
         }
+        self.claim_overdraft(report, now_ms);
     }
 
     /// Counts every slice as spent, and forgets it.

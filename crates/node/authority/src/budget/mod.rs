@@ -3,6 +3,7 @@
 //! accounting. All times are by the cluster wall clock, in milliseconds since the Unix epoch.
 
 mod ledger;
+mod overdraft;
 mod period;
 mod price;
 mod scope;
@@ -19,10 +20,13 @@ use crate::state::encoding::Canonical;
 use crate::state::validate::{Broken, ensure};
 
 pub use ledger::{BudgetLedger, BudgetUsage, MAX_SLICES, Slice, SliceLease, SliceReport};
+pub use overdraft::{OverdraftClaim, OverdraftState};
 pub use period::BudgetPeriod;
-pub use price::{ModelPrice, PriceList, PriceRate};
+pub use price::{ModelPrice, PriceList, PriceRate, RateDetails};
 pub use scope::{BudgetScope, Requirements};
 
+/// The cluster version from which budgets have a [`ReservationRule`], and prices have details.
+pub const RESERVATION_RULES_SINCE: u32 = 19;
 /// Maximum number of budgets in a cluster.
 pub const MAX_BUDGETS: usize = 50_000;
 /// The highest limit of a budget of calls or tokens.
@@ -68,6 +72,28 @@ pub enum BudgetUnit {
     Nanodollars = 3,
 }
 
+/// What a model call reserves. Gateways apply the rule.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ReservationRule {
+    /// The request's maximum output, or a small default. Budgets of calls always have this rule.
+    #[default]
+    Requested = 0,
+    /// A stream reserves ahead of its output, and the budget has an overdraft.
+    Incremental = 1,
+    /// The request's maximum output, or else the model's.
+    WorstCase = 2,
+}
+
+impl fmt::Display for ReservationRule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Requested => "requested",
+            Self::Incremental => "incremental",
+            Self::WorstCase => "worst-case",
+        })
+    }
+}
+
 /// Formats nanodollars as dollars, exactly.
 struct Dollars(u64);
 
@@ -85,6 +111,17 @@ impl BudgetUnit {
         match self {
             Self::Calls | Self::Tokens => amount.to_string(),
             Self::Nanodollars => Dollars(amount).to_string(),
+        }
+    }
+
+    /// An amount for a reader. Money is rounded to cents, unless it is less than one.
+    fn rounded(self, amount: u64) -> String {
+        const CENT: u64 = 10_000_000;
+        let cents = amount.saturating_add(CENT / 2) / CENT;
+        match (self, amount) {
+            (Self::Calls | Self::Tokens, _) => amount.to_string(),
+            (Self::Nanodollars, 1..CENT) => format!("${}", Dollars(amount)),
+            (Self::Nanodollars, _) => format!("${}.{:02}", cents / 100, cents % 100),
         }
     }
 
@@ -173,6 +210,8 @@ impl BudgetRecord {
                     resets_ms,
                     settled,
                     slices,
+                    reservation,
+                    overdraft,
                 },
         } = self;
         out.display(key);
@@ -195,6 +234,10 @@ impl BudgetRecord {
         // Rows of cluster versions before 15 keep their digest.
         if let Some(amount) = refused {
             out.u64(*amount);
+        }
+        if *reservation != ReservationRule::Requested || overdraft.is_some() {
+            out.display(reservation);
+            out.list(overdraft.as_slice(), |out, slice| out.u64(*slice));
         }
     }
 

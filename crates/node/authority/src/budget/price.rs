@@ -16,8 +16,8 @@ use crate::state::row::{Row, RowKey};
 use crate::state::validate::{Broken, ensure};
 use crate::transition::{Transition, refuse};
 
-/// What [`PriceRate::prices`] are for, in order.
-const ITEMS: [&str; 10] = [
+/// What [`PriceRate::prices`] and then [`RateDetails::prices`] are for, in order.
+const ITEMS: [&str; 17] = [
     "input",
     "cached",
     "cache-write",
@@ -28,6 +28,13 @@ const ITEMS: [&str; 10] = [
     "output-image",
     "web-search",
     "request",
+    "input-image",
+    "input-video",
+    "cached-audio",
+    "cached-image",
+    "output-video",
+    "file-search",
+    "code-execution",
 ];
 const MAX_RATES: usize = 256;
 const MAX_TEXT_BYTES: usize = 256;
@@ -45,6 +52,8 @@ pub struct PriceList {
     pub models: Vec<ModelPrice>,
     /// In a row, its last change. In a command, that of the row to replace, or 0 if there is none.
     pub revision: Revision,
+    /// When the imported prices were current, in seconds since the Unix epoch.
+    pub as_of: Option<u64>,
 }
 
 /// The prices of one model.
@@ -56,8 +65,12 @@ pub struct ModelPrice {
     pub patterns: Vec<String>,
     /// A call has the last rate whose conditions it meets. The first has none.
     pub rates: Vec<PriceRate>,
-    /// Whether it was set by hand.
+    /// Whether any of it was set by hand.
     pub is_manual: bool,
+    /// The most output tokens of one response.
+    pub max_output: Option<u64>,
+    /// The most tokens that the model generates in a second while it sends none.
+    pub tokens_per_second: Option<u64>,
 }
 
 /// Conditions, and the prices that apply under them.
@@ -72,10 +85,31 @@ pub struct PriceRate {
     /// The least number of input tokens.
     pub min_context: u64,
     /// Nanodollars per million units, in the order of the fields of the API's `PriceRate`.
-    pub prices: [u64; ITEMS.len()],
+    pub prices: [u64; 10],
+    /// Further prices, and where each price comes from.
+    pub details: Option<RateDetails>,
+}
+
+/// The rest of a [`PriceRate`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RateDetails {
+    /// In the order of the fields of the API's `PriceDetails`.
+    pub prices: [u64; 7],
+    /// The items whose price is a default, with one bit for each of all the prices.
+    pub assumed: u32,
+    /// The items that were set by hand.
+    pub manual: u32,
 }
 
 impl PriceRate {
+    /// What gateways charge for each of [`ITEMS`].
+    fn all_prices(&self) -> impl Iterator<Item = u64> + use<> {
+        let [input, cached, _, _, _, output, ..] = self.prices;
+        let defaults = [input, input, cached, cached, output, 0, 0];
+        let further = self.details.map_or(defaults, |details| details.prices);
+        self.prices.into_iter().chain(further)
+    }
+
     fn conditions(&self) -> (&str, u64, u32, u64) {
         let Self {
             service_tier,
@@ -83,12 +117,20 @@ impl PriceRate {
             from_second_of_day,
             min_context,
             prices: _,
+            details: _,
         } = self;
         (service_tier, *starts_at, *from_second_of_day, *min_context)
     }
 }
 
 impl ModelPrice {
+    fn without_details(&self) -> Self {
+        let mut model = self.clone();
+        (model.max_output, model.tokens_per_second) = (None, None);
+        model.rates.iter_mut().for_each(|rate| rate.details = None);
+        model
+    }
+
     fn is_valid(&self) -> bool {
         let is_text = |text: &String| {
             (1..=MAX_TEXT_BYTES).contains(&text.len())
@@ -108,9 +150,16 @@ impl ModelPrice {
 
     /// The lowest price of each item under any conditions, for an approver.
     fn lowest(&self) -> String {
-        let items = ITEMS.iter().enumerate().map(|(index, item)| {
-            let prices = self.rates.iter().filter_map(|rate| rate.prices.get(index));
-            format!("{item} {}", Dollars(prices.min().copied().unwrap_or(0)))
+        let has_details = self.rates.iter().any(|rate| rate.details.is_some());
+        let shown = ITEMS
+            .iter()
+            .take(if has_details { ITEMS.len() } else { 10 });
+        let items = shown.enumerate().map(|(index, item)| {
+            let prices = self
+                .rates
+                .iter()
+                .filter_map(|rate| rate.all_prices().nth(index));
+            format!("{item} {}", Dollars(prices.min().unwrap_or(0)))
         });
         items.collect::<Vec<_>>().join(", ")
     }
@@ -129,22 +178,82 @@ impl ModelPrice {
             return Some(format!("has other tiers, from {}", self.lowest()));
         }
         let pairs = old.rates.iter().zip(&self.rates);
-        let prices = pairs.flat_map(|(old, new)| ITEMS.iter().zip(old.prices).zip(new.prices));
-        let lower: Vec<_> = prices
+        let prices = pairs.flat_map(|(old, new)| {
+            let has_details = old.details.is_some() || new.details.is_some();
+            let items = ITEMS
+                .iter()
+                .take(if has_details { ITEMS.len() } else { 10 });
+            items.zip(old.all_prices()).zip(new.all_prices())
+        });
+        let mut lower: Vec<_> = prices
             .filter(|((_, old), new)| new < old)
             .map(|((item, old), new)| format!("{item} {} (was {})", Dollars(new), Dollars(old)))
             .collect();
+        // A lower number makes calls reserve less. Only gateways know the defaults.
+        for (name, old, new) in [
+            ("max-output", old.max_output, self.max_output),
+            (
+                "tokens-per-second",
+                old.tokens_per_second,
+                self.tokens_per_second,
+            ),
+        ] {
+            if old != new && old.zip(new).is_none_or(|(old, new)| new < old) {
+                let text =
+                    |it: Option<u64>| it.map_or_else(|| "default".to_owned(), |it| it.to_string());
+                lower.push(format!("{name} {} (was {})", text(new), text(old)));
+            }
+        }
         (!lower.is_empty()).then(|| lower.join(", "))
     }
 }
 
 impl PriceList {
+    /// Whether it has anything that needs [`RESERVATION_RULES_SINCE`](super::RESERVATION_RULES_SINCE).
+    pub(crate) fn has_details(&self) -> bool {
+        self.as_of.is_some()
+            || self.models.iter().any(|model| {
+                model.max_output.or(model.tokens_per_second).is_some()
+                    || model.rates.iter().any(|rate| rate.details.is_some())
+            })
+    }
+
+    /// An older client drops the details of every model that it reads and writes back. This restores
+    /// those of the models that it has not changed.
+    pub fn keep_details_of(&mut self, stored: &Self) {
+        if self.has_details() {
+            return;
+        }
+        let known = BTreeMap::from_iter(stored.models.iter().map(|model| (&model.name, model)));
+        let mut keeps_import = None;
+        for model in &mut self.models {
+            let same = known
+                .get(&model.name)
+                .filter(|known| known.without_details() == *model);
+            if !model.is_manual {
+                keeps_import = Some(keeps_import.unwrap_or(true) && same.is_some());
+            }
+            if let Some(same) = same {
+                model.clone_from(same);
+            }
+        }
+        self.as_of = stored.as_of.filter(|_| keeps_import == Some(true));
+    }
+
     /// An upper bound of the list's encoded size.
     fn bytes(&self) -> usize {
         let model = |model: &ModelPrice| {
             let patterns = model.patterns.iter().map(|it| it.len() + 3);
-            let rates = model.rates.iter().map(|it| it.service_tier.len() + 144);
-            model.name.len() + 10 + patterns.chain(rates).sum::<usize>()
+            let rates = model
+                .rates
+                .iter()
+                .map(|it| it.service_tier.len() + 144 + it.details.map_or(0, |_| 120));
+            let limits = model
+                .max_output
+                .iter()
+                .chain(&model.tokens_per_second)
+                .count();
+            model.name.len() + 10 + 11 * limits + patterns.chain(rates).sum::<usize>()
         };
         self.models.iter().map(model).sum()
     }
@@ -212,6 +321,7 @@ impl PriceList {
             connection,
             models,
             revision,
+            as_of,
         } = self;
         out.text(connection.as_str());
         out.u64(revision.0);
@@ -221,6 +331,8 @@ impl PriceList {
                 patterns,
                 rates,
                 is_manual,
+                max_output: _,
+                tokens_per_second: _,
             } = model;
             out.text(name);
             out.flag(*is_manual);
@@ -232,6 +344,30 @@ impl PriceList {
                 out.u32(from_second_of_day);
                 out.u64(min_context);
                 out.list(&rate.prices, |out, price| out.u64(*price));
+            });
+        });
+        // Rows of cluster versions before 19 keep their digest.
+        if !self.has_details() {
+            return;
+        }
+        let optional = |out: &mut Canonical, number: &Option<u64>| {
+            out.list(number.as_slice(), |out, number| out.u64(*number));
+        };
+        optional(out, as_of);
+        out.list(models, |out, model| {
+            optional(out, &model.max_output);
+            optional(out, &model.tokens_per_second);
+            out.list(&model.rates, |out, rate| {
+                out.list(rate.details.as_slice(), |out, details| {
+                    let RateDetails {
+                        prices,
+                        assumed,
+                        manual,
+                    } = details;
+                    out.list(prices, |out, price| out.u64(*price));
+                    out.u32(*assumed);
+                    out.u32(*manual);
+                });
             });
         });
     }

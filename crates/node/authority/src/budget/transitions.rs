@@ -8,7 +8,8 @@ use chancery_credential::{ApiKind, ConnectionName, Subject};
 use crate::bounds::CAPABILITIES_SINCE;
 use crate::budget::{
     BUDGET_SIGNAL, BudgetKey, BudgetLedger, BudgetRecord, BudgetSubject, BudgetUnit,
-    MAX_BUDGET_FINDINGS, MAX_BUDGETS, MAX_SLICE_REPORTS, SliceReport,
+    MAX_BUDGET_FINDINGS, MAX_BUDGETS, MAX_SLICE_REPORTS, RESERVATION_RULES_SINCE, ReservationRule,
+    SliceReport,
 };
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
@@ -23,7 +24,18 @@ use crate::transition::{Transition, refuse};
 const MAX_LEASED_BYTES: usize = 3 << 20;
 
 impl Transition<'_> {
-    pub(crate) fn put_budget(&mut self, key: &BudgetKey, limit: u64) -> Result<Answer, Rejection> {
+    pub(crate) fn put_budget(
+        &mut self,
+        key: &BudgetKey,
+        limit: u64,
+        reservation: Option<ReservationRule>,
+    ) -> Result<Answer, Rejection> {
+        if reservation.is_some() && key.unit == BudgetUnit::Calls {
+            let why = "only a budget of tokens or money has a rule for reservations";
+            return refuse(Reason::BudgetInvalid, why);
+        }
+        let is_incremental =
+            key.unit != BudgetUnit::Calls && self.state.version() >= RESERVATION_RULES_SINCE;
         let (max_limit, in_words) = key.unit.max_limit();
         if limit > max_limit {
             return refuse(
@@ -56,15 +68,25 @@ impl Transition<'_> {
                 asked_ms: 0,
                 warned: false,
                 refused: None,
-                ledger: BudgetLedger::new(key.period, limit),
+                ledger: BudgetLedger {
+                    reservation: match is_incremental {
+                        true => ReservationRule::Incremental,
+                        false => ReservationRule::Requested,
+                    },
+                    ..BudgetLedger::new(key.period, limit)
+                },
             },
         };
         self.check_not_outdated(record.asked_ms, format_args!("the budget for {key}"))?;
         record.asked_ms = record.asked_ms.max(self.asked_ms_to_record());
         if limit > record.ledger.limit {
             record.refused = None;
+            if record.ledger.is_overdraft_lost(self.now.calendar_ms()) {
+                record.ledger.overdraft = None;
+            }
         }
         record.ledger.limit = limit;
+        record.ledger.reservation = reservation.unwrap_or(record.ledger.reservation);
         // Clear the warning if usage is below 80 % of the new limit, so that it can be raised
         // again.
         record.warned &= is_nearly_spent(&record.ledger, self.now.calendar_ms());
@@ -160,7 +182,7 @@ impl Transition<'_> {
             };
         self.put(Row::Finding(Arc::new(FindingRecord {
             number: self.revision,
-            what: describe(budgets, agent.is_none(), now_ms).into(),
+            what: describe(budgets, agent.is_none(), now_ms, self.state.version()).into(),
             agent,
             signal: BUDGET_SIGNAL.into(),
             is_alert: false,
@@ -208,11 +230,16 @@ fn stored_bytes(record: &BudgetRecord) -> usize {
         BudgetSubject::Agent(id) => id.as_str(),
         BudgetSubject::Owner(name) => name.as_str(),
     };
-    160 + subject.len() + 56 * record.ledger.slices.len()
+    176 + subject.len() + 56 * record.ledger.slices.len()
 }
 
 /// The text of a finding about budgets that are 80 % spent: their count, and as many as fit.
-fn describe(budgets: &[Arc<BudgetRecord>], with_subjects: bool, now_ms: u64) -> String {
+fn describe(
+    budgets: &[Arc<BudgetRecord>],
+    with_subjects: bool,
+    now_ms: u64,
+    version: u32,
+) -> String {
     let is_blocking = budgets.iter().any(|budget| !budget.warned);
     let mut text = match budgets.len() {
         1 if is_blocking => "is blocked by a budget".to_owned(),
@@ -228,19 +255,27 @@ fn describe(budgets: &[Arc<BudgetRecord>], with_subjects: bool, now_ms: u64) -> 
             unit,
             period,
         } = &budget.key;
-        let [spent, limit] =
-            [budget.ledger.usage(now_ms).spent, budget.ledger.limit].map(|it| unit.amount(it));
+        // The text is replicated state, so it changes only with the cluster version.
+        let amount = |amount| match version >= RESERVATION_RULES_SINCE {
+            true => unit.rounded(amount),
+            false => unit.amount(amount),
+        };
+        let [spent, limit] = [budget.ledger.usage(now_ms).spent, budget.ledger.limit].map(amount);
+        let measure = match spent.starts_with('$') {
+            true => format!("/{period}"),
+            false => format!(" {unit}/{period}"),
+        };
         let scope = connection.name().map_or_else(
             || "all connections".to_owned(),
             |name| format!("connection {name}"),
         );
-        let mut part = format!("{separator} {spent} of {limit} {unit}/{period} at {scope}");
+        let mut part = format!("{separator} {spent} of {limit}{measure} at {scope}");
         if with_subjects {
             // Writing to a string does not fail.
             let _ = write!(part, " for {subject}");
         }
-        if let Some(amount) = budget.blocked_amount(now_ms) {
-            let _ = write!(part, ", and a call needs {}", unit.amount(amount));
+        if let Some(needed) = budget.blocked_amount(now_ms) {
+            let _ = write!(part, ", and a call needs {}", amount(needed));
         }
         if text.len() + part.len() > MAX_FINDING_BYTES - " ...".len() {
             return text + " ...";

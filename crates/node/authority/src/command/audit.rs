@@ -384,9 +384,16 @@ impl Command {
                     details.field("replaces", revision);
                 }
             }
-            Self::PutBudget { key, limit } => {
+            Self::PutBudget {
+                key,
+                limit,
+                reservation,
+            } => {
                 details.field("budget", format_args!("{}/{}", key.unit, key.period));
                 details.field("limit", key.unit.amount(*limit));
+                if let Some(rule) = reservation {
+                    details.field("reserve", rule);
+                }
             }
             Self::UpdateAccount(update) => update.describe(&mut details),
             Self::PutPrices(list) => list.describe(&mut details),

@@ -334,6 +334,8 @@ pub enum Command {
         key: BudgetKey,
         /// How much may be spent in one period.
         limit: u64,
+        /// What model calls reserve. `None` keeps the budget's rule, or gives a new one the default.
+        reservation: Option<crate::ReservationRule>,
     },
     /// Removes a budget.
     RemoveBudget(BudgetKey),
@@ -420,6 +422,18 @@ impl Command {
         match self {
             Self::PutConnection { connection, .. } if connection.spec.api_kind.is_some() => {
                 crate::API_KINDS_SINCE
+            }
+            Self::PutBudget {
+                reservation: Some(_),
+                ..
+            } => crate::RESERVATION_RULES_SINCE,
+            Self::PutPrices(list) if list.has_details() => crate::RESERVATION_RULES_SINCE,
+            Self::LeaseBudgets(reports)
+                if reports
+                    .iter()
+                    .any(|it| it.overdraft != crate::OverdraftClaim::None) =>
+            {
+                crate::RESERVATION_RULES_SINCE
             }
             Self::UpdateAccount(_) => ACCOUNTS_SINCE,
             Self::PutConnection { connection, .. } if connection.has_account() => ACCOUNTS_SINCE,

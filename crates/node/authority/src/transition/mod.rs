@@ -255,7 +255,11 @@ impl<'a> Transition<'a> {
                 replaces,
             } => self.put_connection(connection, *replaces),
             Command::RemoveConnection(name) => self.remove_connection(name),
-            Command::PutBudget { key, limit } => self.put_budget(key, *limit),
+            Command::PutBudget {
+                key,
+                limit,
+                reservation,
+            } => self.put_budget(key, *limit, *reservation),
             Command::RemoveBudget(key) => self.remove_budget(key),
             Command::LeaseBudgets(reports) => self.lease_budgets(reports),
             Command::PutPrices(list) => self.put_prices(list),

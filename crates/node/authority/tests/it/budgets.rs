@@ -37,6 +37,7 @@ fn report(world: &World, subject: &str, spent: u64) -> SliceReport {
         wanted: spent + 10,
         needed: 0,
         is_new: true,
+        overdraft: Default::default(),
     }
 }
 
@@ -111,7 +112,14 @@ fn a_budget_needs_its_connection_and_a_valid_limit_and_unit() {
         ..calls("a", "mcp")
     };
     assert_eq!(
-        world.refused("rita", Command::PutBudget { key, limit: 1 }),
+        world.refused(
+            "rita",
+            Command::PutBudget {
+                key,
+                limit: 1,
+                reservation: None
+            }
+        ),
         Reason::BudgetInvalid
     );
     world.must("rita", put("a", "chat", 1));

@@ -39,7 +39,11 @@ fn money(subject: &str, connection: &str, limit: u64) -> Command {
         unit: BudgetUnit::Nanodollars,
         ..calls(subject, connection)
     };
-    Command::PutBudget { key, limit }
+    Command::PutBudget {
+        key,
+        limit,
+        reservation: None,
+    }
 }
 
 fn set_prices(world: &mut World, connection: &str, models: &[(&str, u64)]) -> Answer {
@@ -164,6 +168,7 @@ fn a_budget_is_blocking_from_a_refusal_until_it_is_used_again() {
                 wanted: spent,
                 needed: spent + refused,
                 is_new: true,
+                overdraft: Default::default(),
             };
             world.must("service:g", Command::LeaseBudgets(vec![report]));
             let budget = world.state.budget(&key).unwrap();

@@ -1,8 +1,8 @@
 //! Budgets, in commands and in rows.
 
 use chancery_authority::{
-    BudgetKey, BudgetLedger, BudgetPeriod, BudgetRecord, BudgetSubject, BudgetUnit, Slice,
-    SliceReport,
+    BudgetKey, BudgetLedger, BudgetPeriod, BudgetRecord, BudgetSubject, BudgetUnit, OverdraftClaim,
+    ReservationRule, Slice, SliceReport,
 };
 use chancery_credential::Revision;
 use chancery_wire::log::{self as pb, budget_key::Subject};
@@ -55,6 +55,15 @@ pub(super) fn read_key(key: Option<&pb::BudgetKey>) -> Result<BudgetKey, Undecod
     })
 }
 
+pub(super) fn read_rule(rule: u32) -> Result<ReservationRule, Undecodable> {
+    match rule {
+        0 => Ok(ReservationRule::Requested),
+        1 => Ok(ReservationRule::Incremental),
+        2 => Ok(ReservationRule::WorstCase),
+        _ => Err(Undecodable::Unknown("a budget's rule for reservations")),
+    }
+}
+
 pub(super) fn reports(reports: &[SliceReport]) -> pb::LeaseBudgets {
     let report = |it: &SliceReport| pb::SliceReport {
         budget: it.budget.0,
@@ -64,21 +73,30 @@ pub(super) fn reports(reports: &[SliceReport]) -> pb::LeaseBudgets {
         wanted: it.wanted,
         needed: it.needed,
         is_new: it.is_new,
+        overdraft: it.overdraft as u32,
     };
     pb::LeaseBudgets {
         reports: reports.iter().map(report).collect(),
     }
 }
 
-pub(super) fn read_reports(command: &pb::LeaseBudgets) -> Vec<SliceReport> {
-    let report = |it: &pb::SliceReport| SliceReport {
-        budget: Revision(it.budget),
-        slice: it.slice,
-        sequence: it.sequence,
-        spent: it.spent,
-        wanted: it.wanted,
-        needed: it.needed,
-        is_new: it.is_new,
+pub(super) fn read_reports(command: &pb::LeaseBudgets) -> Result<Vec<SliceReport>, Undecodable> {
+    let report = |it: &pb::SliceReport| {
+        Ok(SliceReport {
+            budget: Revision(it.budget),
+            slice: it.slice,
+            sequence: it.sequence,
+            spent: it.spent,
+            wanted: it.wanted,
+            needed: it.needed,
+            is_new: it.is_new,
+            overdraft: match it.overdraft {
+                0 => OverdraftClaim::None,
+                1 => OverdraftClaim::Wanted,
+                2 => OverdraftClaim::InUse,
+                _ => return Err(Undecodable::Unknown("a claim to an overdraft")),
+            },
+        })
     };
     command.reports.iter().map(report).collect()
 }
@@ -100,6 +118,8 @@ pub(super) fn row(record: &BudgetRecord) -> pb::Budget {
         limit: record.ledger.limit,
         resets_ms: record.ledger.resets_ms,
         settled: record.ledger.settled,
+        reservation: record.ledger.reservation as u32,
+        overdraft: record.ledger.overdraft,
         slices: record.ledger.slices.iter().map(slice).collect(),
     }
 }
@@ -123,6 +143,8 @@ pub(super) fn read_row(row: &pb::Budget) -> Result<BudgetRecord, Undecodable> {
             limit: row.limit,
             resets_ms: row.resets_ms,
             settled: row.settled,
+            reservation: read_rule(row.reservation)?,
+            overdraft: row.overdraft,
             slices: row.slices.iter().map(slice).collect(),
         },
         key,
@@ -164,9 +186,20 @@ pub(super) mod samples {
         })
     }
 
+    pub(in crate::codec) fn rule() -> impl Strategy<Value = ReservationRule> {
+        use ReservationRule::{Incremental, Requested, WorstCase};
+        select(vec![Requested, Incremental, WorstCase])
+    }
+
     pub(in crate::codec) fn slice_report() -> impl Strategy<Value = SliceReport> {
-        (revision(), any::<[u64; 5]>(), any::<bool>()).prop_map(
-            |(budget, [slice, sequence, spent, wanted, needed], is_new)| SliceReport {
+        let claim = select(vec![
+            OverdraftClaim::None,
+            OverdraftClaim::Wanted,
+            OverdraftClaim::InUse,
+        ]);
+        (revision(), any::<[u64; 5]>(), any::<bool>(), claim).prop_map(
+            |(budget, [slice, sequence, spent, wanted, needed], is_new, overdraft)| SliceReport {
+                overdraft,
                 budget,
                 slice,
                 sequence,
@@ -186,9 +219,15 @@ pub(super) mod samples {
             spent,
             updated_ms,
         });
-        let numbers = any::<([u64; 4], bool, Option<u64>)>();
-        (revision(), budget_key(), numbers, vec(slice, 0..3)).prop_map(
-            |(id, key, ([asked_ms, limit, resets_ms, settled], warned, refused), slices)| {
+        let numbers = any::<([u64; 4], bool, Option<u64>, Option<u64>)>();
+        (revision(), budget_key(), numbers, vec(slice, 0..3), rule()).prop_map(
+            |(
+                id,
+                key,
+                ([asked_ms, limit, resets_ms, settled], warned, refused, overdraft),
+                slices,
+                reservation,
+            )| {
                 BudgetRecord {
                     id,
                     asked_ms,
@@ -200,6 +239,8 @@ pub(super) mod samples {
                         resets_ms,
                         settled,
                         slices,
+                        reservation,
+                        overdraft,
                     },
                     key,
                 }

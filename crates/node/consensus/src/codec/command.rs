@@ -215,9 +215,14 @@ pub(super) fn command(command: &Command) -> pb::Command {
             replaces,
         } => Kind::PutConnection(gateway::put_connection(connection, *replaces)),
         Command::RemoveConnection(name) => Kind::RemoveConnection(text(name)),
-        Command::PutBudget { key, limit } => Kind::PutBudget(pb::PutBudget {
+        Command::PutBudget {
+            key,
+            limit,
+            reservation,
+        } => Kind::PutBudget(pb::PutBudget {
             key: Some(budget::key(key)),
             limit: *limit,
+            reservation: reservation.map(|rule| rule as u32),
         }),
         Command::RemoveBudget(key) => Kind::RemoveBudget(budget::key(key)),
         Command::LeaseBudgets(reports) => Kind::LeaseBudgets(budget::reports(reports)),
@@ -402,9 +407,10 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             Kind::PutBudget(it) => Command::PutBudget {
                 key: budget::read_key(it.key.as_ref())?,
                 limit: it.limit,
+                reservation: it.reservation.map(budget::read_rule).transpose()?,
             },
             Kind::RemoveBudget(key) => Command::RemoveBudget(budget::read_key(Some(key))?),
-            Kind::LeaseBudgets(it) => Command::LeaseBudgets(budget::read_reports(it)),
+            Kind::LeaseBudgets(it) => Command::LeaseBudgets(budget::read_reports(it)?),
             Kind::UpdateAccount(it) => Command::UpdateAccount(Box::new(account::read_update(it)?)),
             Kind::PutPrices(it) => Command::PutPrices(price::read_list(it)?),
             Kind::PutProviderPolicy(it) => Command::PutProviderPolicy {

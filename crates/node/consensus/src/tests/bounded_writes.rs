@@ -412,6 +412,7 @@ fn check_budgets_are_bounded(world: &mut World, connection: &ConnectionName) {
         wanted: u64::MAX,
         needed: 0,
         is_new: false,
+        overdraft: Default::default(),
     };
     let reports = (0..MAX_SLICE_REPORTS as u64).map(report).collect();
     let written = world.write(gateway, Command::LeaseBudgets(reports));

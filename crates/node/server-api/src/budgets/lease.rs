@@ -3,7 +3,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use chancery_authority::{BudgetRecord, Command, MAX_SLICE_REPORTS, SliceReport, State};
+use chancery_authority::{
+    BudgetRecord, Command, MAX_SLICE_REPORTS, OverdraftClaim, OverdraftState, SliceReport, State,
+};
 use chancery_credential::{ConsistencyToken, Revision};
 use chancery_server_listener::caller::Caller;
 use chancery_server_replica::parse;
@@ -13,8 +15,8 @@ use tonic::Status;
 use super::Budgets;
 use crate::gateways::gateway_key;
 
-/// The maximum size of a `LeaseBudgets` request in bytes. Each slice report takes at most 70.
-pub(crate) const LEASE_REQUEST_BYTES: usize = MAX_SLICE_REPORTS * 72;
+/// The maximum size of a `LeaseBudgets` request in bytes. Each slice report takes at most 72.
+pub(crate) const LEASE_REQUEST_BYTES: usize = MAX_SLICE_REPORTS * 74;
 
 impl Budgets {
     pub(super) async fn lease(
@@ -71,6 +73,11 @@ fn read_reports(reports: &[api::SliceReport]) -> Result<Vec<SliceReport>, Status
         wanted: report.wanted,
         needed: report.needed,
         is_new: report.is_new,
+        overdraft: match report.overdraft() {
+            api::OverdraftClaim::Unspecified => OverdraftClaim::None,
+            api::OverdraftClaim::Wanted => OverdraftClaim::Wanted,
+            api::OverdraftClaim::InUse => OverdraftClaim::InUse,
+        },
     });
     Ok(reports.collect())
 }
@@ -89,6 +96,11 @@ fn lease_message(budget: &BudgetRecord, slice: u64, now_ms: u64) -> api::SliceLe
         left: lease.left,
         resets_ms: lease.resets_ms,
         resets_in: resets_in.try_into().ok(),
+        overdraft: match lease.overdraft {
+            OverdraftState::Unavailable => None,
+            OverdraftState::Available => Some(api::OverdraftState::Available.into()),
+            OverdraftState::Granted => Some(api::OverdraftState::Granted.into()),
+        },
     }
 }
 
@@ -108,6 +120,7 @@ mod tests {
             wanted: u64::MAX,
             needed: u64::MAX,
             is_new: true,
+            overdraft: Some(2),
         };
         let mut request = api::LeaseBudgetsRequest {
             reports: (0..MAX_SLICE_REPORTS as u64).map(report).collect(),

@@ -1,12 +1,30 @@
 //! Converts budgets to and from the API.
 
 use chancery_authority::{
-    BudgetKey, BudgetPeriod, BudgetRecord, BudgetSubject, BudgetUnit, BudgetUsage,
+    BudgetKey, BudgetPeriod, BudgetRecord, BudgetSubject, BudgetUnit, BudgetUsage, Command,
+    ReservationRule,
 };
 use chancery_budget::Unit;
 use chancery_server_replica::parse;
 use chancery_wire::api::{self, budget_key::Subject};
 use tonic::Status;
+
+pub(crate) fn read_put(request: api::PutBudgetRequest) -> Result<Command, Status> {
+    Ok(Command::PutBudget {
+        key: read_key(parse::required("key", request.key)?)?,
+        limit: request.limit,
+        reservation: match request.reservation.unwrap_or(0).try_into() {
+            Ok(api::ReservationRule::Unspecified) => None,
+            Ok(api::ReservationRule::Requested) => Some(ReservationRule::Requested),
+            Ok(api::ReservationRule::Incremental) => Some(ReservationRule::Incremental),
+            Ok(api::ReservationRule::WorstCase) => Some(ReservationRule::WorstCase),
+            Err(_) => {
+                let why = "expected requested, incremental or the worst case";
+                return Err(parse::invalid("reservation", why));
+            }
+        },
+    })
+}
 
 pub(crate) fn read_key(key: api::BudgetKey) -> Result<BudgetKey, Status> {
     let unit = match Unit::of(&key) {
@@ -62,7 +80,13 @@ pub(super) fn key_message(key: &BudgetKey) -> api::BudgetKey {
 }
 
 pub(crate) fn budget_message(record: &BudgetRecord, usage: Option<BudgetUsage>) -> api::Budget {
+    let rule = match record.ledger.reservation {
+        ReservationRule::Requested => api::ReservationRule::Requested,
+        ReservationRule::Incremental => api::ReservationRule::Incremental,
+        ReservationRule::WorstCase => api::ReservationRule::WorstCase,
+    };
     api::Budget {
+        reservation: (record.key.unit != BudgetUnit::Calls).then_some(rule.into()),
         key: Some(key_message(&record.key)),
         limit: record.ledger.limit,
         id: record.id.0,

@@ -11,7 +11,7 @@ use chancery_server_replica::{Replica, parse};
 use chancery_wire::api::{self, budget_service_server::BudgetService};
 use tonic::{Request, Response, Status};
 
-use self::messages::read_key;
+use self::messages::{read_key, read_put};
 pub(crate) use self::{
     lease::LEASE_REQUEST_BYTES,
     messages::budget_message,
@@ -32,12 +32,12 @@ impl BudgetService for Budgets {
         &self,
         request: Request<api::PutBudgetRequest>,
     ) -> Result<Response<api::PutBudgetResponse>, Status> {
-        let (caller, message) = split(request)?;
-        let command = Command::PutBudget {
-            key: read_key(parse::required("key", message.key)?)?,
-            limit: message.limit,
-        };
-        let done = self.replica.command(&caller, message.meta, command).await?;
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let done = self
+            .replica
+            .command(&caller, meta, read_put(message)?)
+            .await?;
         let committed = Some(self.replica.committed(&done));
         Ok(Response::new(api::PutBudgetResponse { committed }))
     }

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use chancery_authority::{Command, ModelPrice, PriceList, PriceRate, State};
-use chancery_budget::prices::{Prices, amounts, set_amounts};
+use chancery_authority::{
+    Command, ModelPrice, PriceList, PriceRate, RESERVATION_RULES_SINCE, RateDetails, State,
+};
+use chancery_budget::prices::{Prices, Rate};
 use chancery_credential::{ConnectionName, Revision};
 use chancery_server_listener::caller::QuotaKey;
 use chancery_server_replica::parse;
@@ -23,7 +25,11 @@ impl PriceService for Budgets {
         request: Request<api::PutPricesRequest>,
     ) -> Result<Response<api::PutPricesResponse>, Status> {
         let (caller, message) = split(request)?;
-        let list = read_list(parse::required("prices", message.prices)?)?;
+        let mut list = read_list(parse::required("prices", message.prices)?)?;
+        let stored = |state: &State| state.prices(&list.connection).cloned();
+        if let Some(stored) = self.replica.consensus.read_state(stored) {
+            list.keep_details_of(&stored);
+        }
         let command = Command::PutPrices(Arc::new(list));
         let done = self.replica.command(&caller, message.meta, command).await?;
         let response = api::PutPricesResponse {
@@ -41,8 +47,8 @@ impl PriceService for Budgets {
         let name: ConnectionName = parse::field("connection", &message.connection)?;
         let replica = &self.replica;
         replica.wait_for_min_revision(&message.min_revision).await?;
-        let (list, revision) = replica
-            .read_state(|state: &State| state.prices(&name).cloned())
+        let ((list, version), revision) = replica
+            .read_state(|state: &State| (state.prices(&name).cloned(), state.version()))
             .await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let mut prices = list.as_deref().map(price_list_message).unwrap_or_default();
@@ -50,7 +56,7 @@ impl PriceService for Budgets {
         let response = api::GetPricesResponse {
             consistency_token: replica.token_for(revision),
             prices: Some(prices),
-            ..Default::default()
+            supports_details: Some(version >= RESERVATION_RULES_SINCE),
         };
         Ok(Response::new(response))
     }
@@ -58,49 +64,69 @@ impl PriceService for Budgets {
 
 fn read_list(list: api::PriceList) -> Result<PriceList, Status> {
     Prices::new(&list.models).map_err(|why| parse::invalid("prices.models", why))?;
-    let rate = |it: api::PriceRate| PriceRate {
-        prices: amounts(&it),
-        service_tier: it.service_tier,
-        starts_at: it.starts_at,
-        from_second_of_day: it.from_second_of_day,
-        min_context: it.min_context,
+    let rate = |it: api::PriceRate| {
+        let rate = Rate::of(&it);
+        let (prices, further) = rate.split();
+        PriceRate {
+            prices,
+            details: it.details.map(|_| RateDetails {
+                prices: further,
+                assumed: rate.assumed.0,
+                manual: rate.manual.0,
+            }),
+            service_tier: it.service_tier,
+            starts_at: it.starts_at,
+            from_second_of_day: it.from_second_of_day,
+            min_context: it.min_context,
+        }
     };
     let model = |it: api::ModelPrice| ModelPrice {
         name: it.name,
         patterns: it.patterns,
         rates: it.rates.into_iter().map(rate).collect(),
         is_manual: it.is_manual,
+        max_output: it.max_output,
+        tokens_per_second: it.tokens_per_second,
     };
     Ok(PriceList {
         connection: parse::field("prices.connection", &list.connection)?,
         models: list.models.into_iter().map(model).collect(),
         revision: Revision(list.revision),
+        as_of: list.as_of,
     })
 }
 
 pub(crate) fn price_list_message(list: &PriceList) -> api::PriceList {
     let rate = |rate: &PriceRate| {
-        let mut message = api::PriceRate::default();
-        message.service_tier.clone_from(&rate.service_tier);
-        message.starts_at = rate.starts_at;
-        message.from_second_of_day = rate.from_second_of_day;
-        message.min_context = rate.min_context;
-        set_amounts(&mut message, rate.prices);
+        let mut message = api::PriceRate {
+            service_tier: rate.service_tier.clone(),
+            starts_at: rate.starts_at,
+            from_second_of_day: rate.from_second_of_day,
+            min_context: rate.min_context,
+            ..Default::default()
+        };
+        let mut joined = Rate::join(
+            rate.prices,
+            rate.details.map(|it| it.prices).unwrap_or_default(),
+        );
+        (joined.assumed.0, joined.manual.0) =
+            rate.details.map_or((0, 0), |it| (it.assumed, it.manual));
+        joined.write(&mut message);
+        message.details.take_if(|_| rate.details.is_none());
         message
     };
-    let model = |model: &ModelPrice| {
-        let mut message = api::ModelPrice::default();
-        message.name.clone_from(&model.name);
-        message.patterns.clone_from(&model.patterns);
-        message.rates = model.rates.iter().map(rate).collect();
-        message.is_manual = model.is_manual;
-        message
+    let model = |model: &ModelPrice| api::ModelPrice {
+        name: model.name.clone(),
+        patterns: model.patterns.clone(),
+        rates: model.rates.iter().map(rate).collect(),
+        is_manual: model.is_manual,
+        max_output: model.max_output,
+        tokens_per_second: model.tokens_per_second,
     };
-
     api::PriceList {
         connection: list.connection.to_string(),
         models: list.models.iter().map(model).collect(),
         revision: list.revision.0,
-        ..Default::default()
+        as_of: list.as_of,
     }
 }

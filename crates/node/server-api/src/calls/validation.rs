@@ -82,7 +82,7 @@ fn check_details(details: &api::CallDetails) -> Result<(), Status> {
     for owner in &details.owners {
         check_text("details.owners", owner, 256)?;
     }
-    for operation in &details.operations {
+    for operation in details.all_operations() {
         check_text("details.operations.name", &operation.name, 128)?;
         for resource in &operation.resources {
             check_text("details.operations.resources.name", &resource.name, 128)?;

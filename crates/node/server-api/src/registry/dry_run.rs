@@ -105,10 +105,7 @@ fn command(change: api::RegistryChange) -> Result<Command, Status> {
             replaces: Some(Revision(it.replaces_revision)).filter(|it| it.0 != 0),
         },
         Kind::RemoveConnection(name) => Command::RemoveConnection(parse::field("name", &name)?),
-        Kind::PutBudget(it) => Command::PutBudget {
-            key: budgets::messages::read_key(parse::required("key", it.key)?)?,
-            limit: it.limit,
-        },
+        Kind::PutBudget(it) => budgets::messages::read_put(it)?,
         Kind::RemoveBudget(key) => Command::RemoveBudget(budgets::messages::read_key(key)?),
     })
 }

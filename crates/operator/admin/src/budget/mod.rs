@@ -4,7 +4,7 @@ pub mod syntax;
 
 use chancery_client::{Client, api};
 
-use crate::{Failure, is_unsupported, pages, write::WriteRequest};
+use crate::{Failure, is_unsupported, pages, price::Stored, write::WriteRequest};
 
 const PAGE: u32 = 1_000;
 
@@ -21,12 +21,20 @@ pub async fn list_budgets(
     }
 }
 
+/// Refuses to set a rule for reservations that an older node would ignore.
+pub async fn require_rules(client: &Client) -> Result<(), Failure> {
+    // Rules came with the details of prices, and the answer does not depend on the connection.
+    let stored = Stored::read(client, "any", String::new()).await?;
+    stored.require_details("a rule for reservations")
+}
+
 /// Sends the command that sets a budget or, without a limit, removes it.
 pub async fn send_budget(
     client: &Client,
     write: &WriteRequest,
     key: api::BudgetKey,
     limit: Option<u64>,
+    rule: Option<api::ReservationRule>,
 ) -> Result<api::Committed, Failure> {
     let (meta, key) = (write.meta(), Some(key));
     let committed = match limit {
@@ -35,7 +43,7 @@ pub async fn send_budget(
                 meta,
                 key,
                 limit,
-                ..Default::default()
+                reservation: rule.map(i32::from),
             };
             write.send(client.send(request)).await?.committed
         }

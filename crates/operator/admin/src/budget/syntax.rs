@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use chancery_budget::{ALL_CONNECTIONS, DOLLAR, Unit};
-use chancery_client::api::{self, BudgetPeriod, budget_key::Subject};
+use chancery_client::api::{self, BudgetPeriod, ReservationRule, budget_key::Subject};
 
 const MAX_LIMIT: u64 = 1_000_000_000_000_000;
 
@@ -131,6 +131,45 @@ impl FromStr for Measure {
 impl fmt::Display for Measure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.unit.name(), self.period())
+    }
+}
+
+/// The rules for reservations, by name.
+pub const RULES: [(&str, ReservationRule); 3] = [
+    ("incremental", ReservationRule::Incremental),
+    ("worst-case", ReservationRule::WorstCase),
+    ("requested", ReservationRule::Requested),
+];
+
+/// The name of a budget's rule for reservations. A budget of calls has none.
+pub fn rule_of(budget: &api::Budget) -> Option<&'static str> {
+    budget
+        .key
+        .as_ref()
+        .filter(|key| Unit::of(key) != Unit::Calls)?;
+    let rule = budget
+        .reservation
+        .unwrap_or(ReservationRule::Requested.into());
+    Some(
+        RULES
+            .iter()
+            .find(|(_, known)| i32::from(*known) == rule)
+            .map_or("unknown", |(name, _)| name),
+    )
+}
+
+impl Measure {
+    /// Reads the name of a rule for reservations.
+    pub fn rule(self, name: &str) -> Result<ReservationRule, String> {
+        match RULES.iter().find(|(known, _)| *known == name) {
+            _ if self.unit == Unit::Calls => {
+                Err("only a budget of tokens or money has a rule for reservations".to_owned())
+            }
+            Some((_, rule)) => Ok(*rule),
+            None => Err(format!(
+                "`{name}` is not a rule for reservations: write incremental, worst-case or requested"
+            )),
+        }
     }
 }
 

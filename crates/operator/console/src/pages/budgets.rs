@@ -165,7 +165,10 @@ fn row(status: &api::BudgetStatus, now: u64) -> Option<Vec<Cell>> {
     Some(vec![
         subject,
         connection,
-        number(budget.limit).and(Cell::faint(format!("{}/{period}{scope}", unit.name()))),
+        number(budget.limit).and(Cell::faint(match unit {
+            Unit::Nanodollars => format!("per {period}{scope}"),
+            _ => format!("{}/{period}{scope}", unit.name()),
+        })),
         number(usage.spent),
         number(usage.left).line(leased.unwrap_or_default()),
         state,
@@ -177,9 +180,13 @@ fn row(status: &api::BudgetStatus, now: u64) -> Option<Vec<Cell>> {
 fn text(unit: Unit, amount: u64) -> String {
     const CENT: u64 = DOLLAR / 100;
     match (unit, amount) {
-        (Unit::Nanodollars, 1..CENT) => unit.amount(amount),
+        (Unit::Nanodollars, 1..CENT) => unit.exact(amount),
         (Unit::Nanodollars, _) => {
-            format!("{}.{:02}", grouped(amount / DOLLAR), amount % DOLLAR / CENT)
+            format!(
+                "${}.{:02}",
+                grouped(amount / DOLLAR),
+                amount % DOLLAR / CENT
+            )
         }
         _ => grouped(amount),
     }

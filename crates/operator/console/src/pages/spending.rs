@@ -42,7 +42,12 @@ impl Context {
             self.cluster.spending(request)
         };
         let (days, models) = tokio::try_join!(by(&["day"]), by(&["connection", "model"]))?;
-        let Some(total) = models.total.as_ref().filter(|it| it.calls > 0) else {
+        let Some(total) = models
+            .total
+            .clone()
+            .filter(|it| it.calls > 0)
+            .or_else(|| models.delegated.as_ref().map(|_| api::Spending::default()))
+        else {
             return Ok(None);
         };
         let position = |day: &api::Spending| (day.day_ms / 1_000 / DAY_S).saturating_sub(first_day);
@@ -75,7 +80,7 @@ impl Context {
                 .iter()
                 .find(|it| position(it) == DAYS - 1)
                 .map_or_else(|| dollars(0), amount),
-            total: amount(total),
+            total: amount(&total),
             peak: dollars(peak),
             bars,
             models: Table::new(
@@ -88,6 +93,12 @@ impl Context {
                     .has_gaps
                     .then(|| "The call log had a gap, so these totals may be too low.".to_owned()),
             )
+            .note(models.delegated.as_ref().map(|it| {
+                format!(
+                    "Its delegates spent another {}, which also counts against its budgets.",
+                    amount(it)
+                )
+            }))
             .note(
                 (models.groups.len() > MAX_MODELS)
                     .then(|| "“chancery spending” lists further models.".to_owned()),
@@ -103,6 +114,9 @@ fn amount(group: &api::Spending) -> String {
 fn row(group: &api::Spending) -> Vec<Cell> {
     let estimated = (group.estimated_calls > 0)
         .then(|| format!("{} estimated", grouped(group.estimated_calls)));
+    let partly_priced = group
+        .partly_priced_calls
+        .map(|calls| format!("{} partly priced", grouped(calls)));
     vec![
         if group.model.is_empty() {
             Cell::faint("unknown")
@@ -118,6 +132,7 @@ fn row(group: &api::Spending) -> Vec<Cell> {
                 .saturating_add(group.cache_write_tokens),
         ),
         Cell::number(group.output_tokens),
-        Cell::quantity(group.cost_nanodollars, amount(group)),
+        Cell::quantity(group.cost_nanodollars, amount(group))
+            .line(partly_priced.unwrap_or_default()),
     ]
 }

@@ -36,6 +36,8 @@ pub(super) struct StoryView {
     pub(super) is_complete: bool,
     pub(super) totals: Totals,
     pub(super) cost: String,
+    /// How many calls are not fully known.
+    pub(super) caveats: String,
     pub(super) changed: u64,
     pub(super) tried: String,
     /// Whether some calls have no details, so that they are not known to be reads.
@@ -101,6 +103,7 @@ impl Context {
                 )
             }),
             totals: shown.totals,
+            caveats: shown.totals.caveats().join("; "),
             cost: cost(shown.totals.nanodollars, shown.totals.unpriced),
             has_unknown: !shown.groups(Effect::Unknown).is_empty(),
             shows_reads: !fields.get("reads-from").is_empty(),

@@ -77,27 +77,38 @@ async fn costs_agree_with_the_genai_prices_package() {
     }
     by_provider.retain(|_, calls| calls.iter().any(|call| !call["nanodollars"].is_null()));
 
-    let (mut agreed, mut unpriced, mut different) = (0, 0, Vec::new());
+    let (mut agreed, mut partial, mut unpriced, mut different) = (0, 0, 0, Vec::new());
     for (provider, calls) in &by_provider {
         let prices = import(&deployment, provider).await;
         for call in calls {
             let usage = usage(call);
-            let quote = prices.quote(&usage, call["at"].as_u64().unwrap()).ok();
+            let quote = prices
+                .quote(
+                    &usage.model,
+                    &usage.service_tier,
+                    call["at"].as_u64().unwrap(),
+                )
+                .ok();
             match (
-                quote.and_then(|(quote, _)| quote.cost(&usage)),
+                quote.map(|quote| quote.cost(&usage)),
                 call["nanodollars"].as_u64(),
             ) {
                 // A few prices have more than nine decimal places.
-                (Some(cost), Some(expected)) if cost.abs_diff(expected) <= 1 => agreed += 1,
+                (Some(cost), Some(expected)) if cost.nanodollars.abs_diff(expected) <= 1 => {
+                    agreed += 1
+                }
+                (Some(cost), Some(expected)) if cost.is_partial && cost.nanodollars > expected => {
+                    partial += 1
+                }
                 (None, None) => unpriced += 1,
                 (cost, _) => different.push(format!("{cost:?} for {call}")),
             }
         }
     }
     println!(
-        "{} providers: {agreed} costs agree, {unpriced} calls are unpriced in both",
+        "{} providers: {agreed} costs agree, {partial} are higher and marked, {unpriced} calls are unpriced in both",
         by_provider.len()
     );
     assert!(different.is_empty(), "{}", different.join("\n"));
-    assert_eq!(agreed, CALLS);
+    assert!(agreed + partial == CALLS && agreed > CALLS / 2);
 }

@@ -43,7 +43,7 @@ fn download() -> Operation {
 }
 
 /// Splits `/OWNER/NAME/REST` into `OWNER/NAME` and `REST`.
-fn split(path: &str) -> Result<(&str, &str), Unclassified> {
+pub(super) fn split(path: &str) -> Result<(&str, &str), Unclassified> {
     let slash = path.match_indices('/').nth(2);
     let parts = slash.and_then(|(at, _)| path.get(1..at).zip(path.get(at + 1..)));
     let (repo, rest) = parts.ok_or(Unclassified::NoRoute)?;
@@ -116,7 +116,7 @@ fn push(request: &Request<'_>) -> Classified {
 }
 
 /// The pkt-lines before the first flush packet.
-fn command_lines(body: &[u8]) -> Result<Vec<&[u8]>, Unclassified> {
+pub(super) fn command_lines(body: &[u8]) -> Result<Vec<&[u8]>, Unclassified> {
     let mut lines = Vec::new();
     for packet in pkt_line::lines(body) {
         match packet {
@@ -139,7 +139,7 @@ fn command_lines(body: &[u8]) -> Result<Vec<&[u8]>, Unclassified> {
 }
 
 /// Parses `OLD NEW REF`. Git accepts capabilities after any command, not only after the first.
-fn parse_command(line: &str) -> Result<Operation, Unclassified> {
+pub(super) fn parse_command(line: &str) -> Result<Operation, Unclassified> {
     let (command, capabilities) = line.split_once('\0').unwrap_or((line, ""));
     if capabilities.contains("push-options") {
         return Err(invalid(

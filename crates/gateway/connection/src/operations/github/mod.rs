@@ -7,6 +7,7 @@ pub(crate) mod fuzz_targets;
 mod git;
 mod graphql;
 mod names;
+pub(super) mod probable;
 mod rest;
 mod search;
 #[cfg(test)]

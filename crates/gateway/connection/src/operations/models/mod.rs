@@ -44,7 +44,9 @@ pub enum Metering {
     Completion,
     /// A call without output tokens.
     Embedding,
-    /// An image or a transcription, whose request may be a form.
+    /// A call whose output is images. Its request may be a form.
+    Image,
+    /// A transcription, whose request may be a form.
     Media,
     /// It uses no model tokens.
     Free,

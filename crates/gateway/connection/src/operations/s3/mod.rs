@@ -57,6 +57,16 @@ pub(super) fn bucket_in_host<'a>(api: &Api, host: &'a str) -> Option<&'a str> {
     None
 }
 
+/// The bucket of a request that is none of the operations.
+pub(super) fn probable_operation(api: &Api, request: &Request<'_>) -> Option<Operation> {
+    let bucket = match bucket_in_host(api, request.host).filter(|_| service(request) == "s3")? {
+        "" => request.path.split('/').nth(1)?,
+        bucket => bucket,
+    };
+    is_bucket(bucket)
+        .then(|| Operation::new(chancery_client::UNKNOWN_OPERATION).with("bucket", bucket))
+}
+
 pub(super) fn classify(api: &Api, request: &Request<'_>) -> Result<Vec<Operation>, Unclassified> {
     let served = api
         .s3

@@ -47,6 +47,12 @@ pub(super) fn usage(object: &Value) -> Option<Usage> {
     Some(Usage {
         service_tier: tier.to_owned(),
         web_searches: read("server_tool_use.web_search_requests"),
+        // Anthropic's price list adds a tenth for inference in the United States only.
+        surcharge_percent: if text(object, "inference_geo") == "us" {
+            10
+        } else {
+            0
+        },
         ..usage
     })
 }

@@ -79,6 +79,7 @@ pub(super) fn usage(object: &Value) -> Option<Usage> {
     ];
     let caches = ["cacheTokensDetails", "cached_tokens_by_modality"];
     let outputs = ["candidatesTokensDetails", "output_tokens_by_modality"];
+    let uncached = |modality| share(&inputs, modality).saturating_sub(share(&caches, modality));
     let searches = list(object, "grounding_tool_count")
         .iter()
         .find(|it| text(it, "type") == "google_search");
@@ -94,9 +95,17 @@ pub(super) fn usage(object: &Value) -> Option<Usage> {
         input: prompt.saturating_sub(cached).saturating_add(tools),
         cached,
         output: read(&["candidatesTokenCount", "total_output_tokens"]).saturating_add(thoughts),
-        input_audio: share(&inputs, "audio").saturating_sub(share(&caches, "audio")),
+        input_audio: uncached("audio"),
+        input_image: uncached("image").saturating_add(uncached("document")),
+        input_video: uncached("video"),
+        cached_audio: share(&caches, "audio"),
+        cached_image: share(&caches, "image").saturating_add(share(&caches, "document")),
+        output_video: share(&outputs, "video"),
+        is_partial: list(object, "grounding_tool_count")
+            .iter()
+            .any(|it| text(it, "type") != "google_search" && count(it, &["count"]) > Some(0)),
         output_audio: share(&outputs, "audio"),
-        output_image: share(&outputs, "image"),
+        output_image: share(&outputs, "image").saturating_add(share(&outputs, "document")),
         web_searches: searches.and_then(|it| count(it, &["count"])).unwrap_or(0),
         ..Usage::default()
     })

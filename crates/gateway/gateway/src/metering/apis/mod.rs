@@ -5,6 +5,8 @@ pub(super) mod bedrock;
 pub(super) mod gemini;
 pub(super) mod openai;
 
+use std::{collections::HashSet, sync::LazyLock};
+
 use chancery_budget::Usage;
 use chancery_connection::operations::{
     Api,
@@ -90,17 +92,87 @@ pub(super) fn usage(object: &Value) -> Option<Usage> {
         })?;
     // Some servers include reasoning only in the total.
     usage.output += total.unwrap_or(0).saturating_sub(usage.tokens());
-    // OpenRouter's cost includes its tools, which can run other models. Only it sends these members,
-    // and another server's `cost` may not be in dollars.
-    if object
-        .get("is_byok")
-        .or(object.get("cost_details"))
-        .is_some()
-        && let Some(dollars) = object.get("cost").and_then(Value::as_f64)
-    {
-        usage.billed = (dollars * 1e9).round() as u64;
-    }
+    usage.billed = billed(object);
+    usage.is_partial |= has_unknown_count("", object);
     Some(usage)
+}
+
+/// What the provider says that it bills, in nanodollars. Another server's `cost` may not be in dollars.
+fn billed(object: &Value) -> Option<u64> {
+    if let Some(ticks) = count(object, &["cost_in_usd_ticks"]) {
+        return Some(ticks.div_ceil(10));
+    }
+    // Only OpenRouter sends these members. With the user's own key, its cost is only its fee.
+    object.get("is_byok").or(object.get("cost_details"))?;
+    let upstream = match object.get("is_byok").and_then(Value::as_bool) {
+        Some(true) => object
+            .pointer("/cost_details/upstream_inference_cost")?
+            .as_f64()?,
+        _ => 0.0,
+    };
+    let dollars = object.get("cost")?.as_f64().filter(|it| *it >= 0.0)? + upstream;
+    Some((dollars * 1e9).round() as u64)
+}
+
+/// The counts that are charged, that are a part of another count, or that cost nothing.
+const KNOWN_COUNTS: &str = "
+    accepted_prediction_tokens audio_tokens cache_creation_input_tokens cache_read_input_tokens
+    cache_write_tokens cached_image_tokens cached_text_tokens cached_tokens code_execution_requests
+    completion_tokens ephemeral_1h_input_tokens ephemeral_5m_input_tokens image_tokens input_tokens
+    output_tokens prompt_cache_hit_tokens prompt_cache_miss_tokens prompt_tokens reasoning_tokens
+    rejected_prediction_tokens text_tokens thinking_tokens total_tokens ttl_12h_tokens ttl_30m_tokens
+    web_fetch_requests web_search_requests
+    cachedContentTokenCount candidatesTokenCount count promptTokenCount thoughtsTokenCount tokenCount
+    tokens toolUsePromptTokenCount totalTokenCount total_cached_tokens total_input_tokens
+    total_output_tokens total_thought_tokens total_tool_use_tokens
+    cacheReadInputTokenCount cacheReadInputTokens cacheWriteInputTokenCount cacheWriteInputTokens
+    firstByteLatency inputTokenCount inputTokens invocationLatency outputTokenCount outputTokens totalTokens";
+
+/// Whether a usage object counts something that may be billed, and that no format reads.
+fn has_unknown_count(key: &str, value: &Value) -> bool {
+    static KNOWN: LazyLock<HashSet<&str>> =
+        LazyLock::new(|| KNOWN_COUNTS.split_whitespace().collect());
+    match value {
+        Value::Object(members) => members
+            .iter()
+            .any(|(key, value)| has_unknown_count(key, value)),
+        Value::Array(items) => items.iter().any(|item| has_unknown_count(key, item)),
+        Value::Number(number) => {
+            number.as_f64() != Some(0.0)
+                && !KNOWN.contains(key)
+                && !key.ends_with("_time")
+                && !key.contains("cost")
+        }
+        _ => false,
+    }
+}
+
+/// Whether a provider finishes and bills a stream that is closed. The source is the list in OpenRouter's
+/// guide to streaming. OpenRouter itself may route to any of them.
+pub(super) fn bills_after_disconnect(host: &str) -> bool {
+    const DOMAINS: [&str; 17] = [
+        "ai21.com",
+        "aliyuncs.com",
+        "amazonaws.com",
+        "api.aws",
+        "featherless.ai",
+        "googleapis.com",
+        "groq.com",
+        "huggingface.co",
+        "minimax.io",
+        "minimaxi.com",
+        "mistral.ai",
+        "modal.run",
+        "nebius.com",
+        "openrouter.ai",
+        "perplexity.ai",
+        "replicate.com",
+        "sambanova.ai",
+    ];
+    DOMAINS
+        .iter()
+        .filter_map(|domain| host.strip_suffix(domain))
+        .any(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
 /// The service tier that a request asks for in a header.
@@ -125,7 +197,7 @@ fn tier_in(headers: &HeaderMap, name: &str) -> Option<String> {
 }
 
 /// The largest count at these dotted paths, which are names for the same thing.
-fn count(object: &Value, paths: &[&str]) -> Option<u64> {
+pub(super) fn count(object: &Value, paths: &[&str]) -> Option<u64> {
     let at = |path: &&str| {
         path.split('.')
             .try_fold(object, |value, key| value.get(key))?

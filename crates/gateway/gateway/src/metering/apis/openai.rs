@@ -12,6 +12,11 @@ pub(in crate::metering) fn always_streams_usage(host: &str) -> bool {
     host == "openrouter.ai" || host.ends_with(".mistral.ai")
 }
 
+/// Whether a server chooses among models, and states the cost of each call.
+pub(in crate::metering) fn states_cost(host: &str) -> bool {
+    host == "openrouter.ai" || host.ends_with(".openrouter.ai")
+}
+
 pub(in crate::metering) fn requested(
     metering: Metering,
     body: &Object<'_>,
@@ -57,16 +62,29 @@ pub(super) fn usage(object: &Value) -> Option<Usage> {
     let input = prompt
         .checked_sub(cached.saturating_add(cache_write))
         .unwrap_or(prompt);
+    let input_audio = read(&[
+        "prompt_tokens_details.audio_tokens",
+        "input_token_details.audio_tokens",
+    ])
+    .min(input);
+    let cached_image = read(&["cached_tokens_details.cached_image_tokens"]);
+    let images = read(&[
+        "prompt_tokens_details.image_tokens",
+        "input_tokens_details.image_tokens",
+    ]);
     Some(Usage {
         input,
         cached,
+        cached_image,
         cache_write,
-        output: read(&["completion_tokens", "output_tokens"]),
-        input_audio: read(&[
-            "prompt_tokens_details.audio_tokens",
-            "input_token_details.audio_tokens",
+        cache_write_1h: read(&[
+            "input_tokens_details.cache_write_tokens_details.ttl_12h_tokens",
+            "prompt_tokens_details.cache_write_tokens_details.ttl_12h_tokens",
         ])
-        .min(input),
+        .min(cache_write),
+        input_image: images.saturating_sub(cached_image).min(input - input_audio),
+        output: read(&["completion_tokens", "output_tokens"]),
+        input_audio,
         output_audio: read(&["completion_tokens_details.audio_tokens"]),
         output_image: read(&[
             "completion_tokens_details.image_tokens",
@@ -75,4 +93,12 @@ pub(super) fn usage(object: &Value) -> Option<Usage> {
         web_searches: read(&["server_tool_use.web_search_requests"]),
         ..Usage::default()
     })
+}
+
+/// The usage of an image model. Without a breakdown, all of its output is the image.
+pub(in crate::metering) fn as_image(mut usage: Usage, object: &Value) -> Usage {
+    if count(object, &["output_tokens_details.image_tokens"]).is_none() {
+        usage.output_image = usage.output;
+    }
+    usage
 }

@@ -9,15 +9,18 @@ use chancery_connection::websocket::{
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader},
     sync::{mpsc, watch},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use super::{CLOSE_TIMEOUT, Session, read_more, write_flushed};
 use crate::{
-    metering::scanner::Scanner,
+    metering::{FUNDING_INTERVAL, scanner::Scanner},
     scrub::Scrubber,
     websocket::frames::{Frames, Payload},
 };
+
+/// The status code with which the gateway closes a socket (RFC 6455 §7.4.1).
+const POLICY_VIOLATION: u16 = 1008;
 
 type Message = websocket::Message<crate::agents::Reservation>;
 
@@ -64,8 +67,22 @@ pub(super) async fn relay(
         };
         let _ = timeout(CLOSE_TIMEOUT, closing).await;
     };
+    let stop = async {
+        let event = session.keep_funded().await;
+        let farewell = async {
+            for (opcode, payload) in [
+                (TEXT, event.into()),
+                (CLOSE, POLICY_VIOLATION.to_be_bytes().into()),
+            ] {
+                let _ = replies.send(Message::new(opcode, payload)).await;
+            }
+            std::future::pending::<()>().await;
+        };
+        let _ = timeout(FUNDING_INTERVAL, farewell).await;
+    };
     tokio::select! {
         copied = down => copied,
+        () = stop => Ok(()),
         () = up => Ok(()),
     }
 }
@@ -131,13 +148,16 @@ async fn copy_events(
     let mut has_agent = true;
     loop {
         let (mut output, mut payloads, mut is_closing) = (Vec::new(), Vec::new(), false);
+        let is_paused =
+            frames.is_between_messages() && (session.is_stopped() || session.is_paused());
         tokio::select! {
+            () = async { sleep(FUNDING_INTERVAL / 10).await }, if is_paused => {}
             Some(reply) = replies.recv(), if frames.is_between_messages() => {
                 write_header(&mut output, FINAL | reply.opcode, reply.payload.len() as u64);
                 output.extend_from_slice(&reply.payload);
                 is_closing = reply.opcode == CLOSE;
             }
-            has_more = read_more(&mut server, &mut input) => if !has_more? {
+            has_more = read_more(&mut server, &mut input), if !is_paused => if !has_more? {
                 let _ = timeout(CLOSE_TIMEOUT, agent.shutdown()).await;
                 return Ok(());
             }
@@ -170,6 +190,9 @@ async fn copy_events(
         has_agent = has_agent && write_flushed(&mut agent, &output).await.is_ok() && !is_closing;
         if is_closing {
             let _ = timeout(CLOSE_TIMEOUT, agent.shutdown()).await;
+            if session.is_stopped() {
+                return Ok(());
+            }
         }
     }
 }

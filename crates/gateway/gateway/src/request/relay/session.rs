@@ -3,7 +3,7 @@
 //! In the Responses API, each `response.create` is a call with its own reservation. The server
 //! answers those with the same `stream_id` in order.
 
-use std::{io, time::Duration};
+use std::{collections::HashSet, io, time::Duration};
 
 use bytes::Bytes;
 use chancery_connection::{Refusal, WEBSOCKET, operations::Operation};
@@ -12,9 +12,9 @@ use serde_json::json;
 
 use crate::{
     agents::Reservation,
-    budgets::{Charge, CoveringBudgets},
+    budgets::{Charge, CoveringBudgets, Funds},
     metering::{
-        Endpoint, Estimate, Meter,
+        Endpoint, Estimate, FUNDING_INTERVAL, Meter,
         object::Object,
         scanner::{Document, Field},
     },
@@ -36,12 +36,14 @@ struct Responses {
     open: Vec<OpenResponse>,
     /// The estimate of the latest request, for a response that the server starts by itself.
     latest: Estimate,
+    /// Whether a response has been cut, which ends the socket.
+    is_stopped: bool,
 }
 
 struct OpenResponse {
     stream_id: String,
     has_started: bool,
-    meter: Meter,
+    record: OpenRecord,
 }
 
 impl Responses {
@@ -67,7 +69,7 @@ impl Session {
         }
     }
 
-    fn budgets(&self) -> CoveringBudgets<'_> {
+    fn budgets(&self) -> CoveringBudgets {
         let budgets = &self.socket.shared.connections.budgets;
         budgets
             .covering(&self.socket.stream.connection.spec.name, &self.socket.token)
@@ -138,7 +140,7 @@ impl Session {
     fn open(
         &self,
         stream_id: &str,
-        mut charge: Charge,
+        charge: Charge,
         estimate: Estimate,
         summary: &Summary,
     ) -> Result<(), Refusal> {
@@ -148,29 +150,65 @@ impl Session {
                 "this WebSocket has {MAX_OPEN_RESPONSES} unfinished responses: wait for one, or open another WebSocket"
             )));
         }
-        charge.sent();
         let (shared, connection) = (&self.socket.shared, &self.socket.stream.connection);
         let mut record = self.record(summary);
         record.accept();
         record.set_status(http::StatusCode::OK);
         let prices = shared.connections.budgets.prices(&connection.spec.name);
-        record.expect_usage(prices, charge.reserved_money());
+        responses.latest = estimate.continued();
+        record.meter = Some(Box::new(Meter::new(
+            Endpoint::RESPONSE.format,
+            estimate,
+            charge,
+            prices,
+        )));
         responses.open.push(OpenResponse {
             stream_id: stream_id.to_owned(),
             has_started: false,
-            meter: Meter::new(
-                Endpoint::RESPONSE,
-                connection.clone(),
-                charge,
-                estimate.is_bounded,
-                record,
-            ),
+            record,
         });
-        responses.latest = Estimate {
-            is_bounded: false,
-            ..estimate
-        };
         Ok(())
+    }
+
+    /// Keeps the reservations of the running responses ahead of them. Returns only if one is cut, with
+    /// the event that says why.
+    pub(super) async fn keep_funded(&self) -> String {
+        loop {
+            tokio::time::sleep(FUNDING_INTERVAL).await;
+            let mut responses = self.responses.lock();
+            // The responses of one stream run one after another.
+            let mut streams = HashSet::new();
+            let mut running = responses
+                .open
+                .iter_mut()
+                .filter(|it| streams.insert(it.stream_id.clone()));
+            let cut = running.find_map(|response| match response.record.meter.as_mut()?.fund() {
+                Funds::Refused(refusal) => Some((refusal, response.stream_id.clone())),
+                _ => None,
+            });
+            if let Some((refusal, stream_id)) = cut {
+                responses.is_stopped = true;
+                for mut response in responses.open.drain(..) {
+                    response.record.fail(&refusal.reason);
+                }
+                self.socket.stream.connection.meters.count_refusal(&refusal);
+                return error_event(&refusal, &stream_id);
+            }
+        }
+    }
+
+    /// Whether a response has outrun its reservations, so that no more must be read for now.
+    pub(super) fn is_paused(&self) -> bool {
+        let mut responses = self.responses.lock();
+        let mut meters = responses
+            .open
+            .iter_mut()
+            .filter_map(|it| it.record.meter.as_mut());
+        meters.any(|meter| matches!(meter.fund_if_due(), Funds::Paused | Funds::Refused(_)))
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.responses.lock().is_stopped
     }
 
     /// Reads a server's event, and settles the response that it ends. Fails if the server has
@@ -194,7 +232,7 @@ impl Session {
             if let Some(mut estimate) = unrequested {
                 estimate.usage.input = estimate.usage.input.max(1);
                 estimate.usage.model = event.string(Field::Model).unwrap_or(estimate.usage.model);
-                let charge = self.budgets().reserve(Some(&estimate.usage)).await?;
+                let charge = self.budgets().reserve(Some(&mut estimate)).await?;
                 let mut summary = self.summary();
                 summary.operations.push(generate(&estimate.usage.model));
                 self.open(&stream_id, charge, estimate, &summary)?;
@@ -217,12 +255,21 @@ impl Session {
         };
         if let Some(index) = index
             && let Some(response) = responses.open.get_mut(index)
+            && let Some(meter) = &mut response.record.meter
         {
             response.has_started |= kind == b"response.created";
-            response.meter.report.read(event);
+            meter.report.read(event);
+            meter.advance();
             if is_last {
-                response.meter.report.complete();
+                meter.report.complete();
                 responses.open.remove(index);
+                let next = responses
+                    .open
+                    .iter_mut()
+                    .find(|it| it.stream_id == stream_id && !it.has_started);
+                next.and_then(|it| it.record.meter.as_mut())
+                    .into_iter()
+                    .for_each(|it| it.start());
             }
         }
         Ok(())
@@ -234,7 +281,7 @@ impl Session {
             .lock()
             .open
             .iter()
-            .filter_map(|it| it.meter.read_on_for())
+            .filter_map(|it| it.record.meter.as_ref()?.read_on_for())
             .max()
     }
 
@@ -270,22 +317,26 @@ impl Session {
         }
         self.socket.stream.connection.meters.count_refusal(refusal);
         self.record(&summary).fail(&refusal.reason);
-        let (status, kind) = match refusal.status.as_u16() {
-            // Codex does not show the message of a 429.
-            _ if refusal.reason == BUDGET_EXHAUSTED.as_str() => (402, "invalid_request_error"),
-            429 => (429, "rate_limit_error"),
-            status @ 500.. => (status, "api_error"),
-            status => (status, "invalid_request_error"),
-        };
-        let (code, message) = (
-            refusal.reason.to_ascii_lowercase(),
-            format!("Chancery: {}", refusal.message),
-        );
-        let error = json!({ "type": kind, "code": code, "message": message, "param": null });
-        let mut event = json!({ "type": "error", "status": status, "error": error });
-        if let Some(event) = event.as_object_mut().filter(|_| !stream_id.is_empty()) {
-            event.insert("stream_id".to_owned(), stream_id.into());
-        }
-        event.to_string()
+        error_event(refusal, stream_id)
     }
+}
+
+fn error_event(refusal: &Refusal, stream_id: &str) -> String {
+    let (status, kind) = match refusal.status.as_u16() {
+        // Codex does not show the message of a 429.
+        _ if refusal.reason == BUDGET_EXHAUSTED.as_str() => (402, "invalid_request_error"),
+        429 => (429, "rate_limit_error"),
+        status @ 500.. => (status, "api_error"),
+        status => (status, "invalid_request_error"),
+    };
+    let (code, message) = (
+        refusal.reason.to_ascii_lowercase(),
+        format!("Chancery: {}", refusal.message),
+    );
+    let error = json!({ "type": kind, "code": code, "message": message, "param": null });
+    let mut event = json!({ "type": "error", "status": status, "error": error });
+    if let Some(event) = event.as_object_mut().filter(|_| !stream_id.is_empty()) {
+        event.insert("stream_id".to_owned(), stream_id.into());
+    }
+    event.to_string()
 }

@@ -25,7 +25,7 @@ mod sent;
 mod socket;
 mod state;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::sync::Arc;
 
@@ -68,7 +68,7 @@ pub(super) async fn forward(
     let inspected = admitted.inspect(&ids, &mut record.summary).await?;
     let mut permitted = inspected.permit(&mut record.summary).await?;
     permitted.observe(&ids, &mut record.summary).await?;
-    let reserved = permitted.reserve().await?;
+    let reserved = permitted.reserve(&record.summary).await?;
     let credentialed = reserved.attach_credential(caller).await?;
     let sent = credentialed.send(shared, caller, record).await?;
     sent.respond(shared, caller, record, &uri)

@@ -3,7 +3,7 @@
 
 use chancery_connection::{
     ApiKind, Refusal,
-    operations::{Inspection, Operation},
+    operations::{Inspection, Request},
     provider::AWS_SCOPE_HEADER,
 };
 use http_body::Body;
@@ -25,8 +25,9 @@ const MAX_BYTES: usize = 1 << 20;
 pub(super) async fn complete(
     state: &mut State<'_>,
     ids: &dyn ResolveIds,
-    operations: &mut Vec<Operation>,
+    summary: &mut Summary,
 ) -> Result<(), Refusal> {
+    let operations = &mut summary.operations;
     let connection = state.context.connection;
     let has_resources = connection.recording.resources;
     let is_partial = has_resources && operations.iter().any(|it| !it.unknown.is_empty());
@@ -38,8 +39,14 @@ pub(super) async fn complete(
     {
         inspection = inspect(state);
     }
-    if let Ok(found) = inspection.operations {
-        *operations = found;
+    match inspection.operations {
+        Ok(found) => *operations = found,
+        Err(_) if operations.is_empty() && connection.api.has_routes() => {
+            summary.is_unclassified = true;
+            summary.probable_operations =
+                with_request(state, |request| connection.api.probable_operations(request));
+        }
+        Err(_) => {}
     }
     if has_resources && operations.iter().any(|it| !it.lookups.is_empty()) {
         let mut resolved = operations.clone();
@@ -105,7 +112,7 @@ pub(super) async fn request_usage(state: &mut State<'_>) -> Result<(), Refusal> 
             body,
         )
         && (is_openai || prices.is_some_and(|it| it.find(&estimate.usage.model).is_some()))
-        && let Some(replacement) = estimate.replacement
+        && let Ok(Some(replacement)) = stream_usage::request(body)
     {
         state.ask_for_usage(replacement);
     }
@@ -113,17 +120,22 @@ pub(super) async fn request_usage(state: &mut State<'_>) -> Result<(), Refusal> 
 }
 
 fn inspect(state: &mut State<'_>) -> Inspection {
+    let api = &state.context.connection.api;
+    with_request(state, |request| api.inspect(request))
+}
+
+fn with_request<T>(state: &mut State<'_>, read: impl FnOnce(&Request<'_>) -> T) -> T {
     // The classifier needs the signing scope, which must not be sent.
     let scope = state.aws.as_ref().and_then(|it| it.scope.clone());
     state
         .head
         .headers
         .extend(scope.map(|it| (AWS_SCOPE_HEADER, it)));
-    let inspection = state.context.connection.api.inspect(&request(state));
+    let result = read(&request(state));
     if state.aws.is_some() {
         state.head.headers.remove(AWS_SCOPE_HEADER);
     }
-    inspection
+    result
 }
 
 /// Reads the part of the body that the classifier asks for, if that fits. Returns whether it did.

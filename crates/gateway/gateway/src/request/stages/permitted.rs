@@ -62,7 +62,7 @@ impl<'a> Permitted<'a> {
         ids: &dyn ResolveIds,
         summary: &mut Summary,
     ) -> Result<(), Refusal> {
-        observe::complete(&mut self.0, ids, &mut summary.operations).await?;
+        observe::complete(&mut self.0, ids, summary).await?;
         observe::provider_operations(&mut self.0, summary).await?;
         observe::request_usage(&mut self.0).await
     }

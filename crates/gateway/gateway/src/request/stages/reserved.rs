@@ -1,6 +1,5 @@
 //! Stage 4: reserves the call's estimated cost in every budget that covers it.
 
-use chancery_budget::Usage;
 use chancery_connection::Refusal;
 
 use super::{
@@ -8,34 +7,31 @@ use super::{
     state::{Form, State},
 };
 use crate::{
+    body::RequestBody,
     budgets::Charge,
-    metering::{Endpoint, Estimate, uncountable},
+    metering::{Endpoint, Estimate, stream_usage, uncountable},
+    recording::Summary,
 };
 
 /// A permitted request that its budgets can pay for. It costs nothing unless it is sent.
 pub(super) struct Reserved<'a> {
     state: Box<State<'a>>,
     charge: Charge,
-    /// What a token or money budget has reserved for.
-    pub(super) estimate: Option<Box<Usage>>,
 }
 
 impl<'a> Permitted<'a> {
-    pub(super) async fn reserve(self) -> Result<Reserved<'a>, Refusal> {
+    pub(super) async fn reserve(self, summary: &Summary) -> Result<Reserved<'a>, Refusal> {
         let mut state = self.into_state();
-        let estimate = prepare(&mut state)?;
+        let mut estimate = prepare(&mut state, summary)?;
         // A message that starts no response is part of an earlier call.
         let charge = match state.form == Form::Message
             && !matches!(state.endpoint, Endpoint::Countable(_))
         {
             true => Charge::default(),
-            false => state.budgets.reserve(estimate.as_deref()).await?,
+            false => state.budgets.reserve(estimate.as_deref_mut()).await?,
         };
-        Ok(Reserved {
-            state,
-            charge,
-            estimate,
-        })
+        state.estimate = estimate;
+        Ok(Reserved { state, charge })
     }
 }
 
@@ -45,8 +41,8 @@ impl<'a> Reserved<'a> {
     }
 }
 
-/// Estimates a model call that a budget covers, and makes sure that its response will have usage.
-fn prepare(state: &mut State<'_>) -> Result<Option<Box<Usage>>, Refusal> {
+/// Estimates a model call. Under a budget, it also makes sure that the response will have usage.
+fn prepare(state: &mut State<'_>, summary: &Summary) -> Result<Option<Box<Estimate>>, Refusal> {
     if state.endpoint == Endpoint::Uncountable && state.budgets.counts_tokens() {
         let what = if state.form == Form::Message {
             "message"
@@ -59,20 +55,35 @@ fn prepare(state: &mut State<'_>) -> Result<Option<Box<Usage>>, Refusal> {
             state.budgets.commands_to_stop_counting_tokens()
         )));
     }
-    let Some(operation) = state.budgeted_operation() else {
+    let Endpoint::Countable(operation) = state.endpoint else {
         return Ok(None);
     };
-    let (route, headers) = (&state.route, &state.head.headers);
-    let estimate = Estimate::of_request(
-        operation,
-        route.upstream.host(),
-        route.target,
-        headers,
-        state.body.buffered(),
-    )?;
-    state.is_unbounded = !estimate.is_bounded;
-    if let Some(body) = estimate.replacement {
+    let (host, is_budgeted) = (state.route.upstream.host(), state.budgets.counts_tokens());
+    let read = |body| {
+        Estimate::of_request(
+            operation,
+            host,
+            state.route.target,
+            &state.head.headers,
+            body,
+        )
+    };
+    let mut estimate = match &state.body {
+        body if is_budgeted => read(body.buffered())?,
+        RequestBody::Buffered(body) => {
+            read(body).unwrap_or_else(|_| Estimate::of_unread(operation))
+        }
+        _ => Estimate::of_unread(operation),
+    };
+    estimate.add_context(host, &summary.operations, &summary.provider_operations);
+    if state.form == Form::Message {
+        estimate.can_be_cut = estimate.can_stream_at(host);
+    }
+    if is_budgeted
+        && stream_usage::is_opt_in(operation, host)
+        && let Some(body) = stream_usage::request(state.body.buffered())?
+    {
         state.ask_for_usage(body);
     }
-    Ok(Some(Box::new(estimate.usage)))
+    Ok(Some(Box::new(estimate)))
 }

@@ -10,7 +10,8 @@ use http::{Method, Response, StatusCode, Uri, response::Parts};
 use http_body::Body;
 use http_body_util::{Either, Full};
 use hyper::{body::Incoming, upgrade::OnUpgrade};
-use tokio::time::{Instant, timeout_at};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
     credentialed::Credentialed,
@@ -20,11 +21,11 @@ use super::{
 };
 use crate::{
     body::RequestBody,
-    budgets::Charge,
+    budgets::Funds,
     hygiene,
-    metering::{BodyMeter, Endpoint, Meter, stream_usage},
+    metering::{BodyMeter, Endpoint, FUNDING_INTERVAL, GRACE, Meter, stream_usage},
     providers::Caller,
-    recording::{OutcomeFormat, OutcomeReader},
+    recording::{OpenRecord, OutcomeFormat, OutcomeReader},
     refusals::{self, STREAM_TOO_OLD},
     request::record::Record,
     response::{
@@ -38,7 +39,6 @@ use crate::{
 /// A request whose response headers have arrived. The response has not been scrubbed yet.
 pub(super) struct Sent<'a> {
     state: Box<State<'a>>,
-    charge: Charge,
     response: Response<Incoming>,
     lease: Lease,
     range: Option<RangeRequest>,
@@ -58,10 +58,19 @@ impl<'a> Credentialed<'a> {
         if record.open().is_change() {
             Box::pin(record.open().store_in_advance()).await?;
         }
-        let (is_model_call, name) = (
-            matches!(state.endpoint, Endpoint::Countable(_)),
-            state.route.connection,
-        );
+        let prices = || shared.connections.budgets.prices(state.route.connection);
+        let mut model_call = match state.endpoint {
+            Endpoint::Countable(operation) => state
+                .estimate
+                .take()
+                .map(|it| (operation.format, it, prices())),
+            _ => None,
+        };
+        let is_uncountable = state.endpoint == Endpoint::Uncountable
+            && may_be_billed(&record.summary.operations)
+            && prices().is_some();
+        let may_grow =
+            model_call.as_ref().is_some_and(|it| it.1.can_be_cut) && charge.awaits_usage();
         // A signed range cannot change. It needs no margin, because AWS's secret key is never sent.
         let margin = if state.aws.is_some() {
             0
@@ -93,11 +102,8 @@ impl<'a> Credentialed<'a> {
             state.aws.is_none() && !stream_usage::is_openai(state.route.upstream.host());
         let mut fallback = state.original_body.clone().filter(|_| may_fall_back);
         let (stream, sent_at) = (&state.stream, Instant::now());
-        let must_finish = state
-            .head
-            .extensions
-            .get::<MustFinish>()
-            .filter(|_| state.is_unbounded);
+        let must_finish = state.head.extensions.get::<MustFinish>();
+        let open = Mutex::new(record.open());
         let (target, mut is_unapplied) = (state.route.target.as_str(), false);
         let sending = resend::send(
             &destination,
@@ -108,20 +114,29 @@ impl<'a> Credentialed<'a> {
             &mut fallback,
             &mut is_unapplied,
             || {
-                record.open().accept();
-                if is_model_call {
-                    record.open().expect_usage(
-                        shared.connections.budgets.prices(name),
-                        charge.reserved_money(),
-                    );
-                }
+                let mut open = open.lock();
+                open.accept();
                 charge.sent();
-                if let Some(must_finish) = must_finish {
-                    must_finish.set();
+                if is_uncountable {
+                    open.mark_uncountable();
+                }
+                if let Some((format, estimate, prices)) = model_call.take() {
+                    let meter = Meter::new(format, *estimate, std::mem::take(&mut charge), prices);
+                    if let Some((must_finish, limit)) =
+                        must_finish.zip(meter.read_on_for().filter(|it| *it > GRACE))
+                    {
+                        must_finish.set(limit);
+                    }
+                    open.meter = Some(Box::new(meter));
                 }
             },
         );
-        let sent = timeout_at(stream.deadline, sending).await.map_err(|_| {
+        let sent = tokio::select! {
+            biased;
+            sent = timeout_at(stream.deadline, sending) => sent,
+            refusal = async { Box::pin(keep_funded(&open)).await }, if may_grow => return Err(refusal),
+        };
+        let sent = sent.map_err(|_| {
             STREAM_TOO_OLD.because(format!(
                 "{} did not respond within the maximum stream age, and may have executed the request",
                 state.route.upstream
@@ -131,7 +146,6 @@ impl<'a> Credentialed<'a> {
             state.original_body = None;
         }
         if is_unapplied {
-            std::mem::take(&mut charge).release();
             record.open().clear_usage();
         }
         let (response, lease) =
@@ -147,7 +161,6 @@ impl<'a> Credentialed<'a> {
         }
         Ok(Sent {
             state,
-            charge,
             response,
             lease,
             range,
@@ -168,23 +181,12 @@ impl Sent<'_> {
         let (mut head, body) = self.response.into_parts();
         let state = self.state;
         let connection = state.context.connection;
-        let meter = match state.endpoint {
-            Endpoint::Countable(operation) => {
-                let meter = Meter::new(
-                    operation,
-                    connection.clone(),
-                    self.charge,
-                    !state.is_unbounded,
-                    record.take(),
-                );
-                Some(Box::new(BodyMeter::new(
-                    meter,
-                    &mut head,
-                    state.original_body.is_some(),
-                )))
-            }
-            _ => None,
-        };
+        let hides_usage = state.original_body.is_some();
+        let meter = record
+            .open()
+            .meter
+            .as_mut()
+            .map(|meter| BodyMeter::new(meter, &mut head, hides_usage));
         let is_switching = head.status == StatusCode::SWITCHING_PROTOCOLS;
         let trim = self.range.map_or(Ok(None), |it| it.narrow(&mut head))?;
         let trim = trim.filter(|_| state.head.method != Method::HEAD);
@@ -232,11 +234,16 @@ impl Sent<'_> {
             Either::Left(Full::default())
         } else {
             let body = Decoded::new(Received::new(body, head.version), decoder);
-            let outcome = OutcomeFormat::of(connection.kind, state.route.target.path())
-                .filter(|_| {
-                    meter.is_none() && head.status == StatusCode::OK && record.open().is_change()
-                })
-                .map(|format| Box::new(OutcomeReader::new(format, record.take())));
+            let meter = meter.map(|meter| Box::new((meter, record.take())));
+            let is_change = meter.is_none() && record.open().is_change();
+            let outcome = OutcomeFormat::of(
+                connection.kind,
+                state.route.target.path(),
+                is_change,
+                state.aws.is_some(),
+            )
+            .filter(|_| meter.is_none() && head.status == StatusCode::OK)
+            .map(|format| Box::new(OutcomeReader::new(format, record.take())));
             let body = Relayed::new(body, trim, self.lease, state.stream, meter, outcome);
             Either::Right(LingeringBody::new(body, shared))
         };
@@ -246,6 +253,23 @@ impl Sent<'_> {
         *response.headers_mut() = head.headers;
         Ok((response, upgraded))
     }
+}
+
+/// Grows a stream's reservations until its response begins. Returns only if it must be cut.
+async fn keep_funded(record: &Mutex<&mut OpenRecord>) -> Refusal {
+    loop {
+        sleep(FUNDING_INTERVAL).await;
+        if let Some(Funds::Refused(refusal)) = record.lock().meter.as_mut().map(|it| it.fund()) {
+            return refusal;
+        }
+    }
+}
+
+/// Whether a provider may bill an endpoint that reports no usage.
+fn may_be_billed(operations: &[Operation]) -> bool {
+    !operations.iter().any(|it| {
+        it.name.starts_with("admin.") || ["files.write", "responses.write"].contains(&&*it.name)
+    })
 }
 
 /// The refusal of a call that was sent without a credential, and needs one.

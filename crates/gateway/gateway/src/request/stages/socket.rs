@@ -48,8 +48,8 @@ pub(in crate::request) struct Socket {
 }
 
 impl Socket {
-    /// Inspects and permits a message, and reserves for it. The estimate is empty without a token or
-    /// money budget.
+    /// Inspects and permits a message, and reserves for it. The estimate is empty unless it starts a
+    /// response.
     pub(in crate::request) async fn admit(
         &self,
         payload: Bytes,
@@ -68,14 +68,7 @@ impl Socket {
         let inspected = admitted.inspect(&NoIds, summary).await?;
         let mut permitted = inspected.permit(summary).await?;
         permitted.observe(&NoIds, summary).await?;
-        let mut reserved = permitted.reserve().await?;
-        let usage = reserved.estimate.take().unwrap_or_default();
-        let (state, charge) = reserved.into_parts();
-        let estimate = Estimate {
-            usage: *usage,
-            is_bounded: !state.is_unbounded,
-            replacement: None,
-        };
-        Ok((charge, estimate))
+        let (state, charge) = permitted.reserve(summary).await?.into_parts();
+        Ok((charge, *state.estimate.unwrap_or_default()))
     }
 }

@@ -19,7 +19,7 @@ use crate::{
     budgets::CoveringBudgets,
     connections::{Connection, Connections, Upstream},
     mcp::Session,
-    metering::Endpoint,
+    metering::{Endpoint, Estimate},
     peers::Peer,
     providers::Provider,
     refusals::{BODY_TOO_LARGE, INVALID_MCP},
@@ -71,10 +71,10 @@ pub(super) struct State<'a> {
     pub(super) route: Route<'a>,
     pub(super) upstream: &'a Upstream,
     pub(super) provider: Option<&'a Arc<Provider>>,
-    pub(super) budgets: CoveringBudgets<'a>,
+    pub(super) budgets: CoveringBudgets,
     pub(super) endpoint: Endpoint<'a>,
-    /// Whether the call has reserved tokens, and may use far more.
-    pub(super) is_unbounded: bool,
+    /// Set for a model call, once it has been reserved for.
+    pub(super) estimate: Option<Box<Estimate>>,
     /// The agent's own body, if the gateway sends one that asks for usage instead.
     pub(super) original_body: Option<Bytes>,
     /// The method, and the headers that will be sent.
@@ -148,7 +148,7 @@ impl<'a> State<'a> {
             upstream,
             provider: None,
             endpoint: Endpoint::Free,
-            is_unbounded: false,
+            estimate: None,
             original_body: None,
             accepted_codings: AcceptedCodings::of(&head.headers),
             head,
@@ -248,17 +248,32 @@ impl<'a> State<'a> {
         if let Some((what, limit)) = limit {
             check_size(what, size.lower(), limit)?;
         }
-        let admit_chunk = |read: usize, next: usize| match limit {
-            Some((what, limit)) => {
-                check_size(what, (read + next) as u64, limit)?;
-                self.agent.reserve(&mut self.memory, next)
-            }
-            None if matches!(need, BodyNeed::Empty) && next > 0 => {
-                Err(INVALID_MCP.because("only a POST to an MCP server may have a body"))
-            }
-            None => Ok(()),
+        let Some((what, limit)) = limit else {
+            let admit_chunk = |_, next: usize| match matches!(need, BodyNeed::Empty) && next > 0 {
+                true => Err(INVALID_MCP.because("only a POST to an MCP server may have a body")),
+                false => Ok(()),
+            };
+            self.body = RequestBody::Buffered(buffer(body, admit_chunk).await?);
+            return Ok(());
         };
+        let admit_chunk = |read: usize, next: usize| check_size(what, (read + next) as u64, limit);
+        // What was read before is counted again.
+        self.memory = Reservation::default();
+        if size.exact().is_none() {
+            let start = read_at_least(body, SMALL_BYTES as usize, admit_chunk).await?;
+            if start.len() < SMALL_BYTES as usize || body.is_end_stream() {
+                self.body = RequestBody::Buffered(start);
+                return Ok(());
+            }
+            body.put_back(start);
+        }
+        // All of the memory is taken at once, so that no two bodies wait for each other's.
+        let most = size.exact().map_or(limit, |length| length as usize);
+        if most as u64 > SMALL_BYTES {
+            self.memory = Box::pin(self.agent.wait_for_memory(most)).await?;
+        }
         let bytes = buffer(body, admit_chunk).await?;
+        self.memory.shrink_to(bytes.len());
         self.body = RequestBody::Buffered(bytes);
         Ok(())
     }

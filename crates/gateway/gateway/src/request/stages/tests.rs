@@ -158,7 +158,11 @@ impl Fixture {
         let mut summary = Summary::default();
         let admitted = Admitted::new(context, &uri, head, body, &mut summary)?;
         let inspected = admitted.inspect(self, &mut summary).await?;
-        let reserved = inspected.permit(&mut summary).await?.reserve().await?;
+        let reserved = inspected
+            .permit(&mut summary)
+            .await?
+            .reserve(&summary)
+            .await?;
         let (state, mut charge, target) = reserved.attach_credential(self).await?.into_parts();
         assert_eq!(target.as_str(), "/responses");
         charge.sent();
@@ -242,7 +246,7 @@ fn provider(source: Source) -> Option<api::Provider> {
     })
 }
 
-fn claims(rules: &str) -> Claims {
+pub(crate) fn claims(rules: &str) -> Claims {
     let rule = |text: &str| rule_from_message(&text.parse::<RuleText>().unwrap().0).unwrap();
     Claims {
         iss: "https://ca.test".to_owned(),

@@ -21,6 +21,7 @@ fn report(slice: u64, sequence: u64, spent: u64, wanted: u64) -> SliceReport {
         wanted,
         needed: 0,
         is_new: sequence == 1,
+        overdraft: Default::default(),
     }
 }
 
@@ -144,6 +145,7 @@ fn gateways_never_hold_more_than_the_limit_whatever_happens_to_their_reports() {
                         let next = SliceReport {
                             needed: wanted * (number % 2),
                             is_new: !holder.is_confirmed,
+                            overdraft: Default::default(),
                             ..report(holder.slice, holder.sequence, holder.spent, wanted)
                         };
                         sent.push(next);
@@ -174,4 +176,41 @@ fn gateways_never_hold_more_than_the_limit_whatever_happens_to_their_reports() {
             Ok(())
         });
     outcome.unwrap();
+}
+
+#[test]
+fn one_slice_at_a_time_has_the_overdraft_until_it_is_drawn_or_lost() {
+    use {
+        OverdraftClaim::{InUse, None, Wanted},
+        OverdraftState::{Available, Granted, Unavailable},
+    };
+    let claim = |ledger: &mut BudgetLedger, slice, spent, overdraft, now_ms| {
+        let sequence = ledger.lease(slice, now_ms).sequence + 1;
+        ledger.report(
+            &SliceReport {
+                overdraft,
+                ..report(slice, sequence, spent, spent + 1)
+            },
+            2,
+            now_ms,
+        );
+        ledger.lease(slice, now_ms).overdraft
+    };
+    assert_eq!(claim(&mut ledger(100), 1, 0, Wanted, 0), Unavailable);
+    let mut ledger = BudgetLedger {
+        reservation: ReservationRule::Incremental,
+        ..ledger(100)
+    };
+    for (slice, spent, overdraft, expected) in [
+        (1, 0, Wanted, Granted),
+        (2, 0, Wanted, Available),
+        (1, 0, InUse, Granted),
+        (1, 30, None, Available),
+        (2, 0, Wanted, Granted),
+    ] {
+        assert_eq!(claim(&mut ledger, slice, spent, overdraft, 0), expected);
+    }
+    assert_eq!(claim(&mut ledger.clone(), 2, 60, Wanted, 0), Unavailable);
+    assert_eq!(claim(&mut ledger, 1, 30, Wanted, STALE_MS), Unavailable);
+    assert_eq!(claim(&mut ledger, 3, 0, Wanted, 86_400_000), Granted);
 }

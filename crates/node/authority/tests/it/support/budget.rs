@@ -20,7 +20,11 @@ pub fn calls(subject: &str, connection: &str) -> BudgetKey {
 
 pub fn put(subject: &str, connection: &str, limit: u64) -> Command {
     let key = calls(subject, connection);
-    Command::PutBudget { key, limit }
+    Command::PutBudget {
+        key,
+        limit,
+        reservation: None,
+    }
 }
 
 pub fn remove(subject: &str, connection: &str) -> Command {
@@ -37,11 +41,14 @@ pub fn prices(connection: &str, replaces: u64, models: &[(&str, u64)]) -> Comman
             ..PriceRate::default()
         }],
         is_manual: true,
+        max_output: None,
+        tokens_per_second: None,
     };
     let list = PriceList {
         connection: connection.parse().unwrap(),
         models: models.iter().map(model).collect(),
         revision: Revision(replaces),
+        as_of: None,
     };
     Command::PutPrices(list.into())
 }

@@ -221,8 +221,16 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
         connection_name()
             .prop_map(Command::RemoveConnection)
             .boxed(),
-        (budget_key(), any::<u64>())
-            .prop_map(|(key, limit)| Command::PutBudget { key, limit })
+        (
+            budget_key(),
+            any::<u64>(),
+            proptest::option::of(crate::codec::budget::samples::rule()),
+        )
+            .prop_map(|(key, limit, reservation)| Command::PutBudget {
+                key,
+                limit,
+                reservation,
+            })
             .boxed(),
         budget_key().prop_map(Command::RemoveBudget).boxed(),
         vec(slice_report(), 0..3)

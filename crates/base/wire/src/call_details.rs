@@ -1,0 +1,18 @@
+//! Reads the fields of a call's details that older gateways do not set.
+
+use crate::api::{CallDetails, CallOperation};
+
+impl CallDetails {
+    /// Whether it is not known for certain what the call does. An older gateway does not say whether
+    /// the connection has operations, so each of its changes without one counts.
+    #[must_use]
+    pub fn is_unclassified(&self) -> bool {
+        self.unclassified
+            .unwrap_or(self.is_change && self.operations.is_empty())
+    }
+
+    /// The call's operations, followed by the probable ones.
+    pub fn all_operations(&self) -> impl Iterator<Item = &CallOperation> {
+        self.operations.iter().chain(&self.probable_operations)
+    }
+}
