@@ -1,11 +1,13 @@
 """Starts the servers and a cluster in the current directory, and runs sdks.py as an agent.
 
-`providers` runs provider_operations.py instead, and `benchmark` runs benchmark.py.
+Without arguments, costs.py follows.
+`benchmark` runs benchmark.py instead, and a name in `SCRIPTS` runs that script.
 """
 
 import shlex
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import benchmark
@@ -13,13 +15,14 @@ import boto3
 from harness import SECRET
 from harness.apis import ApiHandler, Apis
 from harness.certificates import create_certificates
-from harness.cluster import BEARER, LOCAL_UPSTREAMS, chancery, start_cluster
+from harness.cluster import BEARER, LOCAL_UPSTREAMS, chancery, start_cluster, stop_cluster
 from harness.minio import S3, start_minio
 from harness.models import Json, Turn
 from harness.processes import serve
 from mcp_hosts import SERVERS, note
 
 HERE = Path(__file__).parent
+SCRIPTS = {"providers": "provider_operations.py", "costs": "costs.py", "streams": "stream_benchmark.py"}
 MODELS = "tool=@models(model=small|tiny)"
 # The host, options and rules of each connection.
 CONNECTIONS = {
@@ -99,12 +102,16 @@ def test_sdks() -> int:
 
 
 def main() -> int:
-    if sys.argv[1:2] == ["providers"]:
-        return subprocess.call([sys.executable, str(HERE / "provider_operations.py"), *sys.argv[2:]])
+    if sys.argv[1:] and sys.argv[1] in SCRIPTS:
+        return subprocess.call([sys.executable, str(HERE / SCRIPTS[sys.argv[1]]), *sys.argv[2:]])
     create_certificates([*HOSTS, *SERVERS, "s3.test", "web.test"])
     routes = [Apis(Noting).routes(HOSTS), *(f"--connect-to {host}:443=127.0.0.1:8443" for host in SERVERS)]
     start_cluster(" ".join([LOCAL_UPSTREAMS, *routes]))
-    return benchmark.compare() if sys.argv[1:] == ["benchmark"] else test_sdks()
+    if sys.argv[1:]:
+        return benchmark.compare() if sys.argv[1:] == ["benchmark"] else test_sdks()
+    status = test_sdks()
+    stop_cluster()
+    return status or subprocess.call([sys.executable, str(HERE / "costs.py")], cwd=tempfile.mkdtemp())
 
 
 if __name__ == "__main__":
