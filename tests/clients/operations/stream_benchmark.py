@@ -1,6 +1,7 @@
 """Compares the CPU time that two binaries' gateways need for a model's stream: stream_benchmark.py BASELINE.
 
-Both run at once, and take turns stream by stream, so that a change in the machine's speed affects both.
+So that a change in the machine's speed affects both, they relay paced streams at the same time, and take
+turns with those that are sent in bulk.
 """
 
 import argparse
@@ -13,6 +14,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import product
 from pathlib import Path
@@ -151,8 +153,9 @@ def pin(gateways: list[int]) -> None:
 def measure(sides: list[Side], agent: str, connection: str) -> list[float]:
     """Each side's microseconds for a stream. Neither side always goes first."""
     before = [it.nanoseconds() for it in sides]
-    for side in *sides, *reversed(sides):
-        side.call(agent, connection)
+    with ThreadPoolExecutor(len(sides) if Provider.is_paced else 1) as pool:
+        for order in sides, sides[::-1]:
+            list(pool.map(lambda it: it.call(agent, connection), order))
     return [(it.nanoseconds() - start) / 2000 for it, start in zip(sides, before, strict=True)]
 
 
@@ -170,7 +173,7 @@ def report(name: str, samples: list[list[float]]) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("baseline", help="the absolute path of the other binary")
-    parser.add_argument("--seconds", type=float, default=110, help="for all cases together")
+    parser.add_argument("--seconds", type=float, default=100, help="for all cases together")
     arguments = parser.parse_args()
     hosts = [url.split("/")[2] for url, _ in REQUESTS.values()]
     create_certificates(hosts)
@@ -178,12 +181,12 @@ def main() -> None:
     sides = [Side("old", arguments.baseline, 7411, routes), Side("new", "chancery", 7421, routes)]
     pin([it.gateway for it in sides])
     streams = 0
-    for connection, is_paced, agent in product(REQUESTS, (True, False), AGENTS):
+    cases = list(product(REQUESTS, (True, False), AGENTS))
+    for connection, is_paced, agent in cases:
         Provider.is_paced = is_paced
         # This connects, and warms up.
         measure(sides, agent, connection)
-        # A paced stream takes longer, so its cases get more of the time.
-        deadline = time.monotonic() + arguments.seconds * (0.2 if is_paced else 0.05)
+        deadline = time.monotonic() + arguments.seconds / len(cases)
         samples: list[list[float]] = []
         while len(samples) < 3 or time.monotonic() < deadline:
             order = (-1) ** len(samples)
