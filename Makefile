@@ -363,6 +363,7 @@ agents: binary ## Run real agents with the recipes of docs/guides/agent-recipes.
 	@tests/clients/agents/install.sh "$(TARGET)-agents" all
 	@tests/harness/scripts/lint.sh agents
 	@$(IN_NAMESPACES) agents $(ARGS)
+	@$(if $(ARGS),,$(IN_NAMESPACES) agents test_claude && $(IN_NAMESPACES) agents test_sdk_budgets)
 
 agents-isolated: binary ## Run the same agents under --isolate, as root and as an ordinary user
 	@tests/clients/agents/install.sh "$(TARGET)-agents" all
@@ -374,6 +375,8 @@ agents-isolated: binary ## Run the same agents under --isolate, as root and as a
 agents-quick: binary install-agents
 	@$(IN_NAMESPACES) agents codex-openai vercel-ai-sdk-anthropic
 	@$(IN_NAMESPACES) agents test_network test_codex.Codex.test_readme
+	@$(IN_NAMESPACES) agents test_claude -k five_dollars
+	@$(IN_NAMESPACES) agents test_sdk_budgets -k endless
 
 install-isolation:
 	@tests/clients/isolation/install.sh "$(TARGET)/isolation"

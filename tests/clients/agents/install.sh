@@ -19,10 +19,14 @@ install_conda nodejs=24.16.0 ripgrep=15.2.0
 [ -d "$into/conda" ] || exit 0
 part codex npm @openai/codex@0.177.3
 part vercel npm ai@7.1.5 @ai-sdk/anthropic@4.0.119 @ai-sdk/mcp@2.0.108 @ai-sdk/openai@4.0.133 zod@4.6.7
+arch=$("$into/conda/bin/node" -p process.arch)
+part claude npm "@anthropic-ai/claude-code-linux-$arch@2.1.358"
+ln -sfn "node_modules/@anthropic-ai/claude-code-linux-$arch" "$into/claude/bin"
+part sdks pip anthropic==2.25.0 openai==3.76.1 websockets==17.4
 [ "$which" = all ] || exit 0
 
 part gemini npm @google/gemini-cli@0.72.0
-opencode=opencode-linux-$("$into/conda/bin/node" -p process.arch)
+opencode=opencode-linux-$arch
 part opencode npm "$opencode@1.19.5"
 ln -sfn "node_modules/$opencode/bin" "$into/opencode/bin"
 # aider needs Python 3.10 to 3.12, and older libraries than the frameworks.

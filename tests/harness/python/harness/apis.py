@@ -99,11 +99,14 @@ class ApiHandler(Handler):
             yield f"{name}data: {event if isinstance(event, str) else json.dumps(event)}"
             self.stall_if_asked()
 
-    def serve_websocket(self) -> None:
+    def accept_websocket(self) -> None:
         digest = hashlib.sha1((self.headers["Sec-WebSocket-Key"] + WEBSOCKET_GUID).encode()).digest()
         accept = base64.b64encode(digest).decode()
         self.send_head(101, {"Upgrade": "websocket", "Connection": "Upgrade", "Sec-WebSocket-Accept": accept})
         self.close_connection = True
+
+    def serve_websocket(self) -> None:
+        self.accept_websocket()
         for message in self.read_messages():
             turn = self.turn(json.loads(message))
             for event in models.openai_response(turn, stream=True):

@@ -20,9 +20,9 @@ class Terminal:
     """A running shell command."""
 
     def __init__(self, command: str, directory: Path, environment: dict[str, str]) -> None:
-        self._output = bytearray()
+        self._output, self._width = bytearray(), 200
         terminal, device = os.openpty()
-        fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("4H", 50, 200, 0, 0))
+        fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("4H", 50, self._width, 0, 0))
         self.process = subprocess.Popen(
             ["setsid", "--ctty", "sh", "-c", command],
             cwd=directory,
@@ -45,7 +45,16 @@ class Terminal:
 
     def submit(self, line: str) -> None:
         """Pastes a line into a full-screen program, and presses Enter."""
-        os.write(self._terminal, f"\x1b[200~{line}\x1b[201~\r".encode())
+        self.press(f"\x1b[200~{line}\x1b[201~\r")
+
+    def press(self, keys: str) -> None:
+        os.write(self._terminal, keys.encode())
+
+    def redraw(self) -> None:
+        """Changes the width, so that a program which writes only changed characters writes them all."""
+        self._width ^= 1
+        with contextlib.suppress(OSError):
+            fcntl.ioctl(self._terminal, termios.TIOCSWINSZ, struct.pack("4H", 50, self._width, 0, 0))
 
     def text(self) -> str:
         """Everything that was written so far, without escape sequences."""
