@@ -21,6 +21,16 @@ PackageLicenseConcluded: Apache-2.0
 PackageLicenseDeclared: Apache-2.0
 PackageCopyrightText: NOASSERTION
 Relationship: SPDXRef-DOCUMENT DESCRIBES SPDXRef-chancery
+
+PackageName: genai-prices
+SPDXID: SPDXRef-genai-prices
+PackageVersion: $(sed -n '1s/.*genai-prices \([0-9.]*\),.*/\1/p' crates/gateway/budget/src/prices/snapshot.json)
+PackageDownloadLocation: https://pypi.org/project/genai-prices/
+FilesAnalyzed: false
+PackageLicenseConcluded: NOASSERTION
+PackageLicenseDeclared: MIT
+PackageCopyrightText: NOASSERTION
+Relationship: SPDXRef-chancery CONTAINS SPDXRef-genai-prices
 HEAD
 # The system libraries that the container image includes.
 for library in libc6 libgcc-s1 libstdc++6; do

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints the licence notices of the linked crates: each text once, with the crates that use it.
+# Prints the licence notices of the linked crates and data: each text once, with the crates that use it.
 set -eu
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -14,6 +14,8 @@ cargo tree --locked --package chancery-cli --edges normal --prefix none --no-ded
         done
     done
 done
+cp crates/gateway/budget/src/prices/snapshot.LICENSE "$work/prices.text"
+echo 'genai-prices (the bundled model prices)' >"$work/prices.whose"
 for whose in "$work"/*.whose; do
     printf '%s\n' '────────────────────────────────────────'
     sort -u "$whose"

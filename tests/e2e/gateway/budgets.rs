@@ -4,6 +4,7 @@
 pub(super) mod calls;
 mod metering;
 mod models;
+mod streams;
 mod tokens;
 
 use std::{
@@ -12,7 +13,10 @@ use std::{
 };
 
 use axum::body::Body;
-use chancery_client::v1::{self, budget_key::Subject};
+use chancery_client::{
+    api,
+    v1::{self, budget_key::Subject},
+};
 use chancery_connection::GatewayStatus;
 use chancery_tests::{
     agent::Agent,
@@ -49,14 +53,17 @@ fn monthly(connection: &str, subject: Subject, unit: v1::BudgetUnit) -> v1::Budg
     }
 }
 
-/// Sets a budget, and waits until every gateway has it.
+/// Sets a budget, and waits until every gateway has it. One of tokens reserves what a call requests,
+/// which makes every charge a known number.
 async fn put(deployment: &Deployment, key: &v1::BudgetKey, limit: u64) {
-    let request = v1::PutBudgetRequest {
+    let request = api::PutBudgetRequest {
         meta: None,
-        key: Some(key.clone()),
+        key: Some(key.clone().into()),
         limit,
+        reservation: (key.unit() == v1::BudgetUnit::Tokens)
+            .then_some(api::ReservationRule::Requested.into()),
     };
-    let response = deployment.cluster.operator().put_budget(request).await;
+    let response = deployment.cluster.operator().send(request).await;
     let committed = response.unwrap().committed.unwrap();
     let changed = revision(&committed.consistency_token).unwrap();
     for gateway in &deployment.gateways {

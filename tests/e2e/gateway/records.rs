@@ -266,6 +266,88 @@ async fn a_change_that_fails_under_status_200_is_recorded_as_failed() {
     assert_eq!(found[0]["result"], "UPSTREAM_REPORTED_ERROR");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unclassified_call_keeps_what_is_known_and_a_search_counts_what_may_match() {
+    let deployment = Deployment::start(&[]).await;
+    deployment
+        .add_connection("github", SECRET, &["--preset=github"])
+        .await;
+    let agent = deployment.agent("a", &["connection:github ANY /"]).await;
+    let caller = deployment
+        .caller(0, &agent, "github")
+        .await
+        .with_prefix("/github");
+    let command = format!("{0} {0} refs/heads/main\0 push-options", "1".repeat(40));
+    for (method, path, body) in [
+        (
+            "POST",
+            "/github.com/Acme/App.git/git-receive-pack",
+            &*format!("{:04x}{command}0000", command.len() + 4),
+        ),
+        (
+            "PUT",
+            "/api.github.com/repos/acme/app/contents/file",
+            "branch=main",
+        ),
+        ("POST", "/api.github.com/repos/acme/app/new-feature", "{}"),
+        ("POST", "/api.github.com/repos/acme/other/new-feature", "{}"),
+        ("POST", "/api.github.com/graphql", "not JSON"),
+    ] {
+        caller
+            .fetch(caller.request(method, path).body(text_body(body)).unwrap())
+            .await
+            .assert_ok();
+    }
+    eventually(&deployment, "calls", |it| {
+        it["unknown"]["unclassified"] == 5 && it["unknown"]["pending"] == 0
+    })
+    .await;
+    let search = "calls --operation contents.write --resource repo=acme/app";
+    for (filter, certain, uncertain) in [("", 2, 2), (" --resource branch=main", 1, 3)] {
+        let count = |more: &str| {
+            run(&deployment, &format!("{search}{filter}{more}"))
+                .as_array()
+                .unwrap()
+                .len()
+        };
+        assert_eq!(
+            [count(""), count(" --uncertain")],
+            [certain, uncertain],
+            "{filter}"
+        );
+    }
+    let notes =
+        String::from_utf8(deployment.run(&Vec::from_iter(search.split(' '))).stderr).unwrap();
+    assert!(
+        notes.contains("2 more may match") && notes.contains("2 calls could not be classified"),
+        "{notes}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_endpoint_without_usage_is_counted_as_unpriced() {
+    let deployment = Deployment::start(&[]).await;
+    deployment
+        .add_connection("openai", SECRET, &["--preset=openai"])
+        .await;
+    let agent = deployment.agent("a", &["connection:openai ANY /"]).await;
+    let caller = deployment
+        .caller(0, &agent, "openai")
+        .await
+        .with_prefix("/openai/api.openai.com");
+    for path in ["/v1/organization/invites", "/v1/audio/speech"] {
+        caller.post(path, "{}").await.assert_ok();
+    }
+    let sums = eventually(&deployment, "spending --since 1d", |it| {
+        it["total"]["calls"] != 0
+    })
+    .await;
+    assert_eq!(
+        [&sums["total"]["calls"], &sums["total"]["unpriced_calls"]],
+        [1, 1]
+    );
+}
+
 #[tokio::test]
 async fn a_stopped_agents_attempt_needs_no_earlier_token() {
     let deployment = Deployment::start(&[]).await;

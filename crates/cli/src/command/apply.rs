@@ -17,7 +17,7 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
 
   [owner.payments]
   description = "the payments team"
-  budgets = ["openai 5M tokens/month", "500 usd/month"]
+  budgets = ["openai 5M tokens/month", "500 usd/month reserve=worst-case"]
 
   [grant-set.reader]
   grants = ["https://ledger.example/* ledger:read"]
@@ -54,6 +54,10 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
   [provider-operations]            # "require-grants" or "record"
   openai = "require-grants"
 
+  [prices.openai]                  # all of the connection's prices
+  import = "bundled"               # or a file of genai-prices; other key: provider
+  set = [{ model = "gpt-5", cached = 0.1 }]   # input, output and the options of `price set`
+
   [complete]                       # remove anything that matches and is not in the files
   agents-of = ["payments"]         # agents that have no owners other than these
   grant-sets = ["payments-*"]
@@ -61,7 +65,7 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
   connections = ["payments-*"]
   gateways = ["*"]
 
-Without a [complete] section, `apply` removes nothing, except a budget that is missing from a `budgets` list. It never suspends or resumes anything, and never changes the description of an existing owner.
+Without a [complete] section, `apply` removes nothing, except a budget that is missing from a `budgets` list, and a price that is missing from a [prices] table. It never suspends or resumes anything, and never changes the description of an existing owner.
 
 Give `expires`, `from=` and `until=` as timestamps, such as 2030-01-31T00:00:00Z. A duration, such as 8h, counts from when the entry was first applied, and applying it again never makes it later.
 

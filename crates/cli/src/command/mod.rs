@@ -125,7 +125,8 @@ pub enum Command {
     Profile(profile::ProfileCommand),
     /// Apply files that declare owners, agents, grant sets, services and connections
     ///
-    /// Nothing is removed unless a file has a `[complete]` section or a `budgets` list.
+    /// Nothing is removed unless a file has a `[complete]` section, a `budgets` list or a `[prices]`
+    /// table.
     Apply(apply::ApplyArgs),
     /// Show what `apply` would change
     Diff(apply::DiffArgs),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::{Account, Reservation};
 
 impl Account {
-    /// Makes a reservation this large. Returns whether the slice had enough.
+    /// Makes a reservation this large, or as large as the slice allows. Returns whether it had enough.
     pub fn resize(&mut self, reservation: &mut Reservation, amount: u64, now: Duration) -> bool {
         self.expire(now);
         // A stream that outlasts its period pays for the rest in the next one.
@@ -19,12 +19,10 @@ impl Account {
         let own = amount
             .saturating_sub(reservation.outside_slice())
             .max(reservation.amount.min(1));
-        if own.saturating_sub(reservation.amount) > self.slice.free() {
-            return false;
-        }
-        self.slice.reserved = self.slice.reserved - reservation.amount + own;
-        reservation.amount = own;
-        true
+        let granted = own.min(reservation.amount.saturating_add(self.slice.free()));
+        self.slice.reserved = self.slice.reserved - reservation.amount + granted;
+        reservation.amount = granted;
+        granted == own
     }
 
     /// Notes that a call in flight needs this much more, so that the next report asks for it.
@@ -39,14 +37,17 @@ impl Account {
         self.stop_waiting(amount);
     }
 
-    /// Whether the cluster has answered a report from `since` or later, and has too little for all the
-    /// calls that wait to grow.
+    /// What is in no reservation and in no other gateway's slice. `None` without a lease.
     #[must_use]
-    pub fn is_growth_refused(&self, since: Duration) -> bool {
-        self.slice.lease.is_some_and(|lease| {
-            lease.report.at >= since
-                && self.waiting_to_grow > lease.unleased.saturating_add(self.slice.free())
-        })
+    pub fn obtainable(&self) -> Option<u64> {
+        Some(self.slice.lease?.unleased.saturating_add(self.slice.free()))
+    }
+
+    /// Whether the cluster has too little for all the calls that wait to grow.
+    #[must_use]
+    pub fn is_starved(&self) -> bool {
+        self.obtainable()
+            .is_some_and(|it| self.waiting_to_grow > it)
     }
 
     /// What the calls in flight have reserved in the slice.
@@ -55,13 +56,16 @@ impl Account {
         self.slice.reserved
     }
 
-    /// What is neither spent nor reserved at this gateway, and when the next period begins, in
-    /// milliseconds since the Unix epoch. `None` without a lease.
+    /// What is left of a budget of tokens or money, as far as this gateway knows.
     #[must_use]
-    pub fn unreserved(&self) -> Option<(u64, u64)> {
-        Some((
-            self.slice.left()?.saturating_sub(self.slice.reserved),
-            self.slice.lease?.resets_ms,
-        ))
+    pub fn left(&self) -> u64 {
+        self.slice.left().or(self.limit).unwrap_or(0)
+    }
+
+    /// Notes that a call was cut that needed this much in all, so that the cluster learns of it. Returns
+    /// when the next period begins, in milliseconds since the Unix epoch.
+    pub fn refuse(&mut self, amount: u64) -> Option<u64> {
+        self.slice.refused = Some(amount);
+        Some(self.slice.lease?.resets_ms)
     }
 }

@@ -28,7 +28,7 @@ pub struct Usage {
     pub input_video: u64,
     /// The part of `cached` that is audio.
     pub cached_audio: u64,
-    /// The part of `cached` that is images or documents.
+    /// The part of `cached` that is images, documents or video.
     pub cached_image: u64,
     /// The part of `output` that is audio.
     pub output_audio: u64,

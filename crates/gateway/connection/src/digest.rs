@@ -281,7 +281,10 @@ pub fn dollars(nanodollars: u64) -> String {
     let amount = nanodollars as f64 / 1e9;
     match nanodollars {
         1..100_000 => "under $0.0001".to_owned(),
-        100_000..10_000_000 => format!("${amount:.4}"),
+        100_000..100_000_000 => {
+            let text = format!("{amount:.4}");
+            format!("${:0<4}", text.trim_end_matches('0'))
+        }
         _ => format!("${amount:.2}"),
     }
 }

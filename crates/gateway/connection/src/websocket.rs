@@ -114,14 +114,15 @@ pub struct Messages<M> {
 }
 
 impl<M: Default> Messages<M> {
-    /// `admit` gets a data message's length so far and that of its next part, and may refuse it.
+    /// `admit` gets a data message's memory, its length so far and that of its next frame. It may wait
+    /// for more memory, or refuse the message.
     ///
     /// # Errors
     /// The stream has ended, or a frame is invalid.
-    pub async fn read(
+    pub async fn read<F: Future<Output = Result<M, Refusal>>>(
         &mut self,
         agent: &mut (impl AsyncBufRead + Unpin),
-        admit: impl Fn(&mut M, usize, usize) -> Result<(), Refusal>,
+        admit: impl Fn(M, usize, usize) -> F,
     ) -> io::Result<Message<M>> {
         loop {
             let (frame, key) = read_masked_header(agent).await?;
@@ -132,6 +133,21 @@ impl<M: Default> Messages<M> {
                 }
                 _ => return Err(io::ErrorKind::InvalidData.into()),
             };
+            if message.refusal.is_none() && !is_control(frame.opcode) {
+                let length = usize::try_from(frame.length).unwrap_or(usize::MAX);
+                match admit(
+                    std::mem::take(&mut message.memory),
+                    message.payload.len(),
+                    length,
+                )
+                .await
+                {
+                    Ok(memory) => message.memory = memory,
+                    Err(refusal) => {
+                        (message.payload, message.refusal) = (Vec::new(), Some(refusal))
+                    }
+                }
+            }
             let start = message.payload.len();
             let mut payload = (&mut *agent).take(frame.length);
             while payload.limit() > 0 {
@@ -140,13 +156,8 @@ impl<M: Default> Messages<M> {
                 if length == 0 {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
-                if message.refusal.is_none() && !is_control(frame.opcode) {
-                    message.refusal =
-                        admit(&mut message.memory, message.payload.len(), length).err();
-                }
-                match message.refusal {
-                    None => message.payload.extend_from_slice(part),
-                    Some(_) => (message.payload, message.memory) = Default::default(),
+                if message.refusal.is_none() {
+                    message.payload.extend_from_slice(part);
                 }
                 payload.consume(length);
             }

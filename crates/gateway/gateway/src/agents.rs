@@ -34,21 +34,38 @@ pub(crate) struct Agent {
     max_share: usize,
     streams: Arc<Semaphore>,
     own_buffers: Arc<Semaphore>,
+    /// Lets one partly read body grow past `own_buffers`, so that such bodies never wait for each other.
+    overflow: Arc<Semaphore>,
     all_buffers: Arc<Semaphore>,
     pub(crate) pool: Arc<Pool>,
 }
 
 /// Bytes of request bodies that are held in memory.
 #[derive(Default)]
-pub(crate) struct Reservation(Option<[OwnedSemaphorePermit; 2]>);
+pub(crate) struct Reservation {
+    own: Option<OwnedSemaphorePermit>,
+    all: Option<OwnedSemaphorePermit>,
+    overflow: Option<OwnedSemaphorePermit>,
+}
 
 impl Reservation {
     /// Returns what exceeds this many bytes.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
-        for permit in self.0.iter_mut().flatten() {
+        for permit in self.own.iter_mut().chain(&mut self.all) {
             drop(permit.split(permit.num_permits().saturating_sub(bytes)));
         }
     }
+}
+
+fn add(held: &mut Option<OwnedSemaphorePermit>, more: OwnedSemaphorePermit) {
+    match held {
+        Some(held) => held.merge(more),
+        None => *held = Some(more),
+    }
+}
+
+fn permits(bytes: usize) -> u32 {
+    bytes.try_into().unwrap_or(u32::MAX)
 }
 
 fn buffers_full() -> Refusal {
@@ -76,6 +93,7 @@ impl Agents {
             max_share: self.buffer_bytes_each / 4 * 3,
             streams: Arc::new(Semaphore::new(self.streams_each)),
             own_buffers: Arc::new(Semaphore::new(self.buffer_bytes_each)),
+            overflow: Arc::new(Semaphore::new(1)),
             all_buffers: self.buffers.clone(),
             pool: Arc::new(Pool::new(self.streams_each)),
         });
@@ -119,46 +137,60 @@ impl Agent {
         reservation: &mut Reservation,
         bytes: usize,
     ) -> Result<(), Refusal> {
-        let take = |from: &Arc<Semaphore>, bytes: usize| {
-            let permit = from
-                .clone()
-                .try_acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX));
-            permit.map_err(|_| buffers_full())
+        let take = |from: &Arc<Semaphore>, count| {
+            from.clone()
+                .try_acquire_many_owned(count)
+                .map_err(|_| buffers_full())
         };
-        let share = reservation
-            .0
-            .as_ref()
-            .map_or(0, |[own, _]| own.num_permits());
-        let more = [
-            take(&self.own_buffers, bytes.min(self.max_share - share))?,
-            take(&self.all_buffers, bytes)?,
-        ];
-        match &mut reservation.0 {
-            Some(held) => held
-                .iter_mut()
-                .zip(more)
-                .for_each(|(held, more)| held.merge(more)),
-            None => reservation.0 = Some(more),
-        }
+        let own = take(&self.own_buffers, self.own_share(reservation, bytes))?;
+        add(
+            &mut reservation.all,
+            take(&self.all_buffers, permits(bytes))?,
+        );
+        add(&mut reservation.own, own);
         Ok(())
     }
 
-    /// Waits in turn until a body of this size fits into the agent's and the gateway's limit.
-    pub(crate) async fn wait_for_memory(&self, bytes: usize) -> Result<Reservation, Refusal> {
-        let take = |from: &Arc<Semaphore>, bytes: usize| {
-            from.clone()
-                .acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX))
+    /// Like [`reserve`](Self::reserve), but waits in turn until the bytes fit.
+    pub(crate) async fn wait_for_memory(
+        &self,
+        reservation: &mut Reservation,
+        bytes: usize,
+    ) -> Result<(), Refusal> {
+        if self.reserve(reservation, bytes).is_ok() {
+            return Ok(());
+        }
+        let waiting = async {
+            let share = self.own_share(reservation, bytes);
+            tokio::select! {
+                biased;
+                own = self.own_buffers.clone().acquire_many_owned(share) => add(&mut reservation.own, own.ok()?),
+                turn = self.overflow.clone().acquire_owned(), if reservation.own.is_some() => reservation.overflow = turn.ok(),
+            }
+            add(
+                &mut reservation.all,
+                self.all_buffers
+                    .clone()
+                    .acquire_many_owned(permits(bytes))
+                    .await
+                    .ok()?,
+            );
+            Some(())
         };
-        let both = async {
-            let own = take(&self.own_buffers, bytes.min(self.max_share))
-                .await
-                .ok()?;
-            Some([own, take(&self.all_buffers, bytes).await.ok()?])
-        };
-        let permits = tokio::time::timeout(MEMORY_WAIT, both).await.ok().flatten();
-        permits
-            .map(|it| Reservation(Some(it)))
-            .ok_or_else(buffers_full)
+        let waited = Box::pin(tokio::time::timeout(MEMORY_WAIT, waiting)).await;
+        waited.ok().flatten().ok_or_else(buffers_full)
+    }
+
+    /// How much of the agent's own limit these further bytes take.
+    fn own_share(&self, reservation: &Reservation, bytes: usize) -> u32 {
+        let held = reservation
+            .own
+            .as_ref()
+            .map_or(0, OwnedSemaphorePermit::num_permits);
+        match reservation.overflow {
+            Some(_) => 0,
+            None => permits(bytes.min(self.max_share - held)),
+        }
     }
 
     fn open_streams(&self) -> usize {
@@ -198,5 +230,22 @@ mod tests {
         drop((stream, buffered));
         agents.sweep();
         assert!(agents.all.lock().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_waits_for_memory_that_another_returns() {
+        let agent = Agents::new(&Limits::default()).get(&"spiffe://test/a".parse().unwrap());
+        let half = MIN_BUFFER_BYTES_PER_AGENT / 2;
+        let [mut first, mut second, mut third]: [Reservation; 3] = Default::default();
+        for body in [&mut first, &mut second] {
+            agent.wait_for_memory(body, half).await.unwrap();
+        }
+        assert!(agent.wait_for_memory(&mut third, 1).await.is_err());
+        // One of two partly read bodies goes on, and the other follows it.
+        agent.wait_for_memory(&mut first, half).await.unwrap();
+        let (waited, ()) = tokio::join!(agent.wait_for_memory(&mut second, half), async {
+            drop(first)
+        });
+        assert!(waited.is_ok());
     }
 }

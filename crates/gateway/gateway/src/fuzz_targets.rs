@@ -176,7 +176,7 @@ pub fn model_request(input: &[u8]) -> bool {
 pub fn websocket_messages(input: &[u8]) -> bool {
     let read = |mut frames: &[u8]| {
         Messages::<()>::default()
-            .read(&mut frames, |_, _, _| Ok(()))
+            .read(&mut frames, |(), _, _| std::future::ready(Ok(())))
             .now_or_never()
             .unwrap()
     };

@@ -190,7 +190,7 @@ impl Stored {
         Prices::new(&next.models).map_err(Failure::usage)?;
         let free = edit::made_free(&self.list.models, &next.models, now());
         if !free.is_empty() {
-            notes.note_always(&format!("warning: at {}, money budgets will no longer limit these models, which become free: {}", next.connection, some_of(&free)));
+            notes.note_always(&format!("warning: at {}, money budgets will no longer limit the input and output of these models, which become free: {}", next.connection, some_of(&free)));
         }
         Ok((next != self.list).then_some(api::PutPricesRequest {
             meta: None,
@@ -281,7 +281,11 @@ async fn import_if_missing(
     notes: Notes,
 ) -> Result<bool, Failure> {
     let stored = Stored::read(client, &spec.name, String::new()).await?;
-    if !stored.list.models.is_empty() {
+    let models = &stored.list.models;
+    if models
+        .iter()
+        .any(|it| !it.is_manual || it.name.contains('*'))
+    {
         return Ok(true);
     }
     let (source, mut next) = (Source::bundled()?, stored.list.clone());
@@ -290,8 +294,13 @@ async fn import_if_missing(
         .provider_of(spec)
         .filter(|_| api_kind(spec).is_model_api())
     else {
-        return Ok(false);
+        return Ok(!models.is_empty());
     };
+    if !models.is_empty() {
+        let names = some_of(&Vec::from_iter(models.iter().map(|it| it.name.as_str())));
+        notes.note(&format!("at {}, a money budget admits only {names}: `chancery price import` prices the other models", spec.name));
+        return Ok(true);
+    }
     source.import(provider, &mut next)?;
     let (count, write) = (
         next.models.len(),

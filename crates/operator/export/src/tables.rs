@@ -89,7 +89,15 @@ impl Call {
                 resources if resources.is_empty() => operation.name.clone(),
                 resources => format!("{}({resources})", operation.name),
             };
-        Vec::from_iter(self.details.all_operations().map(describe)).join(" ")
+        let is_guess = |it: &api::CallOperation| it.name != chancery_client::UNKNOWN_OPERATION;
+        let probable = self.details.probable_operations.iter().map(|it| {
+            format!(
+                "{}{}",
+                if is_guess(it) { "probably " } else { "" },
+                describe(it)
+            )
+        });
+        Vec::from_iter(self.details.operations.iter().map(describe).chain(probable)).join(" ")
     }
 }
 
@@ -332,6 +340,15 @@ mod tests {
                 R::TABLE
             );
         }
+    }
+
+    #[test]
+    fn a_value_cannot_imitate_another_operation() {
+        assert_eq!(quoted("acme/app"), "acme/app");
+        assert_eq!(
+            quoted("C2) chat.delete(channel=\"C9"),
+            r#""C2) chat.delete(channel=\"C9""#
+        );
     }
 
     #[test]

@@ -73,13 +73,17 @@ impl ModelSocket {
         replies: mpsc::Sender<String>,
     ) -> io::Result<()> {
         let (mut program, mut messages) = (BufReader::new(program), Messages::<()>::default());
-        let admit = |(): &mut (), read: usize, next: usize| match read + next <= MAX_BODY_BYTES {
-            true => Ok(()),
-            false => Err(Refusal::new(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                "BODY_TOO_LARGE",
-                format!("in an isolated run, a message may have at most {MAX_BODY_BYTES} bytes"),
-            )),
+        let admit = |(), read: usize, next: usize| {
+            std::future::ready(match read.saturating_add(next) <= MAX_BODY_BYTES {
+                true => Ok(()),
+                false => Err(Refusal::new(
+                    StatusCode::PAYLOAD_TOO_LARGE,
+                    "BODY_TOO_LARGE",
+                    format!(
+                        "in an isolated run, a message may have at most {MAX_BODY_BYTES} bytes"
+                    ),
+                )),
+            })
         };
         loop {
             let mut message = messages.read(&mut program, admit).await?;

@@ -337,6 +337,28 @@ mod tests {
     }
 
     #[test]
+    fn a_call_that_was_sent_is_never_shown_as_refused() {
+        let (mut found, mut failed) = (Digest::default(), record("generate", 0, ""));
+        let details = failed.details.as_mut().unwrap();
+        (details.is_change, details.error) = (false, "UPSTREAM_FAILED".to_owned());
+        found.add(&failed);
+        let traffic = Traffic {
+            refusals: ["UPSTREAM_FAILED", INTERRUPTED]
+                .map(|reason| (reason.to_owned(), 1))
+                .into(),
+            ..Traffic::default()
+        };
+        assert_eq!(attempts(&found, &traffic), 2);
+        assert_eq!(
+            sections(&found, &traffic),
+            [
+                "  Failed   api generate: UPSTREAM_FAILED",
+                "  Unknown  1 call got no answer from the gateway, and may have been executed and billed",
+            ]
+        );
+    }
+
+    #[test]
     fn a_model_without_a_price_is_not_shown_as_free() {
         let totals = Totals {
             model_calls: 1,

@@ -29,29 +29,29 @@ const RESPONSES: &str = "/v1/responses";
 const SPENT: &str = "chancery_gateway_budget_spent_total";
 const UNCOUNTABLE: &str = "USAGE_NOT_COUNTABLE";
 
-struct Fixture {
-    deployment: Deployment,
+pub(super) struct Fixture {
+    pub(super) deployment: Deployment,
     agent: Agent,
-    caller: Caller,
+    pub(super) caller: Caller,
     arrivals: mpsc::UnboundedReceiver<(Request, oneshot::Sender<Response>)>,
 }
 
 /// A request that has reached the provider.
-struct Call {
+pub(super) struct Call {
     body: Value,
-    provider: oneshot::Sender<Response>,
-    agent: JoinHandle<Response<Incoming>>,
+    pub(super) provider: oneshot::Sender<Response>,
+    pub(super) agent: JoinHandle<Response<Incoming>>,
 }
 
 impl Call {
-    async fn answer(self, response: impl IntoResponse) -> Answer {
+    pub(super) async fn answer(self, response: impl IntoResponse) -> Answer {
         self.provider.send(response.into_response()).unwrap();
         Answer::read(self.agent.await.unwrap()).await
     }
 }
 
 impl Fixture {
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         let (sender, arrivals) = mpsc::unbounded();
         let handler = move |request: Request| {
             let (provider, response) = oneshot::channel::<Response>();
@@ -79,7 +79,7 @@ impl Fixture {
         put(&self.deployment, &key, tokens).await;
     }
 
-    async fn call(&mut self, path: &str, body: Value) -> Call {
+    pub(super) async fn call(&mut self, path: &str, body: Value) -> Call {
         let caller = self.caller.clone();
         let request = caller
             .request("POST", path)
@@ -99,7 +99,7 @@ impl Fixture {
     }
 
     /// The agent's end and the provider's end of a new WebSocket.
-    async fn websocket(&mut self, path: &str) -> (WebSocket, WebSocket) {
+    pub(super) async fn websocket(&mut self, path: &str) -> (WebSocket, WebSocket) {
         let caller = self
             .deployment
             .http1_caller(0, &self.agent, CONNECTION)
@@ -127,7 +127,7 @@ impl Fixture {
 }
 
 /// A response that streams what the channel gets.
-fn event_stream() -> (mpsc::UnboundedSender<Value>, Response) {
+pub(super) fn event_stream() -> (mpsc::UnboundedSender<Value>, Response) {
     let (sender, events) = mpsc::unbounded();
     let events = events.map(|event| Ok::<_, Infallible>(format!("data: {event}\n\n")));
     (
@@ -150,7 +150,7 @@ fn event(kind: &str, stream_id: Option<&str>) -> Value {
 }
 
 /// Sends a message, and checks that it arrives unchanged.
-async fn pass(from: &mut WebSocket, to: &mut WebSocket, message: Value) {
+pub(super) async fn pass(from: &mut WebSocket, to: &mut WebSocket, message: Value) {
     let text = message.to_string();
     from.send(text.as_bytes()).await.unwrap();
     assert_eq!(

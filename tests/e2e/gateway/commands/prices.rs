@@ -57,8 +57,17 @@ async fn one_money_budget_covers_all_model_apis_and_reports_a_blocked_agent() {
             ("price import owner.toml", USAGE, "not in the format"),
             ("price set openai a*b 1 1", USAGE, "only at its start"),
             ("price set openai m 1 1 --above 1k", REFUSED, "standard"),
-            ("budget set a 0.05 usd/month", 0, "openai has no prices"),
-            ("apply -f owner.toml", 0, "limit 1.5"),
+            (
+                "budget set a api 5 calls/day --reserve worst-case",
+                USAGE,
+                "tokens or money",
+            ),
+            (
+                "budget set a 0.05 usd/month --reserve worst-case",
+                0,
+                "imported the prices",
+            ),
+            ("apply -f owner.toml", 0, "limit $1.50"),
             ("apply -f owner.toml", 0, "no changes"),
         ] {
             expect(&d, line, code, expected);
@@ -93,9 +102,9 @@ async fn one_money_budget_covers_all_model_apis_and_reports_a_blocked_agent() {
                 .then_some(())
         })
         .await;
-        expect(&d, "budget list --exhausted", 0, "0.0416");
-        expect(&d, "doctor", UNWELL, "has 0.0416 left");
-        expect(&d, "findings", 0, "0.0084 of 0.05 usd/month");
+        expect(&d, "budget list --exhausted", 0, "$0.0416");
+        expect(&d, "doctor", UNWELL, "has $0.0416 left");
+        expect(&d, "findings", 0, "$0.0084 of $0.05/month");
         expect(&d, "budget remove a usd/month", 0, "0.05");
         ask(&openai, "big", 4_500).await.assert_ok();
 
@@ -116,7 +125,7 @@ async fn a_delegate_spends_its_delegators_money_and_a_restore_keeps_prices_and_s
         let helper = d.agent("helper", &["connection:api POST /"]).await;
         // A call costs $0.005, so the budget pays for two.
         json(&d, "price set api big 0 10");
-        json(&d, "budget set lead 0.012 usd/month");
+        json(&d, "budget set lead 0.012 usd/month --reserve worst-case");
         let token = delegated(&d.cluster, &lead, &helper).await;
         let identity = helper.identity();
         let for_lead =
@@ -129,6 +138,14 @@ async fn a_delegate_spends_its_delegators_money_and_a_restore_keeps_prices_and_s
             .await
             .assert_ok();
 
+        until(
+            "the delegate's call was counted for its delegator",
+            || async {
+                (json(&d, "spending lead")["delegated"]["cost_usd"] == "0.005").then_some(())
+            },
+        )
+        .await;
+
         restore(&mut d).await;
         assert_eq!(json(&d, "budget list")[0]["spent"], 0.005);
         let as_lead = d.caller(0, &lead, "api").await;
@@ -138,4 +155,106 @@ async fn a_delegate_spends_its_delegators_money_and_a_restore_keeps_prices_and_s
             .assert_refused(429, "BUDGET_EXHAUSTED");
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apply_manages_prices_and_doctor_says_when_they_are_old() {
+    let d = deploy().await;
+    d.add_connection("openai", SECRET, &["--preset", "openai"])
+        .await;
+    let write = |name: &str, text: &str| fs::write(d.cluster.path().join(name), text).unwrap();
+    let file = |entry: &str| {
+        write(
+            "p.toml",
+            &format!(
+                "[prices.openai]\n{entry}\n[owner.{OWNER}]\nbudgets = ['5 usd/day reserve=worst-case']"
+            ),
+        )
+    };
+    file("import = 'bundled'\nset = [{ model = 'gpt-5', output = 11, max-output = '64k' }]");
+    expect(&d, "apply -f p.toml", 0, "reserve worst-case");
+    expect(&d, "apply -f p.toml", 0, "no changes");
+    let listed = &json(&d, "price list --model gpt-5")[0];
+    assert_eq!(
+        json!([listed["cached"], listed["output"], listed["max_output"]]),
+        json!([0.125, 11, 64_000])
+    );
+    file("import = 'bundled'\nset = [{ model = 'gpt-5', input = 0, output = 0 }]");
+    expect(&d, "apply -f p.toml", 0, "which become free: gpt-5");
+    file("set = [{ model = 'gpt-5', outptu = 1 }]");
+    expect(&d, "apply -f p.toml", USAGE, "`outptu` is neither");
+
+    write("old.json", CATALOG);
+    let old = fs::File::options()
+        .write(true)
+        .open(d.cluster.path().join("old.json"));
+    old.unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    file("import = 'old.json'");
+    expect(&d, "apply -f p.toml", 0, "adds big");
+    expect(
+        &d,
+        "doctor",
+        UNWELL,
+        "the prices of openai are from 1970-01-01",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_edit_of_prices_lifts_a_budget_silently() {
+    let d = deploy().await;
+    for (line, code, expected) in [
+        ("price set api big 1 2", 0, "marked as partly priced"),
+        (
+            &*format!("budget set --owner {OWNER} 5 usd/day"),
+            0,
+            "$5.00",
+        ),
+        ("price remove api big", REFUSED, "stop limiting it"),
+        ("price remove api --all", 0, "stop limiting it"),
+    ] {
+        expect(&d, line, code, expected);
+    }
+    // A model API that is added later gets prices too, and a released client keeps their details.
+    d.add_connection("openai", SECRET, &["--preset", "openai"])
+        .await;
+    let (operator, before) = (d.cluster.operator(), json(&d, "price list --model gpt-5"));
+    let (mut get, mut put) = (
+        v1::GetPricesRequest::default(),
+        v1::PutPricesRequest::default(),
+    );
+    get.connection = "openai".to_owned();
+    let mut prices = operator.get_prices(get).await.unwrap().prices.unwrap();
+    prices.models.pop();
+    put.prices = Some(prices);
+    operator.put_prices(put).await.unwrap();
+    assert_eq!(json(&d, "price list --model gpt-5"), before);
+}
+
+/// `make test-extended` selects tests by this name.
+mod upgrades {
+    use chancery_tests::released::Release;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs a released binary: make test-extended"]
+    async fn a_released_gateway_reserves_what_is_requested_and_doctor_names_it() {
+        let Some(released) = Release::LATEST.build() else {
+            return;
+        };
+        let mut d = deploy().await;
+        let flags = d.flags();
+        assert_eq!(d.gateways[0].stop().await, Some(0));
+        d.gateways[0].build = released;
+        d.gateways[0].start(&flags).await;
+        let agent = d.agent("a", &["connection:api POST /"]).await;
+        json(&d, "price set api big 0 10 --max-output 100");
+        json(&d, "budget set a 0.05 usd/month");
+        let caller = d.caller(0, &agent, "api").await;
+        ask(&caller, "big", 500).await.assert_ok();
+        ask(&caller, "big", 5_001)
+            .await
+            .assert_refused(429, "BUDGET_EXHAUSTED");
+        expect(&d, "doctor", UNWELL, "ignores the budgets' rules");
+    }
 }

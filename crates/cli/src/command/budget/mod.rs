@@ -99,14 +99,18 @@ struct ChangeView {
     /// `None` after a removal.
     limit: Option<Value>,
     previous_limit: Option<Value>,
+    /// The rule for reservations, if the command has set one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reserve: Option<&'static str>,
     committed: CommittedView,
     gateways: Vec<Delivery>,
 }
 
-const COLUMNS: [Column; 6] = [
+const COLUMNS: [Column; 7] = [
     ("budget", "/budget"),
     ("limit", "/limit"),
     ("previous limit", "/previous_limit"),
+    ("reserve", "/reserve"),
     ("gateways", "/gateways"),
     ("state", "/committed/reached"),
     ("consistency token", "/committed/consistency_token"),
@@ -240,6 +244,10 @@ async fn change(
         budget,
         limit: limit.map(|it| read::exact(Unit::of(&key), it, output)),
         previous_limit: previous_limit.map(|it| read::exact(Unit::of(&key), it, output)),
+        reserve: RULES
+            .iter()
+            .find(|(_, known)| rule == Some(*known))
+            .map(|(name, _)| *name),
         committed: delivery::qualify(committed, &gateways),
         gateways,
     };

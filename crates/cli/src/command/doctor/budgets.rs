@@ -103,7 +103,7 @@ async fn prices(
                 _ => continue,
             },
         };
-        let next = "run `chancery price import` with the latest release, or with the file at https://genai-prices.pydantic.dev/v1/prices";
+        let next = "run `chancery price import` with the latest release, or with the file at https://genai-prices.pydantic.dev/v1/prices. For your own server, run `chancery price set`";
         findings.push(Finding::warning(None, what, next));
     }
     findings

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use chancery_admin::{
     Failure,
     connection::Registry,
-    price::{Source, Stored, date},
+    price::{Source, Stored, date, some_of},
 };
 use chancery_client::Client;
 use clap::Args;
@@ -106,8 +106,17 @@ impl ImportArgs {
             ));
         } else {
             let skipped = source.import(provider, &mut next)?;
-            for (model, why) in &skipped {
-                output.note_always(&format!("{connection}: skipped {model}: {why}"));
+            if self.file.is_some() {
+                for (model, why) in &skipped {
+                    output.note_always(&format!("{connection}: skipped {model}: {why}"));
+                }
+            } else if !skipped.is_empty() {
+                let names = some_of(&Vec::from_iter(
+                    skipped.iter().map(|(model, _)| model.as_str()),
+                ));
+                output.note_always(&format!(
+                    "{connection}: skipped models that are not priced by tokens alone: {names}"
+                ));
             }
             if next.models == stored.list.models && source.as_of < as_of + RENEWAL {
                 next.as_of = stored.list.as_of;

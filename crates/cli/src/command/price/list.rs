@@ -96,7 +96,7 @@ fn view(connection: &str, model: &api::ModelPrice, rate: &api::PriceRate, output
         "connection": connection,
         "model": model.name,
         "patterns": model.patterns,
-        "source": if model.is_manual { "manual" } else { "imported" },
+        "source": if model.is_manual && (output.is_json() || rate.details.is_none() || prices.manual.0 != 0) { "manual" } else { "imported" },
         "when": {
             "tier": Some(&rate.service_tier).filter(|it| !it.is_empty()),
             "above": rate.min_context.checked_sub(1),

@@ -4,6 +4,7 @@ use chancery_admin::{
     Failure,
     budget::syntax::{amount, dollars},
     connection::Registry,
+    plain::plain,
     price::{Stored, now, reference},
 };
 use chancery_budget::{
@@ -120,8 +121,19 @@ pub(super) async fn run(args: &SetArgs, output: Output) -> Result<ChangeView, Fa
     let notes = model
         .map(|model| left_out(model, &overlay))
         .unwrap_or_default();
+    let is_other = |it: &api::PriceRate| {
+        (&it.service_tier, it.min_context) != (&overlay.service_tier, overlay.min_context)
+    };
+    let has_other_tiers =
+        !overlay.prices.is_empty() && model.is_some_and(|it| it.rates.iter().any(is_other));
     let view = store(&client, &args.write.request()?, &stored, next, output).await?;
     notes.iter().for_each(|note| output.note_always(note));
+    if has_other_tiers {
+        output.note(&format!(
+            "the model's other tiers keep their prices: see `chancery price list --model {}`",
+            plain(name)
+        ));
+    }
     Ok(view)
 }
 
@@ -151,7 +163,7 @@ fn left_out(model: &api::ModelPrice, overlay: &Overlay) -> Vec<String> {
         .into_iter()
         .filter(|item| !rate.manual.has(*item) && rate.get(*item) > 0)
         .partition(|item| rate.assumed.has(*item));
-    [(kept, "cache prices stay as imported"), (assumed, "cache prices are not known, so calls that use the cache are marked as partly priced, and charged")]
+    [(kept, "the other cache prices are"), (assumed, "cache prices are not known, so calls that use the cache are marked as partly priced, and charged")]
         .into_iter()
         .filter(|(items, _)| !items.is_empty())
         .map(|(items, what)| format!("{what}: {}", Vec::from_iter(items.into_iter().map(describe)).join(", ")))

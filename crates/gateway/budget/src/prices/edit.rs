@@ -1,6 +1,9 @@
 //! Combines imported prices with those that are set by hand.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use chancery_wire::api::{ModelPrice, PriceItem, PriceList, PriceRate};
 
@@ -50,10 +53,17 @@ pub fn merge(current: &[ModelPrice], mut imported: Vec<ModelPrice>) -> Vec<Model
     for entry in manual {
         let position = imported.iter().position(|it| it.name == entry.name);
         let same = position.and_then(|at| imported.get(at).cloned());
+        let patterns = same
+            .as_ref()
+            .map_or(&entry.patterns, |it| &it.patterns)
+            .clone();
         let base = same.or_else(|| renamed(&entry.name, &known));
         let entry = base
             .and_then(|base| reapplied(entry, base))
-            .unwrap_or_else(|| entry.clone());
+            .unwrap_or_else(|| ModelPrice {
+                patterns,
+                ..entry.clone()
+            });
         match position.and_then(|at| imported.get_mut(at)) {
             Some(slot) => *slot = entry,
             None => imported.insert(0, entry),
@@ -224,20 +234,36 @@ pub fn remove_details(list: &mut PriceList) {
     }
 }
 
-/// The models that had a price, and that cost nothing after a change. Budgets no longer limit them.
+/// The models for which some input and output had a price, and cost nothing after a change.
 #[must_use]
-pub fn made_free<'a>(before: &'a [ModelPrice], after: &[ModelPrice], now: u64) -> Vec<&'a str> {
-    let is_free =
-        |model: &ModelPrice| rate_of(model, "", 0, now).is_some_and(|it| Rate::of(it).is_free());
-    let prices = Prices::new(after).unwrap_or_default();
-    let changed = before.iter().filter(|old| {
-        let same = after.iter().find(|new| new.name == old.name);
-        !is_free(old)
-            && same
-                .or_else(|| prices.find(&old.name).map(|it| &**it))
-                .is_some_and(is_free)
-    });
-    changed.map(|model| model.name.as_str()).collect()
+pub fn made_free<'a>(before: &'a [ModelPrice], after: &'a [ModelPrice], now: u64) -> Vec<&'a str> {
+    let [old_prices, new_prices] = [before, after].map(|it| Prices::new(it).unwrap_or_default());
+    let entry = |name: &str, list: &[ModelPrice], prices: &Prices| {
+        let same = list.iter().find(|it| it.name == name);
+        same.or_else(|| prices.find(name).map(|it| &**it)).cloned()
+    };
+    let is_made_free = |name: &&str| {
+        let Some((old, new)) =
+            entry(name, before, &old_prices).zip(entry(name, after, &new_prices))
+        else {
+            return false;
+        };
+        let is_free = |model, it: &PriceRate| {
+            rate_of(
+                model,
+                &it.service_tier,
+                it.min_context,
+                now.max(it.starts_at),
+            )
+            .is_some_and(|it| Rate::of(it).is_free())
+        };
+        old.rates
+            .iter()
+            .chain(&new.rates)
+            .any(|rate| is_free(&new, rate) && !is_free(&old, rate))
+    };
+    let names = BTreeSet::from_iter(before.iter().chain(after).map(|it| it.name.as_str()));
+    names.into_iter().filter(is_made_free).collect()
 }
 
 /// A name with `*` is a fallback. The longest is tried first.

@@ -280,6 +280,8 @@ impl Rate {
                 .get(Item::Input)
                 .saturating_mul(2)
                 .max(self.get(Item::CacheWrite)),
+            Item::CachedAudio if self.assumed.has(Item::Cached) => self.get(Item::InputAudio),
+            Item::CachedImage if self.assumed.has(Item::Cached) => self.get(Item::InputImage),
             Item::WebSearch => fee(25),
             Item::FileSearch => fee(25) / 10,
             Item::CodeExecution => fee(30),

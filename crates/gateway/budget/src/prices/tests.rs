@@ -218,7 +218,10 @@ fn an_entry_that_was_set_before_there_were_details_keeps_its_costs() {
         ],
     );
     edit::remove_details(&mut list);
-    assert_eq!(edit::merge(&list.models, imported())[0], list.models[0]);
+    assert_eq!(
+        edit::merge(&list.models, imported())[0].rates,
+        list.models[0].rates
+    );
     set(&mut list.models, "big", &[(PriceItem::Output, 2 * DOLLAR)]);
     assert_eq!(
         cost(
@@ -331,6 +334,17 @@ fn a_model_that_becomes_free_is_named() {
     );
     assert!(edit::made_free(&imported(), &models, 0).is_empty());
     assert_eq!(edit::made_free(&models, &models[1..], 0), ["big"]);
+    let free = vec![(PriceItem::Input, 0), (PriceItem::Output, 0)];
+    for (name, min_context) in [("big-2030", 0), ("big", 2)] {
+        let (mut after, prices) = (imported(), free.clone());
+        let overlay = edit::Overlay {
+            min_context,
+            prices,
+            ..Default::default()
+        };
+        edit::set(&mut after, name, &overlay, &Prices::default()).unwrap();
+        assert_eq!(edit::made_free(&imported(), &after, 0), [name]);
+    }
 }
 
 #[test]

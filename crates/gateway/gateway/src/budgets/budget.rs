@@ -124,6 +124,7 @@ impl Budget {
     /// Notes that the budget no longer exists, so that the calls in flight need no more of it.
     pub(super) fn remove(&self) {
         self.is_removed.store(true, Relaxed);
+        self.changed.notify_waiters();
     }
 
     pub(super) fn is_removed(&self) -> bool {
@@ -163,18 +164,22 @@ impl Budget {
     }
 
     /// Waits until the amount can be reserved. The call has waited for other budgets since `began`.
+    /// Returns `None` if the budget is removed meanwhile.
     pub(super) async fn reserve(
         self: &Arc<Self>,
         amount: u64,
         began: Instant,
-    ) -> Result<Reservation, Refusal> {
+    ) -> Result<Option<Reservation>, Refusal> {
         let mut waiting: Option<Waiting> = None;
         loop {
             let (asked_at, deadline) = (now(), Instant::now() + LEASE_WAIT);
             loop {
                 let changed = pin!(self.changed.notified());
+                if self.is_removed() {
+                    return Ok(None);
+                }
                 match self.try_reserve(amount)? {
-                    Ok(reservation) => return Ok(reservation),
+                    Ok(reservation) => return Ok(Some(reservation)),
                     Err(need) if waiting.as_ref().is_some_and(|it| it.1 == need) => {}
                     Err(need) => waiting = Some(self.wait_for(need)),
                 }
@@ -207,19 +212,22 @@ impl Budget {
         }
     }
 
-    /// Why a stream is cut that has waited to grow since `asked_at`.
-    pub(super) fn cut(&self, asked_at: Duration) -> Refusal {
-        let account = self.account.lock();
+    /// Why a stream is cut that needs this much in all, and has waited to grow since `asked_at`. What
+    /// other calls have only reserved may come back, so it does not count as spent.
+    pub(super) fn cut(&self, needed: u64, asked_at: Duration) -> Refusal {
+        let mut account = self.account.lock();
         let is_leasing = account.leased_at().is_some_and(|at| at >= asked_at);
-        let mut refusal = match account.unreserved() {
-            Some((left, resets_ms)) if is_leasing && left <= self.limit.load(Relaxed) / 10 => {
+        let is_exhausted =
+            is_leasing && account.left().saturating_sub(needed) <= self.limit.load(Relaxed) / 10;
+        let mut refusal = match is_exhausted.then(|| account.refuse(needed)).flatten() {
+            Some(resets_ms) => {
                 let now_ms = jiff::Timestamp::now().as_millisecond().cast_unsigned();
                 Refusal {
                     retry_after: Some(Duration::from_millis(resets_ms.saturating_sub(now_ms))),
                     ..BUDGET_EXHAUSTED.because(self.exhaustion(0, 0, resets_ms))
                 }
             }
-            _ => self.unobtainable(is_leasing),
+            None => self.unobtainable(is_leasing),
         };
         refusal
             .message

@@ -32,6 +32,9 @@ pub(super) struct Held {
     /// The budget's rule when the call began.
     rule: ReservationRule,
     reservation: Option<Reservation>,
+    /// What a stream has reserved beyond its first need. Without it, a burst of calls could take the
+    /// whole budget, and all would be cut. It is given up for a stream that starves.
+    headroom: u64,
     /// Set while the reservation waits to grow, with the time at which it began to.
     growth: Option<(Waiting, Duration)>,
     /// Since when the reservation has not covered the call.
@@ -61,18 +64,20 @@ pub(crate) struct Unfinished<'a> {
 }
 
 impl Held {
-    pub(super) fn new(
-        budget: &Arc<Budget>,
-        rule: ReservationRule,
-        reservation: Reservation,
-    ) -> Self {
+    pub(super) fn new(budget: &Arc<Budget>, rule: ReservationRule, headroom: u64) -> Self {
         Self {
             budget: budget.clone(),
             rule,
-            reservation: Some(reservation),
+            reservation: None,
+            headroom,
             growth: None,
             short_since: None,
         }
+    }
+
+    pub(super) fn with(mut self, reservation: Reservation) -> Self {
+        self.reservation = Some(reservation);
+        self
     }
 
     /// Returns the cost, which `cost` computes from the reserved amount.
@@ -86,32 +91,47 @@ impl Held {
         cost
     }
 
-    /// Makes the reservation `wanted`. The call must not go on with less than `needed`.
-    fn fund(&mut self, needed: u64, wanted: u64) -> Funds {
+    /// `first` is what the call would reserve if it began now, with the input as far as it is known.
+    fn fund(&mut self, [first, needed, wanted]: [u64; 3]) -> Funds {
         let (budget, now) = (&self.budget, now());
         let asked_at = self.growth.take().map_or(now, |(_, at)| at);
         let Some(reservation) = self.reservation.as_mut().filter(|_| !budget.is_removed()) else {
             return Funds::Ahead;
         };
-        let frees_some = wanted < reservation.amount();
-        if budget.account.lock().resize(reservation, wanted, now) {
+        let (mut account, before) = (budget.account.lock(), reservation.amount());
+        if account.is_starved() {
+            self.headroom = 0;
+        }
+        account.resize(
+            reservation,
+            wanted.max(first.saturating_add(self.headroom)),
+            now,
+        );
+        let (reserved, obtainable) = (reservation.amount(), account.obtainable());
+        drop(account);
+        if reserved < before {
+            budget.changed.notify_waiters();
+        }
+        if reserved >= needed {
             self.short_since = None;
-            if frees_some {
-                budget.changed.notify_waiters();
-            }
+        }
+        if reserved >= wanted {
             return Funds::Ahead;
         }
-        let is_covered = reservation.amount() >= needed
-            || budget.account.lock().resize(reservation, needed, now);
-        let missing = wanted.saturating_sub(reservation.amount());
+        // The cluster grants an amount in full or not at all.
+        let missing = (wanted - reserved).min(obtainable.unwrap_or(u64::MAX));
+        let missing = missing.max(needed.saturating_sub(reserved)).max(1);
         self.growth = Some((budget.wait_for(Need::Growth(missing)), asked_at));
-        if is_covered {
-            self.short_since = None;
+        if reserved >= needed {
             return Funds::Low;
         }
-        let is_refused = budget.account.lock().is_growth_refused(asked_at);
+        let account = budget.account.lock();
+        let is_refused = account.is_starved() && account.leased_at() >= Some(asked_at);
+        drop(account);
         match is_refused || now >= *self.short_since.get_or_insert(now) + LEASE_WAIT {
-            true => Funds::Refused(budget.cut(asked_at.max(now.saturating_sub(LEASE_WAIT)))),
+            true => {
+                Funds::Refused(budget.cut(needed, asked_at.max(now.saturating_sub(LEASE_WAIT))))
+            }
             false => Funds::Paused,
         }
     }
@@ -160,17 +180,19 @@ impl Charge {
             .any(|it| it.rule == rule && it.budget.unit != Unit::Calls)
     }
 
-    /// Makes the incremental reservations cover `wanted`, or at least `needed`.
-    pub(crate) fn fund(&mut self, needed: &Usage, wanted: &Usage) -> Funds {
+    /// Resizes the incremental reservations. `usages` are the call's first lead, what it must have to go
+    /// on, and what it should have.
+    pub(crate) fn fund(&mut self, usages: &[Usage; 3]) -> Funds {
         let mut worst = Funds::Ahead;
         for held in self
             .held
             .iter_mut()
             .filter(|it| it.rule == ReservationRule::Incremental)
         {
-            let [needed, wanted] =
-                [needed, wanted].map(|it| amount(self.quote.as_deref(), held.budget.unit, it));
-            worst = match (worst, held.fund(needed, wanted.max(needed))) {
+            let amounts = usages
+                .each_ref()
+                .map(|it| amount(self.quote.as_deref(), held.budget.unit, it));
+            worst = match (worst, held.fund(amounts)) {
                 (worst @ Funds::Refused(_), _)
                 | (worst @ Funds::Paused, Funds::Low)
                 | (worst, Funds::Ahead) => worst,

@@ -17,6 +17,9 @@ use super::{
 };
 use crate::{metering::Estimate, refusals::NOT_PRICED};
 
+/// A stream's headroom is at most what is left divided by this, so that as many streams always fit.
+const HEADROOM_DIVISOR: u64 = 16;
+
 /// The budgets that cover a call, in the order of their ids.
 pub(crate) struct CoveringBudgets {
     pub(super) budgets: Vec<Arc<Budget>>,
@@ -89,23 +92,34 @@ impl CoveringBudgets {
                     charge.amount(unit, &reserved_usage(estimate, rule)).max(1)
                 }
             };
-            // Every budget is tried, so that one request to the cluster leases all that are short.
-            match budget.try_reserve(amount)? {
-                Ok(reservation) if short.is_empty() => {
-                    charge.held.push(Held::new(budget, rule, reservation))
+            let headroom = match &estimate {
+                Some(estimate) if rule == ReservationRule::Incremental && estimate.can_be_cut => {
+                    let ample =
+                        charge.amount(budget.unit, &estimate.with_output(estimate.headroom()));
+                    let left = budget.account.lock().left();
+                    ample
+                        .saturating_sub(amount)
+                        .min(left / HEADROOM_DIVISOR)
+                        .min(left.saturating_sub(amount))
                 }
+                _ => 0,
+            };
+            let held = Held::new(budget, rule, headroom);
+            // Every budget is tried, so that one request to the cluster leases all that are short.
+            match budget.try_reserve(amount + headroom)? {
+                Ok(reservation) if short.is_empty() => charge.held.push(held.with(reservation)),
                 Ok(reservation) => {
                     budget.settle(reservation, 0);
-                    short.push((budget, rule, amount));
+                    short.push((budget, held, amount + headroom));
                 }
-                Err(_) => short.push((budget, rule, amount)),
+                Err(_) => short.push((budget, held, amount + headroom)),
             }
         }
         let mut began = None;
-        for (budget, rule, amount) in short {
+        for (budget, held, amount) in short {
             let reserving = budget.reserve(amount, *began.get_or_insert_with(Instant::now));
             let reservation = Box::pin(reserving).await?;
-            charge.held.push(Held::new(budget, rule, reservation));
+            charge.held.extend(reservation.map(|it| held.with(it)));
         }
         Ok(charge)
     }

@@ -33,6 +33,8 @@ const REQUESTED_OUTPUT: u64 = 4_096;
 const MEDIA_OUTPUT: u64 = 16_384;
 /// A stream reserves this many seconds of hidden output in advance, which is time for several leases.
 const LEAD_SECONDS: u64 = 5;
+/// It begins with this many, if the budget has room.
+const HEADROOM_SECONDS: u64 = 60;
 /// The name under which an image tool is priced if the request names no model for it.
 const IMAGE_TOOL: &str = "image_generation";
 
@@ -55,7 +57,7 @@ pub(crate) struct Estimate {
     pub(super) may_run_code: bool,
     pub(super) image_model: Option<String>,
     pub(super) metering: Option<Metering>,
-    is_routed: bool,
+    pub(super) is_routed: bool,
     caching: Caching,
     /// The request's maximum for each choice, and the model's.
     max_output: [Option<u64>; 2],
@@ -222,6 +224,11 @@ impl Estimate {
         self.tokens_per_second().saturating_mul(LEAD_SECONDS)
     }
 
+    /// How many output tokens a stream should have room for when it begins.
+    pub(crate) fn headroom(&self) -> u64 {
+        self.tokens_per_second().saturating_mul(HEADROOM_SECONDS)
+    }
+
     /// The input, as if none of it were cached yet, with this much output or else the most.
     pub(crate) fn with_output(&self, output: u64) -> Usage {
         let written = |caching: &[Caching]| {
@@ -269,10 +276,7 @@ impl Estimate {
         estimate.is_bounded &= file_bytes == 0 && body.members.iter().all(adds_no_hidden_cost);
         estimate.has_hidden_input =
             file_bytes > 0 || body.members.iter().any(refers_to_stored_input);
-        estimate.has_tools = body
-            .members
-            .iter()
-            .any(|it| it.key == "tools" && it.has_reference);
+        estimate.has_tools = body.members.iter().any(|it| it.has_provider_tool);
         let has = |text: &str| memmem::find(body.text, text.as_bytes()).is_some();
         estimate.caching = match operation.format {
             Format::Gemini => Caching::None,
@@ -402,6 +406,8 @@ fn refers_to_stored_input(member: &Member<'_>) -> bool {
         // An item that has only an id stands for a stored one.
         "input" if memmem::find(member.value, b"\"id\"").is_some() => true,
         "prompt" => !member.value.starts_with(b"\""),
+        // The keys in a tool's schema are the program's own.
+        "tools" => false,
         _ => member.has_reference,
     }
 }

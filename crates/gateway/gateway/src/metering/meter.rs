@@ -36,7 +36,8 @@ pub(crate) struct Meter {
     format: Format,
     /// For the record of a call that no money budget covers.
     prices: Option<Arc<Prices>>,
-    sent_at: Instant,
+    /// `None` while the call waits for another on its WebSocket.
+    sent_at: Option<Instant>,
     output: OutputEstimate,
     /// The usage that the provider has reported so far, once that includes the input.
     input: Option<Usage>,
@@ -70,15 +71,23 @@ impl Meter {
             estimate,
             format,
             prices,
-            sent_at: Instant::now(),
+            sent_at: Some(Instant::now()),
             input: None,
             is_check_due: false,
         }
     }
 
-    /// Notes that the call has been queued until now.
+    /// Notes that the model will not run the call until [`start`](Self::start).
+    pub(crate) const fn queue(&mut self) {
+        self.sent_at = None;
+    }
+
     pub(crate) fn start(&mut self) {
-        self.sent_at = Instant::now();
+        self.sent_at.get_or_insert_with(Instant::now);
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.sent_at.map_or(Duration::ZERO, |at| at.elapsed())
     }
 
     /// Whether the call must be [funded](Self::fund) while it runs.
@@ -100,7 +109,7 @@ impl Meter {
     pub(crate) fn advance(&mut self) {
         let (answer, reasoning) = self.report.take_output();
         if answer + reasoning > 0 {
-            let elapsed = self.sent_at.elapsed();
+            let elapsed = self.elapsed();
             self.output.add(answer, reasoning, elapsed);
             self.is_check_due |= self
                 .check_at
@@ -126,12 +135,17 @@ impl Meter {
             return Funds::Ahead;
         }
         let (tokens, rate) = (
-            self.output.tokens(self.sent_at.elapsed()),
+            self.output.tokens(self.elapsed()),
             self.estimate.tokens_per_second(),
         );
-        let [needed, wanted] = [rate.div_ceil(2), self.estimate.lead()]
-            .map(|ahead| self.usage_with(tokens.saturating_add(ahead)));
-        let funds = self.charge.fund(&needed, &wanted);
+        let lead = self.estimate.lead();
+        let outputs = [
+            lead,
+            tokens.saturating_add(rate.div_ceil(2)),
+            tokens.saturating_add(lead),
+        ];
+        let usages = outputs.map(|output| self.usage_with(output));
+        let funds = self.charge.fund(&usages);
         self.check_at = Some(tokens.saturating_add(match funds {
             Funds::Ahead => rate,
             _ => rate / 4,
@@ -224,7 +238,7 @@ impl Meter {
 
     /// Completes what a response without final usage has shown.
     fn estimated(&self, seen: &Usage, may_continue: bool) -> Usage {
-        let elapsed = self.sent_at.elapsed()
+        let elapsed = self.elapsed()
             + if may_continue {
                 CONTINUATION
             } else {

@@ -31,9 +31,10 @@ pub(crate) struct Member<'a> {
     pub(super) is_text: bool,
     /// The bytes of inline files within the value, not counting the first `MIN_FILE_BYTES` of each.
     pub(super) file_bytes: usize,
-    /// Whether the value may name something that the provider stores, or a tool that uses it or
-    /// another model.
+    /// Whether the value may name something that the provider stores.
     pub(super) has_reference: bool,
+    /// Whether it may have a tool that uses stored files or another model.
+    pub(super) has_provider_tool: bool,
 }
 
 impl<'a> Object<'a> {
@@ -129,7 +130,7 @@ fn split(text: &[u8]) -> Option<Vec<Member<'_>>> {
             .or_else(|_| serde_json::from_slice::<String>(key).map(Cow::Owned))
             .ok()?;
         rest = after(tail, b':')?;
-        let (start, (length, is_text, file_bytes, has_reference)) =
+        let (start, (length, is_text, file_bytes, [has_reference, has_provider_tool])) =
             (text.len() - rest.len(), measure_value(rest)?);
         let (value, tail) = rest.split_at_checked(length)?;
         let value = value.trim_ascii_end();
@@ -140,6 +141,7 @@ fn split(text: &[u8]) -> Option<Vec<Member<'_>>> {
             is_text,
             file_bytes,
             has_reference,
+            has_provider_tool,
         });
         rest = tail;
     }
@@ -180,10 +182,11 @@ fn is_file(key: &[u8], string: &[u8]) -> bool {
 }
 
 /// The length of a member's value up to the next `,` or `}`, [`Member::is_text`],
-/// [`Member::file_bytes`] and [`Member::has_reference`].
-fn measure_value(text: &[u8]) -> Option<(usize, bool, usize, bool)> {
+/// [`Member::file_bytes`], [`Member::has_reference`] and [`Member::has_provider_tool`].
+fn measure_value(text: &[u8]) -> Option<(usize, bool, usize, [bool; 2])> {
     let (mut at, mut depth, mut is_text, mut file_bytes) = (0, 0_usize, true, 0);
-    let (mut string, mut has_reference): (&[u8], bool) = (&[], false);
+    let (mut key, mut string): (&[u8], &[u8]) = (&[], &[]);
+    let (mut has_reference, mut has_provider_tool) = (false, false);
     loop {
         match *text.get(at)? {
             b'"' => {
@@ -192,19 +195,28 @@ fn measure_value(text: &[u8]) -> Option<(usize, bool, usize, bool)> {
                 if !is_text && is_file(previous, string) {
                     file_bytes += string.len() - MIN_FILE_BYTES;
                 }
-                has_reference |= previous == b"type"
-                    && (matches!(
-                        string,
-                        b"item_reference" | b"image_generation" | b"file_search"
-                    ) || string.contains(&b'\\'));
+                // An escape could hide a name.
+                let key = std::mem::take(&mut key);
+                if key == b"type" || key.contains(&b'\\') {
+                    let is_hidden = key != b"type" || string.contains(&b'\\');
+                    has_reference |= string == b"item_reference";
+                    has_provider_tool |=
+                        is_hidden || matches!(string, b"image_generation" | b"file_search");
+                }
                 at = end;
             }
             b',' | b'}' if depth == 0 => {
-                return (at > 0).then_some((at, is_text, file_bytes, has_reference));
+                return (at > 0).then_some((
+                    at,
+                    is_text,
+                    file_bytes,
+                    [has_reference, has_provider_tool],
+                ));
             }
             b'{' | b'[' => depth += 1,
             b'}' | b']' => depth = depth.checked_sub(1)?,
             b':' if depth > 0 => {
+                key = string;
                 has_reference |= matches!(
                     string,
                     b"file_id" | b"fileUri" | b"file_uri" | b"s3Location"

@@ -198,6 +198,13 @@ impl Report {
         };
         usage.model = self.model.unwrap_or_default();
         usage.is_partial |= self.is_truncated;
+        if request.is_routed && members.get("is_byok").is_none() {
+            let dollars = members
+                .get("cost")
+                .and_then(Value::as_f64)
+                .filter(|it| *it >= 0.0);
+            usage.billed = dollars.map(|it| (it * 1e9).round() as u64);
+        }
         if request.metering == Some(Metering::Image) {
             usage = openai::as_image(usage, &members);
         }

@@ -157,7 +157,20 @@ impl Scanner {
                     self.capture = None
                 }
                 Some(_) => self.keep(&[byte]),
-                None if byte == b':' => self.begin_member(),
+                None if byte == b':' => {
+                    let mut key = std::mem::take(&mut self.string);
+                    self.begin_member(&key);
+                    key.clear();
+                    self.string = key;
+                }
+                // Most strings are keys that arrive whole, and those need no copy.
+                None if byte == b'"' && self.role == Role::Other => {
+                    if let Some(key) = take_key(data) {
+                        self.string.clear();
+                        self.begin_member(key);
+                        continue;
+                    }
+                }
                 None => {}
             }
             match byte {
@@ -225,8 +238,7 @@ impl Scanner {
         }
     }
 
-    fn begin_member(&mut self) {
-        let key = self.string.as_slice();
+    fn begin_member(&mut self, key: &[u8]) {
         self.role = match key {
             b"content" | b"text" | b"delta" | b"partial_json" | b"arguments" | b"refusal"
             | b"reasoning_content" => Role::Answer,
@@ -272,6 +284,14 @@ impl Scanner {
             append(value, part, MAX_VALUE_BYTES);
         }
     }
+}
+
+/// Consumes the rest of a string and the colon after it, if `data` begins with both and the string
+/// has no escape.
+fn take_key<'a>(data: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (key, rest) = data.split_at(memchr::memchr2(b'"', b'\\', data)?);
+    *data = rest.strip_prefix(b"\":")?;
+    Some(key)
 }
 
 fn append(to: &mut Vec<u8>, part: &[u8], limit: usize) {

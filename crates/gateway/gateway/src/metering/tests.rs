@@ -699,7 +699,10 @@ fn a_count_that_no_format_reads_marks_the_usage_as_partial() {
 #[test]
 fn a_call_is_not_cut_at_a_hang_up_if_its_input_or_its_tools_could_hide_a_cost() {
     for (member, is_hidden) in [
-        (r#""tools":[{"type":"function","name":"shell"}]"#, false),
+        (
+            r#""tools":[{"type":"function","name":"shell","parameters":{"file_id":{}}}]"#,
+            false,
+        ),
         (r#""previous_response_id":"r""#, true),
         (r#""input":[{"id":"stored"}]"#, true),
         (r#""input":[{"content":[{"file\u005fid":"f"}]}]"#, true),
@@ -712,7 +715,7 @@ fn a_call_is_not_cut_at_a_hang_up_if_its_input_or_its_tools_could_hide_a_cost() 
         )
         .unwrap();
         assert_eq!(
-            (found.can_be_cut, found.has_hidden_input),
+            (found.can_be_cut, found.has_hidden_input || found.has_tools),
             (true, is_hidden),
             "{member}"
         );

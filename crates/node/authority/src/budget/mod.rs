@@ -104,6 +104,13 @@ impl fmt::Display for Dollars {
     }
 }
 
+/// Formats nanodollars exactly, such as `$5.00` or `$0.125`.
+fn money(amount: u64) -> String {
+    let number = Dollars(amount).to_string();
+    let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
+    format!("${whole}.{fraction:0<2}")
+}
+
 impl BudgetUnit {
     /// An amount as a number of calls, tokens or dollars.
     #[must_use]
@@ -114,14 +121,16 @@ impl BudgetUnit {
         }
     }
 
-    /// An amount for a reader. Money is rounded to cents, unless it is less than one.
+    /// An amount for a reader. Money is rounded to cents, or to four decimals below ten cents.
     fn rounded(self, amount: u64) -> String {
-        const CENT: u64 = 10_000_000;
-        let cents = amount.saturating_add(CENT / 2) / CENT;
-        match (self, amount) {
-            (Self::Calls | Self::Tokens, _) => amount.to_string(),
-            (Self::Nanodollars, 1..CENT) => format!("${}", Dollars(amount)),
-            (Self::Nanodollars, _) => format!("${}.{:02}", cents / 100, cents % 100),
+        let step = if amount < 100_000_000 {
+            100_000
+        } else {
+            10_000_000
+        };
+        match self {
+            Self::Calls | Self::Tokens => amount.to_string(),
+            Self::Nanodollars => money(amount.saturating_add(step / 2) / step * step),
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use chancery_credential::{ApiKind, ConnectionName, Revision};
 
-use super::Dollars;
+use super::{Dollars, money};
 use crate::command::details::Details;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
@@ -123,6 +123,18 @@ impl PriceRate {
     }
 }
 
+/// A price for an approver. The text is replicated state, so a rate without details keeps the form of
+/// cluster version 15, in which a fee is that of a million uses.
+fn text_of(item: &str, price: u64, has_details: bool) -> String {
+    match (has_details, item) {
+        (false, _) => Dollars(price).to_string(),
+        (true, "web-search" | "request" | "file-search" | "code-execution") => {
+            money(price / 1_000_000)
+        }
+        (true, _) => money(price),
+    }
+}
+
 impl ModelPrice {
     fn without_details(&self) -> Self {
         let mut model = self.clone();
@@ -159,9 +171,21 @@ impl ModelPrice {
                 .rates
                 .iter()
                 .filter_map(|rate| rate.all_prices().nth(index));
-            format!("{item} {}", Dollars(prices.min().unwrap_or(0)))
+            (*item, prices.min().unwrap_or(0))
         });
-        items.collect::<Vec<_>>().join(", ")
+        let items = Vec::from_iter(items);
+        // Most kinds of tokens cost as much as the kind that their name begins with.
+        let is_usual = |(item, price): &(&str, u64)| {
+            let general = item
+                .split_once('-')
+                .and_then(|(general, _)| items.iter().find(|it| it.0 == general));
+            has_details && general.is_some_and(|it| it.1 == *price)
+        };
+        let shown = items.iter().filter(|it| !is_usual(it));
+        Vec::from_iter(
+            shown.map(|(item, price)| format!("{item} {}", text_of(item, *price, has_details))),
+        )
+        .join(", ")
     }
 
     /// Describes how a call may cost less than under `old`, or be priced for the first time.
@@ -183,12 +207,16 @@ impl ModelPrice {
             let items = ITEMS
                 .iter()
                 .take(if has_details { ITEMS.len() } else { 10 });
-            items.zip(old.all_prices()).zip(new.all_prices())
+            let lower = items
+                .zip(old.all_prices())
+                .zip(new.all_prices())
+                .filter(|((_, old), new)| new < old);
+            lower.map(move |((item, old), new)| {
+                let [new, old] = [new, old].map(|price| text_of(item, price, has_details));
+                format!("{item} {new} (was {old})")
+            })
         });
-        let mut lower: Vec<_> = prices
-            .filter(|((_, old), new)| new < old)
-            .map(|((item, old), new)| format!("{item} {} (was {})", Dollars(new), Dollars(old)))
-            .collect();
+        let mut lower: Vec<_> = prices.collect();
         // A lower number makes calls reserve less. Only gateways know the defaults.
         for (name, old, new) in [
             ("max-output", old.max_output, self.max_output),

@@ -224,13 +224,13 @@ fn is_nearly_spent(ledger: &BudgetLedger, now_ms: u64) -> bool {
     spent > 0 && spent.saturating_mul(5) >= ledger.limit.saturating_mul(4)
 }
 
-/// An upper bound of a row's size on disk.
+/// About a row's size on disk. It decides which reports are applied, so it must not change.
 fn stored_bytes(record: &BudgetRecord) -> usize {
     let subject = match &record.key.subject {
         BudgetSubject::Agent(id) => id.as_str(),
         BudgetSubject::Owner(name) => name.as_str(),
     };
-    176 + subject.len() + 56 * record.ledger.slices.len()
+    160 + subject.len() + 56 * record.ledger.slices.len()
 }
 
 /// The text of a finding about budgets that are 80 % spent: their count, and as many as fit.

@@ -1,8 +1,8 @@
 //! Prices and money budgets: who may change them, and what they demand of gateways.
 
 use chancery_authority::{
-    Answer, BudgetKey, BudgetUnit, CAPABILITIES_SINCE, Command, OperatorSpec, Reason, Role,
-    SliceReport,
+    Answer, BudgetKey, BudgetUnit, CAPABILITIES_SINCE, Command, OperatorSpec,
+    RESERVATION_RULES_SINCE, Reason, ReservationRule, Role, SliceReport,
 };
 
 use crate::support::{
@@ -180,4 +180,48 @@ fn a_budget_is_blocking_from_a_refusal_until_it_is_used_again() {
             assert_eq!(world.state.findings().len(), usize::from(is_tracked));
         }
     }
+}
+
+#[test]
+fn only_a_new_budget_is_incremental_and_only_the_worst_case_needs_no_approval() {
+    use ReservationRule::{Incremental, Requested, WorstCase};
+    let key = |subject| BudgetKey {
+        unit: BudgetUnit::Nanodollars,
+        ..calls(subject, "pay")
+    };
+    let rule = |world: &World, subject| {
+        world
+            .state
+            .budget(&key(subject))
+            .unwrap()
+            .ledger
+            .reservation
+    };
+    let change = |rule| Command::PutBudget {
+        key: key("a"),
+        limit: 5,
+        reservation: Some(rule),
+    };
+    let mut world = world(RESERVATION_RULES_SINCE - 1);
+    world.must("rita", money("a", "pay", 6));
+    assert_eq!(
+        world.refused("rita", change(WorstCase)),
+        Reason::VersionTooLow
+    );
+    world.must("root", Command::RaiseVersion(RESERVATION_RULES_SINCE));
+    world.must("rita", money("a", "pay", 5));
+    world.must("rita", money("b", "pay", 5));
+    assert_eq!(
+        [rule(&world, "a"), rule(&world, "b")],
+        [Requested, Incremental]
+    );
+    world.require_approval("connection:pay");
+    for (next, is_gain) in [(Incremental, true), (WorstCase, false), (Requested, true)] {
+        assert_eq!(
+            world.must("rita", change(next)).pending().is_some(),
+            is_gain,
+            "{next}"
+        );
+    }
+    assert_eq!(rule(&world, "a"), WorstCase);
 }

@@ -176,17 +176,12 @@ fn row(status: &api::BudgetStatus, now: u64) -> Option<Vec<Cell>> {
     ])
 }
 
-/// Dollars are shown in whole cents, unless the amount is less than one.
 fn text(unit: Unit, amount: u64) -> String {
-    const CENT: u64 = DOLLAR / 100;
-    match (unit, amount) {
-        (Unit::Nanodollars, 1..CENT) => unit.exact(amount),
-        (Unit::Nanodollars, _) => {
-            format!(
-                "${}.{:02}",
-                grouped(amount / DOLLAR),
-                amount % DOLLAR / CENT
-            )
+    match unit {
+        Unit::Nanodollars if amount < DOLLAR => chancery_connection::digest::dollars(amount),
+        Unit::Nanodollars => {
+            let cents = amount.saturating_add(DOLLAR / 200) / (DOLLAR / 100);
+            format!("${}.{:02}", grouped(cents / 100), cents % 100)
         }
         _ => grouped(amount),
     }
@@ -219,6 +214,7 @@ mod tests {
                 }),
                 limit: 1_500 * DOLLAR,
                 id: 1,
+                reservation: None,
                 usage: Some(api::BudgetUsage {
                     spent: 4_200,
                     left: 1_500 * DOLLAR - 4_200,
@@ -230,10 +226,9 @@ mod tests {
         let html = table([&status], 0).to_string();
         for text in [
             "all model APIs",
-            "1,500.00",
-            "0.0000042",
-            "1,499.99",
-            "a call needs 2,000.00",
+            "$1,500.00",
+            "under $0.0001",
+            "a call needs $2,000.00",
         ] {
             assert!(html.contains(text), "{text}: {html}");
         }

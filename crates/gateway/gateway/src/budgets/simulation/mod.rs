@@ -63,6 +63,19 @@ struct Tally {
 }
 
 impl World {
+    fn new(seed: u64, reservation: ReservationRule) -> Arc<Self> {
+        Arc::new(Self {
+            began: Instant::now(),
+            rng: Mutex::new(Rng::with_seed(seed)),
+            ledger: Mutex::new(BudgetLedger {
+                reservation,
+                ..BudgetLedger::new(BudgetPeriod::Day, LIMIT)
+            }),
+            gateways: Mutex::default(),
+            tally: Mutex::default(),
+        })
+    }
+
     async fn lease(
         self: Arc<Self>,
         request: api::LeaseBudgetsRequest,
@@ -319,16 +332,7 @@ fn simulate(seed: u64, rule: (ReservationRule, api::ReservationRule), has_crashe
         .start_paused(true)
         .build();
     let world = runtime.unwrap().block_on(async {
-        let world = Arc::new(World {
-            began: Instant::now(),
-            rng: Mutex::new(Rng::with_seed(seed)),
-            ledger: Mutex::new(BudgetLedger {
-                reservation: rule.0,
-                ..BudgetLedger::new(BudgetPeriod::Day, LIMIT)
-            }),
-            gateways: Mutex::default(),
-            tally: Mutex::default(),
-        });
+        let world = World::new(seed, rule.0);
         let agents = if (seed / 9).is_multiple_of(2) { 50 } else { 3 };
         let run = async |crashes: u64| {
             for _ in 0..crashes {
@@ -415,4 +419,26 @@ fn the_bill_stays_within_a_budget_that_reserves_the_worst_case() {
             "seed {seed}: {tally:?}"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn parallel_streams_that_the_budget_can_pay_for_all_complete() {
+    let (world, gateway) = (World::new(0, INCREMENTAL.0), gateway(INCREMENTAL.1));
+    let calls = (0..30).map(|seed| {
+        let (call, gateway, world) = (
+            Call::with_cached_context(&mut Rng::with_seed(seed)),
+            &gateway,
+            &world,
+        );
+        async move { make(&call, gateway, world).await }
+    });
+    tokio::select! {
+        () = gateway.lease_with(|request| world.clone().lease(request)) => unreachable!(),
+        gave_up = futures::future::join_all(calls) => assert!(!gave_up.contains(&true)),
+    }
+    let tally = world.tally.lock();
+    assert!(
+        tally.cut == 0 && tally.completed > 20 && tally.charged == tally.billed,
+        "{tally:?}"
+    );
 }

@@ -51,6 +51,19 @@ impl Call {
         }
     }
 
+    /// A subagent's call: a long context, nearly all of it cached, which the provider says only at the end.
+    pub(super) fn with_cached_context(rng: &mut Rng) -> Self {
+        Self {
+            is_anthropic: false,
+            hang_up_after: None,
+            input: 40_000,
+            cached: 39_000,
+            reasoning: 0,
+            output: 2_400,
+            ..Self::random(rng, true, true)
+        }
+    }
+
     fn text(&self, tokens: u64) -> String {
         "x".repeat((tokens * self.tenths_of_bytes_per_token / 10) as usize)
     }

@@ -99,7 +99,10 @@ pub(super) fn usage(object: &Value) -> Option<Usage> {
         input_image: uncached("image").saturating_add(uncached("document")),
         input_video: uncached("video"),
         cached_audio: share(&caches, "audio"),
-        cached_image: share(&caches, "image").saturating_add(share(&caches, "document")),
+        cached_image: ["image", "document", "video"]
+            .map(|it| share(&caches, it))
+            .into_iter()
+            .fold(0, u64::saturating_add),
         output_video: share(&outputs, "video"),
         is_partial: list(object, "grounding_tool_count")
             .iter()

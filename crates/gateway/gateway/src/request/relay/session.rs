@@ -3,7 +3,7 @@
 //! In the Responses API, each `response.create` is a call with its own reservation. The server
 //! answers those with the same `stream_id` in order.
 
-use std::{collections::HashSet, io, time::Duration};
+use std::{io, time::Duration};
 
 use bytes::Bytes;
 use chancery_connection::{Refusal, WEBSOCKET, operations::Operation};
@@ -84,20 +84,21 @@ impl Session {
         }
     }
 
-    /// Takes buffer memory for the next part of an agent's message.
-    pub(super) fn buffer(
+    /// Takes buffer memory for the next frame of an agent's message.
+    pub(super) async fn buffer(
         &self,
-        memory: &mut Reservation,
+        mut memory: Reservation,
         read: usize,
         next: usize,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Reservation, Refusal> {
         let limit = self.socket.shared.limits.model_request_bytes();
-        if read + next > limit {
+        if read.saturating_add(next) > limit {
             return Err(BODY_TOO_LARGE.because(format!(
                 "a message may have at most {limit} bytes: send less, or raise `--max-buffered-body-bytes`"
             )));
         }
-        self.socket.agent.reserve(memory, next)
+        self.socket.agent.wait_for_memory(&mut memory, next).await?;
+        Ok(memory)
     }
 
     /// Takes an agent's message through the stages. The error is the event to answer with instead.
@@ -156,12 +157,11 @@ impl Session {
         record.set_status(http::StatusCode::OK);
         let prices = shared.connections.budgets.prices(&connection.spec.name);
         responses.latest = estimate.continued();
-        record.meter = Some(Box::new(Meter::new(
-            Endpoint::RESPONSE.format,
-            estimate,
-            charge,
-            prices,
-        )));
+        let mut meter = Meter::new(Endpoint::RESPONSE.format, estimate, charge, prices);
+        if responses.open.iter().any(|it| it.stream_id == stream_id) {
+            meter.queue();
+        }
+        record.meter = Some(Box::new(meter));
         responses.open.push(OpenResponse {
             stream_id: stream_id.to_owned(),
             has_started: false,
@@ -176,15 +176,11 @@ impl Session {
         loop {
             tokio::time::sleep(FUNDING_INTERVAL).await;
             let mut responses = self.responses.lock();
-            // The responses of one stream run one after another.
-            let mut streams = HashSet::new();
-            let mut running = responses
-                .open
-                .iter_mut()
-                .filter(|it| streams.insert(it.stream_id.clone()));
-            let cut = running.find_map(|response| match response.record.meter.as_mut()?.fund() {
-                Funds::Refused(refusal) => Some((refusal, response.stream_id.clone())),
-                _ => None,
+            let cut = responses.open.iter_mut().find_map(|response| {
+                match response.record.meter.as_mut()?.fund() {
+                    Funds::Refused(refusal) => Some((refusal, response.stream_id.clone())),
+                    _ => None,
+                }
             });
             if let Some((refusal, stream_id)) = cut {
                 responses.is_stopped = true;
@@ -257,7 +253,10 @@ impl Session {
             && let Some(response) = responses.open.get_mut(index)
             && let Some(meter) = &mut response.record.meter
         {
-            response.has_started |= kind == b"response.created";
+            if kind == b"response.created" {
+                response.has_started = true;
+                meter.start();
+            }
             meter.report.read(event);
             meter.advance();
             if is_last {

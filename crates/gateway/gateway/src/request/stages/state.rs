@@ -259,20 +259,25 @@ impl<'a> State<'a> {
         let admit_chunk = |read: usize, next: usize| check_size(what, (read + next) as u64, limit);
         // What was read before is counted again.
         self.memory = Reservation::default();
-        if size.exact().is_none() {
-            let start = read_at_least(body, SMALL_BYTES as usize, admit_chunk).await?;
-            if start.len() < SMALL_BYTES as usize || body.is_end_stream() {
-                self.body = RequestBody::Buffered(start);
-                return Ok(());
+        // A body of unknown length takes memory in growing steps, of which the first is free.
+        let mut wanted = size
+            .exact()
+            .map_or(SMALL_BYTES as usize, |length| length as usize + 1);
+        let mut taken = SMALL_BYTES as usize;
+        let bytes = loop {
+            if wanted > taken {
+                self.agent
+                    .wait_for_memory(&mut self.memory, wanted - taken)
+                    .await?;
+                taken = wanted;
             }
-            body.put_back(start);
-        }
-        // All of the memory is taken at once, so that no two bodies wait for each other's.
-        let most = size.exact().map_or(limit, |length| length as usize);
-        if most as u64 > SMALL_BYTES {
-            self.memory = Box::pin(self.agent.wait_for_memory(most)).await?;
-        }
-        let bytes = buffer(body, admit_chunk).await?;
+            let bytes = read_at_least(body, wanted, admit_chunk).await?;
+            if bytes.len() < wanted || body.is_end_stream() {
+                break bytes;
+            }
+            wanted = (2 * bytes.len()).min(limit + 1);
+            body.put_back(bytes);
+        };
         self.memory.shrink_to(bytes.len());
         self.body = RequestBody::Buffered(bytes);
         Ok(())
