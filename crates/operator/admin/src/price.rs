@@ -106,7 +106,7 @@ pub fn now() -> u64 {
 
 /// The day of a time in seconds since the Unix epoch.
 pub fn date(seconds: u64) -> String {
-    instant(seconds)
+    instant(seconds.max(1))
         .unwrap_or_default()
         .chars()
         .take(10)

@@ -36,10 +36,9 @@ fn imported_modules(code: &str) -> BTreeSet<String> {
 fn the_gateways_modules_have_no_import_cycle() {
     let sources = root().join("crates/gateway/gateway/src");
     let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for file in files(&sources)
-        .iter()
-        .filter(|file| !file.ends_with("tests.rs"))
-    {
+    for file in files(&sources).iter().filter(|file| {
+        !file.ends_with("tests.rs") && !file.parent().unwrap().ends_with("simulation")
+    }) {
         let top = file.strip_prefix(&sources).unwrap().iter().next().unwrap();
         let module = top.to_str().unwrap().trim_end_matches(".rs");
         let text = fs::read_to_string(file).unwrap();

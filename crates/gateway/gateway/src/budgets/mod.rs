@@ -3,6 +3,7 @@
 
 mod budget;
 mod charge;
+mod estimate;
 mod leasing;
 mod reserve;
 #[cfg(test)]
@@ -22,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use self::{budget::Budget, reserve::Pricing};
 pub(crate) use self::{
     charge::{Charge, Funds, Unfinished},
+    estimate::{Caching, Estimate},
     reserve::CoveringBudgets,
 };
 use crate::telemetry::Telemetry;

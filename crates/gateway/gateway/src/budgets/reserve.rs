@@ -12,10 +12,10 @@ use metrics::Counter;
 use tokio::time::Instant;
 
 use super::{
-    Budget,
+    Budget, Estimate,
     charge::{Charge, Held},
 };
-use crate::{metering::Estimate, refusals::NOT_PRICED};
+use crate::refusals::NOT_PRICED;
 
 /// A stream's headroom is at most what is left divided by this, so that as many streams always fit.
 const HEADROOM_DIVISOR: u64 = 16;

@@ -1,12 +1,6 @@
 //! Checks that a model request can be counted, and estimates what it will use.
 
-use std::sync::Arc;
-
-use chancery_budget::{
-    BYTES_PER_TOKEN, DEFAULT_MAX_OUTPUT, DEFAULT_TOKENS_PER_SECOND, OutputEstimate, Usage,
-    prices::{Prices, Quote, Unpriced},
-};
-use chancery_client::api::ModelPrice;
+use chancery_budget::{BYTES_PER_TOKEN, Usage};
 use chancery_connection::{
     Refusal, Target,
     operations::{
@@ -23,56 +17,18 @@ use super::{
     apis::{Requested, anthropic, bedrock, bills_after_disconnect, gemini, openai, requested_tier},
     object::{Member, Object},
 };
-use crate::{hygiene::has_only, refusals::NOT_METERED};
+use crate::{
+    budgets::{Caching, Estimate},
+    hygiene::has_only,
+    refusals::NOT_METERED,
+};
 
 /// Inline files have far fewer tokens for their size than text, so it is divided by this.
 const FILE_DIVISOR: usize = 100;
 /// The rule `Requested` reserves this for a request that sets no maximum output.
 const REQUESTED_OUTPUT: u64 = 4_096;
-/// The most tokens of one image or transcription, unless its price says otherwise.
-const MEDIA_OUTPUT: u64 = 16_384;
-/// A stream reserves this many seconds of hidden output in advance, which is time for several leases.
-const LEAD_SECONDS: u64 = 5;
-/// It begins with this many, if the budget has room.
-const HEADROOM_SECONDS: u64 = 60;
 /// The name under which an image tool is priced if the request names no model for it.
 const IMAGE_TOOL: &str = "image_generation";
-
-/// What a request says about its cost.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Estimate {
-    /// The model, the tier and the input, with the output that the rule `Requested` reserves.
-    pub(crate) usage: Usage,
-    /// Whether the request limits its output, and contains all of its input as text.
-    pub(crate) is_bounded: bool,
-    /// Whether the call is a stream at a provider that stops billing when it is closed.
-    pub(crate) can_be_cut: bool,
-    /// Whether the input includes files, or something that the provider stores.
-    pub(super) has_hidden_input: bool,
-    /// Whether the provider may search, fetch, run code or run another model.
-    pub(super) has_tools: bool,
-    /// Whether the call is known to make a search that its usage does not show.
-    pub(super) always_searches: bool,
-    /// Whether the provider may run code.
-    pub(super) may_run_code: bool,
-    pub(super) image_model: Option<String>,
-    pub(super) metering: Option<Metering>,
-    pub(super) is_routed: bool,
-    caching: Caching,
-    /// The request's maximum for each choice, and the model's.
-    max_output: [Option<u64>; 2],
-    choices: u64,
-    tokens_per_second: Option<u64>,
-}
-
-/// For how long a request asks the provider to cache its input, which costs more than other input.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Caching {
-    #[default]
-    None,
-    Minutes,
-    Hours,
-}
 
 /// The refusal of a request that a budget could not count.
 pub(crate) fn uncountable(why: &str) -> Refusal {
@@ -177,84 +133,6 @@ impl Estimate {
     /// The name under which the image tool's tokens are priced.
     pub(super) fn image_tool(&self) -> &str {
         self.image_model.as_deref().unwrap_or(IMAGE_TOOL)
-    }
-
-    /// The prices of the requested model.
-    pub(crate) fn quote(&self, prices: &Arc<Prices>, at: u64) -> Result<Quote, Unpriced> {
-        let Usage {
-            model,
-            service_tier,
-            ..
-        } = &self.usage;
-        match self.is_routed {
-            true => Ok(prices.quote_routed(model, service_tier, at)),
-            false => prices.quote(model, service_tier, at),
-        }
-    }
-
-    pub(crate) fn use_limits_of(&mut self, model: &ModelPrice) {
-        self.max_output[1] = model.max_output.filter(|it| *it > 0);
-        self.tokens_per_second = model.tokens_per_second.filter(|it| *it > 0);
-    }
-
-    /// The most output of all choices together.
-    pub(super) fn max_output(&self) -> u64 {
-        let each = match (self.metering, self.max_output.into_iter().flatten().min()) {
-            (Some(Metering::Embedding), _) => 0,
-            (_, Some(stated)) => stated,
-            (Some(Metering::Image | Metering::Media), None) => MEDIA_OUTPUT,
-            (_, None) => DEFAULT_MAX_OUTPUT,
-        };
-        each.saturating_mul(self.choices.max(1))
-    }
-
-    /// How fast all choices together may generate hidden tokens.
-    pub(super) fn tokens_per_second(&self) -> u64 {
-        self.tokens_per_second
-            .unwrap_or(DEFAULT_TOKENS_PER_SECOND)
-            .saturating_mul(self.choices.max(1))
-    }
-
-    pub(super) fn output(&self) -> OutputEstimate {
-        OutputEstimate::new(self.tokens_per_second(), self.max_output())
-    }
-
-    /// How many output tokens a stream reserves in advance.
-    pub(crate) fn lead(&self) -> u64 {
-        self.tokens_per_second().saturating_mul(LEAD_SECONDS)
-    }
-
-    /// How many output tokens a stream should have room for when it begins.
-    pub(crate) fn headroom(&self) -> u64 {
-        self.tokens_per_second().saturating_mul(HEADROOM_SECONDS)
-    }
-
-    /// The input, as if none of it were cached yet, with this much output or else the most.
-    pub(crate) fn with_output(&self, output: u64) -> Usage {
-        let written = |caching: &[Caching]| {
-            if caching.contains(&self.caching) {
-                self.usage.input
-            } else {
-                0
-            }
-        };
-        let output = output.min(self.max_output());
-        Usage {
-            input: written(&[Caching::None]),
-            cache_write: written(&[Caching::Minutes, Caching::Hours]),
-            cache_write_1h: written(&[Caching::Hours]),
-            output,
-            output_image: if self.metering == Some(Metering::Image) {
-                output
-            } else {
-                0
-            },
-            ..Usage::default()
-        }
-    }
-
-    pub(crate) fn worst_case(&self) -> Usage {
-        self.with_output(u64::MAX)
     }
 
     fn of_object(operation: Metered<'_>, body: &Object<'_>) -> Result<Self, Refusal> {

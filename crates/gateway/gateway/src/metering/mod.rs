@@ -24,6 +24,7 @@ mod tools;
 pub(crate) use self::{
     apis::Endpoint,
     body::BodyMeter,
-    estimate::{Estimate, uncountable},
+    estimate::uncountable,
     meter::{FUNDING_INTERVAL, GRACE, Meter},
 };
+pub(crate) use crate::budgets::Estimate;

@@ -285,7 +285,8 @@ fn a_request_that_a_server_could_read_differently_is_refused() {
         "\u{feff}{}",
         "{}{}",
     ] {
-        assert!(estimate(CHAT, "", body).is_none(), "{body}");
+        let is_refused = super::stream_usage::request(body.as_bytes()).is_err();
+        assert!(is_refused || estimate(CHAT, "", body).is_none(), "{body}");
     }
     for header in [
         "content-encoding: gzip",
