@@ -99,8 +99,8 @@ impl Report {
             _ if has_tokens && document.raw(Field::UsageMetadata).is_empty() => Progress::Final,
             _ => Progress::Running,
         };
-        self.is_over = self.progress == Progress::Final && document.counts.answer_bytes == 0
-            || kind.starts_with(b"response.") && self.progress == Progress::Final;
+        self.is_over = self.progress == Progress::Final
+            && (document.counts.answer_bytes == 0 || kind.starts_with(b"response."));
         for (key, value) in usage {
             // Later events give null or 0 for the counts that they do not repeat.
             let is_known = self.members.contains_key(&key);
