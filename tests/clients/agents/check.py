@@ -38,10 +38,10 @@ class Run:
         for command in (*grants, too_narrow if scenario == "grant" else recipe.grant):
             shell(command.replace(AGENT, self.agent))
         # opencode takes a `500` in a message for a server error.
-        limit = "500" if scenario == "budget" else "5M"
-        chancery(f"budget set {self.agent} {recipe.connection} {limit} tokens/month")
+        # Under the default rule, the first call would get the overdraft.
+        limit = "500 tokens/month --reserve worst-case" if scenario == "budget" else "5M tokens/month"
+        chancery(f"budget set {self.agent} {recipe.connection} {limit}")
         if scenario == "task":
-            chancery(f"price set {recipe.connection} '*' {INPUT_PRICE} {OUTPUT_PRICE}")
             chancery(f"budget set {self.agent} 20 usd/month")
         if "--isolate" in recipe.command:
             prepare_home(self.agent, project)
@@ -147,6 +147,9 @@ def main() -> int:
     apis, failures = start_apis(), 0
     grants = [command for command in common if AGENT in command]
     set_up(apis, [command for command in common if command not in grants])
+    # The first money budget would import the bundled prices for a connection that has none.
+    for connection in {recipe.connection for recipe in recipes}:
+        chancery(f"price set {connection} '*' {INPUT_PRICE} {OUTPUT_PRICE}")
     (logs := TOOLS / "logs").mkdir(exist_ok=True)
     for recipe in (it for it in recipes if it.name in arguments.recipes):
         project = create_project(Path(recipe.name).resolve(), recipe.files)
