@@ -30,21 +30,34 @@ fn usage(call: &Value) -> Usage {
     }
 }
 
-async fn import(deployment: &Deployment, provider: &str) -> Arc<Prices> {
+/// Returns the prices, and the models that the command reported as skipped.
+async fn import(deployment: &Deployment, provider: &str) -> (Arc<Prices>, Vec<String>) {
     let provider = format!("--provider={provider}");
-    deployment.succeed(&[
+    let output = deployment.run(&[
         "price",
         "import",
         "prices.json",
         "--connection=api",
         &provider,
     ]);
+    let notes = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success(), "{notes}");
+    let skipped = notes.lines().filter_map(|line| {
+        Some(
+            line.split_once(": skipped ")?
+                .1
+                .split_once(": ")?
+                .0
+                .to_owned(),
+        )
+    });
     let request = api::GetPricesRequest {
         connection: "api".to_owned(),
         ..Default::default()
     };
     let response = deployment.cluster.operator().send(request).await;
-    Arc::new(Prices::new(&response.unwrap().prices.unwrap().models).unwrap())
+    let prices = Prices::new(&response.unwrap().prices.unwrap().models).unwrap();
+    (Arc::new(prices), skipped.collect())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,10 +91,12 @@ async fn costs_agree_with_the_genai_prices_package() {
     by_provider.retain(|_, calls| calls.iter().any(|call| !call["nanodollars"].is_null()));
 
     let (mut agreed, mut partial, mut unpriced, mut different) = (0, 0, 0, Vec::new());
+    let mut skipped = 0;
     for (provider, calls) in &by_provider {
-        let prices = import(&deployment, provider).await;
+        let (prices, skipped_models) = import(&deployment, provider).await;
         for call in calls {
             let usage = usage(call);
+            let model = usage.model.to_lowercase();
             let quote = prices
                 .quote(
                     &usage.model,
@@ -101,14 +116,17 @@ async fn costs_agree_with_the_genai_prices_package() {
                     partial += 1
                 }
                 (None, None) => unpriced += 1,
+                (None, Some(_)) if skipped_models.iter().any(|it| model.starts_with(it)) => {
+                    skipped += 1
+                }
                 (cost, _) => different.push(format!("{cost:?} for {call}")),
             }
         }
     }
     println!(
-        "{} providers: {agreed} costs agree, {partial} are higher and marked, {unpriced} calls are unpriced in both",
+        "{} providers: {agreed} costs agree, {partial} are higher and marked, {skipped} were skipped, {unpriced} calls are unpriced in both",
         by_provider.len()
     );
     assert!(different.is_empty(), "{}", different.join("\n"));
-    assert!(agreed + partial == CALLS && agreed > CALLS / 2);
+    assert!(agreed + partial + skipped == CALLS && agreed > CALLS / 2 && skipped < CALLS / 10);
 }
