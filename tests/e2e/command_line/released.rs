@@ -143,6 +143,11 @@ async fn the_data_of_0_5_0_opens_and_its_pending_operations_complete() {
     goes_on("91ce9033").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_of_0_6_0_opens_and_its_pending_operations_complete() {
+    goes_on("6f19ecc5").await;
+}
+
 async fn goes_on(commit: &str) {
     let _ports = lease_ports(commit);
     let home = unpack(commit);

@@ -130,6 +130,7 @@ fn released_types_keep_their_fields_and_variants() {
     let v1::ExchangeRequest { subject_token: _, request: _, subject_proof: _ } = any();
     let v1::ExplainSettingsRequest { min_revision: _, change: _ } = any();
     let v1::ExplainSettingsResponse { consistency_token: _, settings: _, spans: _, rules: _ } = any();
+    let v1::ExporterStatus { destination: _, delay_ms: _, age_ms: _, state: _, .. } = any();
     let v1::FindRemovedKeysRequest { key_thumbprints: _ } = any();
     let v1::FindRemovedKeysResponse { keys: _ } = any();
     let v1::Finding { number: _, agent: _, signal: _, alert: _, what: _, raised_ms: _, slowed_to: _, slowed_until_ms: _, closed_ms: _, safe: _ } = any();
@@ -182,6 +183,7 @@ fn released_types_keep_their_fields_and_variants() {
     let v1::ListConnectionsResponse { consistency_token: _, connections: _, gateways: _, trust_domain: _ } = any();
     let v1::ListDependentClientsRequest { number: _ } = any();
     let v1::ListDependentClientsResponse { clients: _, omitted: _ } = any();
+    let v1::ListExportersResponse { exporters: _, .. } = any();
     let v1::ListFindingsRequest { min_revision: _, closed: _ } = any();
     let v1::ListFindingsResponse { consistency_token: _, findings: _ } = any();
     let v1::ListGrantSetsRequest { page_size: _, page_token: _, min_revision: _ } = any();
@@ -316,6 +318,7 @@ fn released_types_keep_their_fields_and_variants() {
     let v1::RenewMemberCertificateResponse { certificate: _ } = any();
     let v1::ReportCallsRequest { process: _, sequence: _, time_ms: _, tokens: _, dropped: _ } = any();
     let v1::ReportCallsResponse { copies: _, refused_audiences: _ } = any();
+    let v1::ReportExporterRequest { destination: _, delay_ms: _, retired: _, state: _, .. } = any();
     let v1::ReportingNode { number: _, name: _, reported_ms: _ } = any();
     let v1::RequestId { time_ms: _, random: _ } = any();
     let v1::ResumeRequest { meta: _, subject: _, guarded: _ } = any();
