@@ -101,7 +101,7 @@ ci-clients:
 release-check: rocksdb ## Run every suite that CI does not, including the drills (needs root)
 	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" tests/harness/scripts/steps.sh \
 		beside:install-test-tools,install-deploy binary released wait check-sdk-rust $(SLOW_SUITES) \
-		differential github operations accounts story agents agents-isolated llama \
+		upstream differential github operations accounts story agents agents-isolated llama \
 		package-quick package-test deploy-check attacks nemesis powercut \
 		drill-expiry drill-replace drill-go drill-records drill-refresh-kills drill-keycloak \
 		drill-isolation-kills kubernetes
@@ -285,6 +285,12 @@ reference: binary ## Regenerate docs/reference from the code
 prices: ## Regenerate the bundled model prices from the genai-prices package in tests/clients/gateway
 	@tests/clients/gateway/install.sh "$(TARGET)/interop/gateway"
 	@"$(TARGET)/interop/gateway/python/bin/python" -B tests/clients/gateway/price_snapshot.py
+
+UPSTREAM_PYTHON = NODE_PATH="$(TARGET)/upstream/js/node_modules" "$(TARGET)/upstream/python/bin/python" -B
+upstream: ## List what the newest vendor SDKs and schemas have that our tables lack: ARGS='openai github'
+	@tests/clients/upstream/install.sh "$(TARGET)/upstream"
+	@$(UPSTREAM_PYTHON) tests/clients/upstream/drift.py $(ARGS)
+	@$(if $(ARGS),,$(UPSTREAM_PYTHON) tests/clients/upstream/test_drift.py)
 
 stubs: ## Regenerate the Go and Python gRPC stubs from proto/
 	@tests/repository/protos/generate.sh "$(TARGET)/protos"
