@@ -70,7 +70,12 @@ differential | operations)
 github)
     programs "$tools/conda/bin" gh git git-lfs gitea
     ln -s "$(command -v node)" "$work/bin"
-    set -- NODE_PATH="$tools/js/node_modules" PUSH_MIB="${PUSH_MIB:-4}" "$system_python" "$here/scenarios.py" "$@"
+    ! command -v github-mcp-server >/dev/null || ln -s "$(command -v github-mcp-server)" "$work/bin"
+    case ${1-} in
+    test_*) set -- -W ignore::ResourceWarning -m unittest "$@" ;;
+    *) set -- "$here/scenarios.py" "$@" ;;
+    esac
+    set -- NODE_PATH="$tools/js/node_modules" PUSH_MIB="${PUSH_MIB:-4}" "$system_python" "$@"
     ;;
 llama)
     tools=$target-llama

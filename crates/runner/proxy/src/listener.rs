@@ -102,10 +102,16 @@ fn challenge(shared: &Shared, request: &Request<Incoming>) -> Option<Response<Bo
     Some(response)
 }
 
-/// Whether a connection's host uses plain HTTP, or `None` if the host belongs to no connection.
+/// Whether a host whose requests the proxy reads uses plain HTTP, or `None` for any other host. It
+/// reads those to a connection's host, and an isolated program's downloads.
 pub(crate) fn uses_plain_http(shared: &Shared, upstream: &Authority) -> Option<bool> {
     let table = shared.catalog.table();
-    let first = table.serving(upstream).next()?;
+    let Some(first) = table.serving(upstream).next() else {
+        let policy = shared.policy.as_ref()?;
+        return policy
+            .only_downloads_from(&table, upstream)
+            .then_some(false);
+    };
     Some(first.plain_upstreams.contains(upstream))
 }
 

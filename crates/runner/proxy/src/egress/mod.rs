@@ -3,6 +3,7 @@
 //! The program's network namespace has no route out. Its listeners are served by this process.
 
 pub(crate) mod dns;
+pub(crate) mod downloads;
 pub(crate) mod gate;
 pub(crate) mod hosts;
 pub(crate) mod serve;
@@ -23,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::{
     dns::{Addresses, Query},
+    downloads::Links,
     gate::{Gate, Permit},
     hosts::{HostPattern, WEB_PORTS, option_for},
 };
@@ -82,6 +84,7 @@ pub(crate) struct Policy {
     blocked: Mutex<BlockedHosts>,
     on_blocked: OnceLock<OnBlocked>,
     gate: Gate,
+    pub(crate) links: Arc<Links>,
     plan: NetworkPlan,
     pub(crate) proxy_port: u16,
 }
@@ -116,6 +119,7 @@ impl Policy {
             addresses: Mutex::default(),
             blocked: Mutex::default(),
             gate: Gate::default(),
+            links: Arc::default(),
             plan: NetworkPlan {
                 ports: ports.into_iter().collect(),
                 addresses: addresses
@@ -165,6 +169,15 @@ impl Policy {
         target.is_some_and(|target| self.named.lock().iter().any(|it| it.matches(&target)))
     }
 
+    /// Whether the program may reach a host only to follow download links.
+    pub(crate) fn only_downloads_from(&self, table: &Table, target: &Authority) -> bool {
+        self.links.has_host(target)
+            && !self
+                .direct(table.grants())
+                .iter()
+                .any(|it| it.matches(target))
+    }
+
     /// Decides on a connection to a host that belongs to none of the agent's connections.
     pub(crate) async fn permit(
         &self,
@@ -208,6 +221,7 @@ impl Policy {
             .chain(self.direct(table.grants()))
             .any(|it| it.has_host(host))
             && host != "localhost"
+            || self.links.has_host(target)
         {
             return self.addresses.lock().assign(host);
         }

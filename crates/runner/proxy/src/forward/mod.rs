@@ -1,5 +1,6 @@
 //! Forwards one request for a connection's host to a gateway, with a token for it.
 
+mod isolated;
 mod model_call;
 
 use std::{
@@ -66,6 +67,17 @@ pub(crate) struct Destination<'a> {
 }
 
 pub(crate) async fn forward(
+    shared: &Arc<Shared>,
+    request: Request<Incoming>,
+    to: Destination<'_>,
+) -> Response<Body> {
+    match &shared.policy {
+        Some(policy) => Box::pin(isolated::forward(shared, policy, request, to)).await,
+        None => to_gateway(shared, request, to).await,
+    }
+}
+
+async fn to_gateway(
     shared: &Arc<Shared>,
     request: Request<Incoming>,
     to: Destination<'_>,
