@@ -6,7 +6,9 @@ use chancery_admin::{
     ClusterAccess, Failure,
     connection::{
         Registry, accounts,
-        definition::{Definition, has_secret, hosts_of, lost_coverage, settings_of},
+        definition::{
+            Definition, has_secret, hosts_of, lost_coverage, match_token_kind, settings_of,
+        },
         delivery::{self, Delivery},
         grants, key_id_of,
     },
@@ -124,11 +126,12 @@ impl SealingArgs {
         }
     }
 
+    /// Reads and seals the secret, after adapting the placeholder in `spec` to it.
     fn seal(
         &self,
         key: &PublicSealingKey,
         trust_domain: &str,
-        spec: &api::ConnectionSpec,
+        spec: &mut api::ConnectionSpec,
         output: Output,
     ) -> Result<api::SealedSecret, Failure> {
         let secret = self.secret.read(spec)?;
@@ -136,6 +139,9 @@ impl SealingArgs {
             output.note_always(&format!(
                 "warning: the secret {why}. It is used exactly as given"
             ));
+        }
+        if spec.provider.is_none() {
+            match_token_kind(&mut spec.placeholder_prefix, &secret);
         }
         (key.seal(trust_domain, spec, secret.as_bytes())).map_err(Failure::local)
     }
@@ -168,7 +174,7 @@ const COLUMNS: [Column; 6] = [
 pub async fn add(args: &AddArgs, is_update: bool, output: Output) -> Result<(), Failure> {
     let replaces = args.replace || is_update;
     args.sealing.secret.refuse_arguments()?;
-    let mut entry = args.api.definition()?;
+    let mut entry = args.api.definition()?.completed();
     match args.api.login {
         true => {
             account::complete(
@@ -238,7 +244,10 @@ fn note_differences(previous: &api::ConnectionSpec, spec: &api::ConnectionSpec, 
     if let Some(consequence) = lost_coverage(previous, spec) {
         output.note_always(&format!("warning: {consequence}"));
     }
-    let (previous, new) = (settings_of(previous), settings_of(spec));
+    // The secret, which has not been read yet, decides between GitHub's prefixes.
+    let mut spec = spec.clone();
+    match_token_kind(&mut spec.placeholder_prefix, &previous.placeholder_prefix);
+    let (previous, new) = (settings_of(previous), settings_of(&spec));
     for (verb, these, others) in [("removes", &previous, &new), ("adds", &new, &previous)] {
         for setting in these.iter().filter(|it| !others.contains(it)) {
             output.note_always(&format!("the replacement {verb} {setting}"));
@@ -304,11 +313,11 @@ fn no_account(name: &str) -> Failure {
 
 pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
     args.sealing.secret.refuse_arguments()?;
-    let mut entry = args.api.definition()?;
+    let mut entry = args.api.definition()?.completed();
     if args.api.login {
         account::complete(&mut entry, args.sealing.secret.has_file(), &args.trust).await?;
     }
-    let spec = entry.spec(&args.name).map_err(Failure::usage)?;
+    let mut spec = entry.spec(&args.name).map_err(Failure::usage)?;
     let key = match args.api.login {
         true => None,
         false => args.sealing.key_for(&spec, &args.cluster)?,
@@ -323,7 +332,10 @@ pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
                 registry.trust_domain
             }
         };
-        let secret = args.sealing.seal(key, &trust_domain, &spec, output)?;
+        let secret = args.sealing.seal(key, &trust_domain, &mut spec, output)?;
+        entry
+            .placeholder_prefix
+            .clone_from(&spec.placeholder_prefix);
         entry.set_secret(&trust_domain, &spec, &secret);
         sealing_key::remember(&args.cluster, key, output);
     }
@@ -372,7 +384,7 @@ impl<'a> Change<'a> {
     /// `key`, or it looks retired.
     async fn seal(
         &self,
-        spec: &api::ConnectionSpec,
+        spec: &mut api::ConnectionSpec,
         key: &PublicSealingKey,
         output: Output,
     ) -> Result<api::SealedSecret, Failure> {
@@ -440,10 +452,12 @@ impl<'a> Change<'a> {
     ) -> Result<PutView, Failure> {
         self.registry.check_supports(spec)?;
         let key_id = key.as_ref().map(|key| key.id());
+        let mut spec = spec.clone();
         let secret = match &key {
-            Some(key) => Some(self.seal(spec, key, output).await?),
+            Some(key) => Some(self.seal(&mut spec, key, output).await?),
             None => None,
         };
+        let spec = &spec;
         let previous = self.registry.find(&spec.name).filter(|_| replaces);
         // Request IDs expire, so this one is generated after prompting for the secret.
         let write = self.write.request()?;

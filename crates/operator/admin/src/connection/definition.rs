@@ -18,6 +18,8 @@ use sha2::{Digest, Sha256};
 
 /// The placeholder for the secret in a header template.
 const SECRET: &str = "{}";
+/// How each kind of token begins, from "About authentication to GitHub" in GitHub's documentation.
+const GITHUB_PREFIXES: [&str; 5] = ["ghp_", "github_pat_", "gho_", "ghu_", "ghs_"];
 
 /// The fields of [`api::ConnectionSpec`], and the sealed secret.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -78,7 +80,44 @@ pub fn presets() -> Result<BTreeMap<String, Preset>, toml::de::Error> {
     toml::from_str(include_str!("presets.toml"))
 }
 
+/// If a placeholder looks like a GitHub token, makes it look like the same kind as `token`. GitHub's
+/// MCP server expects OAuth scopes of a `ghp_` token, and hides its tools if there are none.
+pub fn match_token_kind(placeholder_prefix: &mut String, token: &str) {
+    if GITHUB_PREFIXES.contains(&placeholder_prefix.as_str())
+        && let Some(prefix) = GITHUB_PREFIXES.into_iter().find(|it| token.starts_with(it))
+    {
+        prefix.clone_into(placeholder_prefix);
+    }
+}
+
 impl Definition {
+    /// Fills in the parts of a preset that follow from the other fields.
+    #[must_use]
+    pub fn completed(mut self) -> Self {
+        self.upstreams = self.regional_upstreams();
+        if Kind::named(&self.provider) == Some(Kind::Account) {
+            // The client IDs of GitHub Apps begin with `Iv`. Other sign-ins are to OAuth apps.
+            let is_app = (self.settings.get("client-id")).is_some_and(|it| it.starts_with("Iv"));
+            let kind = if is_app { "ghu_" } else { "gho_" };
+            match_token_kind(&mut self.placeholder_prefix, kind);
+        }
+        self
+    }
+
+    /// Gives each `NAME.REGION.api.aws` the region of the first host. Such a host is left out in the
+    /// AWS partitions that have their own domain.
+    fn regional_upstreams(&self) -> Vec<Upstream> {
+        let first = self.upstreams.first();
+        let region = first.and_then(|it| it.host.strip_suffix(".amazonaws.com")?.rsplit_once('.'));
+        let upstreams = self.upstreams.iter().cloned().filter_map(|mut upstream| {
+            if let Some(name) = upstream.host.strip_suffix(".REGION.api.aws") {
+                upstream.host = format!("{name}.{}.api.aws", region?.1);
+            }
+            Some(upstream)
+        });
+        upstreams.collect()
+    }
+
     /// Validates the definition and converts it to a spec. Errors never quote a header or user
     /// name, which may contain a secret by mistake.
     pub fn spec(&self, name: &str) -> Result<api::ConnectionSpec, String> {
@@ -92,7 +131,8 @@ impl Definition {
             );
         }
         let provider = self.checked_provider()?;
-        let upstreams = self.upstreams.iter().map(|it| it.message(self.no_secret));
+        let upstreams = self.regional_upstreams();
+        let upstreams = upstreams.iter().map(|it| it.message(self.no_secret));
         let mut spec = api::ConnectionSpec {
             name: name.to_owned(),
             upstreams: upstreams.collect::<Result<_, _>>()?,
