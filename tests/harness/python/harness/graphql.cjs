@@ -17,10 +17,16 @@ const SCALARS = {
   GitTimestamp: "2026-01-01T00:00:00Z", URI: "https://github.com/acme/app/pull/1",
 };
 
-// An ID is TYPE_REPOSITORY, or Ref_REPOSITORY_BRANCH.
+// The repository of the issues to which an issue links, by its number.
+const LINKED = { 2: "secret", 3: "app" };
+const LINKS = /^Issue\.(parent|subIssues|blockedBy|closedByPullRequestsReferences)$/;
+// Legacy IDs are the base64 of `05:Issue` and a database ID.
+const LEGACY = { [btoa("05:Issue1")]: "Issue_app", [btoa("05:Issue2")]: "Issue_secret" };
+
+// An ID is TYPE_REPOSITORY, Ref_REPOSITORY_BRANCH or Issue_REPOSITORY_NUMBER.
 function lookUp(id, token) {
-  const [type, repo, branch] = id.split("_");
-  return schema.getType(type) && repo && reaches(token, repo) ? { type, repo, branch } : null;
+  const [type, repo, branch] = (LEGACY[id] ?? id).split("_");
+  return schema.getType(type) && repo && reaches(token, repo) ? { type, repo, branch, number: branch } : null;
 }
 
 function madeUp(type, source) {
@@ -37,6 +43,10 @@ function fieldResolver(source, args, token, { fieldName, parentType, returnType 
   if (field === "Query.node") return lookUp(args.id, token);
   if (field === "Query.nodes") return args.ids.map((id) => lookUp(id, token));
   if (field === "Repository.issues") return { repo, hasNextPage: !args.after };
+  if (field === "Repository.issue") return { repo, number: args.number };
+  if (LINKS.test(field) && source.number in LINKED) return { repo: LINKED[source.number] };
+  if (field === "ActorConnection.nodes") return [{ repo }, { repo, type: "Bot" }];
+  if (field === "Bot.login") return "copilot-swe-agent";
   if (field === "CheckRun.status") return "COMPLETED";
   if (fieldName === "pageInfo") return source;
   const known = {

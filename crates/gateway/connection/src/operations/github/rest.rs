@@ -1,5 +1,6 @@
 //! The REST requests whose operation depends on more than their route.
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
@@ -9,7 +10,8 @@ pub(super) fn classify(api: &Api, request: &Request<'_>, is_gitea: bool) -> Clas
     match (request.method, request.path) {
         ("GET", "/") => return Ok(vec![Operation::new("identity.read")]),
         ("GET", "/search/issues") => return classify_search("issues.read", request),
-        ("GET", "/search/code" | "/search/commits") => {
+        // A repository in the results can have a `temp_clone_token`.
+        ("GET", "/search/code" | "/search/commits" | "/search/repositories") => {
             return classify_search("contents.read", request);
         }
         _ => {}
@@ -64,6 +66,13 @@ fn refine(operation: Operation, repo: &str, request: &Request<'_>, is_gitea: boo
         ("pulls.review", [.., "reviews" | "events"]) => {
             vec![names::review(request.field("body.event")?.as_ref())]
         }
+        ("issues.read", [_, number, link @ ("parent" | "sub_issues")])
+        | ("issues.read", [_, number, "dependencies", link]) => {
+            return Ok(vec![operation, read_links(repo, number, link)]);
+        }
+        ("issues.update", [_, _, "sub_issue" | "sub_issues", ..]) => {
+            return Ok(vec![operation, change_sub_issue(request)?]);
+        }
         ("issues.create" | "issues.update", [_] | [_, _])
             if has(request, "body.parent_issue_id")?
                 || has(request, "body.duplicate_issue_id")? =>
@@ -80,6 +89,30 @@ fn refine(operation: Operation, repo: &str, request: &Request<'_>, is_gitea: boo
         .into_iter()
         .map(|it| it.with("repo", repo))
         .collect())
+}
+
+/// Reading the issues to which an issue links. `link` is the last segment of the path.
+fn read_links(repo: &str, number: &str, link: &str) -> Operation {
+    let read = Operation::new("issues.read");
+    let field = match link {
+        "sub_issues" => Some("subIssues"),
+        "blocked_by" => Some("blockedBy"),
+        "parent" | "blocking" => Some(link),
+        _ => None,
+    };
+    match field.zip(number.parse::<u32>().ok()) {
+        Some((field, number)) => read.with_lookup("repo", format!("{field} {repo}#{number}")),
+        None => read.with_unknown("repo", "the linked issues may be in another repository"),
+    }
+}
+
+/// REST names a sub-issue by its database ID, from which GitHub derives the legacy node ID.
+fn change_sub_issue(request: &Request<'_>) -> Result<Operation, Unclassified> {
+    let id = request.field("body.sub_issue_id")?;
+    let id = id.as_ref().and_then(Value::as_u64);
+    let id = id.ok_or_else(|| invalid("`body.sub_issue_id` must be a number"))?;
+    let node = STANDARD.encode(format!("05:Issue{id}"));
+    Ok(Operation::new("issues.update").with_lookup("repo", format!("self {node}")))
 }
 
 fn commit_to(branch: Option<String>) -> Result<Operation, Unclassified> {

@@ -98,6 +98,12 @@ fn rest_requests_are_classified_by_host_route_and_body() {
         GET raw.githubusercontent.com/repos/a/b/issues => contents.read(repos/a)
         GET github.com/repos/a/b/issues => !none of
         GET /repos/a/b/issues/1/timeline => issues.read(?)
+        GET /repos/a/b/issues/1/sub_issues => issues.read(a/b) issues.read(#subIssues a/b#1)
+        GET /repos/a/b/issues/1)/parent => issues.read(a/b) issues.read(?)
+        GET /repos/a/b/issues/1/dependencies/new => issues.read(a/b) issues.read(?)
+        POST /repos/a/b/issues/1/sub_issues | {"sub_issue_id":1} => issues.update(a/b) issues.update(#self MDU6SXNzdWUx)
+        POST /repos/a/b/issues/1/sub_issues | {"sub_issue_id":"1"} => !must be a number
+        GET /search/repositories?q=secret => contents.read(?)
         GET /repos/a/b/compare/main...a:x => contents.read(a/b)
         GET /repos/a/b/compare/main...a%3Afork%3Ax => contents.read(?)
         GET /repos/a/b/commits/c:main => contents.read(?)
@@ -165,6 +171,7 @@ fn root_fields_and_their_resolved_arguments_decide() {
         mutation { closeIssue(input: {issueId: "I"}) { issue { body } } } => issues.update(#I) issues.read(#I)
         mutation { addSubIssue(input: {issueId: "I", subIssueId: "J"}) { __typename } } => issues.update(#I) issues.update(#J)
         mutation { addSubIssue(input: {issueId: "I", subIssueUrl: "u"}) { __typename } } => !input.subIssueUrl
+        mutation { updateIssue(input: {id: "I", agentAssignment: {targetRepositoryId: "J"}}) { __typename } } => issues.update(#J) copilot.assign(#J) issues.update(#I) copilot.assign(#I)
         mutation { updateRefs(input: {repositoryId: "I", refUpdates: [{name: "refs/heads/x", afterOid: "0"}]}) { __typename } } => branches.delete(#I,x)
         mutation { createCommitOnBranch(input: {branch: {id: "I", branchName: "x"}}) { __typename } } => !either
     "#;

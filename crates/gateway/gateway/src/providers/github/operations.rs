@@ -4,7 +4,8 @@ use chancery_credential::{Alternative, ArgumentValues, ToolCalls};
 
 /// Each operation with the permissions that it reads, and those that it writes. A pull request is
 /// also an issue. `public.read` is missing because it uses no token.
-const PERMISSIONS: [(&str, &str, &str); 29] = [
+const PERMISSIONS: [(&str, &str, &str); 32] = [
+    ("accounts.read", "members issue_fields issue_types", ""),
     ("metadata.read", "issues", ""),
     ("contents.read", "contents checks statuses", ""),
     ("contents.write", "", "contents workflows"),
@@ -19,6 +20,7 @@ const PERMISSIONS: [(&str, &str, &str); 29] = [
     ("issues.create", "contents", "issues"),
     ("issues.comment", "", "issues pull_requests"),
     ("issues.update", "", "issues pull_requests"),
+    ("copilot.assign", "", "issues"),
     ("comments.edit", "", "issues pull_requests"),
     ("labels.write", "", "issues pull_requests"),
     (
@@ -36,6 +38,7 @@ const PERMISSIONS: [(&str, &str, &str); 29] = [
     ("actions.read", "actions", ""),
     ("actions.run", "", "actions"),
     ("admin.repository", "", "administration"),
+    ("admin.create", "contents", "administration"),
     ("admin.access", "", "administration repository_hooks"),
     ("admin.protection", "", "administration"),
 ];

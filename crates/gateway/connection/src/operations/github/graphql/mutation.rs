@@ -24,6 +24,17 @@ pub(super) fn classify(root: &Field) -> Classified {
         if is_empty || ALLOWED.input_values.has(name) {
             continue;
         }
+        if name == "agentAssignment" {
+            let target = present(object(Some(value))?, "targetRepositoryId");
+            repositories.extend(
+                target
+                    .map(|it| node_id(Some(it)))
+                    .transpose()?
+                    .map(Repository::Of),
+            );
+            operations.push(Operation::new("copilot.assign"));
+            continue;
+        }
         if !ALLOWED.input_ids.has(name) {
             return Err(fields::unconfined(
                 "input",

@@ -1,4 +1,6 @@
-//! Resolves the opaque IDs in GitHub's GraphQL requests to their repository and branch.
+//! Resolves the opaque IDs in requests to GitHub to their repository and branch.
+
+mod links;
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -6,7 +8,7 @@ use std::{
 };
 
 use chancery_connection::{Refusal, Route, operations::Operation};
-use http::{HeaderMap, HeaderValue, Method, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -39,7 +41,8 @@ const QUERY: &str = "query ChanceryNodes($ids: [ID!]!) { nodes(ids: $ids) {
     ... on Ref { prefix name repository { nameWithOwner } }
 } }";
 
-/// Replaces the lookups of `operations` with arguments, with at most one request to GitHub.
+/// Replaces the lookups of `operations` with arguments, with at most one request to GitHub for IDs
+/// and one for links between issues.
 pub(crate) async fn resolve(
     shared: &Shared,
     connection: &Connection,
@@ -55,6 +58,7 @@ pub(crate) async fn resolve(
             "a GraphQL request may have at most {MAX_IDS} node IDs: split it"
         )));
     }
+    let (links, ids): (Vec<_>, Vec<_>) = ids.into_iter().partition(|it| links::is_link(it));
     let (mut nodes, mut missing) = (HashMap::new(), Vec::new());
     for id in ids {
         if let Some(node) = secret.github_nodes.get(&route.upstream, &id) {
@@ -63,14 +67,29 @@ pub(crate) async fn resolve(
             missing.push(id);
         }
     }
+    let ask = |query: Value| async move {
+        let answer = timeout(TIMEOUT, fetch(shared, secret, caller, route, query)).await;
+        answer.map_err(|_| failed("the lookup timed out"))?
+    };
     if !missing.is_empty() {
-        let fetched = timeout(TIMEOUT, fetch(shared, secret, caller, route, &missing)).await;
-        let fetched = fetched.map_err(|_| failed("the lookup timed out"))??;
-        for (id, node) in missing.into_iter().zip(fetched) {
+        let query = json!({ "query": QUERY, "variables": { "ids": missing } });
+        let (status, body) = ask(query).await?;
+        let fetched = body.pointer("/data/nodes").and_then(Value::as_array);
+        let fetched = fetched.filter(|it| it.len() == missing.len()).ok_or_else(|| {
+            failed(&format!(
+                "GitHub answered {status} without them. Check the connection's credential and its rate limit"
+            ))
+        })?;
+        for (id, node) in missing.into_iter().zip(fetched.iter().map(Node::of)) {
             let Some(node) = node else { continue };
             secret.github_nodes.insert(&route.upstream, &id, &node);
             nodes.insert(id, node);
         }
+    }
+    if !links.is_empty() {
+        // A rule without a `repo` limit does not depend on the answer.
+        let answer = ask(links::query(&links)).await.map(|it| it.1);
+        links::apply(&links, &answer.unwrap_or_default(), operations);
     }
     for operation in operations {
         for lookup in std::mem::take(&mut operation.lookups) {
@@ -95,15 +114,14 @@ pub(crate) async fn resolve(
     Ok(())
 }
 
-/// Asks the request's own endpoint, with the credential and the sockets that the request would use.
-/// Returns one entry for each ID.
+/// Asks the request's own server, with the credential and the sockets that the request would use.
 async fn fetch(
     shared: &Shared,
     secret: &Secret,
     caller: &Caller<'_>,
     route: &Route<'_>,
-    ids: &[String],
-) -> Result<Vec<Option<Node>>, Refusal> {
+    query: Value,
+) -> Result<(StatusCode, Value), Refusal> {
     let upstream = secret
         .upstreams
         .iter()
@@ -126,13 +144,13 @@ async fn fetch(
             headers.insert(name, value.clone());
         }
     }
+    let path = match route.target.path().starts_with("/api/") {
+        true => "/api/graphql",
+        false => "/graphql",
+    };
     let head = Head {
         method: Method::POST,
-        target: route
-            .target
-            .path()
-            .parse()
-            .map_err(|_| failed("the path is invalid"))?,
+        target: path.parse().map_err(|_| failed("the path is invalid"))?,
         headers,
         is_websocket: false,
         accepts_trailers: false,
@@ -149,7 +167,7 @@ async fn fetch(
         is_grpc: false,
         further: &[],
     };
-    let body = json!({ "query": QUERY, "variables": { "ids": ids } }).to_string();
+    let body = query.to_string();
     let sent = upstream::send(
         &destination,
         head,
@@ -167,13 +185,10 @@ async fn fetch(
         .collect()
         .await;
     let body = body.map_err(|_| failed("the response is incomplete or too large"))?;
-    let body: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
-    match body.pointer("/data/nodes").and_then(Value::as_array) {
-        Some(nodes) if nodes.len() == ids.len() => Ok(nodes.iter().map(Node::of).collect()),
-        _ => Err(failed(&format!(
-            "GitHub answered {status} without them. Check the connection's credential and its rate limit"
-        ))),
-    }
+    Ok((
+        status,
+        serde_json::from_slice(&body.to_bytes()).unwrap_or_default(),
+    ))
 }
 
 fn failed(cause: &str) -> Refusal {
