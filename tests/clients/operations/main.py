@@ -22,7 +22,12 @@ from harness.processes import serve
 from mcp_hosts import SERVERS, note
 
 HERE = Path(__file__).parent
-SCRIPTS = {"providers": "provider_operations.py", "costs": "costs.py", "streams": "stream_benchmark.py"}
+SCRIPTS = {
+    "providers": "provider_operations.py",
+    "routes": "route_files.py",
+    "costs": "costs.py",
+    "streams": "stream_benchmark.py",
+}
 MODELS = "tool=@models(model=small|tiny)"
 # The host, options and rules of each connection.
 CONNECTIONS = {

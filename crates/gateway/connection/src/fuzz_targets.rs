@@ -127,7 +127,7 @@ fn check_classification(input: &[u8]) -> Option<()> {
         target,
     };
     let request = Request::new(http, &headers, body, true);
-    for operation in crate::operations::hosted::operations(&request)
+    for operation in crate::operations::hosted::operations(&api, &request)
         .iter()
         .flatten()
     {

@@ -6,6 +6,7 @@ use chancery_client::{Ended, Rejected};
 use chancery_connection::{
     Call, Denial, Refusal, advice,
     mcp::{is_optional_method, is_safe_to_paste},
+    operations::Api,
 };
 use chancery_credential::Claims;
 use http::StatusCode;
@@ -93,13 +94,15 @@ pub(crate) fn scrubbed(mut refusal: Refusal, scrubber: &Scrubber) -> Refusal {
 /// The refusal of a denied call, with the command that would allow it.
 pub(crate) fn denied(token: &Claims, connection: &str, call: &Call<'_>, why: &Denial) -> Refusal {
     let agent = token.acting_agent().path().trim_start_matches('/');
+    let rules = &token.restrictions().tool_calls;
+    let cause = match Api::advice_for_route(call) {
+        Some(how) if rules.iter().any(|it| it.is_operation_rule()) => format!("{why}. {how}"),
+        _ => why.to_string(),
+    };
     let message = match why {
         // The request has to change, or the limit has to go.
-        Denial::UnknownArgument { .. } | Denial::Unclassified(_) => why.to_string(),
-        _ => format!(
-            "{why}. {}",
-            advice(agent, connection, &token.restrictions().tool_calls, call)
-        ),
+        Denial::UnknownArgument { .. } | Denial::Unclassified(_) => cause,
+        _ => format!("{cause}. {}", advice(agent, connection, rules, call)),
     };
     // A cause may quote the request, and is shown on a terminal.
     let message = message.replace(char::is_control, "?");

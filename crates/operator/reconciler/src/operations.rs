@@ -4,7 +4,7 @@ use chancery_admin::{
     Failure, Notes,
     connection::{
         Registry, grants,
-        operations::{Catalog, api_of},
+        operations::{Catalog, api_of, warnings},
     },
 };
 use chancery_client::{Client, api};
@@ -66,6 +66,11 @@ impl Operations {
         let written = || planned.iter().flat_map(Planned::grants);
         grants::check_against(&self.catalog, written(), notes)?;
         grants::warn_of_old_gateways(&self.registry, written(), notes).await;
+        for name in desired.routes.keys() {
+            if let Some(api) = self.catalog.api(name)? {
+                warnings(name, &api).for_each(|it| notes.note_always(&it));
+            }
+        }
         let changes = desired.routes.iter().filter_map(|(name, routes)| {
             let current = self.registry.routes(name);
             let action = match (current, routes.as_str()) {

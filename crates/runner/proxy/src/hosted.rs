@@ -43,7 +43,7 @@ impl<'a> ModelCall<'a> {
         http: HttpCall<'a>,
         request: Request<'a>,
     ) -> Self {
-        let (operations, problem) = match hosted::operations(&request) {
+        let (operations, problem) = match hosted::operations(&connection.api, &request) {
             Ok(operations) => (operations, None),
             Err(why) => (vec![hosted::unread()], Some(why.to_string())),
         };

@@ -6,7 +6,7 @@ use chancery_admin::{
     Failure,
     connection::{
         Registry, delivery,
-        operations::{api_of, read_routes},
+        operations::{api_of, read_routes, warnings},
     },
 };
 use chancery_client::{RuleText, api};
@@ -25,7 +25,12 @@ pub const ROUTES_HELP: &str = r#"A route file for the rule `tool=refunds.create(
 
   [operations."refunds.create"]
   routes = ["POST /v1/refunds"]
-  arguments.amount = { type = "number" }"#;
+  arguments.amount = { type = "number" }
+
+A file can also add to the built-in operations, so that existing grants cover more:
+
+  [operations."issues.read"]
+  routes = ["GET /repos/{owner}/{name}/issues/{number}/summary"]"#;
 
 /// Arguments of `connection operations`.
 #[derive(Debug, Args)]
@@ -120,7 +125,7 @@ fn views(api: &Api) -> Vec<Value> {
             "description": it.description,
             "arguments": Vec::from_iter(it.arguments.iter().map(|it| &it.name)),
             "argument_details": Vec::from_iter(details),
-            "routes": it.routes,
+            "routes": Vec::from_iter(it.routes.iter().chain(api.added_routes(&it.name))),
         })
     });
     bundles.chain(operations).collect()
@@ -161,6 +166,13 @@ pub async fn routes(args: &RoutesArgs, output: Output) -> Result<(), Failure> {
     let (client, name) = (args.cluster.client()?, &args.name);
     let registry = Registry::read(&client, String::new()).await?;
     let (spec, current) = (registry.spec(name)?, registry.routes(name));
+    let warn = |api: &Api| warnings(name, api).for_each(|it| output.note_always(&it));
+    if args.file.is_none()
+        && !args.remove
+        && let Ok(api) = api_of(spec, current)
+    {
+        warn(&api);
+    }
     let routes = match &args.file {
         Some(file) => read_routes(file)?,
         None if args.remove => String::new(),
@@ -180,6 +192,7 @@ pub async fn routes(args: &RoutesArgs, output: Output) -> Result<(), Failure> {
         }
     };
     let api = api_of(spec, &routes)?;
+    warn(&api);
     let write = args.write.request()?;
     let mut request = api::PutRoutesRequest::default();
     (request.meta, request.connection, request.routes) = (write.meta(), name.clone(), routes);

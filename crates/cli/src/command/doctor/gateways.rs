@@ -5,6 +5,7 @@ use chancery_admin::connection::{
     definition::uses_assertions,
     delivery::{self, Probe},
     key_id_of, name_of,
+    operations::{api_of, warnings},
 };
 use chancery_client::Client;
 
@@ -24,6 +25,7 @@ pub(super) async fn check(client: &Client, published: Option<&Destination>) -> V
     let probes = delivery::probe(&registry.gateways).await;
     let mut found = findings(&registry, &probes);
     found.extend(upgrades::check(client, &registry, &probes).await);
+    found.extend(route_files(&registry));
     found.extend(registry.accounts.iter().filter_map(accounts::finding));
     if !registry.connections.is_empty() {
         found.extend(budgets::check(client, &registry, &probes).await);
@@ -32,6 +34,27 @@ pub(super) async fn check(client: &Client, published: Option<&Destination>) -> V
         found.extend(discovery::check(client, published).await);
     }
     found
+}
+
+/// An upgrade can make an entry of a route file ineffective.
+fn route_files(registry: &Registry) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for spec in registry.specs() {
+        let (name, routes) = (&spec.name, registry.routes(&spec.name));
+        let problems = match (!routes.is_empty()).then(|| api_of(spec, routes)) {
+            Some(Ok(api)) => Vec::from_iter(warnings(name, &api)),
+            Some(Err(failure)) => vec![failure.message],
+            None => continue,
+        };
+        let next =
+            format!("correct the file, and run `chancery connection routes {name} --file FILE`");
+        findings.extend(
+            problems
+                .into_iter()
+                .map(|it| Finding::warning(None, it, &next)),
+        );
+    }
+    findings
 }
 
 fn findings(registry: &Registry, probes: &[Probe<'_>]) -> Vec<Finding> {

@@ -200,10 +200,35 @@ impl Catalog {
         best: &Template,
     ) -> Result<(), Unclassified> {
         let text = normalized(text);
-        let path = Path::new(request, &text);
         let count = self
             .routes
             .partition_point(|it| it.template.rank > best.rank);
+        self.check_first_routes(count, request, &text)
+    }
+
+    /// Refuses a path that a lenient server would give to any of the routes.
+    pub(super) fn check_unlike(
+        &self,
+        request: &Request<'_>,
+        mount: Option<&str>,
+    ) -> Result<(), Unclassified> {
+        let text = normalized(request.path);
+        let mounted = mount.and_then(|it| below(&text, it));
+        for whole in std::iter::once(&*text).chain(mounted) {
+            for path in self.base_paths.iter().filter_map(|it| below(whole, it)) {
+                self.check_first_routes(self.routes.len(), request, path)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_first_routes(
+        &self,
+        count: usize,
+        request: &Request<'_>,
+        normalized: &str,
+    ) -> Result<(), Unclassified> {
+        let path = Path::new(request, normalized);
         for route in self.routes.iter().take(count) {
             if route.template.resembles(&path) && route.template.matches_query(request.query)? {
                 let name = &route.operation;
@@ -260,6 +285,12 @@ impl Catalog {
         }
         operations
     }
+}
+
+/// The rest of a path that begins with the segments of `base`, in any case.
+fn below<'a>(path: &'a str, base: &str) -> Option<&'a str> {
+    let (start, rest) = path.split_at_checked(base.len())?;
+    (start.eq_ignore_ascii_case(base) && rest.starts_with('/')).then_some(rest)
 }
 
 impl Source {

@@ -8,6 +8,9 @@ use serde::Deserialize;
 use super::{
     catalog::{Argument, Bundle, Catalog, Definition, Kind, Part, Route, Source},
     fields::{self, Field, MAX_FIELDS},
+    github::Allowlist,
+    hosted::Tool,
+    models::Row,
     template::Template,
 };
 
@@ -21,18 +24,21 @@ pub struct InvalidRoutes(pub(super) String);
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-struct File {
+pub(super) struct File {
     base_paths: Option<Vec<String>>,
     content_types: Vec<String>,
     query_parameters: Option<Vec<String>>,
     arguments: BTreeMap<String, ArgumentEntry>,
-    operations: BTreeMap<String, OperationEntry>,
-    bundles: BTreeMap<String, Bundle>,
+    pub(super) operations: BTreeMap<String, OperationEntry>,
+    pub(super) bundles: BTreeMap<String, Bundle>,
+    pub(super) endpoints: Vec<Row>,
+    pub(super) graphql: Option<Allowlist>,
+    pub(super) tools: BTreeMap<Tool, Vec<String>>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-struct OperationEntry {
+pub(super) struct OperationEntry {
     description: String,
     reads_only: Option<bool>,
     implicit: bool,
@@ -42,7 +48,7 @@ struct OperationEntry {
     routes: Vec<RouteEntry>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 struct ArgumentEntry {
     description: String,
@@ -70,6 +76,8 @@ enum RouteEntry {
         from: BTreeMap<String, String>,
         #[serde(default)]
         also: BTreeMap<String, Vec<String>>,
+        #[serde(skip)]
+        host_ending: String,
     },
 }
 
@@ -85,37 +93,91 @@ pub(super) struct FurtherRoutes {
     pub(super) operation: String,
     pub(super) routes: Vec<String>,
     pub(super) also: BTreeMap<String, Vec<String>>,
+    pub(super) host_ending: String,
 }
 
-pub(super) fn parse(text: &str) -> Result<Catalog, InvalidRoutes> {
-    parse_with(text, [])
+pub(super) fn built_in(text: &str) -> Result<Catalog, InvalidRoutes> {
+    parse(text)?.into_catalog([])
 }
 
-pub(super) fn parse_with(
-    text: &str,
-    further: impl IntoIterator<Item = FurtherRoutes>,
-) -> Result<Catalog, InvalidRoutes> {
-    let mut file: File = toml::from_str(text).map_err(|why| {
+pub(super) fn parse(text: &str) -> Result<File, InvalidRoutes> {
+    let file: File = toml::from_str(text).map_err(|why| {
         let start = why.span().map_or(0, |span| span.start);
         let line = text.bytes().take(start).filter(|it| *it == b'\n').count() + 1;
         InvalidRoutes(format!("line {line}: {}", why.message()))
     })?;
-    for FurtherRoutes {
-        operation,
-        routes,
-        also,
-    } in further
-    {
-        let entry = file.operations.get_mut(&operation);
-        let entry =
-            entry.ok_or_else(|| InvalidRoutes(format!("there is no operation `{operation}`")))?;
-        entry.routes.push(RouteEntry::Table {
-            route: Templates::Several(routes),
-            from: BTreeMap::new(),
-            also,
-        });
+    for (name, entry) in &file.operations {
+        let mut others = entry.implied_by.iter();
+        if let Some(other) = others.find(|it| !file.operations.contains_key(*it)) {
+            return Err(InvalidRoutes(format!(
+                "`{name}` is implied by `{other}`, which is not in this file"
+            )));
+        }
     }
-    compile(file).map_err(InvalidRoutes)
+    Ok(file)
+}
+
+impl File {
+    pub(super) fn into_catalog(
+        mut self,
+        further: impl IntoIterator<Item = FurtherRoutes>,
+    ) -> Result<Catalog, InvalidRoutes> {
+        for it in further {
+            let unknown = || InvalidRoutes(format!("there is no operation `{}`", it.operation));
+            let entry = self.operations.get_mut(&it.operation).ok_or_else(unknown)?;
+            entry.routes.push(RouteEntry::Table {
+                route: Templates::Several(it.routes),
+                from: BTreeMap::new(),
+                also: it.also,
+                host_ending: it.host_ending,
+            });
+        }
+        compile(self).map_err(InvalidRoutes)
+    }
+
+    /// Removes the operations `names`, which the file `source` defines too. Returns the catalog of
+    /// `source` with their routes and `further` in place of its own.
+    pub(super) fn take_routes(
+        &mut self,
+        source: &str,
+        names: &[String],
+        further: Vec<FurtherRoutes>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Catalog, InvalidRoutes> {
+        let mut base = parse(source)?;
+        for (name, built_in) in &mut base.operations {
+            built_in.routes.clear();
+            let entry = names.contains(name).then(|| self.operations.remove(name));
+            let Some(entry) = entry.flatten() else {
+                continue;
+            };
+            if entry.routes.is_empty() {
+                return Err(InvalidRoutes(format!(
+                    "the operation `{name}` needs `routes`"
+                )));
+            }
+            if entry.implicit
+                || entry.reads_only.is_some()
+                || !(entry.implied_by.is_empty()
+                    && entry.uses.is_empty()
+                    && entry.arguments.is_empty())
+            {
+                warnings.push(format!(
+                    "`{name}` is built in: it gets the file's routes, but no new arguments or settings"
+                ));
+            }
+            // The file knows where its own routes have an argument.
+            let used = self.arguments.iter().filter(|it| entry.uses.contains(it.0));
+            built_in
+                .arguments
+                .extend(used.map(|(name, it)| (name.clone(), it.clone())));
+            built_in.arguments.extend(entry.arguments);
+            built_in.routes = entry.routes;
+        }
+        let bases = base.base_paths.get_or_insert_with(|| vec![String::new()]);
+        bases.extend(self.base_paths.iter().flatten().cloned());
+        base.into_catalog(further)
+    }
 }
 
 fn compile(file: File) -> Result<Catalog, String> {
@@ -141,15 +203,6 @@ fn compile(file: File) -> Result<Catalog, String> {
         ));
     }
     for (name, entry) in &file.operations {
-        if let Some(other) = entry
-            .implied_by
-            .iter()
-            .find(|it| !file.operations.contains_key(*it))
-        {
-            return Err(format!(
-                "`{name}` is implied by `{other}`, which is not in this file"
-            ));
-        }
         let definition = add_operation(&mut catalog.routes, name, entry, &file.arguments)
             .map_err(|why| format!("the operation `{name}`: {why}"))?;
         catalog.definitions.insert(name.clone(), definition);
@@ -204,12 +257,20 @@ fn add_operation(
     let (mut written, mut is_get) = (Vec::new(), !entry.routes.is_empty());
     let (no_from, no_also) = (BTreeMap::new(), BTreeMap::new());
     for route in &entry.routes {
-        let (texts, from, also) = match route {
-            RouteEntry::Plain(route) => (std::slice::from_ref(route), &no_from, &no_also),
-            RouteEntry::Table { route, from, also } => match route {
-                Templates::One(route) => (std::slice::from_ref(route), from, also),
-                Templates::Several(routes) => (routes.as_slice(), from, also),
-            },
+        let (texts, from, also, host) = match route {
+            RouteEntry::Plain(route) => (std::slice::from_ref(route), &no_from, &no_also, ""),
+            RouteEntry::Table {
+                route,
+                from,
+                also,
+                host_ending,
+            } => {
+                let texts = match route {
+                    Templates::One(route) => std::slice::from_ref(route),
+                    Templates::Several(routes) => routes.as_slice(),
+                };
+                (texts, from, also, host_ending.as_str())
+            }
         };
         if let Some(unknown) = from
             .keys()
@@ -221,7 +282,8 @@ fn add_operation(
             ));
         }
         for text in texts {
-            let template: Template = text.parse().map_err(|why| format!("`{text}`: {why}"))?;
+            let mut template: Template = text.parse().map_err(|why| format!("`{text}`: {why}"))?;
+            host.clone_into(&mut template.host_ending);
             let sources = arguments.iter().map(|(&name, argument)| {
                 source(name, argument, from.get(name), also.get(name), &template)
                     .map_err(|why| format!("the argument `{name}`: {why}"))
@@ -318,9 +380,13 @@ fn source(
 
 /// Refuses what no request can match. Built-in catalogs are exempt, because code supplies some of
 /// their operations and arguments.
-pub(super) fn check_reachable(catalog: &Catalog) -> Result<(), InvalidRoutes> {
+pub(super) fn check_reachable(
+    catalog: &Catalog,
+    graphql: Option<&Allowlist>,
+) -> Result<(), InvalidRoutes> {
     for (name, definition) in &catalog.definitions {
-        if definition.routes.is_empty() {
+        let has_fields = graphql.is_some_and(|it| it.operations().any(|it| it == name));
+        if definition.routes.is_empty() && !has_fields {
             return Err(InvalidRoutes(format!(
                 "the operation `{name}` needs `routes`"
             )));

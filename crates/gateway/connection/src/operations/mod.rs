@@ -4,6 +4,9 @@
 //! catalogs that apply to a connection with the user's own. Nothing here does I/O: a classifier that
 //! needs more of the body says so, and is called again.
 
+mod additions;
+#[cfg(test)]
+mod additions_tests;
 mod catalog;
 mod expand;
 pub(crate) mod fields;
@@ -24,7 +27,7 @@ use std::sync::{Arc, LazyLock};
 use chancery_client::api;
 use serde_json::Value;
 
-use self::catalog::Catalog;
+use self::{additions::Additions, catalog::Catalog};
 pub use self::{
     catalog::{Argument, Bundle, Definition, Kind},
     expand::InvalidRule,
@@ -37,15 +40,21 @@ use crate::{ApiKind, Authority, WEBSOCKET, api_kind, provider};
 
 type BuiltIn = LazyLock<Result<Catalog, InvalidRoutes>>;
 
-static GITHUB: BuiltIn = LazyLock::new(|| file::parse(github::ROUTES));
-static HOSTED: BuiltIn = LazyLock::new(|| file::parse(hosted::OPERATIONS));
-static MODELS: BuiltIn = LazyLock::new(models::catalog);
-static S3: BuiltIn = LazyLock::new(|| file::parse(include_str!("s3/s3.toml")));
-static SLACK: BuiltIn = LazyLock::new(|| file::parse(include_str!("slack.toml")));
+static GITHUB: BuiltIn = LazyLock::new(|| file::built_in(github::ROUTES));
+static HOSTED: BuiltIn = LazyLock::new(|| file::built_in(hosted::OPERATIONS));
+static MODELS: BuiltIn = LazyLock::new(|| models::catalog(true));
+/// The model routes that a user's own operations cannot have.
+static EARLIER_MODELS: BuiltIn = LazyLock::new(|| models::catalog(false));
+static S3: BuiltIn = LazyLock::new(|| file::built_in(include_str!("s3/s3.toml")));
+static SLACK: BuiltIn = LazyLock::new(|| file::built_in(SLACK_ROUTES));
+
+const SLACK_ROUTES: &str = include_str!("slack.toml");
 
 /// The operations of one connection. The default has none.
 #[derive(Debug, Default)]
 pub struct Api {
+    /// The connection's name.
+    name: String,
     kind: ApiKind,
     built_in: Option<&'static Catalog>,
     /// Set for a connection that signs requests to AWS.
@@ -53,6 +62,7 @@ pub struct Api {
     /// Set for a connection that may serve models.
     hosted: Option<&'static Catalog>,
     custom: Catalog,
+    added: Additions,
     /// Where a compatible server mounts a model API.
     base_path: Option<String>,
     upstreams: Vec<Authority>,
@@ -90,36 +100,32 @@ impl Api {
             return (routes.is_empty().then(|| Arc::new(api))).ok_or(InvalidRoutes(why.to_owned()));
         }
         let is_signed = provider::Kind::of(spec) == Some(provider::Kind::Aws);
-        let (built_in, is_mounted) = match kind {
-            ApiKind::OpenAi | ApiKind::Anthropic | ApiKind::Gemini => (Some(&MODELS), true),
-            ApiKind::Aws | ApiKind::Bedrock => (Some(&MODELS), false),
-            ApiKind::GitHub => (Some(&GITHUB), false),
-            ApiKind::Slack => (Some(&SLACK), false),
-            ApiKind::Http | ApiKind::Model | ApiKind::Mcp => (None, false),
+        let (built_in, source, is_mounted) = match kind {
+            ApiKind::OpenAi | ApiKind::Anthropic | ApiKind::Gemini => {
+                (Some(&MODELS), models::OPERATIONS, true)
+            }
+            ApiKind::Aws | ApiKind::Bedrock => (Some(&MODELS), models::OPERATIONS, false),
+            ApiKind::GitHub => (Some(&GITHUB), github::ROUTES, false),
+            ApiKind::Slack => (Some(&SLACK), SLACK_ROUTES, false),
+            ApiKind::Http | ApiKind::Model | ApiKind::Mcp => (None, "", false),
         };
         let load = |it: &'static BuiltIn| LazyLock::force(it).as_ref().map_err(Clone::clone);
         let upstreams = spec.upstreams.iter();
         let mut api = Self {
+            name: spec.name.clone(),
             kind,
             built_in: built_in.map(load).transpose()?,
             s3: is_signed.then_some(&S3).map(load).transpose()?,
             hosted: None,
             custom: Catalog::default(),
+            added: Additions::default(),
             base_path: is_mounted.then(|| spec.base_url_path.trim_end_matches('/').to_owned()),
             upstreams: upstreams.filter_map(|it| Authority::of(it).ok()).collect(),
         };
-        let custom = file::parse(routes)?;
-        file::check_reachable(&custom)?;
-        let mut names = (custom.definitions.keys()).chain(custom.bundles.iter().map(|it| &it.name));
-        let is_taken = |name: &&String| {
-            api.definition(name).is_some() || api.bundles().any(|it| it.name == **name)
-        };
-        if let Some(name) = names.find(is_taken) {
-            return Err(InvalidRoutes(format!(
-                "`{name}` is built in: choose another name"
-            )));
-        }
-        api.custom = custom;
+        let mut file = file::parse(routes)?;
+        api.added = api.take_additions(&mut file, source)?;
+        api.custom = file.into_catalog([])?;
+        file::check_reachable(&api.custom, api.added.graphql.as_ref())?;
         if !matches!(kind, ApiKind::GitHub | ApiKind::Slack) {
             api.hosted = Some(load(&HOSTED)?);
         }
@@ -139,7 +145,24 @@ impl Api {
     /// How a budget treats a request to this API. `path` must have no encoded delimiters.
     #[must_use]
     pub fn metering<'a>(&self, host: &str, path: &'a str) -> Option<models::Metered<'a>> {
-        models::metering(host, self.base_path.as_deref(), path)
+        let mount = self.base_path.as_deref();
+        models::metering(host, mount, path).or_else(|| {
+            models::added_metering(
+                &self.added.endings,
+                &self.custom.base_paths,
+                host,
+                mount,
+                path,
+            )
+        })
+    }
+
+    fn has_models(&self) -> bool {
+        self.built_in.is_some() && !matches!(self.kind, ApiKind::GitHub | ApiKind::Slack)
+    }
+
+    fn is_for_s3(&self, request: &Request<'_>) -> bool {
+        self.s3.is_some() && !s3::is_bedrock(request)
     }
 
     /// Every operation. Provider operations are left out at a plain HTTP API, which rarely has any.
@@ -192,14 +215,20 @@ impl Api {
         }
     }
 
-    /// The operations of a request. The user's routes apply only where no built-in route does.
+    /// The operations of a request. The user's own operations apply where no built-in route does, and
+    /// then the routes that the user has added to built-in operations.
     ///
     /// # Errors
     /// [`Unclassified`].
     pub fn classify(&self, request: &Request<'_>) -> Result<Vec<Operation>, Unclassified> {
         let mut operations = match self.classify_built_in(request) {
-            Ok(operations) if !operations.is_empty() => operations,
-            Ok(_) | Err(Unclassified::NoRoute) => self.custom.route(request, None)?,
+            Ok(operations) if !operations.is_empty() => {
+                self.instead_of_newer_route(request).unwrap_or(operations)
+            }
+            Ok(_) | Err(Unclassified::NoRoute) => match self.custom.route(request, None) {
+                Err(Unclassified::NoRoute) => deferred(request, self.route_added(request)?),
+                other => other?,
+            },
             Err(why) => return Err(why),
         };
         for operation in &mut operations {
@@ -221,7 +250,7 @@ impl Api {
     pub fn probable_operations(&self, request: &Request<'_>) -> Vec<Operation> {
         match self.kind {
             ApiKind::GitHub => github::probable::operations(self, request),
-            _ if self.s3.is_some() && !s3::is_bedrock(request) => {
+            _ if self.is_for_s3(request) => {
                 s3::probable_operation(self, request).into_iter().collect()
             }
             _ => Vec::new(),
@@ -231,20 +260,22 @@ impl Api {
     fn classify_built_in(&self, request: &Request<'_>) -> Result<Vec<Operation>, Unclassified> {
         match self.kind {
             ApiKind::GitHub => github::classify(self, request),
-            _ if self.s3.is_some() && !s3::is_bedrock(request) => s3::classify(self, request),
-            // The Responses API. The gateway checks each message as it would a `POST`.
-            _ if request.method == WEBSOCKET => {
-                let defer = |it: Operation| {
-                    if it.name == "generate" {
-                        it.with_any("model")
-                    } else {
-                        it
-                    }
-                };
-                Ok(self.route(request)?.into_iter().map(defer).collect())
-            }
-            _ => self.route(request),
+            _ if self.is_for_s3(request) => s3::classify(self, request),
+            _ => Ok(deferred(request, self.route(request)?)),
         }
+    }
+
+    /// The user's own operations, if the built-in route is one that they may have had before it existed.
+    fn instead_of_newer_route(&self, request: &Request<'_>) -> Option<Vec<Operation>> {
+        if self.custom.routes.is_empty() || !self.has_models() || self.is_for_s3(request) {
+            return None;
+        }
+        let own = self.custom.route(request, None).ok()?;
+        let earlier = EARLIER_MODELS
+            .as_ref()
+            .ok()?
+            .route(request, self.base_path.as_deref());
+        matches!(earlier, Err(Unclassified::NoRoute)).then_some(own)
     }
 
     /// Classifies a request by the built-in routes alone.
@@ -252,4 +283,14 @@ impl Api {
         let catalog = self.built_in.ok_or(Unclassified::NoRoute)?;
         catalog.route(request, self.base_path.as_deref())
     }
+}
+
+/// On the WebSocket of the Responses API, the gateway checks each message as it would a `POST`.
+fn deferred(request: &Request<'_>, mut operations: Vec<Operation>) -> Vec<Operation> {
+    if request.method == WEBSOCKET {
+        for operation in operations.iter_mut().filter(|it| it.name == "generate") {
+            *operation = std::mem::take(operation).with_any("model");
+        }
+    }
+    operations
 }

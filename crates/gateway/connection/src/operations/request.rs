@@ -49,6 +49,23 @@ impl<'a> Request<'a> {
         }
     }
 
+    pub(super) const fn without_body(
+        method: &'a str,
+        host: &'a str,
+        path: &'a str,
+        headers: &'a HeaderMap,
+    ) -> Self {
+        Self {
+            method,
+            host,
+            path,
+            query: "",
+            headers,
+            body: &[],
+            is_complete: true,
+        }
+    }
+
     /// The whole body as JSON.
     ///
     /// # Errors

@@ -20,6 +20,8 @@ pub(super) struct Template {
     /// One bit for each of [`METHODS`].
     methods: u8,
     host: Option<Authority>,
+    /// How the host's name must end.
+    pub(super) host_ending: String,
     segments: Vec<Segment>,
     has_final_slash: bool,
     /// The index of the `{name*}` segment.
@@ -152,6 +154,7 @@ impl FromStr for Template {
         Ok(Self {
             methods,
             host,
+            host_ending: String::new(),
             segments,
             has_final_slash: path.is_empty() || path.ends_with('/'),
             rest: shapes.iter().position(|it| *it == Shape::Rest),
@@ -315,6 +318,7 @@ impl Template {
             && (sent.len() == self.segments.len()
                 || self.rest.is_some() && sent.len() > self.segments.len())
             && self.host.as_ref().is_none_or(|it| it.host() == path.host)
+            && path.host.ends_with(&self.host_ending)
     }
 
     /// The sent segments that correspond to segment `at`.

@@ -23,7 +23,7 @@ const PAYMENTS: &str = r#"
     routes = ["GET /accounts/{account}/keys"]
 "#;
 
-fn api(format: &str, routes: &str) -> Arc<Api> {
+pub(super) fn api(format: &str, routes: &str) -> Arc<Api> {
     let upstream = |host: String| api::Upstream {
         host,
         port: 443,
@@ -82,7 +82,7 @@ fn outcome(api: &Api, rules: &str, head: &str, body: &str) -> String {
 
 /// Each line is `HEAD | BODY | EXPECTED`, where the last is `ok` or a part of the refusal.
 #[track_caller]
-fn check(api: &Api, rules: &str, table: &str) {
+pub(super) fn check(api: &Api, rules: &str, table: &str) {
     let mut failures = Vec::new();
     for line in table.trim().lines() {
         let columns: Vec<_> = line.split('|').map(str::trim).collect();
@@ -228,6 +228,13 @@ fn a_model_limit_holds_at_every_provider_and_for_nested_models() {
         POST /v1beta/models/small:streamGenerateContent?alt=sse | | ok
         POST /v1beta/models/big:generateContent | | with this `model`
         POST /model/big%3A0/converse | | tool=generate(model=big:0)
+        POST /v1/alpha/search $json | {"model":"small"} | ok
+        POST /v1/publishers/google/models/small:generateContent | | ok
+        POST /v1/projects/a/locations/b/endpoints/big:generateContent | | with this `model`
+        POST /v1/projects/a/locations/b/endpoints/openapi/chat/completions $json | {"model":"small"} | ok
+        POST /v1/projects/a/locations/b/publishers/anthropic/models/count-tokens:rawPredict $json | {"model":"small"} | ok
+        POST /api/projects/a/openai/v1/responses $json | {"model":"small"} | ok
+        POST /models/chat/completions $json | {"model":"big"} | with this `model`
         POST /v1/batches $json | {} | `batches.write`
         POST /v1/realtime/client_secrets | | `admin.credentials`
         WEBSOCKET /v1/responses | | ok
@@ -235,6 +242,26 @@ fn a_model_limit_holds_at_every_provider_and_for_nested_models() {
         GET /v1/models | | ok
     "#,
     );
+}
+
+#[test]
+fn a_conversation_needs_generate_only_at_mistral() {
+    let headers = HeaderMap::new();
+    for (host, expected) in [
+        ("api.openai.com", "responses.write"),
+        ("api.mistral.ai", "generate responses.write"),
+    ] {
+        for path in [
+            "/v1/conversations",
+            "/v1/conversations/a",
+            "/v1/conversations/a/restart",
+        ] {
+            let found =
+                api("openai", "").classify(&Request::without_body("POST", host, path, &headers));
+            let names = Vec::from_iter(found.unwrap().into_iter().map(|it| it.name));
+            assert_eq!(names.join(" "), expected, "{host}{path}");
+        }
+    }
 }
 
 #[test]

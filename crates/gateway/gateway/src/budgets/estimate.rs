@@ -74,7 +74,7 @@ impl Estimate {
     /// The most output of all choices together.
     pub(crate) fn max_output(&self) -> u64 {
         let each = match (self.metering, self.max_output.into_iter().flatten().min()) {
-            (Some(Metering::Embedding), _) => 0,
+            (Some(Metering::Embedding | Metering::Search), _) => 0,
             (_, Some(stated)) => stated,
             (Some(Metering::Image | Metering::Media), None) => MEDIA_OUTPUT,
             (_, None) => DEFAULT_MAX_OUTPUT,
@@ -118,6 +118,7 @@ impl Estimate {
             cache_write: written(&[Caching::Minutes, Caching::Hours]),
             cache_write_1h: written(&[Caching::Hours]),
             output,
+            web_searches: self.usage.web_searches,
             output_image: if self.metering == Some(Metering::Image) {
                 output
             } else {

@@ -115,8 +115,9 @@ impl Estimate {
         let has = |name: &str| provider_operations.iter().any(|it| it.name == name);
         self.has_tools |= operations.len() > 1 || !provider_operations.is_empty();
         // The search models of chat completions search once in every call.
-        self.always_searches = self.metering == Some(Metering::Completion)
-            && (has("provider.search") || self.usage.model.contains("-search-"));
+        self.always_searches = self.metering == Some(Metering::Search)
+            || self.metering == Some(Metering::Completion)
+                && (has("provider.search") || self.usage.model.contains("-search-"));
         self.may_run_code = has("provider.code");
         self.is_routed = openai::states_cost(host);
     }
@@ -172,9 +173,10 @@ impl Estimate {
 
     fn new(operation: Metered<'_>, requested: Requested, input_bytes: usize) -> Self {
         let each = match operation.metering {
-            Metering::Embedding => 0,
+            Metering::Embedding | Metering::Search => 0,
             _ => requested.max_output.unwrap_or(REQUESTED_OUTPUT),
         };
+        let is_search = operation.metering == Metering::Search;
         // Some servers take a maximum of 0 for no limit.
         let may_ignore_zero =
             operation.metering == Metering::Completion || operation.format == Format::Gemini;
@@ -185,7 +187,11 @@ impl Estimate {
                     in_path => percent_decode_str(in_path).decode_utf8_lossy().into_owned(),
                 },
                 service_tier: requested.service_tier,
-                input: (input_bytes as u64).div_ceil(BYTES_PER_TOKEN).max(1),
+                input: match is_search {
+                    true => 0,
+                    false => (input_bytes as u64).div_ceil(BYTES_PER_TOKEN).max(1),
+                },
+                web_searches: is_search.into(),
                 output: each.saturating_mul(requested.choices.unwrap_or(1).max(1)),
                 ..Usage::default()
             },

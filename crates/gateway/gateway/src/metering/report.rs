@@ -194,7 +194,8 @@ impl Report {
             (_, Some(billed)) => (billed, true),
             (Some(own), None) => (own, is_final || is_rejected),
             (None, None) if is_rejected => return Cost::Nothing,
-            (None, None) => (Usage::default(), false),
+            // The response to a search reports no usage. Its results are input of a later call.
+            (None, None) => (Usage::default(), request.metering == Some(Metering::Search)),
         };
         usage.model = self.model.unwrap_or_default();
         usage.is_partial |= self.is_truncated;

@@ -36,6 +36,13 @@ pub fn api_of(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Fail
     })
 }
 
+/// One line for each entry of a connection's route file that has no effect.
+pub fn warnings(name: &str, api: &Api) -> impl Iterator<Item = String> {
+    api.warnings().into_iter().map(move |it| {
+        crate::plain::plain(&format!("in the route file of connection {name}, {it}")).into_owned()
+    })
+}
+
 /// The connections that grants are written for. Each one's routes are parsed at most once.
 #[derive(Default)]
 pub struct Catalog(BTreeMap<String, Entry>);

@@ -13,6 +13,7 @@ mod search;
 #[cfg(test)]
 mod tests;
 
+pub(super) use self::graphql::Allowlist;
 use super::{Api, Operation, Request, Unclassified, operation::invalid};
 
 pub(super) const ROUTES: &str = include_str!("github.toml");
@@ -31,11 +32,11 @@ pub(super) fn classify(api: &Api, request: &Request<'_>) -> Classified {
         return Err(invalid("`sudo` acts as another user: leave it out"));
     }
     match (request.host.split('.').next(), request.path) {
-        (Some("api"), "/graphql") => graphql::classify(request),
+        (Some("api"), "/graphql") => graphql::classify(api, request),
         (Some("api" | "uploads"), _) => rest::classify(api, request, false),
         (Some("raw" | "codeload"), _) => git::classify_download(request),
         _ if request.host == "github.com" => git::classify(request),
-        (_, "/api/graphql") => graphql::classify(request),
+        (_, "/api/graphql") => graphql::classify(api, request),
         (_, path) => {
             let mut paths = BASE_PATHS.iter().filter_map(|it| path.strip_prefix(it));
             match paths.find(|it| it.starts_with('/')) {
@@ -48,4 +49,25 @@ pub(super) fn classify(api: &Api, request: &Request<'_>) -> Classified {
             }
         }
     }
+}
+
+/// A request to the REST API, without its base path. `None` for any other request.
+pub(super) fn as_rest<'a>(request: &Request<'a>) -> Option<Request<'a>> {
+    let host = request.host;
+    let path = match host.split('.').next() {
+        Some("api" | "uploads") => request.path,
+        Some("raw" | "codeload") => return None,
+        _ if host == "github.com" || host.ends_with(".githubusercontent.com") => return None,
+        _ => BASE_PATHS
+            .iter()
+            .find_map(|it| request.path.strip_prefix(it))?,
+    };
+    Some(Request { path, ..*request })
+}
+
+pub(super) fn check_repositories(operations: &[Operation]) -> Result<(), Unclassified> {
+    let mut names = operations
+        .iter()
+        .filter_map(|it| it.arguments.get("repo")?.as_str());
+    names.try_for_each(names::check_repository)
 }

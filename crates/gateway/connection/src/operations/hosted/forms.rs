@@ -8,21 +8,22 @@ use serde::{Deserialize, Deserializer};
 pub(super) static FORMS: LazyLock<Option<Forms>> =
     LazyLock::new(|| toml::from_str(include_str!("forms.toml")).ok());
 
-#[derive(Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub(super) struct Forms {
+pub(in crate::operations) struct Forms {
     pub(super) opaque: Names,
     pub(super) output_types: Names,
     pub(super) result_types: Names,
     url_endings: Names,
     pub(super) url_or_data: Names,
+    pub(super) pages: Names,
     #[serde(deserialize_with = "folded_keys")]
     pub(super) tool_lists: BTreeMap<String, String>,
     tools: BTreeMap<Tool, Names>,
     pub(super) fields: Fields,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Fields {
     pub(super) within: Names,
@@ -31,9 +32,9 @@ pub(super) struct Fields {
 }
 
 /// What a tool makes the provider do.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Tool {
+pub(in crate::operations) enum Tool {
     Harmless,
     Search,
     Code,
@@ -43,7 +44,7 @@ pub(super) enum Tool {
 }
 
 /// [Folded](fold) names, each with the key that must contain it, if any.
-#[derive(Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(from = "Vec<String>")]
 pub(super) struct Names(Vec<(Option<String>, String)>);
 
@@ -68,16 +69,48 @@ impl Names {
 }
 
 impl Forms {
+    /// The built-in table with a route file's tool types. A known type keeps its meaning.
+    pub(in crate::operations) fn with_tools(
+        tools: BTreeMap<Tool, Vec<String>>,
+        warnings: &mut Vec<String>,
+    ) -> Option<Self> {
+        let mut forms = FORMS.clone()?;
+        for (tool, names) in tools {
+            for name in names {
+                let kind = without_version(&fold(&name)).to_owned();
+                if kind.is_empty() || forms.tool(&kind).is_some() {
+                    let name = name.escape_default();
+                    warnings.push(format!("the tool type `{name}` is already known or has no letter, so its entry has no effect"));
+                } else {
+                    forms.tools.entry(tool).or_default().0.push((None, kind));
+                }
+            }
+        }
+        Some(forms)
+    }
+
+    /// Whether the `form` of a `provider.other` is the type of a tool that the table lacks.
+    pub(super) fn is_unknown_tool(&self, form: &str) -> bool {
+        let name = fold(form);
+        !matches!(&*name, "ambiguoustype" | "container" | "many" | "prompt")
+            && !self.fields.other.contains(&name)
+            && self.tool(&name).is_none()
+    }
+
     pub(super) fn is_url_key(&self, key: &str) -> bool {
         self.url_endings.0.iter().any(|it| key.ends_with(&it.1))
     }
 
     /// The tool with this folded type, whatever its version.
     pub(super) fn tool(&self, kind: &str) -> Option<Tool> {
-        let kind = kind.trim_end_matches(|it: char| it.is_ascii_digit());
+        let kind = without_version(kind);
         let mut tools = self.tools.iter();
         tools.find_map(|(tool, names)| names.contains(kind).then_some(*tool))
     }
+}
+
+fn without_version(kind: &str) -> &str {
+    kind.trim_end_matches(|it: char| it.is_ascii_digit())
 }
 
 /// A name's letters and digits in lower case. Servers variously ignore case and punctuation.

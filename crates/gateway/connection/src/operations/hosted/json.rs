@@ -15,7 +15,13 @@ use super::{
 /// Longer texts are neither types nor IDs.
 const MAX_WORD_BYTES: usize = 256;
 
-pub(super) fn read(forms: &Forms, own_host: &str, body: &[u8]) -> Result<Actions, String> {
+/// `is_search` says that the endpoint searches, whatever the body has.
+pub(super) fn read(
+    forms: &Forms,
+    own_host: &str,
+    is_search: bool,
+    body: &[u8],
+) -> Result<Actions, String> {
     let (mut actions, mut json) = (
         Actions::default(),
         serde_json::Deserializer::from_slice(body),
@@ -23,6 +29,7 @@ pub(super) fn read(forms: &Forms, own_host: &str, body: &[u8]) -> Result<Actions
     let place = Place {
         forms,
         own_host,
+        is_search,
         parent: "",
         key: "",
     };
@@ -38,6 +45,7 @@ pub(super) fn read(forms: &Forms, own_host: &str, body: &[u8]) -> Result<Actions
 struct Place<'a> {
     forms: &'a Forms,
     own_host: &'a str,
+    is_search: bool,
     /// The folded keys of the object that has the value, and of the value.
     parent: &'a str,
     key: &'a str,
@@ -53,6 +61,8 @@ enum Shape {
     Object(Option<String>),
     /// A list that has only strings, and at least one.
     Texts,
+    /// The `settings` of a search request that uses only the provider's cache.
+    Cached,
     Other,
 }
 
@@ -116,6 +126,10 @@ impl<'de> Visitor<'de> for Scan<'_> {
                 "tools" => tool.add_tool(forms.tool(&fold(text)), text, actions),
                 _ => tool.add_tool(Some(Tool::Mcp), text, actions),
             }
+        } else if forms.pages.contains_in(place.parent, key) {
+            Action::of_url(text, "")
+                .into_iter()
+                .for_each(|it| actions.add(it));
         } else if let Some(action) =
             super::action_of_field(forms, place.parent, key, text, place.own_host)
         {
@@ -156,6 +170,7 @@ impl<'de> Visitor<'de> for Scan<'_> {
             let found = match key {
                 "alloweddomains" => &mut object.domains,
                 "url" => &mut object.url,
+                "commands" if parent.is_empty() => object.commands.get_or_insert_default(),
                 _ => &mut object.inner,
             };
             let shape = members.next_value_seed(Scan(
@@ -173,6 +188,7 @@ impl<'de> Visitor<'de> for Scan<'_> {
                 ("external_web_access", &mut object.web_access),
                 ("environment", &mut object.environment),
                 ("model", &mut object.model),
+                ("settings", &mut object.settings),
             ] {
                 if name.bytes().filter(|it| *it != b'_').eq(key.bytes()) {
                     let is_certain = setting.is_none() && written == name;
@@ -199,6 +215,9 @@ struct Object {
     web_access: Option<Shape>,
     environment: Option<Shape>,
     model: Option<Shape>,
+    settings: Option<Shape>,
+    /// The actions in the `commands` of a search request.
+    commands: Option<Actions>,
     /// The actions in `allowed_domains`, in `url`, and in all other members.
     domains: Actions,
     url: Actions,
@@ -258,6 +277,13 @@ impl Object {
         if place.key == "networkpolicy" {
             self.inner.append(std::mem::take(&mut self.domains));
         }
+        // The commands count too, because a server may accept other spellings of the path.
+        let is_search = place.is_search && place.key.is_empty() || self.commands.is_some();
+        if is_search && self.settings != Some(Shape::Cached) {
+            self.inner.add(Action::Search);
+            self.inner.append(self.commands.take().unwrap_or_default());
+        }
+        let is_cached = place.key == "settings" && self.web_access == Some(Shape::False);
         match (&written, self.unknown_key.take()) {
             _ if place.key == "mcpservers" => self.add_tool(Some(Tool::Mcp), "", actions),
             _ if !is_tool => actions.append(self.inner),
@@ -266,7 +292,10 @@ impl Object {
             (None, Some(key)) if !self.has_name => self.add_tool(None, &key, actions),
             (None, _) => actions.append(self.inner),
         }
-        Shape::Object(kind)
+        match is_cached {
+            true => Shape::Cached,
+            false => Shape::Object(kind),
+        }
     }
 
     fn add_tool(mut self, tool: Option<Tool>, name: &str, actions: &mut Actions) {

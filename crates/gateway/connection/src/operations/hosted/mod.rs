@@ -13,12 +13,14 @@ use chancery_client::{RuleText, api};
 use chancery_credential::{Alternative, ArgumentValues, ToolCalls, is_provider_operation};
 use serde_json::Value;
 
+pub(super) use self::forms::{Forms, Tool};
 use self::{
     action::{Action, Actions},
-    forms::{FORMS, Forms, fold},
+    forms::{FORMS, fold},
 };
 use super::{
-    Api, Operation, Request, Unclassified, fields, matching, models::Metering, operation::invalid,
+    Api, Operation, Request, Unclassified, additions::how_to_add, fields, matching,
+    models::Metering, operation::invalid,
 };
 use crate::{ApiKind, Authority, Decision, WEBSOCKET, audience};
 
@@ -44,11 +46,15 @@ impl Api {
                 ..*request
             };
             let is_upload = |it: &Operation| UPLOADS.contains(&it.name.as_str());
-            return !self.route(&head).is_ok_and(|it| it.iter().all(is_upload));
+            let operations = self.route(&head).or_else(|_| self.route_added(&head));
+            return !operations.is_ok_and(|it| it.iter().all(is_upload));
         }
-        let generates = self
-            .metering(request.host, request.path)
-            .is_some_and(|it| matches!(it.metering, Metering::Generation | Metering::Completion));
+        let generates = self.metering(request.host, request.path).is_some_and(|it| {
+            matches!(
+                it.metering,
+                Metering::Generation | Metering::Completion | Metering::Search
+            )
+        });
         !matches!(self.kind, ApiKind::Mcp | ApiKind::GitHub | ApiKind::Slack)
             && (generates
                 || ["bedrock-runtime", "bedrock-mantle"]
@@ -75,19 +81,21 @@ impl Api {
 ///
 /// # Errors
 /// The body has not been read, is compressed, or is neither JSON nor a multipart form.
-pub fn operations(request: &Request<'_>) -> Result<Vec<Operation>, Unclassified> {
-    let forms = FORMS
-        .as_ref()
+pub fn operations(api: &Api, request: &Request<'_>) -> Result<Vec<Operation>, Unclassified> {
+    let forms = (api.added.forms.as_ref().or(FORMS.as_ref()))
         .ok_or_else(|| invalid("the table of forms is invalid"))?;
+    let is_search = (api.metering(request.host, request.path))
+        .is_some_and(|it| it.metering == Metering::Search);
     let body = request.whole_body()?;
     let actions = match &*request.media_type()? {
         _ if body.is_empty() => Ok(Actions::default()),
+        fields::MULTIPART if is_search => Err("a search request must be JSON".to_owned()),
         fields::MULTIPART => in_multipart(forms, request, body),
         // curl labels JSON as a form by default. A server could find fields in it.
         fields::FORM if body.contains(&b'&') => {
             Err("the body is labelled as a form: send JSON".to_owned())
         }
-        _ => json::read(forms, request.host, body),
+        _ => json::read(forms, request.host, is_search, body),
     };
     let actions = actions.map_err(Unclassified::Invalid)?.0.into_iter();
     Ok(actions.map(Action::into_operation).collect())
@@ -212,8 +220,13 @@ pub fn refusal(agent: &str, connection: &str, operation: &Operation) -> String {
             "allow every host",
         ),
     };
+    let unknown = form.filter(|form| FORMS.as_ref().is_some_and(|it| it.is_unknown_tool(form)));
+    let addition = unknown.map_or_else(String::new, |form| {
+        let how = how_to_add(connection, &format!("tools.harmless = [\"{form}\"]"));
+        format!(" If the program runs this tool itself, {how}.")
+    });
     format!(
-        "the request {what}, and no grant allows that. To {purpose}, run: chancery allow {agent} '{} {}'",
+        "the request {what}, and no grant allows that.{addition} To {purpose}, run: chancery allow {agent} '{} {}'",
         audience(connection),
         rule_for(operation)
     )

@@ -14,7 +14,10 @@ fn rules_with(content_type: &str, body: &str) -> Result<String, Unclassified> {
     };
     let headers =
         HeaderMap::from_iter([(http::header::CONTENT_TYPE, content_type.parse().unwrap())]);
-    let found = operations(&Request::new(http, &headers, body.as_bytes(), true))?;
+    let found = operations(
+        &Api::default(),
+        &Request::new(http, &headers, body.as_bytes(), true),
+    )?;
     let rules = found
         .iter()
         .map(|it| rule_for(it).replace("tool=provider.", ""));
@@ -189,4 +192,26 @@ fn a_rule_for_a_host_that_no_request_has_is_refused() {
             "{host}"
         );
     }
+}
+
+#[test]
+fn a_search_request_is_live_unless_it_says_otherwise_once() {
+    let commands = "'commands':{'open':[{'ref_id':'turn0search1'},{'ref_id':'https://a.test/x'}]}";
+    let (cached, live) = (
+        "'settings':{'external_web_access':false}",
+        "fetch(host=a.test) search",
+    );
+    for (rest, expected) in [
+        (cached.to_owned(), ""),
+        ("'settings':{'external_web_access':true}".to_owned(), live),
+        ("'id':'a'".to_owned(), live),
+        (format!("{cached},'Settings':{{}}"), live),
+        (format!("'input':[{{{cached}}}]"), live),
+    ] {
+        assert_eq!(rules(&format!("{{{commands},{rest}}}")), expected, "{rest}");
+    }
+    assert_eq!(
+        rules("{'commands':{'find':[{'ref_id':'a.test/x'}]}}"),
+        "fetch search"
+    );
 }

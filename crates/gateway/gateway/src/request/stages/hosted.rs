@@ -27,7 +27,8 @@ pub(super) fn may_have_operations(state: &State<'_>) -> bool {
 
 /// The operations, as far as the body has been read.
 pub(super) fn operations(state: &State<'_>) -> Vec<Operation> {
-    let found = (!state.is_handshake()).then(|| hosted::operations(&request(state)).ok());
+    let api = &state.context.connection.api;
+    let found = (!state.is_handshake()).then(|| hosted::operations(api, &request(state)).ok());
     found.flatten().unwrap_or_else(|| vec![hosted::unread()])
 }
 

@@ -49,10 +49,15 @@ fn prepare(state: &mut State<'_>, summary: &Summary) -> Result<Option<Box<Estima
         } else {
             "endpoint"
         };
+        let (api, http) = (&state.context.connection.api, state.http());
+        let addition =
+            api.advice_for_metering(http.method, http.upstream.host(), http.target.path());
+        let addition = addition.filter(|_| state.form != Form::Message);
         return Err(uncountable(&format!(
             "this {what} is refused, because the gateway cannot count what it uses: call it \
-             through a connection without such a budget, or lift the limit with `{}`",
-            state.budgets.commands_to_stop_counting_tokens()
+             through a connection without such a budget, or lift the limit with `{}`{}",
+            state.budgets.commands_to_stop_counting_tokens(),
+            addition.map_or_else(String::new, |it| format!(". {it}"))
         )));
     }
     let Endpoint::Countable(operation) = state.endpoint else {

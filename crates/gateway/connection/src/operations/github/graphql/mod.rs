@@ -6,15 +6,16 @@ mod mutation;
 
 use serde_json::{Map, Value};
 
+pub(in crate::operations) use self::fields::Allowlist;
 use self::{
     document::{Document, Field},
     fields::Reads,
 };
-use super::{Classified, Operation, Request, Unclassified, invalid, names, search};
+use super::{Api, Classified, Operation, Request, Unclassified, invalid, names, search};
 
 const MAX_OPERATIONS: usize = 500;
 
-pub(super) fn classify(request: &Request<'_>) -> Classified {
+pub(super) fn classify(api: &Api, request: &Request<'_>) -> Classified {
     if request.method != "POST" || !request.query.is_empty() {
         return Err(invalid(
             "a GraphQL request must be a POST without URL parameters",
@@ -27,28 +28,28 @@ pub(super) fn classify(request: &Request<'_>) -> Classified {
     let mut operations = Vec::new();
     for root in &document.roots {
         operations.extend(match document.is_mutation && root.name != "__typename" {
-            true => mutation::classify(root)?,
-            false => classify_query(root)?,
+            true => mutation::classify(api, root)?,
+            false => classify_query(api, root)?,
         });
         check_count(operations.len())?;
     }
     Ok(operations)
 }
 
-fn classify_query(root: &Field) -> Classified {
+fn classify_query(api: &Api, root: &Field) -> Classified {
     let arguments = &root.arguments;
     let identity = || Ok(vec![Operation::new("identity.read")]);
     let repositories = match root.name.as_str() {
         "__typename" | "__type" | "__schema" | "rateLimit" => return identity(),
         "viewer" => {
-            fields::check_only(root, &|it| {
-                matches!(it, "id" | "databaseId" | "login" | "name")
-            })?;
-            return identity();
+            return match fields::first_outside(api, root, &fields::is_of_viewer) {
+                None => identity(),
+                Some(_) => fields::classify_added_query(api, root),
+            };
         }
         "search" if text(arguments, "type")?.starts_with("ISSUE") => {
             let query = text(arguments, "query")?;
-            return Ok(reads(root)?
+            return Ok(reads(api, root)?
                 .into_iter()
                 .flat_map(|it| search::classify(it, query))
                 .collect());
@@ -63,22 +64,22 @@ fn classify_query(root: &Field) -> Classified {
             ids.map(|it| node_id(Some(it)).map(Repository::Of))
                 .collect::<Result<_, _>>()?
         }
-        name => return Err(fields::unconfined("query", name)),
+        _ => return fields::classify_added_query(api, root),
     };
-    let operations: Vec<_> = reads(root)?.into_iter().map(Operation::new).collect();
+    let operations: Vec<_> = reads(api, root)?.into_iter().map(Operation::new).collect();
     Ok(in_each(&repositories, &operations))
 }
 
 /// The operations that a query's root field needs. There is at least one.
-fn reads(root: &Field) -> Result<Reads, Unclassified> {
+fn reads<'a>(api: &'a Api, root: &Field) -> Result<Reads<'a>, Unclassified> {
     let mut reads = Reads::new();
     if root.name != "repository" {
-        fields::add_result_reads(root, &mut reads);
+        fields::add_result_reads(api, root, &mut reads);
         if reads.is_empty() {
             reads.insert("issues.read");
         }
     }
-    fields::check_confined(root, &mut reads)?;
+    fields::check_confined(api, root, &mut reads)?;
     // Every other read implies this one.
     reads.remove("metadata.read");
     if reads.is_empty() {

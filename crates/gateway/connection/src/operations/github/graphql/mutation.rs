@@ -5,23 +5,28 @@ use serde_json::{Map, Value};
 use super::{
     Repository,
     document::Field,
-    fields::{self, ALLOWED, Reads},
+    fields::{self, Reads},
     in_each, list, node_id, text,
 };
 use crate::operations::{
-    Operation, Unclassified,
+    Api, Operation, Unclassified,
     github::{Classified, invalid, names},
 };
 
 type Input = Map<String, Value>;
 
-pub(super) fn classify(root: &Field) -> Classified {
+/// The mutations that `changes` classifies by their input.
+pub(super) const BY_INPUT: &str = "addPullRequestReview createCommitOnBranch createPullRequest createRef \
+    deleteRef mergeBranch submitPullRequestReview updateRef updateRefs";
+
+pub(super) fn classify(api: &Api, root: &Field) -> Classified {
     let input = object(root.arguments.get("input"))?;
     let mut repositories = Vec::new();
-    let mut operations = changes(&root.name, input, &mut repositories)?;
+    let mut operations = changes(api, &root.name, input, &mut repositories)?;
+    let allowed = fields::allowed(api);
     for (name, value) in input {
         let is_empty = value.is_null() || value.as_array().is_some_and(Vec::is_empty);
-        if is_empty || ALLOWED.input_values.has(name) {
+        if is_empty || allowed.input_values.has(name) && name != "agentAssignment" {
             continue;
         }
         if name == "agentAssignment" {
@@ -35,11 +40,8 @@ pub(super) fn classify(root: &Field) -> Classified {
             operations.push(Operation::new("copilot.assign"));
             continue;
         }
-        if !ALLOWED.input_ids.has(name) {
-            return Err(fields::unconfined(
-                "input",
-                &name.escape_default().to_string(),
-            ));
+        if !allowed.input_ids.has(name) {
+            return Err(fields::unknown_input(api, name));
         }
         repositories.push(Repository::Of(node_id(Some(value))?));
     }
@@ -47,13 +49,13 @@ pub(super) fn classify(root: &Field) -> Classified {
         return Err(invalid("the mutation's input has no ID"));
     }
     let mut reads = Reads::new();
-    fields::check_confined(root, &mut reads)?;
+    fields::check_confined(api, root, &mut reads)?;
     // Whoever may change an object may learn its address.
     let is_address = |name: &str| matches!(name, "id" | "number" | "oid" | "url");
     if root
         .children
         .iter()
-        .any(|it| fields::check_only(it, &is_address).is_err())
+        .any(|it| fields::first_outside(api, it, &is_address).is_some())
     {
         operations.extend(reads.into_iter().map(Operation::new));
     }
@@ -63,6 +65,7 @@ pub(super) fn classify(root: &Field) -> Classified {
 /// The operations of a mutation, without `repo`. If the input identifies a branch, this adds the
 /// branch's repository to `repositories`.
 fn changes<'a>(
+    api: &Api,
     mutation: &str,
     input: &'a Input,
     repositories: &mut Vec<Repository<'a>>,
@@ -108,11 +111,7 @@ fn changes<'a>(
         }
         "createPullRequest" => create_pull(input)?,
         "addPullRequestReview" | "submitPullRequestReview" => names::review(input.get("event")),
-        _ => Operation::new(fields::mutation_operation(mutation).ok_or_else(|| {
-            invalid(format!(
-                "no operation covers the GraphQL mutation `{mutation:.64}`"
-            ))
-        })?),
+        _ => Operation::new(fields::mutation_operation(api, mutation)?),
     };
     Ok(vec![change])
 }
