@@ -342,7 +342,7 @@ differential: binary install-differential ## Compare real clients' results with 
 operations: binary $(if $(ARGS),,github) ## Test operation rules with real SDKs and MinIO, after `make github`: ARGS='-k slack' or ARGS=providers
 	@tests/clients/operations/install.sh "$(TARGET)/operations"
 	@$(IN_NAMESPACES) operations $(ARGS)
-	@$(if $(ARGS),,$(IN_NAMESPACES) operations providers)
+	@$(if $(ARGS),,$(IN_NAMESPACES) operations providers && $(IN_NAMESPACES) operations routes)
 
 accounts: binary interop-tools ## Test OAuth accounts with the official MCP SDKs: ARGS='-k storm'
 	@$(IN_NAMESPACES) accounts scenarios $(ARGS)
@@ -369,7 +369,7 @@ agents: binary ## Run real agents with the recipes of docs/guides/agent-recipes.
 	@tests/clients/agents/install.sh "$(TARGET)-agents" all
 	@tests/harness/scripts/lint.sh agents
 	@$(IN_NAMESPACES) agents $(ARGS)
-	@$(if $(ARGS),,$(IN_NAMESPACES) agents test_claude && $(IN_NAMESPACES) agents test_sdk_budgets)
+	@$(if $(ARGS),,$(IN_NAMESPACES) agents test_claude && $(IN_NAMESPACES) agents test_tools && $(IN_NAMESPACES) agents test_sdk_budgets)
 
 agents-isolated: binary ## Run the same agents under --isolate, as root and as an ordinary user
 	@tests/clients/agents/install.sh "$(TARGET)-agents" all

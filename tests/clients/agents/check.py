@@ -21,7 +21,10 @@ from recipes import AGENT, Recipe, read_page
 
 # The calls that prove that a tool was used.
 STDIO_MCP, REMOTE_MCP, SHELL = "/repos/acme/app/issues", "tools/call", "/repos/acme/app/issues/1/comments"
-CODING_AGENTS = ("codex", "gemini-cli", "opencode")
+# The calls of each recipe that has other tools than the stdio server.
+CALLS = {"claude-code": {SHELL}} | {
+    it: {STDIO_MCP, REMOTE_MCP, SHELL} for it in ("codex", "gemini-cli", "opencode")
+}
 # How `agent run` itself reports a refusal.
 NOTE = "(a call was refused:"
 # Dollars per million tokens of any model.
@@ -76,8 +79,7 @@ def finishes_task(run: Run) -> str:
         assert "hello" in (run.project / "hello.py").read_text(), "the file was not edited"
     else:
         run.expect_text(ANSWER)
-        expected = {STDIO_MCP, REMOTE_MCP, SHELL} if run.recipe.program in CODING_AGENTS else {STDIO_MCP}
-        missing = expected - set(run.traffic.calls)
+        missing = CALLS.get(run.recipe.program, {STDIO_MCP}) - set(run.traffic.calls)
         assert not missing, f"these calls did not arrive: {missing}"
     assert not run.terminal.shows(NOTE), "a call was refused"
     summary = ""

@@ -95,9 +95,7 @@ class Codex(unittest.TestCase):
     def test_a_stop_ends_one_of_two_sessions(self) -> None:
         recipe = isolated(next(it for it in read_page()[1] if it.name == "codex-interactive"))
         # Without a profile on its command line, Codex uses its shared daemon.
-        settings = {
-            "~/.codex/config.toml": 'model = "gpt-5"\n' + recipe.files["~/.codex/chancery.config.toml"]
-        }
+        settings = {"~/.codex/config.toml": recipe.files["~/.codex/chancery.config.toml"]}
         settings["~/.codex/app-server-daemon/settings.json"] = '{"updater": {"autoUpdateEnabled": false}}'
         self.start(settings)
         turns, sessions, calls = self.apis.traffic.turns, {}, {}

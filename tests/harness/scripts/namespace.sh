@@ -53,7 +53,7 @@ agents)
     ln -s "$system_python" "$work/bin/python3"
     ln -s "$tests/harness/python/harness/mcp_server.py" "$work/bin/issues-mcp"
     ln -s "$tools/aider/bin/aider" "$tools/codex/node_modules/.bin/codex" "$tools/gemini/node_modules/.bin/gemini" \
-        "$tools/opencode/bin/opencode" "$work/bin"
+        "$tools/opencode/bin/opencode" "$tools/claude/bin/claude" "$work/bin"
     case ${1-} in
     test_*) set -- python3 -W ignore -m unittest "$@" ;;
     *) set -- python3 "$here/check.py" "$@" ;;

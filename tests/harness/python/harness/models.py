@@ -12,9 +12,11 @@ Reply = Json | list[Json | str]
 ANSWER = "TASKDONE"
 # aider has no tools, and takes the new contents of a file from the answer.
 EDIT = "\n\nhello.py\n```\nprint('hello')\n```\n"
-SHELL_TOOLS = ("bash", "exec_command", "run_shell_command", "shell_command")
+SHELL_TOOLS = ("Bash", "bash", "exec_command", "run_shell_command", "shell_command")
 SHELL_COMMAND = "curl -sS https://api.github.com/repos/acme/app/issues/1/comments --json '{}'"
 MCP_TOOLS = ("find_docs", "list_issues")
+# The only argument of a custom tool, which takes text instead of JSON.
+SCRIPT = "<script>"
 
 
 def walk(value: object) -> Iterator[Json]:
@@ -29,7 +31,8 @@ def walk(value: object) -> Iterator[Json]:
 
 def tool_calls(request: Json) -> Iterator[tuple[str, Json, str]]:
     """The name, arguments and namespace of a call to each known tool that the request offers."""
-    offered = list(walk([request.get("tools"), request.get("toolConfig")]))
+    added = [it["tools"] for it in walk(request.get("input")) if it.get("type") == "additional_tools"]
+    offered = list(walk([request.get("tools"), request.get("toolConfig"), added]))
     for tool in offered:
         name = str(tool.get("name"))
         namespace = next(
@@ -42,11 +45,19 @@ def tool_calls(request: Json) -> Iterator[tuple[str, Json, str]]:
             yield name, {key: value for key, value in known.items() if key in fields}, namespace
         elif name.endswith(MCP_TOOLS):
             yield name, {"query": "build"}, namespace
+        elif (tool.get("type"), name) == ("custom", "exec"):
+            # Codex's newer models call their tools from JavaScript.
+            command = {"cmd": SHELL_COMMAND, "login": False, "yield_time_ms": 30_000}
+            script = f"""// @exec: {{"yield_time_ms": 120000}}
+                text(await tools.exec_command({json.dumps(command)}));
+                for (const {{name}} of ALL_TOOLS.filter(it => /({"|".join(MCP_TOOLS)})$/.test(it.name)))
+                    text(await tools[name]({{query: "build"}}));"""
+            yield name, {SCRIPT: script}, namespace
 
 
 def is_tool_result(item: Json) -> bool:
     return (
-        item.get("type") in ("function_call_output", "tool_result")
+        item.get("type") in ("custom_tool_call_output", "function_call_output", "tool_result")
         or item.get("role") == "tool"
         or "functionResponse" in item
         or "toolResult" in item
@@ -61,7 +72,8 @@ class Turn:
         self.id = uuid.uuid4().hex
         self.model = request.get("model", "model")
         self.step: int = sum(map(is_tool_result, history)) + (previous.step if previous else 0)
-        calls = list(tool_calls(request))
+        calls = list(tool_calls(request)) or (previous.calls if previous else [])
+        self.calls: list[tuple[str, Json, str]] = calls
         self.tool, self.arguments, self.namespace = (
             calls[self.step] if self.step < len(calls) else ("", {}, "")
         )
@@ -136,6 +148,9 @@ def openai_response(turn: Turn, stream: bool) -> Reply:
             "arguments": json.dumps(turn.arguments),
             "status": "completed",
         } | ({"namespace": turn.namespace} if turn.namespace else {})
+        if SCRIPT in turn.arguments:
+            item |= {"type": "custom_tool_call", "input": turn.arguments[SCRIPT]}
+            del item["arguments"]
     usage = {
         "input_tokens": turn.input,
         "output_tokens": turn.output,
@@ -161,7 +176,9 @@ def openai_response(turn: Turn, stream: bool) -> Reply:
     events: list[tuple[str, Json]] = [
         ("created", {"response": whole | {"status": "in_progress", "output": [], "usage": None}})
     ]
-    if turn.tool:
+    if "input" in item:
+        events += [("output_item.added", at | {"item": item | {"input": ""}})]
+    elif turn.tool:
         events += [
             ("output_item.added", at | {"item": item | {"arguments": ""}}),
             ("function_call_arguments.delta", at | {"delta": item["arguments"]}),
