@@ -140,10 +140,10 @@ async fn a_delegate_gets_no_more_than_it_was_given() {
         .await
         .with_token(&delegated.token);
     caller.get("/repos/acme/a").await.assert_ok();
-    caller
-        .get("/repos/other/a")
-        .await
-        .assert_refused(403, "CALL_NOT_GRANTED");
+    let refused = caller.get("/repos/other/a").await;
+    refused.assert_refused(403, "CALL_NOT_GRANTED");
+    let advice = "each of lead, helper needs the grant 'connection:api GET /repos/other/a'";
+    assert!(refused.body.contains(advice), "{refused:?}");
     caller
         .post("/repos/acme/a", "")
         .await

@@ -42,7 +42,7 @@ pub use spec::{
     set_api_kind,
 };
 pub use status::{ConnectionTest, GatewayStatus};
-pub use suggestion::advice;
+pub use suggestion::{advice, delegated_advice};
 pub use target::{Authority, InvalidTarget, MAX_TARGET_BYTES, Route, Target};
 pub use transport::{Received, enable_keepalive, is_unprocessed};
 

@@ -18,30 +18,48 @@ const PLACEHOLDER: &str = "VALUE";
 /// The sentence that follows the cause in a refusal. `rules` are those that refused the call.
 #[must_use]
 pub fn advice(agent: &str, connection: &str, rules: &[ToolCalls], call: &Call<'_>) -> String {
-    let suggested = suggest(rules, call).filter(|it| (1..=MAX_TOOL_CALLS).contains(&it.len()));
-    // Fish reads a backslash between single quotes as an escape.
-    let is_safe = |text: &String| {
-        !text.contains(['\'', '\\'])
-            && text
-                .chars()
-                .all(|it| matches!(it, ' '..='~') || it.is_alphanumeric())
+    let Some(grant) = grant(connection, rules, call) else {
+        return no_suggestion(connection);
     };
-    match suggested.map(|it| it.join(" ")).filter(is_safe) {
-        Some(grant) => {
-            let fill = if grant.contains(&format!("={PLACEHOLDER}")) {
-                format!("replace {PLACEHOLDER} and ")
-            } else {
-                String::new()
-            };
-            format!(
-                "To allow it, {fill}run: chancery allow {agent} '{} {grant}'",
-                audience(connection)
-            )
-        }
-        None => format!(
-            "No grant is suggested, because it would allow more than this call: see `chancery connection operations {connection}`"
-        ),
-    }
+    let fill = match grant.contains(&format!("={PLACEHOLDER}")) {
+        true => format!("replace {PLACEHOLDER} and "),
+        false => String::new(),
+    };
+    format!("To allow it, {fill}run: chancery allow {agent} '{grant}'")
+}
+
+/// Like [`advice`], for a token that was delegated along `chain`. The token does not show who lacks
+/// the grant, or whether its subject is a person, so this gives no command.
+#[must_use]
+pub fn delegated_advice(
+    chain: &[&str],
+    connection: &str,
+    rules: &[ToolCalls],
+    call: &Call<'_>,
+) -> String {
+    let Some(grant) = grant(connection, rules, call) else {
+        return no_suggestion(connection);
+    };
+    format!(
+        "The token is delegated, so each of {} needs the grant '{grant}'. Add it where it is \
+         missing, and delegate again",
+        chain.join(", ")
+    )
+}
+
+fn grant(connection: &str, rules: &[ToolCalls], call: &Call<'_>) -> Option<String> {
+    let suggested = suggest(rules, call).filter(|it| (1..=MAX_TOOL_CALLS).contains(&it.len()));
+    let text = suggested?.join(" ");
+    // Fish reads a backslash between single quotes as an escape.
+    let is_safe = !text.contains(['\'', '\\'])
+        && (text.chars()).all(|it| matches!(it, ' '..='~') || it.is_alphanumeric());
+    is_safe.then(|| format!("{} {text}", audience(connection)))
+}
+
+fn no_suggestion(connection: &str) -> String {
+    format!(
+        "No grant is suggested, because it would allow more than this call: see `chancery connection operations {connection}`"
+    )
 }
 
 /// One grant must allow everything that a call does, so this includes the parts that were allowed.

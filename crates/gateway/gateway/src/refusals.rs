@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chancery_client::{Ended, Rejected};
 use chancery_connection::{
-    Call, Denial, Refusal, advice,
+    Call, Denial, Refusal, advice, delegated_advice,
     mcp::{is_optional_method, is_safe_to_paste},
     operations::Api,
 };
@@ -93,8 +93,13 @@ pub(crate) fn scrubbed(mut refusal: Refusal, scrubber: &Scrubber) -> Refusal {
 
 /// The refusal of a denied call, with the command that would allow it.
 pub(crate) fn denied(token: &Claims, connection: &str, call: &Call<'_>, why: &Denial) -> Refusal {
-    let agent = token.acting_agent().path().trim_start_matches('/');
+    let chain = std::iter::once(&token.sub).chain(token.act.iter().rev());
+    let chain = Vec::from_iter(chain.map(|it| it.path().trim_start_matches('/')));
     let rules = &token.restrictions().tool_calls;
+    let remedy = || match chain.as_slice() {
+        [agent] => advice(agent, connection, rules, call),
+        chain => delegated_advice(chain, connection, rules, call),
+    };
     let cause = match Api::advice_for_route(call) {
         Some(how) if rules.iter().any(|it| it.is_operation_rule()) => format!("{why}. {how}"),
         _ => why.to_string(),
@@ -102,7 +107,7 @@ pub(crate) fn denied(token: &Claims, connection: &str, call: &Call<'_>, why: &De
     let message = match why {
         // The request has to change, or the limit has to go.
         Denial::UnknownArgument { .. } | Denial::Unclassified(_) => cause,
-        _ => format!("{cause}. {}", advice(agent, connection, rules, call)),
+        _ => format!("{cause}. {}", remedy()),
     };
     // A cause may quote the request, and is shown on a terminal.
     let message = message.replace(char::is_control, "?");
