@@ -42,12 +42,23 @@ def start_gateway(number: int) -> None:
     await_ready(7600 + number)
 
 
-def start(nodes: int, gateways: int) -> None:
-    create_certificates(["mcp.test", "sso.test"])
+def name_hosts(hosts: list[str]) -> None:
+    """Resolves the hosts to loopback, and creates their certificate."""
+    create_certificates(hosts)
+    with Path("hosts").open("a") as file:
+        print("127.0.0.1", *(host for host in hosts if not host.endswith(".test")), file=file)
     Path("bin/xdg-open").symlink_to("/bin/true")
     os.environ["SSL_CERT_FILE"] = str(Path("ca.pem").resolve())
+
+
+def start(nodes: int, gateways: int) -> None:
+    name_hosts(["mcp.test", "sso.test"])
     serve("server", f"{sys.executable} {HERE}/server.py", 443)
     reset()
+    start_chancery(nodes, gateways)
+
+
+def start_chancery(nodes: int, gateways: int) -> None:
     start_cluster(f"--nodes {nodes} --no-gateway")
     endpoints = " ".join(f"--endpoint 127.0.0.1:{7411 + 10 * node}" for node in range(nodes))
     for number in range(gateways):
@@ -134,5 +145,5 @@ def outcomes(running: subprocess.Popen[str]) -> dict[str, int]:
     return dict(json.loads(running.communicate(timeout=300)[0]))
 
 
-def call(agent: str) -> str:
-    return " ".join(outcomes(callers(agent)))
+def call(agent: str, path: str = "pages") -> str:
+    return " ".join(outcomes(callers(agent, path=path)))

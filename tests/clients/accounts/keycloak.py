@@ -17,14 +17,21 @@ from harness.cluster import chancery
 from harness.processes import run, serve, servers, until
 
 
-def start_keycloak() -> None:
+def start_keycloak(lifetime: int = 60) -> None:
     shutil.copytree(TOOLS / "keycloak", "kc")
     realm = json.loads((HERE.parent / "interop/keycloak-realm.json").read_text())
-    realm |= {"revokeRefreshToken": True, "refreshTokenMaxReuse": 0, "accessTokenLifespan": 60}
+    realm |= {"revokeRefreshToken": True, "refreshTokenMaxReuse": 0, "accessTokenLifespan": lifetime}
     Path("kc/data/import/acme-realm.json").write_text(json.dumps(realm))
     Path("client.secret").write_text(realm["clients"][0]["secret"])
+    run_keycloak()
+
+
+def run_keycloak() -> None:
+    Path("keycloak.log").unlink(missing_ok=True)
     command = (
-        "env JAVA_OPTS_APPEND=-XX:TieredStopAtLevel=1 kc/bin/kc.sh start --optimized --import-realm "
+        "env KC_BOOTSTRAP_ADMIN_USERNAME=admin KC_BOOTSTRAP_ADMIN_PASSWORD=x "
+        "JAVA_OPTS_APPEND=-XX:TieredStopAtLevel=1 kc/bin/kc.sh start --optimized --import-realm "
+        f"--db-url='jdbc:h2:file:{Path.cwd()}/kc/data/db;NON_KEYWORDS=VALUE' "
         "--cache=local --http-host=127.0.0.1 --hostname-strict=false "
         f"--https-certificate-file={Path.cwd()}/{CERTIFICATE} "
         f"--https-certificate-key-file={Path.cwd()}/{KEY} --log-level=info,org.keycloak.events:debug"

@@ -58,6 +58,7 @@ class Accounts(unittest.TestCase):
 
     def test_nothing_arrives_after_a_stop(self) -> None:
         add("stopped", MCP, "tool=search")
+        assert re.search(r"key +ok +POST /mcp answered 200", chancery("connection test stopped"))
         ping = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "ping"})
         curl = f"curl -so /dev/null --json '{ping}' https://mcp.test/mcp"
         Path("loop.sh").write_text(f"until [ -e stopped ]; do {curl}; sleep 0.05; done; {curl}; {curl}")
@@ -169,8 +170,8 @@ class Accounts(unittest.TestCase):
         ]:
             assert remedy in chancery(f"connection add wrong --preset mcp {options}", check=False)
 
-    def test_a_token_that_never_rotates_is_sent_again_after_a_500(self) -> None:
-        add("retried", f"{API} --set rotation=never")
+    def test_a_token_is_sent_again_after_a_500(self) -> None:
+        add("retried")
         control(rotates=False, fails_once=True, forget=["access"])
         assert call("retried") == "ok"
         assert len(control()["presented"]) == 2

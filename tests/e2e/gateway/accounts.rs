@@ -118,10 +118,14 @@ async fn api(State(provider): State<Arc<Provider>>, headers: HeaderMap, body: St
 }
 
 async fn start(gateways: usize) -> (Deployment, Arc<Provider>, Agent) {
-    start_with(gateways, &token_response(0)).await
+    start_with(gateways, &token_response(0), "").await
 }
 
-async fn start_with(gateways: usize, sign_in: &Value) -> (Deployment, Arc<Provider>, Agent) {
+async fn start_with(
+    gateways: usize,
+    sign_in: &Value,
+    setting: &str,
+) -> (Deployment, Arc<Provider>, Agent) {
     let provider = Arc::<Provider>::default();
     let router = Router::new()
         .route("/token", post(refresh).get(probe))
@@ -131,7 +135,7 @@ async fn start_with(gateways: usize, sign_in: &Value) -> (Deployment, Arc<Provid
     let deployment =
         Deployment::with_upstream(Cluster::of(1).await, upstream, gateways, &["--log=debug"]).await;
     let home = deployment.cluster.path();
-    std::fs::write(home.join("notes.toml"), FILE).unwrap();
+    std::fs::write(home.join("notes.toml"), format!("{FILE}{setting}")).unwrap();
     deployment.succeed(&["apply", "--file=notes.toml"]);
 
     let operator = deployment.cluster.operator();
@@ -277,16 +281,18 @@ async fn await_account(deployment: &Deployment, field: &str, text: &str) {
 }
 
 #[tokio::test]
-async fn a_token_that_was_spent_behind_a_503_is_not_sent_again() {
-    let (deployment, provider, agent) = start(1).await;
-    let caller = deployment.caller(0, &agent, "notes").await;
-    provider.grant.lock().loses_responses = true;
-    provider.grant.lock().is_expired = true;
-    caller
-        .get("/pages")
-        .await
-        .assert_refused(403, "ACCOUNT_SIGN_IN_NEEDED");
-    assert_eq!(provider.grant.lock().requests, 1);
+async fn a_token_that_was_spent_behind_a_503_is_sent_again_unless_rotation_is_strict() {
+    for (setting, requests) in [("", 2), (r#"rotation = "strict""#, 1)] {
+        let (deployment, provider, agent) = start_with(1, &token_response(0), setting).await;
+        let caller = deployment.caller(0, &agent, "notes").await;
+        provider.grant.lock().loses_responses = true;
+        provider.grant.lock().is_expired = true;
+        caller
+            .get("/pages")
+            .await
+            .assert_refused(403, "ACCOUNT_SIGN_IN_NEEDED");
+        assert_eq!(provider.grant.lock().requests, requests);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -308,7 +314,7 @@ async fn no_token_is_sent_into_an_outage() {
 #[tokio::test]
 async fn an_agent_cannot_end_an_account() {
     let sign_in = json!({ "access_token": token_response(0)["access_token"] });
-    let (deployment, provider, agent) = start_with(1, &sign_in).await;
+    let (deployment, provider, agent) = start_with(1, &sign_in, "").await;
     let caller = deployment.caller(0, &agent, "notes").await;
     for path in ["/token", "/revoke", "/Revoke.json", "/authorize"] {
         caller

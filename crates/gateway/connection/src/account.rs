@@ -200,9 +200,24 @@ impl fmt::Debug for Tokens {
 pub fn error_code(body: &[u8]) -> Option<String> {
     let json: Value = serde_json::from_slice(body).ok()?;
     let code = json.get("error")?.as_str()?;
-    let is_code =
-        (1..=32).contains(&code.len()) && code.bytes().all(|it| matches!(it, b'a'..=b'z' | b'_'));
-    is_code.then(|| code.to_owned())
+    is_error_code(code).then(|| code.to_owned())
+}
+
+pub(crate) fn is_error_code(text: &str) -> bool {
+    (1..=32).contains(&text.len()) && text.bytes().all(|it| matches!(it, b'a'..=b'z' | b'_'))
+}
+
+/// The part of a token response that has the tokens: the object at the dotted `path` if that has an
+/// access token, and otherwise the whole. Slack nests them after a sign-in, but not after a refresh.
+#[must_use]
+pub fn token_object(body: &[u8], path: Option<&str>) -> Zeroizing<Vec<u8>> {
+    let nested = |path: &str| {
+        let json: Value = serde_json::from_slice(body).ok()?;
+        let object = path.split('.').try_fold(&json, |it, key| it.get(key))?;
+        object.get("access_token")?;
+        serde_json::to_vec(object).ok()
+    };
+    Zeroizing::new(path.and_then(nested).unwrap_or_else(|| body.to_vec()))
 }
 
 /// What sealed tokens are bound to. They open neither as another generation or sign-in, nor as a

@@ -9,6 +9,7 @@
 pub mod account;
 #[cfg(test)]
 mod delegation_tests;
+pub mod challenge;
 pub mod digest;
 pub mod mcp;
 pub mod operations;

@@ -9,7 +9,9 @@ use std::{
 
 use bytes::Bytes;
 use chancery_client::api;
-use chancery_connection::{REASON_HEADER, Refusal};
+use chancery_connection::{
+    REASON_HEADER, Refusal, account::has_account, challenge::missing_scopes,
+};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::Frame;
@@ -109,6 +111,7 @@ impl Refusals {
     ) -> Response<Body> {
         let reason = response.headers().get(REASON_HEADER);
         let Some(reason) = reason.and_then(|it| it.to_str().ok()).map(str::to_owned) else {
+            self.report_missing_scopes(&response, spec);
             return explain_cut(response, client, spec);
         };
         if !is_mcp_probe(&reason) {
@@ -182,6 +185,19 @@ impl Refusals {
             _ => {}
         }
         Response::from_parts(head, full(body))
+    }
+
+    fn report_missing_scopes(&self, response: &Response<Body>, spec: Option<&api::ConnectionSpec>) {
+        if let Some((scopes, spec)) = missing_scopes(response).zip(spec)
+            && has_account(spec)
+        {
+            let name = &spec.name;
+            let message = format!(
+                "the API needs a scope that the account {name} lacks. To add it, run: chancery \
+                 connection login {name} --add-scope='{scopes}'"
+            );
+            self.report("insufficient_scope", &message, Instant::now());
+        }
     }
 
     /// Reports the `error` event with which a gateway refuses a message on a WebSocket. It is

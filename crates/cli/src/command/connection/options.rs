@@ -73,10 +73,15 @@ pub struct ApiArgs {
     /// Send no secret. Grants, budgets and the call log still apply
     #[arg(long, group = "credential")]
     no_secret: bool,
-    /// Use an OAuth account instead of a secret. An MCP server's endpoints are discovered; give
-    /// those of another API with --set
+    /// Use an OAuth account instead of a secret. The endpoints of an MCP server or a well-known
+    /// provider are discovered; give those of another API with --set
     #[arg(long, conflicts_with = "no_secret")]
     pub login: bool,
+    /// With --login, whose defaults to use: atlassian, auth0, entra, github, google, keycloak, okta,
+    /// slack, none, or the path of a TOML file that describes another provider [default: recognized
+    /// by the issuer or the host]
+    #[arg(long, value_name = "NAME|PATH", requires = "login")]
+    pub oauth_provider: Option<String>,
     /// Path and query of the MCP endpoint, for an MCP server. Grants then name tools, not paths
     #[arg(long, value_name = "PATH")]
     mcp_path: Option<String>,
@@ -329,6 +334,10 @@ pub fn settings_help() -> String {
             .iter()
             .map(|it| format!("    {:22}{}", it.name, it.help)),
     );
+    lines.push(format!(
+        "    {:22}the `audience` parameter, which Auth0 requires",
+        "audience"
+    ));
     lines.join("\n")
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chancery_admin::{
     ClusterAccess, Failure,
     connection::{
-        Registry, accounts,
+        Registry,
         definition::{
             Definition, has_secret, hosts_of, lost_coverage, match_token_kind, settings_of,
         },
@@ -18,7 +18,7 @@ use chancery_admin::{
 use chancery_client::{Client, api};
 use chancery_connection::{
     PublicSealingKey,
-    account::{Binding, has_account},
+    account::{Tokens, has_account},
     audience, is_plain_http,
 };
 use clap::Args;
@@ -80,6 +80,9 @@ pub struct RotateArgs {
 /// Arguments of `connection login`.
 #[derive(Debug, Args)]
 pub struct LoginArgs {
+    /// Request this scope too, now and at later sign-ins; repeat for more
+    #[arg(long = "add-scope", value_name = "SCOPE")]
+    added_scopes: Vec<String>,
     #[command(flatten)]
     browser: BrowserArgs,
     #[command(flatten)]
@@ -177,12 +180,8 @@ pub async fn add(args: &AddArgs, is_update: bool, output: Output) -> Result<(), 
     let mut entry = args.api.definition()?.completed();
     match args.api.login {
         true => {
-            account::complete(
-                &mut entry,
-                args.sealing.secret.has_file(),
-                &args.browser.trust,
-            )
-            .await?
+            let (secret, trust) = (&args.sealing.secret, &args.browser.trust);
+            account::complete(&mut entry, &args.api, secret, trust, output).await?;
         }
         false => args.browser.refuse()?,
     }
@@ -289,7 +288,7 @@ pub async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
 }
 
 pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
-    let (browser, args) = (&args.browser, &args.connection);
+    let (added_scopes, browser, args) = (&args.added_scopes, &args.browser, &args.connection);
     args.sealing.secret.refuse_arguments()?;
     let mut change = Change::begin(&args.sealing, &args.write, &args.cluster).await?;
     change.browser = Some(browser);
@@ -299,8 +298,15 @@ pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
     }
     let key = args.sealing.key_for(spec, &args.cluster)?;
     confirmed::require(&args.cluster, spec, args.confirm.as_deref())?;
-    let view = change.put(spec, key, true, output).await?;
+    let next = account::with_scopes(spec, added_scopes)?;
+    let view = change.put(&next, key, true, output).await?;
     output.record(&view, &COLUMNS)?;
+    if next != *spec {
+        output.note(
+            "\nnext: if `chancery apply` manages this connection, give its entry the same `scope`, \
+             or the next `apply` signs the account out",
+        );
+    }
     delivery::report(&view.gateways, output.notes())
 }
 
@@ -315,7 +321,8 @@ pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
     args.sealing.secret.refuse_arguments()?;
     let mut entry = args.api.definition()?.completed();
     if args.api.login {
-        account::complete(&mut entry, args.sealing.secret.has_file(), &args.trust).await?;
+        let secret = &args.sealing.secret;
+        account::complete(&mut entry, &args.api, secret, &args.trust, output).await?;
     }
     let mut spec = entry.spec(&args.name).map_err(Failure::usage)?;
     let key = match args.api.login {
@@ -387,44 +394,26 @@ impl<'a> Change<'a> {
         spec: &mut api::ConnectionSpec,
         key: &PublicSealingKey,
         output: Output,
-    ) -> Result<api::SealedSecret, Failure> {
+    ) -> Result<(api::SealedSecret, Option<Tokens>), Failure> {
         let (registry, source) = (&self.registry, &self.sealing.key);
         delivery::require_key(&delivery::probe(&registry.gateways).await, &key.id())?;
         source.require_current(key, registry, &spec.name).await?;
         let trust_domain = &registry.trust_domain;
         let Some(browser) = self.browser else {
-            return self.sealing.seal(key, trust_domain, spec, output);
+            return Ok((self.sealing.seal(key, trust_domain, spec, output)?, None));
         };
         if registry.spec(&spec.name).is_ok_and(|it| !has_account(it)) {
             return Err(no_account(&spec.name));
         }
-        if !accounts::list(&self.client, &spec.name, "")
-            .await?
-            .is_supported
-        {
-            return Err(Failure::refused("OAuth accounts need cluster version 16")
-                .next("upgrade every node, and then run `chancery cluster upgrade`"));
-        }
-        if registry
-            .account(&spec.name)
-            .is_some_and(|it| it.tokens.is_some() && !it.detail.ends_with("invalid_grant"))
-        {
-            output.note_always(
-                "this sign-in does not revoke the previous one. To end that, revoke the access in \
-                 the provider's settings before you continue",
-            );
-        }
+        account::check_supported(&self.client, registry, spec, output).await?;
         let tokens = browser.sign_in(spec, &self.sealing.secret, output).await?;
-        let sign_in = registry
-            .find(&spec.name)
-            .map_or(0, |it| it.changed_revision);
-        let binding = Binding {
-            trust_domain,
-            spec,
-            sign_in,
-            generation: 0,
-        };
-        binding.seal(key, tokens).map_err(Failure::local)
+        match account::seal(registry, spec, key, &tokens) {
+            Ok(sealed) => Ok((sealed, Some(tokens))),
+            Err(failure) => {
+                browser.discard(spec, &tokens, output).await;
+                Err(failure)
+            }
+        }
     }
 
     /// A node of an earlier release reports the kinds of connection that it lacks as invalid.
@@ -453,10 +442,11 @@ impl<'a> Change<'a> {
         self.registry.check_supports(spec)?;
         let key_id = key.as_ref().map(|key| key.id());
         let mut spec = spec.clone();
-        let secret = match &key {
+        let (secret, tokens) = match &key {
             Some(key) => Some(self.seal(&mut spec, key, output).await?),
             None => None,
-        };
+        }
+        .unzip();
         let spec = &spec;
         let previous = self.registry.find(&spec.name).filter(|_| replaces);
         // Request IDs expire, so this one is generated after prompting for the secret.
@@ -475,6 +465,11 @@ impl<'a> Change<'a> {
                 sealing_key::remember(self.cluster, key, output);
             }
             confirmed::remember(self.cluster, spec, output);
+        }
+        if let Some((browser, tokens)) = self.browser.zip(tokens.flatten())
+            && let Err(failure) = &sent
+        {
+            browser.after_failure(failure, spec, &tokens, output).await;
         }
         let committed = match sent {
             Ok(response) => write.committed(response.committed).await?,

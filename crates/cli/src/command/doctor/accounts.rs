@@ -16,7 +16,10 @@ pub(super) fn finding(account: &api::Account) -> Option<Finding> {
         _ => Some(Finding::warning(
             None,
             format!("the last refresh of connection {name} failed, because {cause}"),
-            "gateways keep trying; check the provider's status, and read the gateways' logs",
+            format!(
+                "gateways keep trying; check the provider's status, and read the gateways' logs. If \
+                 the provider is up, run `chancery connection login {name}`"
+            ),
         )),
     }
 }

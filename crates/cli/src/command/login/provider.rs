@@ -65,6 +65,8 @@ struct Metadata {
     token_endpoint_auth_methods_supported: Vec<String>,
     #[serde(default)]
     claims_parameter_supported: bool,
+    #[serde(default)]
+    authorization_response_iss_parameter_supported: bool,
 }
 
 impl Metadata {
@@ -198,10 +200,9 @@ impl Provider {
             request = request.add_extra_param(name, value);
         }
         let (url, state) = request.url();
-        let issuer = self.metadata.issuer.clone();
-        let code = redirect
-            .code(url.as_str(), state.into_secret(), issuer, output)
-            .await?;
+        let response = redirect.response(url.as_str(), state.into_secret(), output);
+        let needs_issuer = self.metadata.authorization_response_iss_parameter_supported;
+        let code = (response.await?).code(|it| it == self.metadata.issuer, needs_issuer)?;
         let send = |request| self.send(request);
         let tokens = client
             .exchange_code(AuthorizationCode::new(code))

@@ -32,14 +32,46 @@ pub struct Redirect {
     pub url: String,
 }
 
-/// The authorization code, or the provider's error.
-type Answer = Result<String, String>;
+/// An authorization response with the expected `state`.
+pub struct Answer {
+    /// The authorization code, or the provider's error.
+    result: Result<String, String>,
+    issuer: Option<String>,
+}
 
-/// The `state` and issuer that an authorization response must match.
+/// The `state` that an authorization response must have.
 struct Expected {
     state: String,
-    /// Empty if the endpoints were given without an issuer.
-    issuer: String,
+}
+
+impl Answer {
+    pub const fn has_issuer(&self) -> bool {
+        self.issuer.is_some()
+    }
+
+    /// The authorization code, after checking `iss` (RFC 9207 §2.4).
+    pub fn code(
+        self,
+        is_own: impl Fn(&str) -> bool,
+        needs_issuer: bool,
+    ) -> Result<String, Failure> {
+        let why = match (self.issuer, self.result) {
+            (Some(issuer), _) if !is_own(&issuer) => {
+                format!("the response names another issuer, `{issuer:.200}`, so it was not used")
+            }
+            (None, Ok(_)) if needs_issuer => {
+                "the response lacks the `iss` parameter that the provider announces, so another \
+                 server may have sent it, and it was not used"
+                    .to_owned()
+            }
+            (_, Ok(code)) => return Ok(code),
+            (_, Err(why)) => format!("the identity provider returned an error: {why}"),
+        };
+        Err(Failure::refused(why).next(
+            "run `chancery login` again; if the problem persists, contact the identity provider's \
+             administrator",
+        ))
+    }
 }
 
 impl Redirect {
@@ -68,22 +100,21 @@ impl Redirect {
         }
     }
 
-    /// Sends the user to `page`, and returns the authorization code of the answer that has this `state`.
-    pub async fn code(
+    /// Sends the user to `page`, and returns the response that has this `state`.
+    pub async fn response(
         self,
         page: &str,
         state: String,
-        issuer: String,
         output: Output,
-    ) -> Result<String, Failure> {
-        let expected = Expected { state, issuer };
-        let answer = if let Some(listener) = self.listener {
+    ) -> Result<Answer, Failure> {
+        let expected = Expected { state };
+        if let Some(listener) = self.listener {
             tell(
                 output,
                 &format!("to sign in, open this URL in your browser:\n  {page}"),
             );
             let _page = OpeningPage::show(page, output)?;
-            received_answer(listener, expected).await?
+            received_answer(listener, expected).await
         } else {
             let text = format!(
                 "to sign in, open this URL in a browser on any machine:\n  {page}\nthe browser then \
@@ -91,38 +122,29 @@ impl Redirect {
                 self.url
             );
             tell(output, &text);
-            pasted_answer(&expected).await?
-        };
-        answer.map_err(|why| {
-            Failure::refused(format_args!(
-                "the identity provider returned an error: {why}"
-            ))
-            .next(
-                "run `chancery login` again; if the problem persists, contact the identity \
-                 provider's administrator",
-            )
-        })
+            pasted_answer(&expected).await
+        }
     }
 }
 
 impl Expected {
     /// Extracts the authorization code or error from a redirect's query string. Returns `None` if
-    /// `state` or `iss` (RFC 9207) does not match this sign-in.
+    /// `state` does not match this sign-in.
     fn answer(&self, query: &str) -> Option<Answer> {
         let value = |name: &str| {
             let mut pairs = form_urlencoded::parse(query.as_bytes());
             let found = pairs.find(|(key, _)| key == name);
             found.map(|(_, value)| value.into_owned())
         };
-        let is_foreign =
-            !self.issuer.is_empty() && value("iss").is_some_and(|issuer| issuer != self.issuer);
-        if value("state").as_ref() != Some(&self.state) || is_foreign {
+        if value("state").as_ref() != Some(&self.state) {
             return None;
         }
-        Some(value("code").ok_or_else(|| {
+        let result = value("code").ok_or_else(|| {
             let why = value("error_description").or_else(|| value("error"));
             why.unwrap_or_else(|| "the sign-in response has no authorization code".to_owned())
-        }))
+        });
+        let issuer = value("iss");
+        Some(Answer { result, issuer })
     }
 
     fn answer_in_address(&self, address: &str) -> Option<Answer> {
@@ -176,7 +198,7 @@ async fn come_back(
              on the page where you started to sign in.";
         return (StatusCode::BAD_REQUEST, said);
     };
-    let said = match &answer {
+    let said = match &answer.result {
         Ok(_) => "Return to the terminal, where `chancery` continues. You can close this page.",
         Err(_) => "You are not signed in. See the terminal for the reason.",
     };
@@ -193,18 +215,21 @@ mod tests {
     fn a_pasted_redirect_url_must_match_the_authorization_request() {
         let expected = Expected {
             state: "s".to_owned(),
-            issuer: "own".to_owned(),
         };
         let answer = |query| expected.answer_in_address(&format!(" http://127.0.0.1:1/{query}\r"));
-        assert_eq!(answer("?code=a%2Fb&state=s#"), Some(Ok("a/b".to_owned())));
-        assert_eq!(answer("?error=no&state=s"), Some(Err("no".to_owned())));
-        for other in [
-            "",
-            "?code=c",
-            "?code=c&state=t",
-            "?code=c&state=s&iss=other",
+        for other in ["", "?code=c", "?code=c&state=t"] {
+            assert!(answer(other).is_none(), "{other}");
+        }
+        for (query, needs_issuer, expected) in [
+            ("?code=a%2Fb&state=s#", false, "a/b"),
+            ("?code=a%2Fb&state=s&iss=own", true, "a/b"),
+            ("?error=declined&state=s", false, "an error: declined"),
+            ("?code=c&state=s&iss=other", false, "another issuer"),
+            ("?code=c&state=s", true, "lacks the `iss`"),
         ] {
-            assert_eq!(answer(other), None, "{other}");
+            let code = answer(query).unwrap().code(|it| it == "own", needs_issuer);
+            let text = code.unwrap_or_else(|it| it.message);
+            assert!(text.contains(expected), "{query}: {text}");
         }
     }
 }

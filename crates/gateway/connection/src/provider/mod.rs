@@ -121,7 +121,24 @@ const ACCOUNT: &[Setting] = &[
     ),
     optional(
         "rotation",
-        "never, if the provider's refresh tokens may be sent twice",
+        "never or grace: retry a failed refresh at once; strict: never resend a token",
+    ),
+    optional("refresh-scope", "true, if a refresh must repeat the scopes"),
+    optional(
+        "fatal-errors",
+        "further error codes of a refresh that need a new sign-in",
+    ),
+    optional(
+        "issuer-aliases",
+        "other issuer URLs by which the server calls itself",
+    ),
+    optional(
+        "scope-parameter",
+        "the parameter that takes the scopes, if it is not `scope`",
+    ),
+    optional(
+        "token-path",
+        "the object in a token response that has the tokens, if they are nested",
     ),
     optional(
         "redirect-uri",
@@ -402,7 +419,20 @@ fn check(name: &str, value: &str) -> Result<(), &'static str> {
         _ if value.len() > 1_024 || !is_made_of(value, |it| matches!(it, b' '..=b'~')) => {
             (false, "must have 1 to 1,024 printable ASCII characters")
         }
-        "rotation" => (value == "never", "must be never, or be left out"),
+        "rotation" => (
+            ["never", "grace", "strict"].contains(&value),
+            "must be never, grace or strict, or be left out",
+        ),
+        "refresh-scope" => (value == "true", "must be true, or be left out"),
+        "scope-parameter" => (is_label(), "must be the name of a query parameter"),
+        "issuer-aliases" => (
+            value.split(' ').all(|it| it.starts_with("https://")),
+            "must be https:// URLs, separated by spaces",
+        ),
+        "fatal-errors" => (
+            value.split(' ').all(crate::account::is_error_code),
+            "must be codes of lower-case letters and underscores, separated by spaces",
+        ),
         "redirect-uri" => (
             crate::account::loopback_port(value).is_some() || split_url(value).is_some(),
             "must begin with http://localhost:PORT, http://127.0.0.1:PORT or https://, and have no fragment",

@@ -28,12 +28,16 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long news of another gateway's refresh may take to arrive.
 const PROPAGATION: Duration = Duration::from_secs(2);
+/// About ten minutes of failed refreshes.
+const DOUBTFUL_ATTEMPTS: u64 = 15;
 
 pub(crate) struct Account {
     views: watch::Sender<Arc<View>>,
     wake: Arc<Notify>,
     /// This gateway's consecutive failed attempts. Locked during an attempt and the pause after it.
     pub(super) failures: Arc<Mutex<u32>>,
+    /// The previous sign-in, until this gateway has tried to revoke it.
+    pub(super) superseded: parking_lot::Mutex<Option<Arc<View>>>,
     pub(super) meters: Meters,
     pub(super) sign_in_gauge: Gauge,
 }
@@ -44,6 +48,7 @@ impl Account {
             views: watch::Sender::new(Arc::default()),
             wake,
             failures: Arc::default(),
+            superseded: parking_lot::Mutex::default(),
             meters: telemetry.meters(name),
             sign_in_gauge: telemetry.sign_in_needed(name),
         }
@@ -99,6 +104,13 @@ impl Account {
                 "cannot open an account's tokens"
             );
         }
+        // A client that was registered for one sign-in shares no grant that a revocation could end.
+        if let Some((old, (new, _))) = previous.generation().zip(opened.as_ref())
+            && previous.setting("client-id").is_none()
+            && old.tokens.client.id != new.tokens.client.id
+        {
+            *self.superseded.lock() = Some(previous.clone());
+        }
         self.views.send_replace(Arc::new(View {
             record: record.clone(),
             spec: binding.spec.clone(),
@@ -137,7 +149,12 @@ impl Account {
         self.wake.notify_one();
         self.wait_until(TIMEOUT, |view| answer(view).is_some())
             .await;
-        answer(&self.view()).unwrap_or_else(|| Err(unavailable("the refresh has not finished")))
+        let view = self.view();
+        let cause = match view.record.detail.as_str() {
+            "" => "the refresh has not finished",
+            detail => detail,
+        };
+        answer(&view).unwrap_or_else(|| Err(unavailable(&view, cause)))
     }
 
     /// Fails if a new sign-in is needed, even while the last access token has not expired.
@@ -222,16 +239,24 @@ fn usable_token(
     } else if wait >= TIMEOUT {
         Refusal {
             retry_after: Some(wait),
-            ..unavailable(&view.record.detail)
+            ..unavailable(view, &view.record.detail)
         }
     } else {
-        unavailable(view.failure.as_ref()?)
+        unavailable(view, view.failure.as_ref()?)
     }))
 }
 
-fn unavailable(cause: &str) -> Refusal {
+fn unavailable(view: &View, cause: &str) -> Refusal {
+    // Some providers answer a dead refresh token as they do in an outage.
+    let next = match view.record.attempt < DOUBTFUL_ATTEMPTS {
+        true => "try again".to_owned(),
+        false => format!(
+            "try again or, if the provider is up, ask an admin to run `chancery connection login {}`",
+            view.spec.name
+        ),
+    };
     PROVIDER_UNAVAILABLE.because(format!(
-        "the account has no valid token at present ({cause}): try again"
+        "the account has no valid token at present ({cause}): {next}"
     ))
 }
 

@@ -120,6 +120,10 @@ pub(crate) async fn maintain(accounts: &Accounts, context: Arc<Context>) {
             let needs_sign_in =
                 view.record.removed.is_none() && view.sign_in_cause(now_ms).is_some();
             account.sign_in_gauge.set(u8::from(needs_sign_in));
+            if let Some(previous) = account.superseded.lock().take() {
+                let revocation = revoke::superseded(context.clone(), previous);
+                accounts.tasks.spawn(revocation);
+            }
             if is_connected
                 && view.is_due(now_ms)
                 && let Ok(mut failures) = account.failures.clone().try_lock_owned()

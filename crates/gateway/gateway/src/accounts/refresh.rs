@@ -1,12 +1,12 @@
-//! One refresh: probe, claim, send the refresh token once, and report the outcome. The new tokens
+//! One refresh: probe, claim, send the refresh token, and report the outcome. The new tokens
 //! reach this gateway's requests as they reach the others', from a node.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use chancery_client::api::{self, AccountState, AccountStep};
 use chancery_connection::account::{
-    ACCOUNT_CHANGED, Binding, Tokens, error_code, now_ms, update_request,
+    ACCOUNT_CHANGED, Binding, Tokens, error_code, now_ms, token_object, update_request,
 };
 use http::{Method, Response};
 use tokio::time::Instant;
@@ -22,10 +22,19 @@ use crate::{issued::retry_after, telemetry::Meters};
 /// A server may close an older idle socket just as the request is written, which is ambiguous.
 const MAX_IDLE: Duration = Duration::from_secs(1);
 
+/// The code of RFC 6749, and those that Slack's `oauth.v2.access` sends with status 200.
+const SERVER_ERRORS: [&str; 5] = [
+    "server_error",
+    "internal_error",
+    "fatal_error",
+    "request_timeout",
+    "service_unavailable",
+];
+
 enum Outcome {
     Issued(Box<Tokens>),
-    /// The refresh token is still good. The provider may have said when to try again.
-    Unspent(String, Option<Duration>),
+    /// The refresh token will be sent again, but not before this time has passed.
+    Retry(String, Option<Duration>),
     SignInNeeded(String),
 }
 
@@ -70,7 +79,7 @@ pub(super) async fn run(context: &Context, view: &View, meters: &Meters) -> Resu
                 }
             }
         }
-        Outcome::Unspent(cause, wait) => {
+        Outcome::Retry(cause, wait) => {
             let backoff = Duration::from_secs(1 << view.record.attempt.min(6));
             let wait_ms = wait.unwrap_or_default().max(backoff).as_millis();
             request.wait_ms = u32::try_from(wait_ms)
@@ -105,10 +114,11 @@ async fn exchange(
     tokens: &Tokens,
     claim: &api::UpdateAccountRequest,
 ) -> Result<Option<Outcome>, String> {
-    let is_reusable = view.setting("rotation") == Some("never");
     let prepare = async {
-        // Sending a rotating token into an outage would cost a sign-in.
-        if !is_reusable && let Some(outage) = find_outage(context, view).await? {
+        // A failure would leave it unknown whether a rotating token was spent.
+        if !is_reusable(view)
+            && let Some(outage) = find_outage(context, view).await?
+        {
             return Ok(Err(outage));
         }
         Ok::<_, String>(Ok(connect(context, view).await?))
@@ -130,13 +140,18 @@ async fn exchange(
         // The claim may still be applied, unless a release makes it outdated.
         Err(_) => {
             let cause = "the cluster did not confirm a claim".to_owned();
-            return Ok(Some(Outcome::Unspent(cause, None)));
+            return Ok(Some(Outcome::Retry(cause, None)));
         }
     }
     let endpoint = (connected_at.elapsed() < MAX_IDLE).then_some(endpoint);
     let issued_ms = now_ms();
     let result = send(context, view, endpoint, tokens).await;
-    Ok(Some(classify(result, tokens, issued_ms, is_reusable)))
+    Ok(Some(classify(result, view, tokens, issued_ms)))
+}
+
+/// Whether the provider tolerates a refresh token that has just been used.
+fn is_reusable(view: &View) -> bool {
+    matches!(view.setting("rotation"), Some("never" | "grace"))
 }
 
 /// A GET comes first, because providers log a POST without a token as a failed refresh. Some healthy
@@ -152,7 +167,7 @@ async fn find_outage(context: &Context, view: &View) -> Result<Option<Outcome>, 
     let response = response.map_err(|_| "the provider did not answer".to_owned())?;
     Ok((!is_up(&response)).then(|| {
         let cause = format!("the token endpoint answered {}", summary(&response));
-        Outcome::Unspent(cause, retry_after(response.headers()))
+        Outcome::Retry(cause, retry_after(response.headers()))
     }))
 }
 
@@ -191,32 +206,32 @@ async fn send(
         ("refresh_token", tokens.refresh.as_str()),
     ];
     form.extend(view.setting("resource").map(|it| ("resource", it)));
+    let scope = view.setting("refresh-scope").and(view.setting("scope"));
+    form.extend(scope.map(|it| ("scope", it)));
     endpoint.post(&tokens.client, &form).await
 }
 
 fn classify(
     result: Result<Response<Bytes>, Failure>,
+    view: &View,
     sent: &Tokens,
     issued_ms: u64,
-    is_reusable: bool,
 ) -> Outcome {
     let wait = result
         .as_ref()
         .ok()
         .and_then(|it| retry_after(it.headers()));
-    let uncertain = |cause: &str| match is_reusable {
-        true => Outcome::Unspent(cause.to_owned(), wait),
-        false => Outcome::SignInNeeded(format!("{cause}, and may have spent the refresh token")),
-    };
+    let uncertain = |cause: &str| uncertain(view, sent, cause, wait);
     let response = match result {
         Ok(response) => response,
         Err(Failure::NotSent) => {
-            return Outcome::Unspent("the provider was unreachable".to_owned(), None);
+            return Outcome::Retry("the provider was unreachable".to_owned(), None);
         }
         Err(Failure::MaybeProcessed) => return uncertain("the provider did not answer a refresh"),
     };
+    let body = token_object(response.body(), view.setting("token-path"));
     if response.status().is_success()
-        && let Some(tokens) = Tokens::parse(response.body(), &sent.client, issued_ms)
+        && let Some(tokens) = Tokens::parse(&body, &sent.client, issued_ms)
     {
         return Outcome::Issued(Box::new(tokens));
     }
@@ -224,59 +239,95 @@ fn classify(
         "the provider answered a refresh with {}",
         summary(&response)
     );
+    let is_fatal = |code: &str| {
+        let mut codes = view.setting("fatal-errors").unwrap_or_default().split(' ');
+        code == "invalid_grant" || codes.any(|it| it == code)
+    };
     match (
         response.status().as_u16(),
         error_code(response.body()).as_deref(),
     ) {
-        (_, Some("invalid_grant")) => Outcome::SignInNeeded(cause),
-        (429, _) | (200..500 | 503, Some("temporarily_unavailable" | "slow_down")) => {
-            Outcome::Unspent(cause, wait)
+        (_, Some(code)) if is_fatal(code) => Outcome::SignInNeeded(cause),
+        (429, _)
+        | (200..500 | 503, Some("temporarily_unavailable" | "slow_down" | "ratelimited")) => {
+            Outcome::Retry(cause, wait)
         }
-        (_, Some("server_error" | "internal_error")) => uncertain(&cause),
-        // GitHub and Slack report errors with status 200.
-        (400 | 401, _) | (200..300, Some(_)) => Outcome::SignInNeeded(cause),
-        (301 | 307 | 308 | 403..=407 | 421, _) => Outcome::Unspent(cause, wait),
+        (_, Some(code)) if SERVER_ERRORS.contains(&code) => uncertain(&cause),
+        // GitHub and Slack report errors with status 200, and Atlassian and Auth0 with 403.
+        (400 | 401, _)
+        | (200..300, Some(_))
+        | (403, Some("unauthorized_client" | "invalid_client" | "invalid_scope")) => {
+            Outcome::SignInNeeded(cause)
+        }
+        (301 | 307 | 308 | 403..=407 | 421, _) => Outcome::Retry(cause, wait),
         // A proxy also answers 503 or 408 when it has forwarded a request and lost the response.
         _ => uncertain(&cause),
     }
+}
+
+/// The outcome of a refresh that may have spent the token. A provider that sees a spent token may
+/// revoke the access token too, so by default the next attempt waits until that no longer works.
+fn uncertain(view: &View, sent: &Tokens, cause: &str, wait: Option<Duration>) -> Outcome {
+    if view.setting("rotation") == Some("strict") {
+        return Outcome::SignInNeeded(format!("{cause}, and may have spent the refresh token"));
+    }
+    let is_rejected = (view.generation()).is_some_and(|it| it.is_rejected.load(Ordering::Relaxed));
+    let left = Duration::from_millis(sent.expires_ms().saturating_sub(now_ms()));
+    let left = Some(left).filter(|_| !is_reusable(view) && !is_rejected);
+    Outcome::Retry(cause.to_owned(), wait.max(left))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_refresh_token_is_sent_again_only_if_it_was_not_spent() {
-        // Whether it is sent again if the provider rotates refresh tokens, and if it does not.
-        for (status, body, expected) in [
-            (429_u16, "", [true, true]),
-            (503, r#"{"error":"temporarily_unavailable"}"#, [true, true]),
-            (504, r#"{"error":"temporarily_unavailable"}"#, [false, true]),
-            (503, "", [false, true]),
-            (303, "", [false, true]),
-            (408, "", [false, true]),
-            (409, "", [false, true]),
-            (403, "<html>", [true, true]),
-            (400, r#"{"error":"temporarily_unavailable"}"#, [true, true]),
-            (500, "", [false, true]),
-            (504, "", [false, true]),
-            (200, "{", [false, true]),
-            (403, r#"{"error":"invalid_grant"}"#, [false, false]),
-            (401, r#"{"error":"invalid_client"}"#, [false, false]),
-            (200, r#"{"error":"bad_refresh_token"}"#, [false, false]),
-        ] {
-            let sent = Tokens::default();
-            let retries = [false, true].map(|is_reusable| {
-                let response = Response::builder()
-                    .status(status)
-                    .body(Bytes::from(body))
-                    .unwrap();
-                matches!(
-                    classify(Ok(response), &sent, 0, is_reusable),
-                    Outcome::Unspent(..)
-                )
-            });
-            assert_eq!(retries, expected, "{status} {body}");
+    fn next_step(setting: &str, status: u16, code: &str) -> &'static str {
+        let (name, value) = setting.split_once('=').unwrap();
+        let mut view = View::default();
+        view.spec.provider = Some(api::Provider {
+            kind: String::new(),
+            settings: vec![api::ProviderSetting {
+                name: name.to_owned(),
+                value: value.to_owned(),
+            }],
+        });
+        let mut sent = Tokens::default();
+        (sent.issued_ms, sent.lifetime_ms) = (now_ms(), Some(600_000));
+        let body = Bytes::from(format!(r#"{{"error":"{code}"}}"#));
+        let response = Response::builder().status(status).body(body).unwrap();
+        match classify(Ok(response), &view, &sent, 0) {
+            Outcome::Retry(_, None) => "retry",
+            Outcome::Retry(_, Some(_)) => "retry at expiry",
+            Outcome::SignInNeeded(_) => "sign in",
+            Outcome::Issued(_) => "use",
         }
+    }
+
+    #[test]
+    fn a_token_that_may_be_spent_does_not_endanger_a_working_access_token() {
+        let uncertain = ["retry at expiry", "retry", "sign in"];
+        for (status, code, expected) in [
+            (429, "", ["retry"; 3]),
+            (503, "temporarily_unavailable", ["retry"; 3]),
+            (400, "temporarily_unavailable", ["retry"; 3]),
+            (403, "", ["retry"; 3]),
+            (403, "forbidden", ["retry"; 3]),
+            (504, "temporarily_unavailable", uncertain),
+            (503, "", uncertain),
+            (500, "", uncertain),
+            (303, "", uncertain),
+            (408, "", uncertain),
+            (200, "", uncertain),
+            (200, "service_unavailable", uncertain),
+            (403, "invalid_grant", ["sign in"; 3]),
+            (403, "unauthorized_client", ["sign in"; 3]),
+            (401, "invalid_client", ["sign in"; 3]),
+            (200, "bad_refresh_token", ["sign in"; 3]),
+        ] {
+            let steps = ["scope=a", "rotation=grace", "rotation=strict"]
+                .map(|setting| next_step(setting, status, code));
+            assert_eq!(steps, expected, "{status} {code}");
+        }
+        assert_eq!(next_step("fatal-errors=a gone", 500, "gone"), "sign in");
     }
 }

@@ -1,4 +1,7 @@
-//! Revokes the tokens of a removed connection (RFC 7009). That can be repeated, so it needs no claim.
+//! Revokes the tokens of a removed connection or a previous sign-in (RFC 7009). That can be
+//! repeated, so it needs no claim.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use chancery_client::api::AccountStep;
@@ -34,6 +37,18 @@ pub(super) async fn run(context: &Context, view: &View, failures: u32) -> Result
         .run_until_cancelled(work)
         .await
         .unwrap_or(Ok(()))
+}
+
+/// Tries once, as every gateway does: the cluster no longer has these tokens.
+pub(super) async fn superseded(context: Arc<Context>, view: Arc<View>) {
+    let revocation = revoke(&context, &view, 1);
+    if let Some(outcome) = context.draining.run_until_cancelled(revocation).await {
+        tracing::info!(
+            connection = view.spec.name,
+            ?outcome,
+            "tried to revoke the previous sign-in"
+        );
+    }
 }
 
 async fn revoke(

@@ -9,6 +9,7 @@ const CAPABILITIES: &[&str] = &[
     "multiple-headers",
     "no-secret",
     "oauth-accounts",
+    "oauth-providers",
     "operations",
     "plain-http",
     "provider-grants",

@@ -28,6 +28,13 @@ impl Connection {
         let has_no_secret =
             (upstreams.iter()).any(|it| it.credential == UpstreamCredential::Absent);
         let is_plain = upstreams.iter().any(|it| it.host_name() != it.host);
+        // Gateways before 0.7.0 would refresh these accounts without their settings.
+        let mut settings = spec.provider.iter().flat_map(|it| &it.settings);
+        let has_oauth_exception = settings.any(|it| match it.name.as_str() {
+            "fatal-errors" | "issuer-aliases" | "refresh-scope" | "scope-parameter"
+            | "token-path" => true,
+            name => name == "rotation" && it.value != "never",
+        });
         let all = [
             ("api-kinds", spec.api_kind.is_some()),
             ("mcp-query", spec.mcp_path.contains('?')),
@@ -35,6 +42,7 @@ impl Connection {
             ("multiple-headers", has_repeated_server(upstreams)),
             ("no-secret", has_no_secret),
             ("oauth-accounts", self.has_account()),
+            ("oauth-providers", self.has_account() && has_oauth_exception),
             ("plain-http", is_plain),
         ];
         all.into_iter()

@@ -158,6 +158,26 @@ fn add_header(connection: &mut Connection) {
 }
 
 #[test]
+fn an_account_with_a_newer_setting_needs_a_newer_gateway() {
+    for (name, value, is_newer) in [
+        ("rotation", "never", false),
+        ("rotation", "strict", true),
+        ("refresh-scope", "true", true),
+    ] {
+        let mut connection = changed(|_| {});
+        connection.spec.provider = Some(chancery_authority::Provider {
+            kind: "oauth-account".into(),
+            settings: vec![chancery_authority::ProviderSetting {
+                name: name.into(),
+                value: value.into(),
+            }],
+        });
+        let required = connection.required_capabilities();
+        assert_eq!(required.contains(&"oauth-providers"), is_newer, "{name}");
+    }
+}
+
+#[test]
 fn newer_kinds_of_connection_need_cluster_version_15_and_a_capability() {
     let cases: [(&str, Change); 7] = [
         ("mcp-query", |it| it.spec.mcp_path = "/mcp?a=b&c".into()),

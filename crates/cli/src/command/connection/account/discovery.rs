@@ -1,9 +1,8 @@
 //! Finds an account's endpoints and scopes as MCP specifies: from the server's challenge, its
 //! protected resource metadata (RFC 9728), and its authorization server's metadata (RFC 8414).
 
-use std::collections::BTreeMap;
-
-use chancery_admin::{Failure, connection::definition::Definition};
+use chancery_admin::Failure;
+use chancery_connection::challenge::challenge_parameter;
 use chancery_server::Fetcher;
 use oauth2::{
     http::{Request, StatusCode, header},
@@ -11,12 +10,13 @@ use oauth2::{
 };
 use serde::{Deserialize, de::DeserializeOwned};
 
-use super::{ProviderRootsArgs, is_offline, no_response, registration::needs_client};
+use super::{
+    no_response,
+    providers::{Values, is_same_issuer},
+};
 
-const GIVE_ENDPOINTS: &str =
+pub(super) const GIVE_ENDPOINTS: &str =
     "give --set issuer-url=URL, or --set authorization-url=URL --set token-url=URL";
-
-type Values = BTreeMap<String, String>;
 
 #[derive(Deserialize)]
 struct ResourceMetadata {
@@ -26,137 +26,62 @@ struct ResourceMetadata {
 }
 
 #[derive(Deserialize)]
-struct ServerMetadata {
-    issuer: String,
-    authorization_endpoint: String,
-    token_endpoint: String,
-    registration_endpoint: Option<String>,
-    revocation_endpoint: Option<String>,
-    scopes_supported: Option<Vec<String>>,
-    code_challenge_methods_supported: Option<Vec<String>>,
-    token_endpoint_auth_methods_supported: Option<Vec<String>>,
+pub(super) struct ServerMetadata {
+    pub(super) issuer: String,
+    pub(super) authorization_endpoint: String,
+    pub(super) token_endpoint: String,
+    pub(super) registration_endpoint: Option<String>,
+    pub(super) revocation_endpoint: Option<String>,
+    pub(super) scopes_supported: Option<Vec<String>>,
+    pub(super) code_challenge_methods_supported: Option<Vec<String>>,
+    pub(super) token_endpoint_auth_methods_supported: Option<Vec<String>>,
+    authorization_response_iss_parameter_supported: Option<bool>,
 }
 
-/// Adds the settings that were not given. A setting that was given as empty is left out.
-pub async fn complete(
-    api: &mut Definition,
-    has_client_secret: bool,
-    trust: &ProviderRootsArgs,
-) -> Result<(), Failure> {
-    let host = api.upstreams.first().map_or("", |it| &it.host);
-    let is_discoverable = !api.mcp_path.is_empty() && !host.contains("://");
-    let server = Url::parse(&format!("https://{host}{}", api.mcp_path))
-        .ok()
-        .filter(|_| is_discoverable);
-    let settings = &mut api.settings;
-    if has_client_secret && !settings.contains_key("client-id") {
-        return Err(Failure::usage(
-            "with --login, --secret-file is the secret of your own OAuth client",
-        )
-        .next("add --set client-id=ID, or leave out --secret-file"));
-    }
-    if !settings.contains_key("authorization-url") || !settings.contains_key("token-url") {
-        discover(
-            &trust.fetcher()?,
-            server.as_ref(),
-            settings,
-            has_client_secret,
-        )
-        .await?;
-    }
-    set_default(settings, "resource", server.as_ref().map(canonical));
-    set_default(
-        settings,
-        "client-auth",
-        has_client_secret.then(|| "basic".to_owned()),
-    );
-    settings.retain(|_, value| !value.is_empty());
-    if !settings.contains_key("client-id") && !settings.contains_key("registration-url") {
-        return Err(needs_client(
-            "no endpoint for registering a client is known",
-        ));
-    }
-    Ok(())
-}
-
-async fn discover(
+/// The metadata of an authorization server. Its `issuer` is never an alias.
+pub(super) async fn server_metadata(
     fetcher: &Fetcher,
-    server: Option<&Url>,
-    settings: &mut Values,
-    has_client_secret: bool,
-) -> Result<(), Failure> {
-    let (given, is_scope_given) = (
-        settings.remove("issuer-url"),
-        settings.contains_key("scope"),
-    );
-    let is_issuer_given = given.is_some();
-    let named = match server {
-        Some(server) => Some(discover_resource(fetcher, server, settings).await?),
-        None => None,
-    };
-    let issuer = given.or(named).ok_or_else(|| {
-        Failure::usage("only an MCP server with an https:// URL names its authorization server")
-            .next(GIVE_ENDPOINTS)
-    })?;
-    let url =
-        Url::parse(&issuer).map_err(|_| unusable("the authorization server's URL is invalid"))?;
-    let metadata: Option<ServerMetadata> =
-        first_document(fetcher, server_metadata_urls(&url)).await?;
-    let metadata =
+    issuer: &str,
+    aliases: Option<&str>,
+) -> Result<ServerMetadata, Failure> {
+    let metadata = fetch_metadata(fetcher, issuer).await?;
+    let mut metadata =
         metadata.ok_or_else(|| unusable(&format!("`{issuer}` publishes no OAuth metadata")))?;
     if metadata.issuer.trim_end_matches('/') != issuer.trim_end_matches('/') {
-        return Err(unusable(&format!(
-            "the metadata of `{issuer}` names another issuer, `{}`",
-            metadata.issuer
-        )));
+        if !is_same_issuer(&metadata.issuer, issuer, aliases) {
+            return Err(Failure::refused(format_args!(
+                "the metadata of `{issuer}` names another issuer, `{}`",
+                metadata.issuer
+            ))
+            .next("check the URL. If you know that both are the same server, give the other as --set issuer-aliases=URL"));
+        }
+        issuer.clone_into(&mut metadata.issuer);
     }
-    let has = |list: &Option<Vec<String>>, value: &str| list.iter().flatten().any(|it| it == value);
-    if !is_issuer_given && !has(&metadata.code_challenge_methods_supported, "S256") {
-        return Err(unusable(&format!(
-            "`{issuer}` does not declare support for PKCE with S256"
-        )));
-    }
-    if let Some(scope) = settings
-        .get_mut("scope")
-        .filter(|it| !is_scope_given && !it.is_empty())
-        && has(&metadata.scopes_supported, "offline_access")
-        && !is_offline(scope)
-    {
-        scope.push_str(" offline_access");
-    }
-    let registers = !settings.contains_key("client-id");
-    let methods = &metadata.token_endpoint_auth_methods_supported;
-    if has_client_secret || registers && methods.is_some() && !has(methods, "none") {
-        // A client that somebody else has registered most likely has the default method.
-        let posts = has(methods, "client_secret_post")
-            && (registers || !has(methods, "client_secret_basic"));
-        set_default(
-            settings,
-            "client-auth",
-            Some(if posts { "post" } else { "basic" }.to_owned()),
-        );
-    }
-    for (name, value) in [
-        ("issuer-url", Some(metadata.issuer)),
-        ("authorization-url", Some(metadata.authorization_endpoint)),
-        ("token-url", Some(metadata.token_endpoint)),
-        ("revocation-url", metadata.revocation_endpoint),
-        (
-            "registration-url",
-            metadata.registration_endpoint.filter(|_| registers),
-        ),
-    ] {
-        set_default(settings, name, value);
-    }
-    Ok(())
+    Ok(metadata)
 }
 
-/// Sets the resource and the scopes of an MCP server, and returns its authorization server.
-async fn discover_resource(
+/// Whether a server announces that its authorization responses have `iss` (RFC 9207 §3).
+pub(super) async fn announces_issuer(fetcher: &Fetcher, issuer: &str) -> Result<bool, Failure> {
+    let metadata = fetch_metadata(fetcher, issuer).await?;
+    Ok(metadata.and_then(|it| it.authorization_response_iss_parameter_supported) == Some(true))
+}
+
+async fn fetch_metadata(
+    fetcher: &Fetcher,
+    issuer: &str,
+) -> Result<Option<ServerMetadata>, Failure> {
+    let url =
+        Url::parse(issuer).map_err(|_| unusable("the authorization server's URL is invalid"))?;
+    first_document(fetcher, server_metadata_urls(&url)).await
+}
+
+/// The `issuer-url`, `resource` and `scope` that an MCP server names.
+pub(super) async fn resource_settings(
     fetcher: &Fetcher,
     server: &Url,
-    settings: &mut Values,
-) -> Result<String, Failure> {
+    is_resource_given: bool,
+) -> Result<Values, Failure> {
+    let mut settings = Values::new();
     let request = Request::post(server.as_str())
         .header(header::CONTENT_TYPE, "application/json")
         .header(header::ACCEPT, "application/json, text/event-stream")
@@ -177,7 +102,7 @@ async fn discover_resource(
         challenges.find_map(|it| challenge_parameter(it.to_str().ok()?, name))
     };
     set_default(
-        settings,
+        &mut settings,
         "scope",
         challenge("scope").filter(|it| !it.is_empty()),
     );
@@ -191,10 +116,11 @@ async fn discover_resource(
     ]);
     let Some(metadata) = first_document::<ResourceMetadata>(fetcher, urls).await? else {
         // Under MCP 2025-03-26, a server is its own authorization server.
-        return Ok(origin);
+        set_default(&mut settings, "issuer-url", Some(origin));
+        return Ok(settings);
     };
     // Otherwise a server could obtain a token that is meant for another (RFC 9728 §7.3).
-    if !settings.contains_key("resource") && !covers(&metadata.resource, server) {
+    if !is_resource_given && !covers(&metadata.resource, server) {
         return Err(Failure::refused(format_args!(
             "`{server}` asks for tokens for another resource, `{}`",
             metadata.resource
@@ -203,17 +129,15 @@ async fn discover_resource(
             "check --url. If you trust the server with those tokens, give --set resource=RESOURCE",
         ));
     }
-    set_default(settings, "resource", Some(metadata.resource));
+    set_default(&mut settings, "resource", Some(metadata.resource));
     set_default(
-        settings,
+        &mut settings,
         "scope",
         metadata.scopes_supported.map(|it| it.join(" ")),
     );
-    Ok(metadata
-        .authorization_servers
-        .into_iter()
-        .next()
-        .unwrap_or(origin))
+    let issuer = metadata.authorization_servers.into_iter().next();
+    set_default(&mut settings, "issuer-url", issuer.or(Some(origin)));
+    Ok(settings)
 }
 
 /// A server may answer 404 to a request without a session.
@@ -263,7 +187,7 @@ fn server_metadata_urls(issuer: &Url) -> Vec<String> {
 }
 
 /// A URL without its query and a trailing slash.
-fn canonical(url: &Url) -> String {
+pub(super) fn canonical(url: &Url) -> String {
     url.origin().ascii_serialization() + url.path().trim_end_matches('/')
 }
 
@@ -272,49 +196,19 @@ fn covers(resource: &str, server: &Url) -> bool {
         .is_ok_and(|it| (canonical(server) + "/").starts_with(&(canonical(&it) + "/")))
 }
 
-/// A parameter of a `WWW-Authenticate` header (RFC 9110 §11.2).
-fn challenge_parameter(challenge: &str, name: &str) -> Option<String> {
-    let (mut is_quoted, mut is_escaped) = (false, false);
-    let mut parameters = challenge.split(|it: char| {
-        is_quoted ^= it == '"' && !is_escaped;
-        is_escaped = it == '\\' && !is_escaped;
-        it == ',' && !is_quoted
-    });
-    parameters.find_map(|parameter| {
-        let (key, value) = parameter.split_once('=')?;
-        let is_wanted = key
-            .split_whitespace()
-            .next_back()?
-            .eq_ignore_ascii_case(name);
-        is_wanted.then(|| value.trim().trim_matches('"').to_owned())
-    })
-}
-
-fn set_default(settings: &mut Values, name: &str, value: Option<String>) {
+pub(super) fn set_default(settings: &mut Values, name: &str, value: Option<String>) {
     if let Some(value) = value {
         settings.entry(name.to_owned()).or_insert(value);
     }
 }
 
-fn unusable(why: &str) -> Failure {
+pub(super) fn unusable(why: &str) -> Failure {
     Failure::refused(why).next(format_args!("check the URL, or {GIVE_ENDPOINTS}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_challenge_is_split_only_outside_quotes() {
-        let header =
-            r#"Bearer error="a \", scope=no", Scope="a,b c", resource_metadata=https://a/?b=c"#;
-        assert_eq!(challenge_parameter(header, "scope").unwrap(), "a,b c");
-        assert_eq!(
-            challenge_parameter(header, "resource_metadata").unwrap(),
-            "https://a/?b=c"
-        );
-        assert_eq!(challenge_parameter(header, "realm"), None);
-    }
 
     #[test]
     fn a_server_may_only_name_itself_as_the_resource() {

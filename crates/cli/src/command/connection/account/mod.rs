@@ -1,26 +1,42 @@
 //! Signs in to a connection's OAuth account, by the authorization code flow with PKCE.
 
 mod discovery;
+mod providers;
 mod registration;
+mod scopes;
+mod settings;
+mod storage;
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
-use chancery_admin::{Failure, connection::definition::hosts_of};
+use chancery_admin::{
+    Failure,
+    connection::definition::hosts_of,
+    time::{DurationArg, instant},
+};
 use chancery_client::api;
 use chancery_connection::{
-    account::{OAuthClient, Tokens, error_code, loopback_port, now_ms},
+    account::{OAuthClient, Tokens, error_code, loopback_port, now_ms, token_object},
     provider::Settings,
 };
 use chancery_server::Fetcher;
 use clap::Args;
 use oauth2::{CsrfToken, PkceCodeChallenge, url::Url};
+use serde_json::Value;
 
-pub use self::discovery::complete;
+pub use self::{
+    scopes::with_scopes,
+    settings::complete,
+    storage::{check_supported, seal},
+};
 use super::secret::SecretArgs;
 use crate::{
     command::login::{provider::tell, redirect::Redirect},
     output::Output,
 };
+
+const TRY_AGAIN: &str = "nothing was changed: run the command again. If the provider rejects a \
+    setting above, change it with `connection add --set`; --oauth-provider none adds no defaults";
 
 /// How this machine reaches the authorization server and the browser.
 #[derive(Debug, Args)]
@@ -89,7 +105,6 @@ impl BrowserArgs {
         if let Some(given) = given {
             given.clone_into(&mut redirect.url);
         }
-        let redirect_uri = redirect.url.clone();
         let client = match (settings.get("client-id"), settings.get("client-auth")) {
             (Some(id), Some(method)) => OAuthClient {
                 id: id.to_owned(),
@@ -103,10 +118,11 @@ impl BrowserArgs {
                         id: id.to_owned(),
                         ..OAuthClient::default()
                     },
-                    None => registration::register(&fetcher, &settings, &redirect_uri).await?,
+                    None => registration::register(&fetcher, &settings, &mut redirect.url).await?,
                 }
             }
         };
+        let redirect_uri = redirect.url.clone();
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let state = CsrfToken::new_random().into_secret();
         let page = authorization_url(
@@ -126,9 +142,20 @@ impl BrowserArgs {
                 "if your browser is on another machine, run the command again with --paste",
             );
         }
-        let issuer = settings.get("issuer-url").unwrap_or_default().to_owned();
-        let code = redirect.code(page.as_str(), state, issuer, output).await;
-        let code = code.map_err(|it| it.next("run the command again; nothing was changed"))?;
+        let authorize = async {
+            let response = redirect.response(page.as_str(), state, output).await?;
+            let Some(issuer) = settings.get("issuer-url") else {
+                return response.code(|_| true, false);
+            };
+            let needs_issuer =
+                !response.has_issuer() && discovery::announces_issuer(&fetcher, issuer).await?;
+            let aliases = settings.get("issuer-aliases");
+            response.code(
+                |it| providers::is_same_issuer(it, issuer, aliases),
+                needs_issuer,
+            )
+        };
+        let code = authorize.await.map_err(|it| it.next(TRY_AGAIN))?;
         let mut form = vec![
             ("grant_type", "authorization_code"),
             ("code", code.as_str()),
@@ -136,15 +163,37 @@ impl BrowserArgs {
             ("code_verifier", verifier.secret().as_str()),
         ];
         form.extend(settings.get("resource").map(|it| ("resource", it)));
-        let tokens = redeem(&fetcher, &settings.token_url(), &client, &form).await?;
+        let (tokens, granted) = redeem(&fetcher, &settings, &client, &form).await?;
+        let missing = scopes::not_granted(settings.get("scope").unwrap_or_default(), &granted);
+        if !missing.is_empty() {
+            output.note_always(&format!(
+                "warning: the provider did not confirm the scopes {}. If calls fail, run `chancery \
+                 connection login {}`, and allow them",
+                missing.join(" "),
+                spec.name
+            ));
+        }
         if tokens.refresh.is_empty() {
-            output.note_always(
-                "the provider issued no refresh token, so you must sign in again when the access \
-                 token expires. Many providers issue one for the scope `offline_access`",
-            );
+            output.note_always(&without_refresh_token(&tokens, &spec.name));
         }
         Ok(tokens)
     }
+}
+
+fn without_refresh_token(tokens: &Tokens, name: &str) -> String {
+    let Some((lifetime_ms, end)) = tokens.lifetime_ms.zip(instant(tokens.expires_ms() / 1_000))
+    else {
+        return "the provider issued no refresh token and stated no expiry, so this sign-in lasts \
+                until the provider rejects its token"
+            .to_owned();
+    };
+    format!(
+        "warning: the provider issued no refresh token, so this sign-in expires in {}, at {end}. \
+         Then run `chancery connection login {name}`. Many providers issue one if the client \
+         allows refresh tokens, and you add --add-scope {} to that command",
+        DurationArg(Duration::from_secs(lifetime_ms / 1_000)),
+        scopes::OFFLINE
+    )
 }
 
 fn summary(spec: &api::ConnectionSpec, provider: &api::Provider) -> String {
@@ -169,13 +218,14 @@ fn authorization_url(settings: &Settings, parameters: &[(&str, &str)]) -> Result
     let endpoint = settings.get("authorization-url").unwrap_or_default();
     let mut url =
         Url::parse_with_params(endpoint, parameters.iter().copied()).map_err(Failure::usage)?;
-    for name in ["scope", "resource"] {
+    let scope_parameter = settings.get("scope-parameter").unwrap_or("scope");
+    for (name, parameter) in [("scope", scope_parameter), ("resource", "resource")] {
         if let Some(value) = settings.get(name) {
-            url.query_pairs_mut().append_pair(name, value);
+            url.query_pairs_mut().append_pair(parameter, value);
         }
     }
     // OpenID Connect Core 1.0 §11.
-    if is_offline(settings.get("scope").unwrap_or_default())
+    if scopes::contains(settings.get("scope").unwrap_or_default(), scopes::OFFLINE)
         && !url.query_pairs().any(|it| it.0 == "prompt")
     {
         url.query_pairs_mut().append_pair("prompt", "consent");
@@ -183,27 +233,41 @@ fn authorization_url(settings: &Settings, parameters: &[(&str, &str)]) -> Result
     Ok(url)
 }
 
-fn is_offline(scope: &str) -> bool {
-    scope.split(' ').any(|it| it == "offline_access")
-}
-
+/// Returns the tokens, and the scopes that the response lists.
 async fn redeem(
     fetcher: &Fetcher,
-    url: &str,
+    settings: &Settings,
     client: &OAuthClient,
     form: &[(&str, &str)],
-) -> Result<Tokens, Failure> {
-    let issued_ms = now_ms();
-    let request = client.post(url, form).map_err(Failure::usage)?;
+) -> Result<(Tokens, String), Failure> {
+    let (url, issued_ms) = (settings.token_url(), now_ms());
+    let request = client.post(&url, form).map_err(Failure::usage)?;
     let response = fetcher.exchange(request).await.map_err(no_response)?;
-    let tokens = Tokens::parse(response.body(), client, issued_ms);
-    tokens.filter(|_| response.status().is_success()).ok_or_else(|| {
-        let why = error_code(response.body()).unwrap_or_else(|| response.status().to_string());
-        Failure::refused(format_args!("`{url}` issued no bearer token ({why}); nothing was changed")).next(
-            "check the client's registration. If it has a secret, give --secret-file, and --set \
-             client-auth=basic or post",
-        )
-    })
+    let body = token_object(response.body(), settings.get("token-path"));
+    let tokens = Tokens::parse(&body, client, issued_ms);
+    let Some(tokens) = tokens.filter(|_| response.status().is_success()) else {
+        let code = error_code(response.body());
+        let next = match code.as_deref() {
+            None if response.status().is_success() => {
+                "if the response has the token in a nested object, name that with --set token-path=NAME"
+            }
+            // Keycloak, for a user or client without offline access.
+            Some("invalid_scope" | "not_allowed") => TRY_AGAIN,
+            _ if response.status().is_server_error() => "try again later",
+            _ => {
+                "check the client's registration. If it has a secret, give --secret-file, and --set \
+                 client-auth=basic or post"
+            }
+        };
+        let why = code.unwrap_or_else(|| response.status().to_string());
+        return Err(Failure::refused(format_args!(
+            "`{url}` issued no bearer token ({why}); nothing was changed"
+        ))
+        .next(next));
+    };
+    let json: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let granted = json.get("scope").and_then(Value::as_str);
+    Ok((tokens, granted.unwrap_or_default().to_owned()))
 }
 
 fn no_response(why: String) -> Failure {

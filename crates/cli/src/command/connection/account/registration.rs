@@ -17,7 +17,25 @@ pub(super) fn needs_client(why: &str) -> Failure {
     )
 }
 
+/// Registers a client for `redirect_uri`, or for the same URI at `localhost`.
 pub(super) async fn register(
+    fetcher: &Fetcher,
+    settings: &Settings,
+    redirect_uri: &mut String,
+) -> Result<OAuthClient, Failure> {
+    let first = register_for(fetcher, settings, redirect_uri).await;
+    // Some firewalls block every request that contains a URL with an IP address.
+    if first.is_err() && settings.get("redirect-uri").is_none() {
+        let named = redirect_uri.replacen("127.0.0.1", "localhost", 1);
+        if let Ok(client) = register_for(fetcher, settings, &named).await {
+            *redirect_uri = named;
+            return Ok(client);
+        }
+    }
+    first
+}
+
+async fn register_for(
     fetcher: &Fetcher,
     settings: &Settings,
     redirect_uri: &str,

@@ -1,0 +1,106 @@
+//! Prepares a sign-in's tokens for the cluster, and cleans up if it does not take them.
+
+use chancery_admin::{
+    Failure, Kind,
+    connection::{Registry, accounts},
+    write::SECOND_PERSON_NEEDED,
+};
+use chancery_client::{Client, api};
+use chancery_connection::{
+    MAX_SECRET_BYTES, PublicSealingKey, SealError,
+    account::{Binding, Tokens},
+    provider::Settings,
+};
+
+use super::BrowserArgs;
+use crate::output::Output;
+
+/// Fails if the cluster cannot store an account, and warns if a sign-in would leave another valid.
+pub async fn check_supported(
+    client: &Client,
+    registry: &Registry,
+    spec: &api::ConnectionSpec,
+    output: Output,
+) -> Result<(), Failure> {
+    if !accounts::list(client, &spec.name, "").await?.is_supported {
+        return Err(Failure::refused("OAuth accounts need cluster version 16")
+            .next("upgrade every node, and then run `chancery cluster upgrade`"));
+    }
+    let previous = registry.spec(&spec.name).ok();
+    let previous = previous.and_then(|it| Settings::parse(it.provider.as_ref()?).ok());
+    // Gateways revoke the tokens of a client that was registered for one sign-in.
+    let is_revoked = previous
+        .is_some_and(|it| it.get("client-id").is_none() && it.get("revocation-url").is_some());
+    let is_valid = (registry.account(&spec.name))
+        .is_some_and(|it| it.tokens.is_some() && !it.detail.ends_with("invalid_grant"));
+    if is_valid && !is_revoked {
+        output.note_always(
+            "this sign-in does not revoke the previous one. To end that, revoke the access in the \
+             provider's settings before you continue",
+        );
+    }
+    Ok(())
+}
+
+/// Seals the first generation of a sign-in.
+pub fn seal(
+    registry: &Registry,
+    spec: &api::ConnectionSpec,
+    key: &PublicSealingKey,
+    tokens: &Tokens,
+) -> Result<api::SealedSecret, Failure> {
+    let binding = Binding {
+        trust_domain: &registry.trust_domain,
+        spec,
+        sign_in: (registry.find(&spec.name)).map_or(0, |it| it.changed_revision),
+        generation: 0,
+    };
+    binding.seal(key, tokens.clone()).map_err(|error| match error {
+        SealError::Length => Failure::refused(format_args!(
+            "the provider's tokens take {} KiB, and an account can store less than {} KiB",
+            (tokens.access.len() + tokens.refresh.len()).div_ceil(1_024),
+            MAX_SECRET_BYTES / 1_024
+        ))
+        .next("request fewer scopes, or have the provider leave group and role claims out of this client's tokens"),
+        error => Failure::local(error),
+    })
+}
+
+impl BrowserArgs {
+    /// Handles the cluster's answer to a sign-in, unless it may have been stored.
+    pub async fn after_failure(
+        &self,
+        failure: &Failure,
+        spec: &api::ConnectionSpec,
+        tokens: &Tokens,
+        output: Output,
+    ) {
+        if failure.reason == SECOND_PERSON_NEEDED {
+            output.note_always("if this sign-in is declined, revoke it in the provider's settings");
+        } else if matches!(failure.kind, Kind::Refused | Kind::Usage) {
+            self.discard(spec, tokens, output).await;
+        }
+    }
+
+    /// Revokes the tokens of a sign-in that was not stored. Those of the user's own client are left,
+    /// because a provider may revoke a grant that another connection shares.
+    pub async fn discard(&self, spec: &api::ConnectionSpec, tokens: &Tokens, output: Output) {
+        let revoke = async {
+            let settings = Settings::parse(spec.provider.as_ref()?).ok()?;
+            settings.get("client-id").is_none().then_some(())?;
+            let (url, fetcher) = (settings.get("revocation-url")?, self.trust.fetcher().ok()?);
+            for token in [&tokens.refresh, &tokens.access] {
+                if !token.is_empty() {
+                    let request = tokens.client.post(url, &[("token", token)]).ok()?;
+                    let response = fetcher.exchange(request).await.ok()?;
+                    response.status().is_success().then_some(())?;
+                }
+            }
+            Some(())
+        };
+        output.note_always(match revoke.await {
+            Some(()) => "the sign-in was not stored, and its tokens were revoked",
+            None => "the sign-in was not stored. You can revoke it in the provider's settings",
+        });
+    }
+}
