@@ -69,7 +69,7 @@ SLOW_CHECKS := check-clippy check-docs
 LINTS := check-packages,check-suites
 INSTALL := install-test-tools,install-packages,interop-tools,install-oauth,install-console,install-differential,install-github,install-agents,install-isolation
 SCRIPTED := beside:handbook beside:typescript python go
-CLIENT_SUITES := oauth-clients examples differential-quick github-quick beside:agents-quick isolation
+CLIENT_SUITES := oauth-clients examples differential-quick github-quick providers-quick beside:agents-quick isolation
 RUST_SUITES := test-rust test-extended demo test-docs
 # What `make test-all` runs and CI does not.
 SLOW_SUITES := conformance go-extended export-quick
@@ -101,7 +101,7 @@ ci-clients:
 release-check: rocksdb ## Run every suite that CI does not, including the drills (needs root)
 	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" tests/harness/scripts/steps.sh \
 		beside:install-test-tools,install-deploy binary released wait check-sdk-rust $(SLOW_SUITES) \
-		upstream differential github operations accounts story agents agents-isolated llama \
+		upstream differential github operations accounts providers story agents agents-isolated llama \
 		package-quick package-test deploy-check attacks nemesis powercut \
 		drill-expiry drill-replace drill-go drill-records drill-refresh-kills drill-keycloak \
 		drill-isolation-kills kubernetes
@@ -346,6 +346,13 @@ operations: binary $(if $(ARGS),,github) ## Test operation rules with real SDKs 
 
 accounts: binary interop-tools ## Test OAuth accounts with the official MCP SDKs: ARGS='-k storm'
 	@$(IN_NAMESPACES) accounts scenarios $(ARGS)
+
+providers: providers-quick ## Test sign-ins and `connection test` at mocks of hosted providers, and an account at Keycloak
+	@$(IN_NAMESPACES) accounts keycloak_outage
+
+providers-quick: binary interop-tools
+	@$(IN_NAMESPACES) accounts providers
+	@$(IN_NAMESPACES) accounts first_call
 
 drill-refresh-kills: binary interop-tools ## Kill a gateway at each step of refreshing an OAuth account
 	@$(IN_NAMESPACES) accounts kills

@@ -106,6 +106,11 @@ def charged() -> dict[str, list[int]]:
 
 def main() -> None:
     start(sys.argv[1])
+    chancery(
+        f"connection add first --preset openai-compatible --url https://{HOST}/v1 --secret-file -", SECRET
+    )
+    checks = json.loads(chancery("connection test first --output json"))
+    assert {it["check"]: it["result"] for it in checks}["metering"] == "ok", checks
     for name in CASES:
         chancery(f"allow {name} 'connection:llama POST /v1/'")
         chancery(f"budget set {name} llama 1M tokens/month")

@@ -6,6 +6,7 @@ use chancery_admin::{
     caller::{agent_id, who_am_i},
     connection::grants::{self, connection_of},
     grant::{Grant, GrantView, audience},
+    write::WriteRequest,
 };
 use chancery_client::{Client, api, reasons};
 use chancery_connection::rule_from_message;
@@ -133,7 +134,7 @@ async fn register(
         Some(owner) => owner.clone(),
         None => own_name(client).await?,
     };
-    let is_new = add_owner(args, client, &owner).await?;
+    let is_new = add_owner(&args.write.request()?, client, &owner).await?;
     if is_new && args.owner.is_some() {
         output.note_always(&format!(
             "created the new owner {owner}. If the name is misspelt, suspending the intended \
@@ -278,7 +279,7 @@ fn add(grants: &mut Vec<api::Grant>, new: &api::Grant) {
 }
 
 /// The name of the operator who is calling.
-async fn own_name(client: &Client) -> Result<String, Failure> {
+pub async fn own_name(client: &Client) -> Result<String, Failure> {
     let who = who_am_i(client).await?;
     let name = who.principal.strip_prefix("operator:");
     name.map(ToOwned::to_owned).ok_or_else(|| {
@@ -288,8 +289,7 @@ async fn own_name(client: &Client) -> Result<String, Failure> {
 }
 
 /// Registers the owner if it is missing. Returns true if it was created.
-async fn add_owner(args: &AllowArgs, client: &Client, name: &str) -> Result<bool, Failure> {
-    let write = args.write.request()?;
+pub async fn add_owner(write: &WriteRequest, client: &Client, name: &str) -> Result<bool, Failure> {
     let request = api::AddOwnerRequest {
         meta: write.meta(),
         name: name.to_owned(),

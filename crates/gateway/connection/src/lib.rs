@@ -7,9 +7,9 @@
 #![forbid(unsafe_code)]
 
 pub mod account;
+pub mod challenge;
 #[cfg(test)]
 mod delegation_tests;
-pub mod challenge;
 pub mod digest;
 pub mod mcp;
 pub mod operations;
@@ -42,7 +42,7 @@ pub use spec::{
     PLAIN_HTTP_PREFIX, api_kind, has_credential, is_plain_http, secret_count, secret_indexes,
     set_api_kind,
 };
-pub use status::{ConnectionTest, GatewayStatus};
+pub use status::{CallError, ConnectionTest, GatewayCaller, GatewayStatus, error_message};
 pub use suggestion::{advice, delegated_advice};
 pub use target::{Authority, InvalidTarget, MAX_TARGET_BYTES, Route, Target};
 pub use transport::{Received, enable_keepalive, is_unprocessed};

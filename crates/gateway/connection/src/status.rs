@@ -1,11 +1,11 @@
-//! What a gateway answers to `GET /` and to `GET /NAME`. It holds nothing secret.
+//! Single requests to a gateway: its status, a connection test, and a call as an agent.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use chancery_client::{Identity, api};
-use http::{Request, Response, header, request};
-use http_body_util::{BodyExt, Empty, Limited};
+use http::{Request, Response, header};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -16,6 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of a connection test, which is longer than a gateway waits for a provider.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_BYTES: usize = 64 * 1024;
+/// Enough for a list of thousands of models.
+const MAX_CALL_BYTES: usize = 16 << 20;
 
 /// The state of one gateway process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,68 +55,132 @@ impl GatewayStatus {
     /// # Errors
     /// Why it did not answer.
     pub async fn fetch(gateway: &api::Gateway, address: &str) -> Result<Self, String> {
-        let request = Request::get("/");
-        let response = get(gateway, address, None, request, TIMEOUT).await?;
+        let request = Request::new(Bytes::new());
+        let response = send(gateway, address, None, request, TIMEOUT, MAX_BYTES).await?;
         serde_json::from_slice(response.body()).map_err(|error| error.to_string())
     }
 }
 
-impl ConnectionTest {
-    /// Asks the gateway at one of its addresses to test a connection. `token` is a token for that
-    /// connection, of the agent with this identity.
-    ///
-    /// # Errors
-    /// Why it did not answer, or the message and the reason code of its refusal.
-    pub async fn fetch(
-        gateway: &api::Gateway,
-        address: &str,
-        identity: &Identity,
-        connection: &str,
-        token: &str,
-    ) -> Result<Self, String> {
-        let request = Request::get(format!("/{connection}"));
-        let request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
-        let response = get(gateway, address, Some(identity), request, TEST_TIMEOUT).await?;
-        let reason = response.headers().get(REASON_HEADER);
-        if reason.is_none() && response.status().is_success() {
-            return serde_json::from_slice(response.body()).map_err(|error| error.to_string());
-        }
-        let status = response.status();
-        let reason = reason
-            .and_then(|it| it.to_str().ok())
-            .unwrap_or(status.as_str());
-        let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-        let pointers = [
-            "/message",
-            "/error/message",
-            "/response_metadata/messages/0",
-        ];
-        let message = pointers.iter().find_map(|it| body.pointer(it)?.as_str());
-        let message = message.unwrap_or("the gateway refused the test");
-        let message = message
-            .trim_start_matches("Chancery: ")
-            .replace(char::is_control, " ");
-        Err(format!("{message} ({reason})"))
+/// An agent's access to one address of a gateway.
+#[derive(Clone, Copy)]
+pub struct GatewayCaller<'a> {
+    /// The gateway.
+    pub gateway: &'a api::Gateway,
+    /// One of its addresses.
+    pub address: &'a str,
+    /// The agent's identity.
+    pub identity: &'a Identity,
+    /// The agent's token for a connection.
+    pub token: &'a str,
+}
+
+impl std::fmt::Debug for GatewayCaller<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "GatewayCaller({})", self.address)
     }
 }
 
-async fn get(
+/// Why a request to a gateway has no answer from the API.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum CallError {
+    /// The gateway did not answer, or its answer is unreadable.
+    #[error("{0}")]
+    NoAnswer(String),
+    /// The gateway refused the request.
+    #[error("{message} ({reason})")]
+    Refused {
+        /// The reason code.
+        reason: String,
+        /// The cause.
+        message: String,
+    },
+}
+
+impl GatewayCaller<'_> {
+    /// Asks the gateway to fetch a connection's credential.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn test(self, connection: &str) -> Result<ConnectionTest, CallError> {
+        let request = Request::get(format!("/{connection}")).body(Bytes::new());
+        let response = self.call(request.map_err(no_answer)?).await?;
+        if !response.status().is_success() {
+            return Err(refused(&response, response.status().as_str()));
+        }
+        serde_json::from_slice(response.body()).map_err(no_answer)
+    }
+
+    /// Sends a request for `/CONNECTION/HOST/PATH`, and reads the whole response.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn call(self, mut request: Request<Bytes>) -> Result<Response<Bytes>, CallError> {
+        let bearer = format!("Bearer {}", self.token).try_into();
+        let bearer: header::HeaderValue = bearer.map_err(no_answer)?;
+        request.headers_mut().insert(header::AUTHORIZATION, bearer);
+        let identity = Some(self.identity);
+        let sent = send(
+            self.gateway,
+            self.address,
+            identity,
+            request,
+            TEST_TIMEOUT,
+            MAX_CALL_BYTES,
+        );
+        let response = sent.await.map_err(CallError::NoAnswer)?;
+        match response.headers().get(REASON_HEADER) {
+            Some(reason) => Err(refused(&response, reason.to_str().unwrap_or_default())),
+            None => Ok(response),
+        }
+    }
+}
+
+fn no_answer(error: impl std::fmt::Display) -> CallError {
+    CallError::NoAnswer(error.to_string())
+}
+
+fn refused(response: &Response<Bytes>, reason: &str) -> CallError {
+    let message = error_message(response.body());
+    let message = message.as_deref().unwrap_or("the gateway refused the test");
+    CallError::Refused {
+        reason: reason.to_owned(),
+        message: message.trim_start_matches("Chancery: ").to_owned(),
+    }
+}
+
+/// The message of a JSON error in any of the common formats, without control characters.
+#[must_use]
+pub fn error_message(body: &[u8]) -> Option<String> {
+    let body: Value = serde_json::from_slice(body).ok()?;
+    let pointers = [
+        "/message",
+        "/error/message",
+        "/response_metadata/messages/0",
+        "/error",
+    ];
+    let message = pointers.iter().find_map(|it| body.pointer(it)?.as_str())?;
+    Some(message.replace(char::is_control, " "))
+}
+
+async fn send(
     gateway: &api::Gateway,
     address: &str,
     identity: Option<&Identity>,
-    request: request::Builder,
+    mut request: Request<Bytes>,
     timeout: Duration,
+    max_bytes: usize,
 ) -> Result<Response<Bytes>, String> {
     let exchange = async {
         let config = tls::client(&gateway.key_thumbprints, identity)?;
         let stream = TokioIo::new(tls::connect(address, config.into()).await?);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
         tokio::spawn(connection);
-        let request = request
-            .header(header::HOST, address)
-            .body(Empty::<Bytes>::new())?;
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, MAX_BYTES).collect().await?.to_bytes();
+        request.headers_mut().insert(header::HOST, address.parse()?);
+        let (head, body) = sender
+            .send_request(request.map(Full::new))
+            .await?
+            .into_parts();
+        let body = Limited::new(body, max_bytes).collect().await?.to_bytes();
         Ok::<_, Box<dyn std::error::Error + Send + Sync>>(Response::from_parts(head, body))
     };
     match tokio::time::timeout(timeout, exchange).await {

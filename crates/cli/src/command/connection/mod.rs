@@ -45,11 +45,11 @@ pub enum ConnectionCommand {
     ///
     /// Another kind of provider needs another name.
     Update(Box<put::AddArgs>),
-    /// Check that every gateway can get a credential for an agent
+    /// Call the API through a gateway, and report whether the host, the key and metering work
     ///
-    /// The command enrols a temporary instance of the agent, as `chancery agent run` does. Each
-    /// gateway then fetches a new credential from the connection's provider, and sends nothing to
-    /// the API. The exit code is 6 if a gateway fails.
+    /// The call changes nothing. At a model API, it lists the models and asks a small one for at most
+    /// 16 tokens. The command registers a temporary agent for it, which needs the registrar role.
+    /// Every gateway also fetches the connection's credential. The exit code is 6 if a check fails.
     Test(test_command::TestArgs),
     /// Replace a connection's secret, without interrupting requests
     ///

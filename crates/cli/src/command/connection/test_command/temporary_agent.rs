@@ -1,0 +1,87 @@
+//! The agent as which `connection test` calls, so that the call is checked and recorded like any other.
+
+use chancery_admin::{
+    Failure,
+    caller::agent_id,
+    grant::Grant,
+    write::{SECOND_PERSON_NEEDED, WriteRequest},
+};
+use chancery_client::{Client, api};
+use chancery_connection::account::now_ms;
+
+use crate::{
+    command::allow::{add_owner, own_name},
+    output::Output,
+};
+
+/// The registration expires by itself if the command is killed.
+const LIFETIME_SECONDS: u64 = 600;
+
+pub(super) struct TemporaryAgent {
+    pub(super) id: String,
+    reason: String,
+}
+
+impl TemporaryAgent {
+    pub(super) async fn register(
+        client: &Client,
+        grant: &str,
+        reason: &str,
+    ) -> Result<Self, Failure> {
+        let reason = if reason.is_empty() {
+            "connection test"
+        } else {
+            reason
+        };
+        let registered = Self::try_register(client, grant, reason).await;
+        registered.map_err(|failure| match &*failure.reason {
+            SECOND_PERSON_NEEDED => failure.next(
+                "the test registers a temporary agent. Decline that with `chancery approve NUMBER \
+                 --decline`, and test with an existing agent: add --agent AGENT --call",
+            ),
+            "ROLE_MISSING" => failure.next(
+                "the test registers a temporary agent. To use an existing one, add --agent AGENT --call",
+            ),
+            _ => failure,
+        })
+    }
+
+    async fn try_register(client: &Client, grant: &str, reason: &str) -> Result<Self, Failure> {
+        let suffix = getrandom::u32().map_err(Failure::local)?;
+        let id = agent_id(client, &format!("connection-test-{suffix:08x}")).await?;
+        let owner = own_name(client).await?;
+        add_owner(&WriteRequest::step(reason)?, client, &owner).await?;
+        let write = WriteRequest::step(reason)?;
+        let request = api::RegisterRequest {
+            meta: write.meta(),
+            agent: Some(api::AgentSpec {
+                id: id.clone(),
+                owners: vec![owner],
+                grants: vec![grant.parse::<Grant>().map_err(Failure::usage)?.0],
+                expires_at: now_ms() / 1_000 + LIFETIME_SECONDS,
+                description: "temporary agent of `chancery connection test`".to_owned(),
+                ..api::AgentSpec::default()
+            }),
+        };
+        write.send(client.send(request)).await?;
+        let reason = reason.to_owned();
+        Ok(Self { id, reason })
+    }
+
+    pub(super) async fn remove(self, client: &Client, output: Output) {
+        let removal = async {
+            let write = WriteRequest::step(&self.reason)?;
+            let request = api::RemoveRequest {
+                meta: write.meta(),
+                id: self.id.clone(),
+            };
+            write.send(client.send(request)).await
+        };
+        if let Err(failure) = removal.await {
+            output.note_always(&format!(
+                "the temporary agent {} was not removed, and expires in ten minutes: {}",
+                self.id, failure.message
+            ));
+        }
+    }
+}
