@@ -64,7 +64,8 @@ class Run:
 
     def expect_refusal(self, cause: str) -> None:
         self.expect_failure(cause)
-        assert not self.traffic.turns, "a call reached the model"
+        # Codex's warm-up generates nothing, and can fit in a small budget.
+        assert not any(turn.output for turn in self.traffic.turns.values()), "a call reached the model"
         if self.recipe.is_interactive:
             assert not self.terminal.shows(NOTE), "`agent run` wrote over the program's screen"
         else:
