@@ -4,7 +4,7 @@ use chancery_admin::{
     Failure, Notes,
     connection::{
         Registry, grants,
-        operations::{Catalog, api_of, warnings},
+        operations::{Catalog, api_of, warn},
     },
 };
 use chancery_client::{Client, api};
@@ -68,7 +68,7 @@ impl Operations {
         grants::warn_of_old_gateways(&self.registry, written(), notes).await;
         for name in desired.routes.keys() {
             if let Some(api) = self.catalog.api(name)? {
-                warnings(name, &api).for_each(|it| notes.note_always(&it));
+                warn(&self.registry, name, &api, notes).await;
             }
         }
         let changes = desired.routes.iter().filter_map(|(name, routes)| {

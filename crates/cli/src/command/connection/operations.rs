@@ -6,7 +6,7 @@ use chancery_admin::{
     Failure,
     connection::{
         Registry, delivery,
-        operations::{api_of, read_routes, warnings},
+        operations::{api_of, read_routes, warn},
     },
 };
 use chancery_client::{RuleText, api};
@@ -166,12 +166,11 @@ pub async fn routes(args: &RoutesArgs, output: Output) -> Result<(), Failure> {
     let (client, name) = (args.cluster.client()?, &args.name);
     let registry = Registry::read(&client, String::new()).await?;
     let (spec, current) = (registry.spec(name)?, registry.routes(name));
-    let warn = |api: &Api| warnings(name, api).for_each(|it| output.note_always(&it));
     if args.file.is_none()
         && !args.remove
         && let Ok(api) = api_of(spec, current)
     {
-        warn(&api);
+        warn(&registry, name, &api, output.notes()).await;
     }
     let routes = match &args.file {
         Some(file) => read_routes(file)?,
@@ -192,7 +191,7 @@ pub async fn routes(args: &RoutesArgs, output: Output) -> Result<(), Failure> {
         }
     };
     let api = api_of(spec, &routes)?;
-    warn(&api);
+    warn(&registry, name, &api, output.notes()).await;
     let write = args.write.request()?;
     let mut request = api::PutRoutesRequest::default();
     (request.meta, request.connection, request.routes) = (write.meta(), name.clone(), routes);

@@ -25,7 +25,7 @@ pub(super) async fn check(client: &Client, published: Option<&Destination>) -> V
     let probes = delivery::probe(&registry.gateways).await;
     let mut found = findings(&registry, &probes);
     found.extend(upgrades::check(client, &registry, &probes).await);
-    found.extend(route_files(&registry));
+    found.extend(route_files(&registry, &probes));
     found.extend(registry.accounts.iter().filter_map(accounts::finding));
     if !registry.connections.is_empty() {
         found.extend(budgets::check(client, &registry, &probes).await);
@@ -37,17 +37,16 @@ pub(super) async fn check(client: &Client, published: Option<&Destination>) -> V
 }
 
 /// An upgrade can make an entry of a route file ineffective.
-fn route_files(registry: &Registry) -> Vec<Finding> {
+fn route_files(registry: &Registry, probes: &[Probe<'_>]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for spec in registry.specs() {
         let (name, routes) = (&spec.name, registry.routes(&spec.name));
         let problems = match (!routes.is_empty()).then(|| api_of(spec, routes)) {
-            Some(Ok(api)) => Vec::from_iter(warnings(name, &api)),
+            Some(Ok(api)) => warnings(name, &api, probes),
             Some(Err(failure)) => vec![failure.message],
             None => continue,
         };
-        let next =
-            format!("correct the file, and run `chancery connection routes {name} --file FILE`");
+        let next = format!("review the file that `chancery connection routes {name}` prints");
         findings.extend(
             problems
                 .into_iter()

@@ -14,8 +14,9 @@ const CAPABILITIES: &[&str] = &[
     "plain-http",
     "provider-grants",
     "required-recording",
-    // No connection needs this one. `doctor` names the gateways that lack it.
+    // No connection needs these. `doctor` names the gateways that lack them.
     "reservation-rules",
+    "route-additions",
 ];
 
 pub(super) fn declared() -> Vec<String> {

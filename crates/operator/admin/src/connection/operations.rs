@@ -6,8 +6,12 @@ use chancery_client::{api, current_rule_message};
 use chancery_connection::{ApiKind, api_kind, operations::Api, rule_from_message};
 use chancery_credential::{MAX_TOKEN_BYTES, MAX_TOOL_CALLS, ToolCalls};
 
-use super::{Registry, grants::connection_of};
-use crate::Failure;
+use super::{
+    Registry,
+    delivery::{self, Probe},
+    grants::connection_of,
+};
+use crate::{Failure, Notes, plain::plain};
 
 /// The largest route file that nodes store.
 const MAX_ROUTES_BYTES: usize = 32 << 10;
@@ -36,11 +40,38 @@ pub fn api_of(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Fail
     })
 }
 
-/// One line for each entry of a connection's route file that has no effect.
-pub fn warnings(name: &str, api: &Api) -> impl Iterator<Item = String> {
-    api.warnings().into_iter().map(move |it| {
-        crate::plain::plain(&format!("in the route file of connection {name}, {it}")).into_owned()
-    })
+/// One line for each entry of a connection's route file that has no effect, and for each gateway that
+/// cannot read the file.
+pub fn warnings(name: &str, api: &Api, probes: &[Probe<'_>]) -> Vec<String> {
+    let entries = api.warnings().into_iter();
+    let entries = entries.map(|it| format!("in the route file of connection {name}, {it}"));
+    let is_old = |probe: &&Probe<'_>| {
+        let mut statuses = probe.status.iter();
+        api.has_additions()
+            && statuses.any(|it| it.capabilities.iter().all(|it| it != "route-additions"))
+    };
+    let gateways = probes.iter().filter(is_old).map(|it| {
+        format!(
+            "gateway {} at {} is too old for the route file of connection {name}, and ignores all of \
+             it until you upgrade the gateway",
+            it.gateway.name, it.address
+        )
+    });
+    entries
+        .chain(gateways)
+        .map(|it| plain(&it).into_owned())
+        .collect()
+}
+
+/// Prints the [`warnings`].
+pub async fn warn(registry: &Registry, name: &str, api: &Api, notes: Notes) {
+    let probes = match api.has_additions() {
+        true => delivery::probe(&registry.gateways).await,
+        false => Vec::new(),
+    };
+    for warning in warnings(name, api, &probes) {
+        notes.note_always(&warning);
+    }
 }
 
 /// The connections that grants are written for. Each one's routes are parsed at most once.
