@@ -362,12 +362,14 @@ drill-keycloak: binary interop-tools ## Share an account at Keycloak among 100 c
 
 github: binary install-github ## Test rules on GitHub operations with gh, git and Gitea, including a 1 GiB push: ARGS='-k lfs'
 	@PUSH_MIB=1024 $(IN_NAMESPACES) github $(ARGS)
+	@$(if $(ARGS),,$(IN_NAMESPACES) github test_presets && $(IN_NAMESPACES) github test_mcp_server)
 
 story: binary install-github install-agents ## Test the run summary, the console and `review --propose` with Codex, gh and git: ARGS='-k proposal'; PICTURES=docs/operations regenerates two screenshots
 	@$(IN_NAMESPACES) story $(ARGS)
 
 github-quick: binary install-github
-	@$(IN_NAMESPACES) github -k test_ids -k gh_reads -k git_pushes -k public_clones
+	@$(IN_NAMESPACES) github -k test_ids -k gh_reads -k git_pushes -k public_clones -k linked_issues
+	@$(IN_NAMESPACES) github test_presets
 
 differential-quick: binary install-differential
 	@$(IN_NAMESPACES) differential --seed 1 --rounds 1

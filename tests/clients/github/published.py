@@ -1,9 +1,10 @@
-"""Builds a request for every write in GitHub's GraphQL schema and OpenAPI description."""
+"""Builds every write in GitHub's GraphQL schema and OpenAPI description, and example responses."""
 
 import json
 import os
 import re
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -47,11 +48,36 @@ def mutations(repo: str) -> Iterator[Request]:
         yield graphql(query, input=example(of))
 
 
+@cache
+def description() -> dict[str, Any]:
+    return dict(json.loads((PACKAGES / "openapi/generated/api.github.com.json").read_text()))
+
+
+def example(method: str, path: str) -> tuple[Any, int]:
+    """The body and status of the first successful response that GitHub documents for a request."""
+
+    def resolve(value: dict[str, Any]) -> dict[str, Any]:
+        if "$ref" not in value:
+            return value
+        kind, name = value["$ref"].split("/")[2:]
+        return dict(description()["components"][kind][name])
+
+    paths = description()["paths"]
+    for template in sorted(paths, key=lambda it: it.count("{") - it.count("/")):
+        pattern = re.sub(r"\{.+?\}", "[^/]+", re.sub(r"\{(ref|path|tree_sha)\}", ".+", template))
+        if re.fullmatch(pattern, path) and method.lower() in paths[template]:
+            status, response = min(paths[template][method.lower()]["responses"].items())
+            content = resolve(response).get("content", {}).get("application/json", {})
+            return next((resolve(it)["value"] for it in content.get("examples", {}).values()), {}), int(
+                status
+            )
+    return {"message": "Not Found"}, 404
+
+
 def rest(repo: str, methods: tuple[str, ...] = ("post", "put", "patch", "delete")) -> Iterator[Request]:
-    description = json.loads((PACKAGES / "openapi/generated/api.github.com.json").read_text())
     values = {"owner": "acme", "org": "acme", "repo": repo, "branch": "main", "ref": "heads/main"}
     body = {"branch": "main", "base": "main", "head": "topic", "ref": "refs/heads/main"}
-    for template, operations in description["paths"].items():
+    for template, operations in description()["paths"].items():
         path = re.sub(r"\{(.+?)\}", lambda match: values.get(match[1], "1"), template)
         for method in methods:
             if method in operations:

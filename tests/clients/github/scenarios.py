@@ -170,6 +170,32 @@ class Scenarios(unittest.TestCase):
             send("any-issue", [graphql(read, id=it) for it in ("Issue_app", "Blob_app")])[0], [200, 403]
         )
 
+    def test_linked_issues_need_their_own_repository(self) -> None:
+        # In the stand-in, issue 2 links to acme/secret, and issue 3 to its own repository.
+        def reads(number: int) -> list[Request]:
+            issue = f"{API}/repos/acme/app/issues/{number}"
+            parent = "issue(number: $n) { parent { title author { login } } }"
+            closers = "... on Issue { closedByPullRequestsReferences { nodes { title } } }"
+            return [
+                *(
+                    ("GET", f"{issue}/{it}", None)
+                    for it in ("sub_issues", "parent", "dependencies/blocked_by")
+                ),
+                graphql(
+                    f'query($n: Int!) {{ repository(owner: "acme", name: "app") {{ {parent} }} }}', n=number
+                ),
+                graphql(f'{{ node(id: "Issue_app_{number}") {{ {closers} }} }}'),
+            ]
+
+        def add(database_id: int) -> Request:
+            return "POST", f"{API}/repos/acme/app/issues/1/sub_issues", {"sub_issue_id": database_id}
+
+        statuses, result = send("triager", [*reads(3), add(1), *reads(2), add(2), add(9)])
+        self.assertEqual(statuses, [200] * 6 + [403] * 7, result.output)
+        self.assertEqual(len(result.forwarded), 6)
+        self.assertIn("tool=issues.read(repo=acme/secret)", result.output)
+        self.assertEqual(send("reader", reads(2))[0], [200] * 5)
+
     def test_ambiguous_requests_are_refused_with_the_cause(self) -> None:
         query = "gh api graphql -f query={__typename}"
         self.allowed("stored", query)

@@ -144,3 +144,11 @@ class Placeholder(unittest.TestCase):
             "connection add kinds --replace --preset github --placeholder-prefix own_", "ghp_" + "0" * 36
         )
         self.assertRegex(placeholder(), "^own_")
+
+    def test_an_account_does_not_pose_as_a_classic_token(self) -> None:
+        urls = "--set token-url=https://github.com/token --set authorization-url=https://github.com/authorize"
+        for client, prefix in ("Ov23liabc", "gho_"), ("Iv23liabc", "ghu_"):
+            entry = chancery(
+                f"connection seal account --preset github --login --set client-id={client} {urls}"
+            )
+            self.assertIn(f'placeholder-prefix = "{prefix}"', entry)

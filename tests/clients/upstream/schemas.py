@@ -42,6 +42,7 @@ def graphql(tables: Tables) -> dict[str, bool]:
     in_code = tables.literals("github/graphql/mutation.rs")
     mutations = names(*table["mutations"].values()) | in_code
     roots = tables.literals("github/graphql/mod.rs") - {"id"}
+    roots |= names(*(it["fields"] for it in table["queries"]))
 
     found = {f"Query.{it['name']}": it["name"] in roots for it in types["Query"]["fields"]}
     # Any object is a `Node`, but gateways accept only the IDs of those that a repository leads to.

@@ -31,17 +31,14 @@ pub fn git_push(input: &[u8]) -> bool {
     whole.is_ok()
 }
 
-/// Only a mutation writes, and every operation that is not about accounts has a repository.
+/// Only a mutation writes, and every operation other than `identity.read` has a repository.
 pub fn github_graphql(input: &[u8]) -> bool {
     let query = String::from_utf8_lossy(input);
     let body = json!({ "query": query, "variables": { "id": "I_1" } }).to_string();
     let Ok(operations) = post("/api/graphql", body.as_bytes(), true) else {
         return false;
     };
-    for operation in operations
-        .iter()
-        .filter(|it| !matches!(&*it.name, "identity.read" | "accounts.read"))
-    {
+    for operation in operations.iter().filter(|it| it.name != "identity.read") {
         assert!(operation.name.ends_with(".read") || query.contains("mutation"));
         assert!(
             operation.arguments.contains_key("repo")

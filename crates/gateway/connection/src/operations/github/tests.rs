@@ -145,7 +145,11 @@ fn a_query_is_confined_only_if_every_field_is() {
         parent { defaultBranchRef { target { oid } } } => !defaultBranchRef.target
         parent { owner { repository(name: "c") { name } } } => !owner.repository
         issue { subIssues { nodes { body } } } => !nodes.body
-        issue { timelineItems { totalCount } } => !issue.timelineItems
+        issue { timelineItems { totalCount } } => issues.read(a/b) issues.read(?)
+        issue { timelineItems { nodes { source { body } } } } => !issue.timelineItems
+        issue(number: 1) { parent { author { login } } } => issues.read(a/b) issues.read(?)
+        issue { parent { author { repository(name: "c") { nameWithOwner } } } } => !parent.author
+        issue { issueFieldValues { nodes { value field { name } } } } => issues.read(a/b)
         pullRequest { headRef { target { ... on Commit { message } } } } => !target.message
         pullRequest { closingIssuesReferences { nodes { title } } } => !nodes.title
     "#;
@@ -161,6 +165,10 @@ fn a_query_is_confined_only_if_every_field_is() {
 fn root_fields_and_their_resolved_arguments_decide() {
     let table = r#"
         query($id: ID = "J") { node(id: $id) { ... on PullRequest { title } } } => pulls.read(#I)
+        { node(id: "I") { parent { title } } } => issues.read(#I)
+        { node(id: "I") { parent { author { login } } } } => issues.read(#I) issues.read(#parent I)
+        { user(login: "a") { organizations { nodes { teams { nodes { slug } } } } } } => accounts.read(?)
+        { user(login: "a") { repository(name: "c") { name } } } => !user.repository
         { viewer { repositories { totalCount } } } => !viewer.repositories
         { node(id: "I", id: "J") { id } } => !repeated
         query a { __typename } mutation b { __typename } => !one operation

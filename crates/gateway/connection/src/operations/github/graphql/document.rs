@@ -32,7 +32,7 @@ pub(super) struct Field {
     pub(super) name: String,
     /// Whether the innermost fragment around the field is `on PullRequest`.
     pub(super) is_on_pull_request: bool,
-    /// Empty except in root fields.
+    /// Empty except in root fields and in `issue`.
     pub(super) arguments: Map<String, Value>,
     pub(super) children: Vec<Field>,
 }
@@ -170,10 +170,11 @@ impl Expander {
         for selection in set.iter().flat_map(|it| it.selections()) {
             let (condition, set) = match selection {
                 cst::Selection::Field(field) => {
-                    let arguments = is_root.then(|| field.arguments()).flatten();
+                    let name = self.text(field.name())?;
+                    let arguments = field.arguments().filter(|_| is_root || name == "issue");
                     let arguments = arguments.iter().flat_map(|it| it.arguments());
                     fields.push(Field {
-                        name: self.text(field.name())?,
+                        name,
                         is_on_pull_request,
                         arguments: self.object(arguments.map(|it| (it.name(), it.value())))?,
                         children: self.fields(field.selection_set(), depth + 1, false, false)?,

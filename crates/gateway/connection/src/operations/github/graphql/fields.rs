@@ -185,13 +185,15 @@ pub(super) fn is_of_viewer(field: &str) -> bool {
     matches!(field, "id" | "databaseId" | "login" | "name")
 }
 
-/// Classifies a root field that is not confined to a repository. Only a route file can allow one.
+/// Classifies a root field that is not confined to a repository. An entry of `queries` must allow it.
 pub(super) fn classify_added_query(api: &Api, root: &Field) -> Classified {
     let name = root.name.as_str();
     let is_built_in = |field: &str| name == "viewer" && is_of_viewer(field);
     let mut outside = first_outside(api, root, &is_built_in);
     let mut is_known = name == "viewer";
-    for query in allowed(api).queries.iter().filter(|it| it.fields.has(name)) {
+    // A route file's entries come first, so that they keep their operations.
+    let queries = allowed(api).queries.iter().rev();
+    for query in queries.filter(|it| it.fields.has(name)) {
         is_known = true;
         outside = first_outside(api, root, &|it| is_built_in(it) || query.allow.has(it));
         if outside.is_none() {

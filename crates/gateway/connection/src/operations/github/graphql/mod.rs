@@ -2,6 +2,7 @@
 
 mod document;
 mod fields;
+mod links;
 mod mutation;
 
 use serde_json::{Map, Value};
@@ -24,16 +25,25 @@ pub(super) fn classify(api: &Api, request: &Request<'_>) -> Classified {
     if request.media_type()? != "application/json" {
         return Err(invalid("the content type must be `application/json`"));
     }
-    let document = Document::parse(request.json()?, request.body.len())?;
+    let mut document = Document::parse(request.json()?, request.body.len())?;
     let mut operations = Vec::new();
-    for root in &document.roots {
+    for root in &mut document.roots {
         operations.extend(match document.is_mutation && root.name != "__typename" {
             true => mutation::classify(api, root)?,
-            false => classify_query(api, root)?,
+            false => classify_query(api, root).or_else(|why| with_links(api, root, why))?,
         });
         check_count(operations.len())?;
     }
     Ok(operations)
+}
+
+/// Classifies a query that is not confined, for the reason `why`, if only linked issues cause that.
+fn with_links(api: &Api, root: &mut Field, why: Unclassified) -> Classified {
+    let links = links::take(root);
+    if links.is_empty() {
+        return Err(why);
+    }
+    Ok([classify_query(api, root)?, links].concat())
 }
 
 fn classify_query(api: &Api, root: &Field) -> Classified {
