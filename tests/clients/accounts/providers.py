@@ -85,6 +85,20 @@ class KnownProviders(unittest.TestCase):
         ]:
             assert remedy in chancery(f"connection add wrong --login {options}", check=False)
 
+    def test_defaults_do_not_replace_what_the_user_chose(self):
+        slack = KNOWN["slack"]
+        endpoints = f"--set authorization-url={slack.authorization_url} --set token-url={slack.token_url}"
+        assert "user_scope" not in chancery(f"connection seal bot --preset slack --login {OWN} {endpoints}")
+        enterprise = f"connection seal own --host ghe.test --login --oauth-provider github {OWN}"
+        assert "is not known" in chancery(enterprise, check=False)
+
+    def test_an_mcp_server_cannot_ask_entra_for_a_token_of_another_api(self):
+        entra = KNOWN["devops"]
+        self.addCleanup(setattr, entra, "resource", entra.resource)
+        entra.resource = {"scopes_supported": ["https://graph.microsoft.com/.default"]}
+        said = chancery(f"connection seal graph --preset mcp --url {entra.api} --login {OWN}", check=False)
+        assert "may belong to another API" in said
+
 
 class OtherProviders(unittest.TestCase):
     MCP = "--preset mcp --url https://mcp.example.com/mcp --login"
@@ -161,6 +175,20 @@ class OtherProviders(unittest.TestCase):
         assert chancery(curl).endswith("200")
         sign_in("login brief")
         assert provider.asked["scope"] == "write offline_access"
+
+    def test_a_401_ends_the_wait_after_a_failed_refresh(self):
+        class Brief(Provider):
+            def token_response(self, request, tokens):
+                self.is_down = "code" in request.form
+                return Reply(200, tokens | ({"refresh_expires_in": 2} if self.is_down else {}))
+
+        provider = self.serve(Brief)
+        add("waiting", provider, self.MCP)
+        until("a refresh failed", lambda: account("waiting")["detail"])
+        assert (call("waiting", provider), provider.failures) == ("ok", 1)
+        provider.is_down = False
+        provider.access.clear()
+        assert call("waiting", provider) == "ok"
 
     def test_a_firewall_that_blocks_addresses_gets_localhost(self):
         class Guarded(Provider):

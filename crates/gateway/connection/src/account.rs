@@ -207,14 +207,14 @@ pub(crate) fn is_error_code(text: &str) -> bool {
     (1..=32).contains(&text.len()) && text.bytes().all(|it| matches!(it, b'a'..=b'z' | b'_'))
 }
 
-/// The part of a token response that has the tokens: the object at the dotted `path` if that has an
-/// access token, and otherwise the whole. Slack nests them after a sign-in, but not after a refresh.
+/// The part of a token response that has the tokens: the whole or, if that has no access token, the
+/// object at the dotted `path`. Slack nests them after a sign-in, but not after a refresh.
 #[must_use]
 pub fn token_object(body: &[u8], path: Option<&str>) -> Zeroizing<Vec<u8>> {
     let nested = |path: &str| {
         let json: Value = serde_json::from_slice(body).ok()?;
+        json.get("access_token").is_none().then_some(())?;
         let object = path.split('.').try_fold(&json, |it, key| it.get(key))?;
-        object.get("access_token")?;
         serde_json::to_vec(object).ok()
     };
     Zeroizing::new(path.and_then(nested).unwrap_or_else(|| body.to_vec()))

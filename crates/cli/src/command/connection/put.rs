@@ -298,7 +298,7 @@ pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
     }
     let key = args.sealing.key_for(spec, &args.cluster)?;
     confirmed::require(&args.cluster, spec, args.confirm.as_deref())?;
-    let next = account::with_scopes(spec, added_scopes)?;
+    let next = account::with_scopes(spec, added_scopes, output)?;
     let view = change.put(&next, key, true, output).await?;
     output.record(&view, &COLUMNS)?;
     if next != *spec {

@@ -1,7 +1,7 @@
 //! One refresh: probe, claim, send the refresh token, and report the outcome. The new tokens
 //! reach this gateway's requests as they reach the others', from a node.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use chancery_client::api::{self, AccountState, AccountStep};
@@ -15,7 +15,7 @@ use super::{
     Context,
     endpoint::{Endpoint, Failure, summary},
     settle,
-    view::{MAX_WAIT_MS, View},
+    view::{MAX_WAIT_MS, POSTPONED, View},
 };
 use crate::{issued::retry_after, telemetry::Meters};
 
@@ -271,10 +271,11 @@ fn uncertain(view: &View, sent: &Tokens, cause: &str, wait: Option<Duration>) ->
     if view.setting("rotation") == Some("strict") {
         return Outcome::SignInNeeded(format!("{cause}, and may have spent the refresh token"));
     }
-    let is_rejected = (view.generation()).is_some_and(|it| it.is_rejected.load(Ordering::Relaxed));
     let left = Duration::from_millis(sent.expires_ms().saturating_sub(now_ms()));
-    let left = Some(left).filter(|_| !is_reusable(view) && !is_rejected);
-    Outcome::Retry(cause.to_owned(), wait.max(left))
+    match is_reusable(view) || view.is_rejected() || left <= wait.unwrap_or_default() {
+        true => Outcome::Retry(cause.to_owned(), wait),
+        false => Outcome::Retry(format!("{cause}{POSTPONED}"), Some(left)),
+    }
 }
 
 #[cfg(test)]

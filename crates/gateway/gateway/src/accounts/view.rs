@@ -9,6 +9,8 @@ use super::{endpoint::REFRESH_TIMEOUT, generation::Generation};
 
 /// The longest wait after a failed refresh.
 pub(super) const MAX_WAIT_MS: u32 = 15 * 60_000;
+/// Ends the detail of a wait that a 401 cuts short.
+pub(super) const POSTPONED: &str = "; the next attempt waits while the access token works";
 
 #[derive(Clone, Default)]
 pub(super) struct View {
@@ -45,6 +47,11 @@ impl View {
         self.record.state() == AccountState::Refreshing && now_ms < self.record.until_ms
     }
 
+    /// Whether a 401 at this gateway has asked for a refresh.
+    pub(super) fn is_rejected(&self) -> bool {
+        (self.generation()).is_some_and(|it| it.is_rejected.load(Ordering::Relaxed))
+    }
+
     /// Why the account needs a new sign-in, if it does.
     pub(super) fn sign_in_cause(&self, now_ms: u64) -> Option<&str> {
         match self.record.state() {
@@ -60,7 +67,8 @@ impl View {
         let wait_ms = self.record.until_ms.saturating_sub(now_ms);
         // A much longer wait comes from a wrong clock.
         let is_plausible = wait_ms <= 2 * u64::from(MAX_WAIT_MS);
-        if self.record.state() == AccountState::SignedIn && is_plausible {
+        let is_over = self.record.detail.ends_with(POSTPONED) && self.is_rejected();
+        if self.record.state() == AccountState::SignedIn && is_plausible && !is_over {
             wait_ms
         } else {
             0
@@ -84,9 +92,7 @@ impl View {
         }
         self.record.state() == AccountState::SignedIn
             && self.wait_ms(now_ms) == 0
-            && self
-                .generation()
-                .is_some_and(|it| now_ms >= it.due_ms() || it.is_rejected.load(Ordering::Relaxed))
+            && (self.is_rejected() || self.generation().is_some_and(|it| now_ms >= it.due_ms()))
     }
 }
 

@@ -60,10 +60,11 @@ pub(super) async fn server_metadata(
     Ok(metadata)
 }
 
-/// Whether a server announces that its authorization responses have `iss` (RFC 9207 §3).
-pub(super) async fn announces_issuer(fetcher: &Fetcher, issuer: &str) -> Result<bool, Failure> {
+/// Whether a server announces that its authorization responses have `iss` (RFC 9207 §3). `None` if it
+/// has no metadata.
+pub(super) async fn announces_issuer(fetcher: &Fetcher, issuer: &str) -> Result<Option<bool>, Failure> {
     let metadata = fetch_metadata(fetcher, issuer).await?;
-    Ok(metadata.and_then(|it| it.authorization_response_iss_parameter_supported) == Some(true))
+    Ok(metadata.map(|it| it.authorization_response_iss_parameter_supported == Some(true)))
 }
 
 async fn fetch_metadata(

@@ -147,8 +147,17 @@ impl BrowserArgs {
             let Some(issuer) = settings.get("issuer-url") else {
                 return response.code(|_| true, false);
             };
-            let needs_issuer =
-                !response.has_issuer() && discovery::announces_issuer(&fetcher, issuer).await?;
+            let needs_issuer = match response.has_issuer() {
+                true => Some(true),
+                false => discovery::announces_issuer(&fetcher, issuer).await?,
+            };
+            let needs_issuer = needs_issuer.unwrap_or_else(|| {
+                output.note_always(&format!(
+                    "warning: `{issuer}` publishes no metadata, and the response names no issuer, so \
+                     its origin was not checked"
+                ));
+                false
+            });
             let aliases = settings.get("issuer-aliases");
             response.code(
                 |it| providers::is_same_issuer(it, issuer, aliases),

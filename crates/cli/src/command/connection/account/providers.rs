@@ -20,6 +20,7 @@ pub(super) struct Provider {
     pub(super) client_help: String,
     pub(super) undeclared_pkce: bool,
     pub(super) needs_scope: bool,
+    pub(super) scopes_name_resource: bool,
     pub(super) default_scope: String,
     pub(super) extra_scopes: Vec<String>,
     pub(super) parameters: Values,

@@ -62,7 +62,7 @@ pub async fn complete(
     let own_url = value(settings, "issuer-url").or_else(|| value(settings, "authorization-url"));
     let url = own_url.or_else(|| value(&found, "issuer-url"));
     let mut provider = chosen.map_or_else(|| Provider::recognized(url, host), Ok)?;
-    if server.is_none() && (own_url.is_none() || provider.serves(host)) {
+    if server.is_none() && provider.serves(host) && !settings.contains_key("authorization-url") {
         provider.use_own_api();
     }
     let resource = value(settings, "resource").or_else(|| value(&found, "resource"));
@@ -93,6 +93,12 @@ pub async fn complete(
     };
     if metadata.is_none() {
         found.remove("scope");
+    }
+    if let Some((scope, server)) = found.get_mut("scope").zip(server.as_ref())
+        && provider.scopes_name_resource
+        && !is_scope_given
+    {
+        *scope = scopes::confine(scope, &resource, server)?;
     }
     for (name, value) in found {
         set_default(settings, &name, Some(value));
