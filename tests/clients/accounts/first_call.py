@@ -112,3 +112,5 @@ class FirstCall(unittest.TestCase):
         chancery("connection test plain --agent reader")
         assert "CALL_NOT_GRANTED" in checks("plain --agent reader --path /me")["call"]
         assert len(seen) == count
+        chancery("allow reader 'connection:plain GET /me'")
+        assert checks("plain --agent reader --path /me")["key"].startswith("ok")

@@ -141,9 +141,12 @@ class OtherProviders(unittest.TestCase):
         [example] = re.findall(r"```toml\n(.*?)```", GUIDE, re.DOTALL)
         Path("acme.toml").write_text("\ufeff" + example.replace("\n", "\r\n"))
         add("described", provider, f"--host mcp.example.com --login --oauth-provider acme.toml {OWN}")
-        Path("acme.toml").write_text("setings = {}")
-        wrong = chancery(f"connection add wrong {self.MCP} --oauth-provider acme.toml", check=False)
-        assert "line 1: unknown field `setings`" in wrong
+        for text, cause in [
+            ("setings = {}", "line 1: unknown field `setings`"),
+            ("settings = { refresh-scope = true, issuer_url = '' }", "no setting `issuer_url`"),
+        ]:
+            Path("acme.toml").write_text(text)
+            assert cause in chancery(f"connection add wrong {self.MCP} --oauth-provider acme.toml", check=False)
         provider.end_grant()
         assert "connection login described" in call("described", provider)
         sign_in("login described")

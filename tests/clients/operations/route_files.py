@@ -130,7 +130,7 @@ class RouteFiles(unittest.TestCase):
 
     def test_apply_carries_additions_and_reports_idle_entries(self) -> None:
         routes = '["GET /repos/{owner}/{name}/issues", "GET /repos/{owner}/{name}/moods"]'
-        Path("github-routes.toml").write_text(f'operations."issues.read".routes = {routes}\n')
+        Path("github-routes.toml").write_text(f'operations."issues.read".added-routes = {routes}\n')
         Path("state.toml").write_text('[routes]\ngithub = "github-routes.toml"\n')
         chancery("allow applier 'connection:github tool=@read(repo=acme/app)'")
         self.assertIn("/moods", chancery("diff --file state.toml", check=False))

@@ -55,7 +55,8 @@ class Tables:
         return tomllib.loads((self.operations / name).read_text())
 
     def routes(self, name: str) -> list[str | Table]:
-        return [route for it in self.read(name)["operations"].values() for route in it.get("routes", [])]
+        operations = self.read(name)["operations"].values()
+        return [route for it in operations for route in it.get("routes", []) + it.get("newer-routes", [])]
 
     def literals(self, name: str) -> set[str]:
         """The strings in a Rust file that classifies some requests in code."""

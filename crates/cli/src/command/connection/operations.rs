@@ -30,7 +30,7 @@ pub const ROUTES_HELP: &str = r#"A route file for the rule `tool=refunds.create(
 A file can also add to the built-in operations, so that existing grants cover more:
 
   [operations."issues.read"]
-  routes = ["GET /repos/{owner}/{name}/issues/{number}/summary"]"#;
+  added-routes = ["GET /repos/{owner}/{name}/issues/{number}/summary"]"#;
 
 /// Arguments of `connection operations`.
 #[derive(Debug, Args)]
@@ -192,6 +192,15 @@ pub async fn routes(args: &RoutesArgs, output: Output) -> Result<(), Failure> {
     };
     let api = api_of(spec, &routes)?;
     warn(&registry, name, &api, output.notes()).await;
+    let kept: BTreeSet<_> = routes.lines().map(str::trim).collect();
+    let mut dropped =
+        (current.lines().map(str::trim)).filter(|it| !it.is_empty() && !kept.contains(it));
+    if let Some(first) = dropped.next().filter(|_| !args.remove) {
+        output.note_always(&format!(
+            "this replaces the whole route file, and removes or changes {} of its lines. The first is: {first}",
+            dropped.count() + 1
+        ));
+    }
     let write = args.write.request()?;
     let mut request = api::PutRoutesRequest::default();
     (request.meta, request.connection, request.routes) = (write.meta(), name.clone(), routes);

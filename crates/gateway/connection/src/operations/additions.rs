@@ -7,7 +7,7 @@
 use http::HeaderMap;
 
 use super::{
-    Api, EARLIER_MODELS, Operation, Request, Unclassified,
+    Api, Operation, Request, Unclassified,
     catalog::Catalog,
     file::{File, InvalidRoutes},
     github::{self, Allowlist},
@@ -54,13 +54,18 @@ impl Api {
             }
             further.extend(routes);
         }
-        let is_built_in = |name: &&String| self.definition(name).is_some();
-        let names = Vec::from_iter(file.operations.keys().filter(is_built_in).cloned());
+        let names = file.extended_operations();
         for name in &names {
             self.check_extensible(name)?;
         }
         if !(names.is_empty() && further.is_empty()) {
             added.routes = file.take_routes(source, &names, further, &mut warnings)?;
+        }
+        let mut own = file.operations.keys();
+        if let Some(name) = own.find(|it| self.definition(it).is_some() && !self.is_newer(it)) {
+            return refuse(&format!(
+                "`{name}` is built in: choose another name, or extend it with `added-routes`"
+            ));
         }
         file.bundles.retain(|name, _| {
             let is_new = self.bundles().all(|it| it.name != format!("@{name}"));
@@ -105,7 +110,7 @@ impl Api {
     }
 
     /// The request as the built-in routes see it. `None` if they do not apply to it.
-    fn for_routes<'a>(&self, request: &Request<'a>) -> Option<(&Catalog, Request<'a>)> {
+    pub(super) fn for_routes<'a>(&self, request: &Request<'a>) -> Option<(&Catalog, Request<'a>)> {
         let request = match self.kind {
             ApiKind::GitHub => github::as_rest(request)?,
             _ if self.is_for_s3(request) => return None,
@@ -148,10 +153,11 @@ impl Api {
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.added.warnings.clone();
-        let firm = match self.has_models() {
-            true => EARLIER_MODELS.as_ref().ok(),
-            false => self.built_in,
-        };
+        let own = self.custom.definitions.keys();
+        warnings.extend(own.filter(|it| self.is_newer(it)).map(|name| {
+            format!("`{name}` hides the built-in operation of that name: rename it to use both")
+        }));
+        let firm = self.earlier();
         let no_base = [String::new()];
         for (catalog, bases, built_in) in [
             (&self.custom, self.custom.base_paths.as_slice(), firm),
@@ -227,7 +233,7 @@ impl Api {
             true => format!(
                 "endpoints = [{{ operation = 'OPERATION', meter = 'METER', routes = ['{route}'] }}]"
             ),
-            false => format!("operations.'OPERATION'.routes = ['{route}']"),
+            false => format!("operations.'OPERATION'.added-routes = ['{route}']"),
         };
         Some(format!(
             "It is none of the connection's operations: {}",
@@ -244,7 +250,7 @@ impl Api {
         let route = suggested_route(method, path).filter(|_| is_unknown)?;
         let entry = format!("endpoints = [{{ meter = 'METER', routes = ['{route}'] }}]");
         Some(format!(
-            "If it is free or reports its usage, {}",
+            "If it is free (METER is `free`) or reports its usage (such as `generation` or `embedding`), {}",
             how_to_add(&self.name, &entry)
         ))
     }

@@ -21,8 +21,8 @@ fn an_added_route_has_the_limits_of_its_operation_and_reaches_no_other_route() {
     let github = api(
         "github",
         r#"
-        operations."issues.update".routes = ["POST /repos/{owner}/{name}/{rest*}"]
-        operations."contents.write".routes = ["PUT /repos/{owner}/{name}/heads/{branch+}"]
+        operations."issues.update".added-routes = ["POST /repos/{owner}/{name}/{rest*}"]
+        operations."contents.write".added-routes = ["PUT /repos/{owner}/{name}/heads/{branch+}"]
         operations."admin.own".routes = ["POST /repos/{owner}/{name}/vault"]
         "#,
     );
@@ -31,6 +31,8 @@ fn an_added_route_has_the_limits_of_its_operation_and_reaches_no_other_route() {
         "@triage(repo=a/b) contents.write(repo=a/b,branch=work)",
         r#"
         POST api./repos/A/b/new | | ok
+        POST api./repos/a/b/issues/7/assignees $json | {"assignees":["a"]} | ok
+        POST api./repos/a/b/issues/7/assignees $json | {"agent_assignment":{"target_repo":"a/c"}} | `copilot.assign`
         POST /api/v3/repos/a/b/new | | ok
         POST api./repos/a/other/new | | with this `repo`
         POST api./repos/a/b%20/new | | OWNER/NAME
@@ -132,7 +134,7 @@ fn a_file_keeps_working_when_a_release_has_its_entries() {
         tools.harmless = ["mcp", "abacus_20270101"]
         operations.stores.routes = ["POST /v1/vector_stores"]
         operations.mine.routes = ["POST /v1/keys"]
-        operations."jobs.cancel".routes = ["POST /v1/tasks/{id}/stop"]
+        operations."jobs.cancel".added-routes = ["POST /v1/tasks/{id}/stop"]
         "#,
     );
     check(
@@ -163,12 +165,63 @@ fn a_file_keeps_working_when_a_release_has_its_entries() {
 }
 
 #[test]
+fn an_own_operation_keeps_its_meaning_when_a_release_has_its_name_or_its_route() {
+    let openai = api(
+        "openai",
+        "operations.videos.routes = ['GET /v1/videos/{id}']",
+    );
+    check(
+        &openai,
+        "videos",
+        "GET /v1/videos/1 | | ok\nPOST /v1/videos | | no rule",
+    );
+    assert!(openai.warnings().concat().contains("`videos` hides"));
+    let github = api(
+        "github",
+        "operations.own.routes = ['GET /repos/a/b/stargazers', 'GET /repos/a/b/issues', 'POST /graphql']",
+    );
+    check(
+        &github,
+        "own",
+        r#"
+        GET api./repos/a/b/stargazers | | ok
+        GET api./repos/a/b/issues | | `issues.read`
+        POST api./graphql $json | {"query":"{repository(owner:\"a\",name:\"b\"){issues{title}}}"} | no rule
+    "#,
+    );
+    let slack = api(
+        "slack",
+        "operations.'search.messages' = { routes = ['GET /api/search.messages'], arguments.query.from = '{query.query}' }",
+    );
+    check(
+        &slack,
+        "search.messages(query=x)",
+        "GET /api/search.messages?query=x | | ok",
+    );
+}
+
+/// A route that is not marked as newer would take precedence over the operations of stored files.
+#[test]
+fn the_routes_of_release_0_6_0_are_the_only_unmarked_ones() {
+    let counts = ["github", "openai", "slack"].map(|format| {
+        let earlier = api(format, "").earlier().unwrap();
+        (earlier.definitions.len(), earlier.routes.len())
+    });
+    assert_eq!(counts, [(32, 132), (16, 91), (28, 34)]);
+}
+
+#[test]
 fn an_addition_that_cannot_work_is_refused() {
     let endpoint = |rest: &str| format!("endpoints = [{{ meter = 'generation', {rest} }}]");
     for (format, file, expected) in [
         (
             "github",
-            "operations.'public.read'.routes = ['GET /a']".to_owned(),
+            "operations.'issues.read'.routes = ['GET /a']".to_owned(),
+            "extend it with `added-routes`",
+        ),
+        (
+            "github",
+            "operations.'public.read'.added-routes = ['GET /a']".to_owned(),
             "cannot be extended",
         ),
         (

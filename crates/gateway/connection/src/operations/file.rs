@@ -46,6 +46,13 @@ pub(super) struct OperationEntry {
     uses: Vec<String>,
     arguments: BTreeMap<String, ArgumentEntry>,
     routes: Vec<RouteEntry>,
+    /// What a user's file adds to a built-in operation.
+    added_routes: Vec<RouteEntry>,
+    /// Set for each operation that was built in after 0.6.0. A stored file may have an operation of its
+    /// own with that name or its routes, which goes first, so that its grants keep their meaning.
+    newer: bool,
+    /// Likewise, the routes that an earlier operation has got since.
+    newer_routes: Vec<RouteEntry>,
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -100,11 +107,25 @@ pub(super) fn built_in(text: &str) -> Result<Catalog, InvalidRoutes> {
     parse(text)?.into_catalog([])
 }
 
+/// The built-in operations and routes that go before a user's own.
+pub(super) fn earlier(text: &str) -> Result<File, InvalidRoutes> {
+    let mut file = parse(text)?;
+    file.operations.retain(|_, it| !it.newer);
+    for operation in file.operations.values_mut() {
+        operation.newer_routes.clear();
+    }
+    Ok(file)
+}
+
 pub(super) fn parse(text: &str) -> Result<File, InvalidRoutes> {
     let file: File = toml::from_str(text).map_err(|why| {
         let start = why.span().map_or(0, |span| span.start);
         let line = text.bytes().take(start).filter(|it| *it == b'\n').count() + 1;
-        InvalidRoutes(format!("line {line}: {}", why.message()))
+        let remedy = match why.message().contains("duplicate key") {
+            true => ". Merge the entries: separate names by spaces, and a list's items by commas",
+            false => "",
+        };
+        InvalidRoutes(format!("line {line}: {}{remedy}", why.message()))
     })?;
     for (name, entry) in &file.operations {
         let mut others = entry.implied_by.iter();
@@ -118,6 +139,15 @@ pub(super) fn parse(text: &str) -> Result<File, InvalidRoutes> {
 }
 
 impl File {
+    /// The operations that have `added-routes`.
+    pub(super) fn extended_operations(&self) -> Vec<String> {
+        let extended = self
+            .operations
+            .iter()
+            .filter(|it| !it.1.added_routes.is_empty());
+        extended.map(|it| it.0.clone()).collect()
+    }
+
     pub(super) fn into_catalog(
         mut self,
         further: impl IntoIterator<Item = FurtherRoutes>,
@@ -147,13 +177,14 @@ impl File {
         let mut base = parse(source)?;
         for (name, built_in) in &mut base.operations {
             built_in.routes.clear();
+            built_in.newer_routes.clear();
             let entry = names.contains(name).then(|| self.operations.remove(name));
             let Some(entry) = entry.flatten() else {
                 continue;
             };
-            if entry.routes.is_empty() {
+            if !entry.routes.is_empty() {
                 return Err(InvalidRoutes(format!(
-                    "the operation `{name}` needs `routes`"
+                    "`{name}` is built in: give all of its routes as `added-routes`"
                 )));
             }
             if entry.implicit
@@ -172,7 +203,7 @@ impl File {
                 .arguments
                 .extend(used.map(|(name, it)| (name.clone(), it.clone())));
             built_in.arguments.extend(entry.arguments);
-            built_in.routes = entry.routes;
+            built_in.routes = entry.added_routes;
         }
         let bases = base.base_paths.get_or_insert_with(|| vec![String::new()]);
         bases.extend(self.base_paths.iter().flatten().cloned());
@@ -256,7 +287,7 @@ fn add_operation(
     }
     let (mut written, mut is_get) = (Vec::new(), !entry.routes.is_empty());
     let (no_from, no_also) = (BTreeMap::new(), BTreeMap::new());
-    for route in &entry.routes {
+    for route in entry.routes.iter().chain(&entry.newer_routes) {
         let (texts, from, also, host) = match route {
             RouteEntry::Plain(route) => (std::slice::from_ref(route), &no_from, &no_also, ""),
             RouteEntry::Table {

@@ -43,10 +43,12 @@ type BuiltIn = LazyLock<Result<Catalog, InvalidRoutes>>;
 static GITHUB: BuiltIn = LazyLock::new(|| file::built_in(github::ROUTES));
 static HOSTED: BuiltIn = LazyLock::new(|| file::built_in(hosted::OPERATIONS));
 static MODELS: BuiltIn = LazyLock::new(|| models::catalog(true));
-/// The model routes that a user's own operations cannot have.
-static EARLIER_MODELS: BuiltIn = LazyLock::new(|| models::catalog(false));
 static S3: BuiltIn = LazyLock::new(|| file::built_in(include_str!("s3/s3.toml")));
 static SLACK: BuiltIn = LazyLock::new(|| file::built_in(SLACK_ROUTES));
+// The names and routes that a user's own operations cannot have.
+static EARLIER_GITHUB: BuiltIn = LazyLock::new(|| file::earlier(github::ROUTES)?.into_catalog([]));
+static EARLIER_MODELS: BuiltIn = LazyLock::new(|| models::catalog(false));
+static EARLIER_SLACK: BuiltIn = LazyLock::new(|| file::earlier(SLACK_ROUTES)?.into_catalog([]));
 
 const SLACK_ROUTES: &str = include_str!("slack.toml");
 
@@ -137,7 +139,7 @@ impl Api {
     }
 
     fn catalogs(&self) -> impl Iterator<Item = &Catalog> {
-        [self.s3, self.built_in, Some(&self.custom), self.hosted]
+        [Some(&self.custom), self.s3, self.built_in, self.hosted]
             .into_iter()
             .flatten()
     }
@@ -167,7 +169,15 @@ impl Api {
 
     /// Every operation. Provider operations are left out at a plain HTTP API, which rarely has any.
     pub fn definitions(&self) -> impl Iterator<Item = &Definition> {
-        let all = self.catalogs().flat_map(|it| it.definitions.values());
+        let catalogs = [self.s3, self.built_in, Some(&self.custom), self.hosted];
+        let all = catalogs
+            .into_iter()
+            .flatten()
+            .flat_map(|it| it.definitions.values());
+        let all = all.filter(|it| {
+            self.definition(&it.name)
+                .is_some_and(|own| std::ptr::eq(own, *it))
+        });
         all.filter(|it| self.kind != ApiKind::Http || !it.routes.is_empty())
     }
 
@@ -221,15 +231,22 @@ impl Api {
     /// # Errors
     /// [`Unclassified`].
     pub fn classify(&self, request: &Request<'_>) -> Result<Vec<Operation>, Unclassified> {
-        let mut operations = match self.classify_built_in(request) {
-            Ok(operations) if !operations.is_empty() => {
-                self.instead_of_newer_route(request).unwrap_or(operations)
+        let is_visible = |it: &Operation| {
+            !(self.custom.definitions.contains_key(&it.name) && self.is_newer(&it.name))
+        };
+        let mut operations = match (
+            self.classify_built_in(request),
+            self.instead_of_newer_route(request),
+        ) {
+            (_, Some(own)) => own,
+            (Ok(operations), _) if !operations.is_empty() && operations.iter().all(is_visible) => {
+                operations
             }
-            Ok(_) | Err(Unclassified::NoRoute) => match self.custom.route(request, None) {
+            (Ok(_) | Err(Unclassified::NoRoute), _) => match self.custom.route(request, None) {
                 Err(Unclassified::NoRoute) => deferred(request, self.route_added(request)?),
                 other => other?,
             },
-            Err(why) => return Err(why),
+            (Err(why), _) => return Err(why),
         };
         for operation in &mut operations {
             let definition = self
@@ -267,15 +284,30 @@ impl Api {
 
     /// The user's own operations, if the built-in route is one that they may have had before it existed.
     fn instead_of_newer_route(&self, request: &Request<'_>) -> Option<Vec<Operation>> {
-        if self.custom.routes.is_empty() || !self.has_models() || self.is_for_s3(request) {
+        if self.custom.routes.is_empty() {
             return None;
         }
         let own = self.custom.route(request, None).ok()?;
-        let earlier = EARLIER_MODELS
-            .as_ref()
-            .ok()?
-            .route(request, self.base_path.as_deref());
-        matches!(earlier, Err(Unclassified::NoRoute)).then_some(own)
+        let (built_in, request) = self.for_routes(request)?;
+        let route = |catalog: &Catalog| catalog.route(&request, self.base_path.as_deref());
+        let is_newer = !matches!(route(built_in), Err(Unclassified::NoRoute))
+            && matches!(route(self.earlier()?), Err(Unclassified::NoRoute));
+        is_newer.then_some(own)
+    }
+
+    fn earlier(&self) -> Option<&'static Catalog> {
+        let catalog: &'static BuiltIn = match self.built_in.map(|_| self.kind)? {
+            ApiKind::GitHub => &EARLIER_GITHUB,
+            ApiKind::Slack => &EARLIER_SLACK,
+            _ => &EARLIER_MODELS,
+        };
+        LazyLock::force(catalog).as_ref().ok()
+    }
+
+    /// Whether an operation was built in after 0.6.0.
+    fn is_newer(&self, name: &str) -> bool {
+        let has = |catalog: &Catalog| catalog.definitions.contains_key(name);
+        self.built_in.is_some_and(has) && !self.earlier().is_some_and(has)
     }
 
     /// Classifies a request by the built-in routes alone.

@@ -43,6 +43,16 @@ const PASSED_HEADERS: [&str; 8] = [
     "user-agent",
 ];
 
+const CONTENT_SERVICES: [&str; 7] = [
+    "github-cloud",
+    "github-releases",
+    "media",
+    "objects",
+    "objects-origin",
+    "raw",
+    "release-assets",
+];
+
 /// The download links that GitHub has returned during this run.
 #[derive(Default)]
 pub(crate) struct Links(Mutex<VecDeque<(Authority, Uri)>>);
@@ -52,14 +62,21 @@ fn is_storage(host: &str) -> bool {
     let account = host
         .strip_prefix("productionresultssa")
         .and_then(|it| it.strip_suffix(".blob.core.windows.net"));
-    account.is_some_and(|it| it.parse::<u16>().is_ok())
-        || host.ends_with(".githubusercontent.com")
+    // Anyone can register another Azure name, and `camo` and others fetch from any host.
+    let service = host.strip_suffix(".githubusercontent.com");
+    account.is_some_and(|it| (0..20).any(|number| it == number.to_string()))
+        || service.is_some_and(|it| it.ends_with(".actions") || CONTENT_SERVICES.contains(&it))
         || ["codeload.github.com", "github-cloud.s3.amazonaws.com"].contains(&host)
 }
 
-/// Whether a path is that of the Git LFS batch API, whose response has links.
-pub(crate) fn is_lfs_batch(target: &str) -> bool {
-    target.ends_with("/info/lfs/objects/batch")
+/// Whether a request is for the Git LFS batch API, whose response has links. Any other response may be
+/// a file that the program has written.
+pub(crate) fn is_lfs_batch(method: &Method, host: &str, target: &str) -> bool {
+    let segments = Vec::from_iter(target.split('/'));
+    method == Method::POST
+        && !host.ends_with(".githubusercontent.com")
+        && !target.contains(['?', '%', ';'])
+        && matches!(*segments, ["", _, _, "info", "lfs", "objects", "batch"])
 }
 
 impl Links {
@@ -180,4 +197,33 @@ async fn fetch(
     *response.version_mut() = Version::default();
     response.headers_mut().remove(header::CONNECTION);
     Ok(response.map(|body| Relayed::new(body, Version::HTTP_11, None).boxed_unsync()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_in_a_repository_cannot_name_a_host() {
+        let batch = "/a/b.git/info/lfs/objects/batch";
+        assert!(is_lfs_batch(&Method::POST, "github.com", batch));
+        for (method, host, target) in [
+            (Method::GET, "github.com", batch),
+            (Method::POST, "raw.githubusercontent.com", batch),
+            (Method::POST, "github.com", "/a/b?x=/info/lfs/objects/batch"),
+            (
+                Method::POST,
+                "github.com",
+                "/a/b/raw/main/info/lfs/objects/batch",
+            ),
+        ] {
+            assert!(
+                !is_lfs_batch(&method, host, target),
+                "{method} {host}{target}"
+            );
+        }
+        assert!(is_storage("productionresultssa19.blob.core.windows.net"));
+        assert!(!is_storage("productionresultssa019.blob.core.windows.net"));
+        assert!(!is_storage("camo.githubusercontent.com"));
+    }
 }

@@ -31,7 +31,7 @@ pub(super) async fn forward(
         .serving(to.upstream)
         .any(|it| it.kind == ApiKind::GitHub);
     drop(table);
-    let is_batch = is_github && is_lfs_batch(to.target);
+    let is_batch = is_github && is_lfs_batch(request.method(), to.upstream.host(), to.target);
     if is_batch {
         request.headers_mut().remove(header::ACCEPT_ENCODING);
     }

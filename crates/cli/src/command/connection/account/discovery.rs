@@ -62,7 +62,10 @@ pub(super) async fn server_metadata(
 
 /// Whether a server announces that its authorization responses have `iss` (RFC 9207 §3). `None` if it
 /// has no metadata.
-pub(super) async fn announces_issuer(fetcher: &Fetcher, issuer: &str) -> Result<Option<bool>, Failure> {
+pub(super) async fn announces_issuer(
+    fetcher: &Fetcher,
+    issuer: &str,
+) -> Result<Option<bool>, Failure> {
     let metadata = fetch_metadata(fetcher, issuer).await?;
     Ok(metadata.map(|it| it.authorization_response_iss_parameter_supported == Some(true)))
 }

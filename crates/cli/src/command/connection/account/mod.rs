@@ -35,8 +35,10 @@ use crate::{
     output::Output,
 };
 
-const TRY_AGAIN: &str = "nothing was changed: run the command again. If the provider rejects a \
-    setting above, change it with `connection add --set`; --oauth-provider none adds no defaults";
+const GIVE_SECRET: &str =
+    "this provider needs your OAuth client's secret: give it with --secret-file FILE";
+const TRY_AGAIN: &str = "nothing was changed. If the provider rejects a scope or another setting \
+    above, correct it; `connection add --oauth-provider none` adds no defaults. Then run the command again";
 
 /// How this machine reaches the authorization server and the browser.
 #[derive(Debug, Args)]
@@ -108,7 +110,9 @@ impl BrowserArgs {
         let client = match (settings.get("client-id"), settings.get("client-auth")) {
             (Some(id), Some(method)) => OAuthClient {
                 id: id.to_owned(),
-                secret: secret.read(spec)?.as_str().to_owned(),
+                secret: (secret.read(spec).map_err(|it| it.next(GIVE_SECRET))?)
+                    .as_str()
+                    .to_owned(),
                 posts_secret: method == "post",
             },
             (id, _) => {

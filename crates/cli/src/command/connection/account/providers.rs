@@ -4,8 +4,9 @@
 use std::{collections::BTreeMap, path::Path};
 
 use chancery_admin::Failure;
+use chancery_connection::provider::Kind;
 use oauth2::url::Url;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de::Error as _};
 
 pub(super) type Values = BTreeMap<String, String>;
 
@@ -23,7 +24,9 @@ pub(super) struct Provider {
     pub(super) scopes_name_resource: bool,
     pub(super) default_scope: String,
     pub(super) extra_scopes: Vec<String>,
+    #[serde(deserialize_with = "as_text")]
     pub(super) parameters: Values,
+    #[serde(deserialize_with = "as_text")]
     pub(super) settings: Values,
     api: OwnApi,
 }
@@ -35,6 +38,21 @@ struct OwnApi {
     hosts: Vec<String>,
     needs_scope: bool,
     settings: Values,
+}
+
+/// Takes `true` and `1` as well as `"true"` and `"1"`.
+fn as_text<'de, D: Deserializer<'de>>(table: D) -> Result<Values, D::Error> {
+    let text = |(name, value)| match value {
+        toml::Value::String(text) => Ok((name, text)),
+        toml::Value::Boolean(_) | toml::Value::Integer(_) => Ok((name, value.to_string())),
+        _ => Err(D::Error::custom(format_args!(
+            "`{name}` must be a string; separate several values with spaces"
+        ))),
+    };
+    toml::Table::deserialize(table)?
+        .into_iter()
+        .map(text)
+        .collect()
 }
 
 fn built_in() -> Result<Vec<Provider>, Failure> {
@@ -72,6 +90,14 @@ impl Provider {
             let line = text.bytes().take(start).filter(|it| *it == b'\n').count() + 1;
             invalid(&format!("line {line}: {}", why.message()))
         })?;
+        let known = Vec::from_iter(Kind::Account.settings().iter().map(|it| it.name));
+        let mut names = provider.settings.keys();
+        if let Some(name) = names.find(|it| *it != "audience" && !known.contains(&it.as_str())) {
+            let known = known.join(", ");
+            return Err(invalid(&format!(
+                "there is no setting `{name}`: use {known} or audience"
+            )));
+        }
         match provider.issuers.is_empty() {
             true => Ok(provider),
             false => Err(invalid(

@@ -34,7 +34,9 @@ pub(super) fn confine(list: &str, resource: &str, server: &Url) -> Result<String
     let confined = split(list).map(|scope| match scope {
         _ if OPENID_CONNECT.contains(&scope) => Ok(scope.to_owned()),
         _ if !scope.contains('/') => Ok(format!("{}/{scope}", resource.trim_end_matches('/'))),
-        _ if Url::parse(scope).is_ok_and(|it| it.origin() == server.origin()) => Ok(scope.to_owned()),
+        _ if Url::parse(scope).is_ok_and(|it| it.origin() == server.origin()) => {
+            Ok(scope.to_owned())
+        }
         _ => Err(Failure::refused(format_args!(
             "`{server}` asks for the scope `{scope:.200}`, which may belong to another API"
         ))
@@ -79,7 +81,9 @@ pub(super) fn not_granted<'a>(requested: &'a str, granted: &str) -> Vec<&'a str>
     };
     let granted = Vec::from_iter(split(granted).map(name));
     // Providers omit or rename those of OpenID Connect.
-    let is_missing = |name: String| !OPENID_CONNECT.contains(&&*name) && name != ".default" && !granted.contains(&name);
+    let is_missing = |name: String| {
+        !OPENID_CONNECT.contains(&&*name) && name != ".default" && !granted.contains(&name)
+    };
     split(requested)
         .filter(|it| !granted.is_empty() && is_missing(name(it)))
         .collect()
@@ -97,7 +101,11 @@ mod tests {
             confined("openid Mail.Read https://a.example/.default").unwrap(),
             "openid https://a.example/Mail.Read https://a.example/.default"
         );
-        for other in ["https://graph.example/.default", "0000-0003/Mail.Read", "api://b/read"] {
+        for other in [
+            "https://graph.example/.default",
+            "0000-0003/Mail.Read",
+            "api://b/read",
+        ] {
             assert_eq!(confined(other), None, "{other}");
         }
     }

@@ -104,9 +104,8 @@ pub async fn complete(
         set_default(settings, &name, Some(value));
     }
     if let Some(metadata) = metadata {
-        if !has(metadata.code_challenge_methods_supported.as_deref(), "S256")
-            && !(is_issuer_given || provider.undeclared_pkce || has_endpoints(settings))
-        {
+        let is_trusted = is_issuer_given || provider.undeclared_pkce || has_endpoints(settings);
+        if !is_trusted && !has(metadata.code_challenge_methods_supported.as_deref(), "S256") {
             let issuer = &metadata.issuer;
             return Err(unusable(&format!(
                 "`{issuer}` does not declare support for PKCE with S256"

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chancery_admin::Failure;
-use chancery_client::{Client, api};
+use chancery_client::{Client, Minted, api};
 use chancery_connection::{
     ApiKind, CallError, GatewayCaller,
     account::has_account,
@@ -22,6 +22,7 @@ use super::{
     requests::{Action, Call, Probe, small_model},
 };
 
+const NOT_GRANTED: &str = "CALL_NOT_GRANTED";
 const HOST_FAULTS: [&str; 3] = [
     "ADDRESS_NOT_ALLOWED",
     "UPSTREAM_UNREACHABLE",
@@ -70,6 +71,11 @@ impl Check {
     pub(super) fn of_gateway(view: &TestView, connection: &str) -> Self {
         let place = format!("{} at {}", view.gateway, view.address);
         match &view.error {
+            Some(error) if error.ends_with("(PROVIDER_UNAVAILABLE)") => Self::failed(
+                "gateway",
+                format!("{place}: {error}"),
+                "check the provider's status, and try again",
+            ),
             Some(error) => Self::failed(
                 "gateway",
                 format!("{place}: {error}"),
@@ -97,8 +103,8 @@ pub(super) fn check_settings(connection: &str) -> String {
 pub(super) async fn run(
     probe: &Probe<'_>,
     caller: GatewayCaller<'_>,
+    tokens: &[Minted],
     operator: &Client,
-    token_id: &str,
 ) -> Vec<Check> {
     if Kind::of(probe.spec) == Some(Kind::Aws) {
         let detail = "STS issued a session, and no other service was called";
@@ -106,7 +112,7 @@ pub(super) async fn run(
     }
     let mut checks = Vec::new();
     let mut send = async |call: &Call| {
-        let (found, body) = judge(probe, call, exchange(probe, caller, call).await);
+        let (found, body) = judge(probe, call, exchange(probe, caller, tokens, call).await);
         checks = found;
         body
     };
@@ -125,7 +131,7 @@ pub(super) async fn run(
         None => false,
     };
     checks.push(match model.filter(|_| is_answered) {
-        Some(model) => metering(operator, token_id, &model).await,
+        Some(model) => metering(operator, tokens, &model).await,
         None => Check::new(
             "metering",
             Verdict::Unknown,
@@ -135,14 +141,25 @@ pub(super) async fn run(
     checks
 }
 
+/// Sends the call with the first token that allows it.
 async fn exchange(
     probe: &Probe<'_>,
     caller: GatewayCaller<'_>,
+    tokens: &[Minted],
     call: &Call,
 ) -> Result<Response<Vec<u8>>, CallError> {
-    let request = probe.request(call);
-    let request = request.map_err(|it| CallError::NoAnswer(it.to_string()))?;
-    Ok(caller.call(request.map(Into::into)).await?.map(Into::into))
+    let mut result = Err(CallError::NoAnswer("the agent has no token".to_owned()));
+    for Minted { token, .. } in tokens {
+        let request = probe.request(call);
+        let request = request.map_err(|it| CallError::NoAnswer(it.to_string()))?;
+        result = GatewayCaller { token, ..caller }
+            .call(request.map(Into::into))
+            .await;
+        if !matches!(&result, Err(CallError::Refused { reason, .. }) if reason == NOT_GRANTED) {
+            break;
+        }
+    }
+    Ok(result?.map(Into::into))
 }
 
 /// The checks that a response decides, and its body if the call succeeded.
@@ -165,6 +182,9 @@ fn judge(
                 "host" => format!(
                     "check the host in `chancery connection show {name}`, and the gateway's network"
                 ),
+                _ if call.path.ends_with("/models") => {
+                    "with --model, the test does not list the models".to_owned()
+                }
                 _ => String::new(),
             };
             return (vec![Check::failed(check, error.to_string(), next)], None);
@@ -212,16 +232,20 @@ fn judge(
         return (checks, Some(response.into_body()));
     } else {
         let page = if is_page { ", with a web page" } else { "" };
-        let next = format!(
-            "check the URL in `chancery connection show {name}`, or try another call with --model or --path"
-        );
+        let next = match status.as_u16() {
+            402 | 429 => "check the account's credit and rate limits at the provider".to_owned(),
+            500.. => "check the provider's status, and try again".to_owned(),
+            _ => format!(
+                "check the URL in `chancery connection show {name}`, or try another call with --model or --path"
+            ),
+        };
         checks.push(Check::failed("call", format!("{answer}{page}"), next));
     }
     (checks, None)
 }
 
-async fn metering(operator: &Client, token_id: &str, model: &str) -> Check {
-    let usage = match recorded_usage(operator, token_id).await {
+async fn metering(operator: &Client, tokens: &[Minted], model: &str) -> Check {
+    let usage = match recorded_usage(operator, tokens).await {
         Ok(usage) => usage,
         Err(why) => {
             let next = "run `chancery doctor`, and check that your role may read the call log";
@@ -234,10 +258,9 @@ async fn metering(operator: &Client, token_id: &str, model: &str) -> Check {
         return Check::failed("metering", detail, "turn on usage reporting at the server");
     }
     let input = usage.input_tokens + usage.cached_tokens + usage.cache_write_tokens;
-    let cost = usage.cost_nanodollars.map_or_else(
-        || "no price yet: see `chancery price import --help`".to_owned(),
-        dollars,
-    );
+    let cost = usage
+        .cost_nanodollars
+        .map_or_else(|| "no price yet".to_owned(), dollars);
     let detail = format!(
         "{model}: {input} input and {} output tokens, {cost}",
         usage.output_tokens
@@ -245,17 +268,19 @@ async fn metering(operator: &Client, token_id: &str, model: &str) -> Check {
     Check::new("metering", Verdict::Ok, detail)
 }
 
-async fn recorded_usage(operator: &Client, token_id: &str) -> Result<api::CallUsage, String> {
+async fn recorded_usage(operator: &Client, tokens: &[Minted]) -> Result<api::CallUsage, String> {
     let deadline = Instant::now() + RECORD_TIMEOUT;
-    let query = api::ListCallsRequest {
-        token_id: token_id.to_owned(),
-        ..api::ListCallsRequest::default()
-    };
     while Instant::now() < deadline {
-        let page = search(operator, query.clone(), api::CallFilter::default()).await;
-        let mut records = page.map_err(|it| it.to_string())?.records.into_iter();
-        if let Some(usage) = records.find_map(|it| it.details?.usage) {
-            return Ok(usage);
+        for token in tokens {
+            let query = api::ListCallsRequest {
+                token_id: token.token_id.clone(),
+                ..api::ListCallsRequest::default()
+            };
+            let page = search(operator, query, api::CallFilter::default()).await;
+            let mut records = page.map_err(|it| it.to_string())?.records.into_iter();
+            if let Some(usage) = records.find_map(|it| it.details?.usage) {
+                return Ok(usage);
+            }
         }
         sleep(POLL_INTERVAL).await;
     }

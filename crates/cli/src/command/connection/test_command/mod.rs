@@ -9,9 +9,10 @@ use std::path::PathBuf;
 
 use chancery_admin::{
     ClusterAccess, Failure,
+    caller::who_am_i,
     connection::{Registry, definition::uses_assertions, grants},
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, Minted, api};
 use chancery_connection::{GatewayCaller, audience};
 use chancery_supervisor::{EnrolmentOptions, as_instance, describe};
 use clap::Args;
@@ -196,9 +197,30 @@ async fn test(
     let mut checks = Vec::from_iter(views.iter().map(|it| Check::of_gateway(it, name)));
     let working = callers.iter().zip(&views).find(|it| it.1.ok);
     if let Some(((operator, probe), (caller, _))) = call.zip(working) {
-        checks.extend(call::run(probe, *caller, operator, &minted.token_id).await);
+        let mut tokens = tokens_of_grants(client, name).await?;
+        if tokens.is_empty() {
+            tokens.push(client.mint_for(&audience(name), &[]).await?);
+        }
+        checks.extend(call::run(probe, *caller, &tokens, operator).await);
     }
     Ok((views, checks))
+}
+
+/// A token has the rules of one grant, so the call may need any of these.
+async fn tokens_of_grants(client: &Client, name: &str) -> Result<Vec<Minted>, Failure> {
+    let (audience, mut tokens) = (audience(name), Vec::new());
+    for grant in who_am_i(client).await?.grants {
+        if grant.audience == audience && !grant.tool_calls.is_empty() {
+            let request = api::MintRequest {
+                limited_audience: grant.audience,
+                tool_calls: grant.tool_calls,
+                ..api::MintRequest::default()
+            };
+            // A grant may not be valid at present.
+            tokens.extend(client.mint(request.to_released()).await);
+        }
+    }
+    Ok(tokens)
 }
 
 async fn fetch_credential(caller: GatewayCaller<'_>, name: &str) -> TestView {

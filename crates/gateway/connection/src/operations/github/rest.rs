@@ -22,6 +22,9 @@ pub(super) fn classify(api: &Api, request: &Request<'_>, is_gitea: bool) -> Clas
         match repo.map(str::to_owned) {
             Some(repo) => {
                 names::check_repository(&repo)?;
+                if matches!(&*operation.name, "issues.create" | "issues.update") {
+                    operations.extend(assign_to_copilot(&repo, request)?);
+                }
                 operations.extend(refine(operation, &repo, request, is_gitea)?);
             }
             None => operations.push(operation),
@@ -89,6 +92,21 @@ fn refine(operation: Operation, repo: &str, request: &Request<'_>, is_gitea: boo
         .into_iter()
         .map(|it| it.with("repo", repo))
         .collect())
+}
+
+/// `agent_assignment` gives Copilot instructions, and can name another repository to work in.
+fn assign_to_copilot(repo: &str, request: &Request<'_>) -> Classified {
+    let takes_assignees = matches!(
+        Vec::from_iter(request.path.split('/').skip(4)).as_slice(),
+        ["issues"] | ["issues", _] | ["issues", _, "assignees"]
+    );
+    if !takes_assignees || request.method == "DELETE" || !has(request, "body.agent_assignment")? {
+        return Ok(Vec::new());
+    }
+    let target = text(request, "body.agent_assignment.target_repo")?;
+    let target = target.as_deref().unwrap_or(repo);
+    names::check_repository(target)?;
+    Ok(vec![Operation::new("copilot.assign").with("repo", target)])
 }
 
 /// Reading the issues to which an issue links. `link` is the last segment of the path.

@@ -237,7 +237,11 @@ pub(super) fn catalog(has_newer_rows: bool) -> Result<Catalog, InvalidRoutes> {
     let rows = rows()?
         .into_iter()
         .filter(|(_, row)| has_newer_rows || !row.newer);
-    file::parse(OPERATIONS)?.into_catalog(rows.filter_map(|(_, row)| row.into_routes()))
+    let file = match has_newer_rows {
+        true => file::parse(OPERATIONS)?,
+        false => file::earlier(OPERATIONS)?,
+    };
+    file.into_catalog(rows.filter_map(|(_, row)| row.into_routes()))
 }
 
 /// A route as the end of a path.
