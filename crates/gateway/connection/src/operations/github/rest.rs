@@ -100,7 +100,9 @@ fn assign_to_copilot(repo: &str, request: &Request<'_>) -> Classified {
         Vec::from_iter(request.path.split('/').skip(4)).as_slice(),
         ["issues"] | ["issues", _] | ["issues", _, "assignees"]
     );
-    if !takes_assignees || request.method == "DELETE" || !has(request, "body.agent_assignment")? {
+    // Reading an object as a field fails. Any other failure recurs below.
+    let is_absent = || matches!(has(request, "body.agent_assignment"), Ok(false));
+    if !takes_assignees || request.method == "DELETE" || is_absent() {
         return Ok(Vec::new());
     }
     let target = text(request, "body.agent_assignment.target_repo")?;
