@@ -348,11 +348,11 @@ accounts: binary interop-tools ## Test OAuth accounts with the official MCP SDKs
 	@$(IN_NAMESPACES) accounts scenarios $(ARGS)
 
 providers: providers-quick ## Test sign-ins and `connection test` at mocks of hosted providers, and an account at Keycloak
-	@$(IN_NAMESPACES) accounts keycloak_outage
+	@$(IN_NAMESPACES) accounts test_keycloak
 
 providers-quick: binary interop-tools
-	@$(IN_NAMESPACES) accounts providers
-	@$(IN_NAMESPACES) accounts first_call
+	@$(IN_NAMESPACES) accounts test_providers
+	@$(IN_NAMESPACES) accounts test_first_call
 
 drill-refresh-kills: binary interop-tools ## Kill a gateway at each step of refreshing an OAuth account
 	@$(IN_NAMESPACES) accounts kills

@@ -217,7 +217,7 @@ class Entra(NeedsOfflineAccess):
         # punkpeye/mcp-remote#217 (AADSTS9010010) and github/copilot-cli#4582 (AADSTS900144).
         if "resource" in asked or "scope" not in asked:
             return "invalid_request"
-        # learn.microsoft.com/entra/identity/enterprise-apps/application-sign-in-unexpected-user-consent-prompt
+        # learn.microsoft.com/entra, "Unexpected consent prompt when signing in to an application"
         return "access_denied" if asked.get("prompt") == "consent" else ""
 
     def refresh_error(self, form: Form) -> Reply | None:
@@ -274,7 +274,7 @@ class Slack(Provider):
 
 
 class GitHub(Provider):
-    # docs.github.com/apps/creating-github-apps/authenticating-with-a-github-app/refreshing-user-access-tokens:
+    # docs.github.com/apps, "Refreshing user access tokens":
     # a secret, single-use refresh tokens, and errors with status 200.
     api = "https://api.github.com/user"
     issuer = "https://github.com/login/oauth"

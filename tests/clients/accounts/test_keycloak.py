@@ -10,7 +10,7 @@ from keycloak import run_keycloak, start_keycloak
 URL = "https://sso.test:8443"
 
 
-def revoke_access():
+def revoke_access() -> None:
     form = "grant_type=password&client_id=admin-cli&username=admin&password=x"
     tokens = json.loads(run(f"curl -fsS -d '{form}' {URL}/realms/master/protocol/openid-connect/token"))
     admin = f"curl -fsS -H 'Authorization: Bearer {tokens['access_token']}' {URL}/admin/realms/acme/users"
@@ -19,7 +19,7 @@ def revoke_access():
 
 
 class Keycloak(unittest.TestCase):
-    def test_sign_in_outlive_three_tokens_survive_an_outage_and_sign_in_again(self):
+    def test_sign_in_outlive_three_tokens_survive_an_outage_and_sign_in_again(self) -> None:
         start(nodes=1, gateways=2)
         start_keycloak(lifetime=9)
         client = "--set client-id=chancery --secret-file client.secret"

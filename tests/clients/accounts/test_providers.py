@@ -4,7 +4,9 @@ import json
 import re
 import subprocess
 import unittest
+from functools import partial
 from pathlib import Path
+from typing import Any
 from urllib.parse import unquote, urlsplit
 
 import hosted
@@ -28,29 +30,37 @@ SERVERS: dict[str, Provider] = {host: it for it in [*KNOWN.values(), Provider()]
 GUIDE = (HERE.parents[2] / "docs/reference/oauth-providers.md").read_text()
 
 
-def setUpModule():
+def setUpModule() -> None:
     name_hosts(list(SERVERS))
     hosted.listen(lambda request: SERVERS[urlsplit(request.url).netloc](request))
     start_chancery(nodes=1, gateways=2)
     Path("secret.txt").write_text(hosted.SECRET)
 
 
-def add(name, provider, options):
+def add(name: str, provider: Provider, options: str) -> str:
     said = sign_in(f"add {name} {options}")
     is_mcp = provider.api.endswith("/mcp") and "--host" not in options
     chancery(f"allow {name} 'connection:{name} {'tool=search' if is_mcp else 'GET,POST /'}'")
     return said
 
 
-def call(name, provider):
+def call(name: str, provider: Provider) -> str:
     """The status, and the refusal if there is one."""
     ping = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "ping"})
     said = chancery(f"agent run {name} -- curl -s -w ' %{{http_code}}' --json '{ping}' {provider.api}")
     return "ok" if '"result"' in said else said
 
 
+def has_failed_twice(provider: Provider) -> bool:
+    return provider.failures > 1
+
+
+def has_recovered(name: str) -> bool:
+    return not account(name)["detail"]
+
+
 class KnownProviders(unittest.TestCase):
-    def test_sign_in_outlive_three_tokens_survive_an_outage_and_sign_in_again(self):
+    def test_sign_in_outlive_three_tokens_survive_an_outage_and_sign_in_again(self) -> None:
         text = GUIDE.replace("\\\n", "").replace("=ID", "=own")
         commands = dict(re.findall(r"^chancery connection add (\w+) (.*)", text, re.MULTILINE))
         for name, provider in KNOWN.items():
@@ -61,10 +71,10 @@ class KnownProviders(unittest.TestCase):
         for provider in KNOWN.values():
             provider.is_down = True
         for name, provider in KNOWN.items():
-            until(f"a refresh of {name} failed", lambda it=provider: it.failures > 1)
+            until(f"a refresh of {name} failed", partial(has_failed_twice, provider))
             provider.is_down, provider.lifetime = False, 600
         for name, provider in KNOWN.items():
-            until(f"{name} recovered", lambda it=name: not account(it)["detail"])
+            until(f"{name} recovered", partial(has_recovered, name))
             assert call(name, provider) == "ok", name
         for name, provider in KNOWN.items():
             provider.end_grant()
@@ -75,7 +85,7 @@ class KnownProviders(unittest.TestCase):
             provider.access.clear()
             assert call(name, provider) == "ok", name
 
-    def test_a_missing_option_is_named_before_the_browser_opens(self):
+    def test_a_missing_option_is_named_before_the_browser_opens(self) -> None:
         for options, remedy in [
             ("--host www.googleapis.com", "Desktop app"),
             (f"--host www.googleapis.com {OWN}", "--set 'scope=A B'"),
@@ -85,14 +95,14 @@ class KnownProviders(unittest.TestCase):
         ]:
             assert remedy in chancery(f"connection add wrong --login {options}", check=False)
 
-    def test_defaults_do_not_replace_what_the_user_chose(self):
+    def test_defaults_do_not_replace_what_the_user_chose(self) -> None:
         slack = KNOWN["slack"]
         endpoints = f"--set authorization-url={slack.authorization_url} --set token-url={slack.token_url}"
         assert "user_scope" not in chancery(f"connection seal bot --preset slack --login {OWN} {endpoints}")
         enterprise = f"connection seal own --host ghe.test --login --oauth-provider github {OWN}"
         assert "is not known" in chancery(enterprise, check=False)
 
-    def test_an_mcp_server_cannot_ask_entra_for_a_token_of_another_api(self):
+    def test_an_mcp_server_cannot_ask_entra_for_a_token_of_another_api(self) -> None:
         entra = KNOWN["devops"]
         self.addCleanup(setattr, entra, "resource", entra.resource)
         entra.resource = {"scopes_supported": ["https://graph.microsoft.com/.default"]}
@@ -103,19 +113,20 @@ class KnownProviders(unittest.TestCase):
 class OtherProviders(unittest.TestCase):
     MCP = "--preset mcp --url https://mcp.example.com/mcp --login"
 
-    def serve(self, kind=Provider, **metadata):
+    def serve(self, kind: type[Provider] = Provider, **metadata: Any) -> Provider:
         provider = kind()
         provider.lifetime = 600
         provider.metadata = {"registration_endpoint": "https://auth.example.com/register"} | metadata
         SERVERS.update(dict.fromkeys(provider.hosts, provider))
         return provider
 
-    def test_the_checks_of_the_standards_stay_on(self):
-        for metadata, cause in [
+    def test_the_checks_of_the_standards_stay_on(self) -> None:
+        cases: list[tuple[dict[str, Any], str]] = [
             ({"issuer": "https://login.microsoftonline.com/{tenantid}/v2.0"}, "another issuer"),
             ({"code_challenge_methods_supported": None}, "PKCE"),
             ({"authorization_response_iss_parameter_supported": True}, "lacks the `iss`"),
-        ]:
+        ]
+        for metadata, cause in cases:
             provider = self.serve(**metadata)
             assert cause in sign_in(f"add checked {self.MCP}", check=False)
             assert not provider.access
@@ -126,14 +137,14 @@ class OtherProviders(unittest.TestCase):
             assert "was not used" in sign_in("login checked", check=False)
         assert len(provider.access) == 1
 
-    def test_a_file_describes_a_provider_once(self):
+    def test_a_file_describes_a_provider_once(self) -> None:
         class Unusual(Provider):
             dead = Reply(403, {"error": "session_ended"})
 
-            def is_offline(self, asked):
+            def is_offline(self, asked: hosted.Form) -> bool:
                 return asked.get("duration") == "permanent"
 
-            def token_response(self, request, tokens):
+            def token_response(self, request: Request, tokens: dict[str, Any]) -> Reply:
                 return Reply(200, {"data": tokens})
 
         provider = self.serve(Unusual)
@@ -146,14 +157,16 @@ class OtherProviders(unittest.TestCase):
             ("settings = { refresh-scope = true, issuer_url = '' }", "no setting `issuer_url`"),
         ]:
             Path("acme.toml").write_text(text)
-            assert cause in chancery(f"connection add wrong {self.MCP} --oauth-provider acme.toml", check=False)
+            assert cause in chancery(
+                f"connection add wrong {self.MCP} --oauth-provider acme.toml", check=False
+            )
         provider.end_grant()
         assert "connection login described" in call("described", provider)
         sign_in("login described")
         provider.access.clear()
         assert call("described", provider) == "ok"
 
-    def test_a_given_endpoint_keeps_the_other_discovered_settings(self):
+    def test_a_given_endpoint_keeps_the_other_discovered_settings(self) -> None:
         provider = self.serve()
         endpoints = (
             f"--set authorization-url={provider.authorization_url} --set token-url={provider.token_url}"
@@ -164,7 +177,7 @@ class OtherProviders(unittest.TestCase):
         elsewhere = endpoints.replace("auth.example.com", "sso.test")
         assert "auth.example.com" not in chancery(f"connection seal kept {self.MCP} {elsewhere} {OWN}")
 
-    def test_a_sign_in_without_a_refresh_token_says_when_it_ends_and_a_scope_can_be_added(self):
+    def test_a_sign_in_without_a_refresh_token_says_when_it_ends_and_a_scope_can_be_added(self) -> None:
         provider = self.serve(hosted.NeedsOfflineAccess)
         said = add(
             "brief", provider, "--host mcp.example.com --login --set issuer-url=https://auth.example.com"
@@ -179,9 +192,9 @@ class OtherProviders(unittest.TestCase):
         sign_in("login brief")
         assert provider.asked["scope"] == "write offline_access"
 
-    def test_a_401_ends_the_wait_after_a_failed_refresh(self):
+    def test_a_401_ends_the_wait_after_a_failed_refresh(self) -> None:
         class Brief(Provider):
-            def token_response(self, request, tokens):
+            def token_response(self, request: Request, tokens: dict[str, Any]) -> Reply:
                 self.is_down = "code" in request.form
                 return Reply(200, tokens | ({"refresh_expires_in": 2} if self.is_down else {}))
 
@@ -193,7 +206,7 @@ class OtherProviders(unittest.TestCase):
         provider.access.clear()
         assert call("waiting", provider) == "ok"
 
-    def test_a_firewall_that_blocks_addresses_gets_localhost(self):
+    def test_a_firewall_that_blocks_addresses_gets_localhost(self) -> None:
         class Guarded(Provider):
             def __call__(self, request: Request) -> Reply:
                 is_blocked = "//127.0.0.1" in unquote(request.body + str(request.query))
@@ -203,7 +216,7 @@ class OtherProviders(unittest.TestCase):
         add("guarded", provider, self.MCP)
         assert call("guarded", provider) == "ok"
 
-    def test_unused_tokens_of_a_registered_client_are_revoked(self):
+    def test_unused_tokens_of_a_registered_client_are_revoked(self) -> None:
         provider = self.serve()
         add("again", provider, self.MCP)
         first = {*provider.access, *provider.refresh}

@@ -3,6 +3,7 @@
 import json
 import unittest
 from pathlib import Path
+from typing import Any
 
 from deployment import name_hosts, spawn, start_chancery
 from harness.cluster import chancery
@@ -19,12 +20,12 @@ HOSTS = {
 seen: list[Request] = []
 
 
-def events(*items):
+def events(*items: object) -> Reply:
     text = "".join(f"data: {json.dumps(item)}\n\n" for item in items)
     return Reply(200, text, {"Content-Type": "text/event-stream"})
 
 
-def answer(request):
+def answer(request: Request) -> Reply:
     """The formats are those of each vendor's API reference."""
     seen.append(request)
     host, _, path = request.url.removeprefix("https://").partition("/")
@@ -59,18 +60,18 @@ def answer(request):
     return Reply(404, {"error": {"message": "not found"}})
 
 
-def setUpModule():
+def setUpModule() -> None:
     name_hosts([*HOSTS.values(), "web.test"])
     listen(answer)
     start_chancery(nodes=1, gateways=1)
 
 
-def add(name, options, key=KEY):
+def add(name: str, options: str, key: str = KEY) -> None:
     Path("key").write_text(key)
     chancery(f"connection add {name} {options} --secret-file key")
 
 
-def checks(arguments):
+def checks(arguments: str) -> dict[str, Any]:
     """The result and the detail of each check, and the exit code."""
     command = spawn(f"connection test {arguments} --output json")
     rows = json.loads(command.communicate()[0])
@@ -78,10 +79,10 @@ def checks(arguments):
 
 
 class FirstCall(unittest.TestCase):
-    def tearDown(self):
+    def tearDown(self) -> None:
         assert "connection-test" not in chancery("agent list")
 
-    def test_a_right_and_a_wrong_key(self):
+    def test_a_right_and_a_wrong_key(self) -> None:
         for name in HOSTS:
             add(name, f"--preset {name}")
             found = checks(name)
@@ -95,7 +96,7 @@ class FirstCall(unittest.TestCase):
         models = {json.loads(it.body).get("model") for it in seen if "api." in it.url and it.body}
         assert models - {"none", None} == {"gpt-5-nano", "claude-haiku-4-5"}
 
-    def test_faults_of_the_host_the_model_and_metering(self):
+    def test_faults_of_the_host_the_model_and_metering(self) -> None:
         add("down", "--preset openai-compatible --url https://web.test:444/v1")
         assert checks("down")["host"].startswith("failed")
         add("silent", "--preset openai-compatible --url https://web.test/v1")
@@ -103,7 +104,7 @@ class FirstCall(unittest.TestCase):
         add("typo", "--preset openai")
         assert "404" in checks("typo --model none")["call"]
 
-    def test_a_plain_api_needs_a_path_and_an_agent_needs_a_grant(self):
+    def test_a_plain_api_needs_a_path_and_an_agent_needs_a_grant(self) -> None:
         add("plain", "--host web.test --header 'X-Key: {}'")
         assert checks("plain")["key"].startswith("unknown")
         assert checks("plain --path /me")["key"].startswith("ok")
