@@ -44,6 +44,8 @@ def answer(request: Request) -> Reply:
             return Reply(200, {"data": [{"id": name} for name in names]})
         case "v1beta/models":
             return Reply(200, {"models": [{"name": "models/gemini-2.5-flash-lite"}]})
+        case "v1/chat/completions" if host == "web.test" and "stream_options" in body:
+            return Reply(422, {"message": "unknown field"})
         case "v1/chat/completions" if host == "web.test":
             return events({"choices": [{"delta": {"content": "OK"}, "finish_reason": "stop"}]})
         case "v1/chat/completions" if body.get("max_completion_tokens") == 16 and body["model"] != "none":

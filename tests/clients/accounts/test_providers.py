@@ -113,7 +113,7 @@ class KnownProviders(unittest.TestCase):
 class OtherProviders(unittest.TestCase):
     MCP = "--preset mcp --url https://mcp.example.com/mcp --login"
 
-    def serve(self, kind: type[Provider] = Provider, **metadata: Any) -> Provider:
+    def serve(self, kind: type[Provider] = Provider, **metadata: object) -> Provider:
         provider = kind()
         provider.lifetime = 600
         provider.metadata = {"registration_endpoint": "https://auth.example.com/register"} | metadata

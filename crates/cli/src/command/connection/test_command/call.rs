@@ -141,8 +141,24 @@ pub(super) async fn run(
     checks
 }
 
-/// Sends the call with the first token that allows it.
+/// Asks for usage first. Some compatible servers refuse that option.
 async fn exchange(
+    probe: &Probe<'_>,
+    caller: GatewayCaller<'_>,
+    tokens: &[Minted],
+    call: &Call,
+) -> Result<Response<Vec<u8>>, CallError> {
+    if let Some(call) = call.asking_for_usage() {
+        let response = send_allowed(probe, caller, tokens, &call).await?;
+        if !matches!(response.status().as_u16(), 400 | 422) {
+            return Ok(response);
+        }
+    }
+    send_allowed(probe, caller, tokens, call).await
+}
+
+/// Sends the call with the first token that allows it.
+async fn send_allowed(
     probe: &Probe<'_>,
     caller: GatewayCaller<'_>,
     tokens: &[Minted],

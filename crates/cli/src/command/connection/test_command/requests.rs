@@ -61,6 +61,15 @@ impl Call {
         Self { path, body }
     }
 
+    /// The same call with the option that gateways add under a budget, if it is a chat completion.
+    pub(super) fn asking_for_usage(&self) -> Option<Self> {
+        self.path.ends_with("/chat/completions").then_some(())?;
+        let (mut body, options) = (self.body.clone()?, json!({ "include_usage": true }));
+        body.as_object_mut()?
+            .insert("stream_options".to_owned(), options);
+        Some(Self::post(&self.path, body))
+    }
+
     pub(super) const fn method(&self) -> &'static str {
         if self.body.is_some() { "POST" } else { "GET" }
     }
