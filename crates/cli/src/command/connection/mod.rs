@@ -1,6 +1,7 @@
 //! `chancery connection`: the outside APIs whose keys gateways hold for agents.
 
 mod account;
+mod change;
 pub(super) mod confirmed;
 mod operations;
 mod options;
