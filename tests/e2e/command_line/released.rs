@@ -148,6 +148,11 @@ async fn the_data_of_0_6_0_opens_and_its_pending_operations_complete() {
     goes_on("6f19ecc5").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_of_0_7_0_opens_and_its_pending_operations_complete() {
+    goes_on("b0e5f907").await;
+}
+
 async fn goes_on(commit: &str) {
     let _ports = lease_ports(commit);
     let home = unpack(commit);

@@ -22,6 +22,7 @@ fn released_data_has_a_readable_row_in_every_table() {
         ("e2442ffe", Table::Prices),
         ("91ce9033", Table::Prices),
         ("6f19ecc5", Table::Prices),
+        ("b0e5f907", Table::Prices),
     ] {
         let home = unpack(commit);
         let survivor = Survivor::open(&home.path().join("cluster/node/data")).unwrap();

@@ -4,6 +4,7 @@ mod release_6f19ecc5;
 mod release_91ce9033;
 mod release_9d3fb3d;
 mod release_a4ed1cda;
+mod release_b0e5f907;
 mod release_b7da7d17;
 mod release_def14724;
 mod release_e2442ffe;
