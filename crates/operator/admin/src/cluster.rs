@@ -8,7 +8,7 @@ use std::{
 use chancery_client::{CLIENT_FILE, Client, ClusterPin, Config, Identity, Profile, RetryPolicy};
 
 use crate::{
-    Failure,
+    Failure, directories,
     profile::{self, read_identity},
     time::DurationArg,
 };
@@ -207,15 +207,15 @@ impl ClusterAccess {
         }
     }
 
-    /// The given profile directory, or `~/chancery/profile` if it exists and no option selects a
-    /// cluster.
+    /// The given profile directory. If no option selects a cluster, `~/chancery/profile` or else
+    /// the personal cluster's profile, if one exists.
     pub fn profile(&self) -> Option<PathBuf> {
         if self.profile.is_some() || self.root.is_some() || !self.endpoints.is_empty() {
             return self.profile.clone();
         }
-        let home = std::env::var_os("HOME").filter(|home| !home.is_empty())?;
-        let profile = Path::new(&home).join("chancery/profile");
-        profile.join(CLIENT_FILE).exists().then_some(profile)
+        let personal = directories::personal_cluster().map(|it| it.join("profile"));
+        let mut defaults = self.profile_to_make().into_iter().chain(personal);
+        defaults.find(|it| it.join(CLIENT_FILE).exists())
     }
 
     /// A copy that ignores a profile that does not exist yet, for commands that create it.
@@ -234,7 +234,7 @@ impl ClusterAccess {
         self.profile.clone().or_else(default)
     }
 
-    /// Whether `~/chancery/profile` is used because no profile was specified.
+    /// Whether a default profile is used, because none was specified.
     pub fn has_default_profile(&self) -> bool {
         self.profile.is_none() && self.profile().is_some()
     }
