@@ -364,7 +364,7 @@ github: binary install-github ## Test rules on GitHub operations with gh, git an
 	@PUSH_MIB=1024 $(IN_NAMESPACES) github $(ARGS)
 	@$(if $(ARGS),,$(IN_NAMESPACES) github test_presets && $(IN_NAMESPACES) github test_mcp_server)
 
-story: binary install-github install-agents ## Test the run summary, the console and `review --propose` with Codex, gh and git: ARGS='-k proposal'; PICTURES=docs/operations regenerates two screenshots
+story: binary install-github install-agents install-console ## Test the run summary, the console and `review --propose` with Codex, gh and git: ARGS='-k proposal'; PICTURES=docs regenerates three screenshots
 	@$(IN_NAMESPACES) story $(ARGS)
 
 github-quick: binary install-github

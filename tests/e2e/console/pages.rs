@@ -38,7 +38,7 @@ const INSPECT: &str = "async (address) => {
         all('input:not([type=hidden]), select').some((it) => !it.labels.length) && 'no label',
         all('a, button, th').some((it) => !it.textContent.trim()) && 'a control without a name',
     ];
-    const links = all('a').map((link) => new URL(link.getAttribute('href'), address));
+    const links = all('a:not([href^=\"https:\"])').map((link) => new URL(link.getAttribute('href'), address));
     return { faults: faults.filter(Boolean), links: links.map((it) => it.href.split('#')[0]) };
 }";
 

@@ -28,7 +28,7 @@ async fn a_second_operator_sees_the_access_that_a_change_grants_and_approves_it(
         return;
     }
     let cluster = Cluster::of(1).await;
-    Agent::register(&cluster, "billing").await;
+    let billing = Agent::register(&cluster, "billing").await;
     for name in ["carol", "dave"] {
         add_operator(&cluster, name, &["--role", "admin", "--role", "registrar"]);
     }
@@ -58,7 +58,7 @@ async fn a_second_operator_sees_the_access_that_a_change_grants_and_approves_it(
 
     press(&browser, "Approvals");
     let page = sees(&browser, "You sent this change, so another operator").await;
-    for text in ["sensitive", "pay:send tool=pay.send(amount<=50)"] {
+    for text in ["sensitive", &format!("grant='{grant}'")] {
         assert!(page.contains(text), "no `{text}` in {page}");
     }
     let approvable = "document.querySelectorAll('[href*=\"action=approve\"]').length";
@@ -85,6 +85,14 @@ async fn a_second_operator_sees_the_access_that_a_change_grants_and_approves_it(
     );
     browser.open(&console.page(&format!("/order?action=approve&pending={own}")));
     sees(&browser, "This change is not pending.").await;
+
+    // A grant that is added in the console waits too.
+    let allow = "action=allow&grant=https://pay.example/v1+pay:read";
+    browser.open(&console.page(&format!("/order?{allow}&agent={}", billing.id)));
+    browser.types(&format!("refused{ENTER}"));
+    sees(&browser, "another operator must approve this").await;
+    press(&browser, "Approvals");
+    sees(&browser, "grant='https://pay.example/v1 pay:read'").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -115,6 +123,16 @@ async fn the_console_explains_the_role_and_team_limits_of_a_responder() {
         (&format!("/agent?id={other}"), OUTSIDE, 0),
         (&format!("/order?action=suspend&agent={other}"), OUTSIDE, 0),
         (&format!("/agent?id={own}"), "Suspend", 2),
+        (
+            &format!("/order?action=allow&agent={own}&grant=mail+send"),
+            "You need the registrar role",
+            0,
+        ),
+        (
+            "/order?action=raise&budget=owner:support+*+usd/day",
+            "You need the registrar role",
+            0,
+        ),
         (
             "/audit",
             "You need the auditor role to read the audit log.",

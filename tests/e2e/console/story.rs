@@ -101,7 +101,7 @@ async fn an_agents_page_leads_with_changes_and_cost_and_folds_reads_away() {
     assert!(page.contains("issues.read(repo=<img/src=x>)"), "{page}");
 
     press(&browser, "Run 2");
-    let page = sees(&browser, "the calls of run 2").await;
+    let page = sees(&browser, "Only the machine that started a run").await;
     assert!(!page.contains("pulls.merge"), "{page}");
     follow_every_link(&browser, &console);
 }

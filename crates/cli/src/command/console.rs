@@ -8,7 +8,7 @@ use std::{
     thread,
 };
 
-use chancery_admin::{Failure, time::DurationArg};
+use chancery_admin::{Failure, run_history::cluster_key, time::DurationArg};
 use chancery_console::{Console, own_address};
 use chancery_files::managed::{create_private_directory, write_new_private};
 use clap::Args;
@@ -24,8 +24,9 @@ use crate::{
 /// Arguments of `console`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The console shows current problems, agents and their recent calls, people, services, nodes, pending
-approvals and the audit log. It calls the cluster with your key, so it has your permissions.
+The console shows recent runs, spending, current problems, agents, nodes, pending approvals and the
+audit log. It can allow a refused call and raise a budget. It calls the cluster with your key, so it
+has your permissions.
 
 The command prints a single-use link that signs one browser in. Press Enter for another link, or
 Ctrl-C to stop the console.
@@ -75,7 +76,8 @@ pub async fn run(args: &ConsoleArgs, output: Output) -> Result<(), Failure> {
             .next("choose another port with --listen, or omit the option")
     })?;
     let at = listener.local_addr().map_err(Failure::local)?;
-    let console = Console::new(client, nodes, at);
+    let (_, root) = args.cluster.endpoints_and_root()?;
+    let console = Console::new(client, nodes, cluster_key(&root), at);
     let link = print_link(&console, output)?;
     output.note("\nPress Enter for a link for another browser, or Ctrl-C to stop the console.");
     let _page = match args.open {

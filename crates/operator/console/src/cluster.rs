@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use chancery_client::{Client, Error, RetryPolicy, api, reasons};
+use chancery_admin::connection::Registry;
+use chancery_client::{Client, RetryPolicy, api, reasons};
 use chancery_connection::digest;
 
-use crate::{problem::Problem, text::grouped};
+use crate::{grant, problem::Problem, text::grouped};
 
 /// The timeout for a page's API calls. It is short, so that a page shows an error instead of
 /// hanging.
@@ -16,14 +17,6 @@ const CALL_LOG_TIMEOUT: Duration = Duration::from_secs(4);
 const PAGE_SIZE: u32 = 1_000;
 /// The number of operators and services that are read.
 const MAX_PRINCIPALS: usize = 10_000;
-
-/// Whether the node runs a release that lacks the method.
-fn is_unknown_method(error: &Error) -> bool {
-    let Error::Refused(refusal) = error else {
-        return false;
-    };
-    refusal.reason == "METHOD_NOT_IN_TABLE" || refusal.code == tonic::Code::Unimplemented
-}
 
 /// The console's API clients, which authenticate as the operator.
 #[derive(Debug, Clone)]
@@ -117,7 +110,11 @@ impl Cluster {
         &self,
         request: api::ListHistoryRequest,
     ) -> Result<api::ListHistoryResponse, Problem> {
-        Ok(self.reads.send(request).await?)
+        let mut page = self.reads.send(request).await?;
+        for entry in &mut page.entries {
+            entry.details = grant::retype(&entry.details);
+        }
+        Ok(page)
     }
 
     pub(crate) async fn calls(
@@ -130,7 +127,7 @@ impl Cluster {
             ..RetryPolicy::default()
         });
         match digest::search(&client, request, filter).await {
-            Err(error) if is_unknown_method(&error) => Err(Problem::new(
+            Err(error) if error.is_unknown_method() => Err(Problem::new(
                 "The node that answered runs a release without a call log.",
                 "Upgrade all nodes to see calls.",
             )),
@@ -145,7 +142,7 @@ impl Cluster {
     ) -> Result<api::ListSpendingResponse, Problem> {
         match self.reads.send(request).await {
             Err(error)
-                if is_unknown_method(&error) || error.reason() == Some("VERSION_TOO_LOW") =>
+                if error.is_unknown_method() || error.reason() == Some("VERSION_TOO_LOW") =>
             {
                 Ok(api::ListSpendingResponse::default())
             }
@@ -159,14 +156,20 @@ impl Cluster {
     ) -> Result<Option<api::ListConnectionsResponse>, Problem> {
         let request = api::ListConnectionsRequest::default();
         match self.reads.send(request).await {
-            Err(error) if is_unknown_method(&error) => Ok(None),
+            Err(error) if error.is_unknown_method() => Ok(None),
             answer => Ok(Some(answer?)),
         }
     }
 
+    /// Empty if it cannot be read. Calls then have no descriptions, links or offers.
+    pub(crate) async fn registry(&self) -> Registry {
+        let registry = Registry::read(&self.reads, String::new()).await;
+        registry.unwrap_or_default()
+    }
+
     pub(crate) async fn accounts(&self) -> Result<Vec<api::Account>, Problem> {
         match self.reads.send(api::ListAccountsRequest::default()).await {
-            Err(error) if is_unknown_method(&error) => Ok(Vec::new()),
+            Err(error) if error.is_unknown_method() => Ok(Vec::new()),
             answer => Ok(answer?.accounts),
         }
     }
@@ -176,7 +179,7 @@ impl Cluster {
         request: api::ListBudgetsRequest,
     ) -> Result<api::ListBudgetStatusesResponse, Problem> {
         match self.reads.current_budget_page(request).await {
-            Err(error) if is_unknown_method(&error) => Err(Problem::new(
+            Err(error) if error.is_unknown_method() => Err(Problem::new(
                 "The node that answered runs a release without budgets.",
                 "Upgrade all nodes to use them.",
             )),

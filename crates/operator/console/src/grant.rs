@@ -1,83 +1,94 @@
 //! Formats grants and identity provider rules as the command line accepts them.
 
+use chancery_admin::grant::GrantView;
 use chancery_client::api;
-use chancery_connection::AUDIENCE_PREFIX;
+use chancery_credential::Alternatives;
 
-use crate::{pulse::role_name, text::When};
+use crate::pulse::role_name;
 
-pub(crate) fn audience(grant: &api::Grant) -> &str {
-    match grant.audience.as_str() {
-        "" => &grant.limited_audience,
-        audience => audience,
+pub(crate) fn typed(grant: &api::Grant) -> String {
+    GrantView::from(grant.clone()).to_string()
+}
+
+/// Rewrites the grants in a command's parameters, which nodes format as `grant=a[b]+tool=c`. Text
+/// that is not understood stays as it is, so that an approver misses nothing.
+pub(crate) fn retype(details: &str) -> String {
+    let field = |field: &str| match field.strip_prefix("grant=").and_then(parse_stored) {
+        Some(grant) => format!("grant='{}'", typed(&grant).replace('\'', r"'\''")),
+        None => field.to_owned(),
+    };
+    Vec::from_iter(split(details, ' ').into_iter().map(field)).join(" ")
+}
+
+/// Splits at each separator that is outside quotes. The space after a comma separates nothing.
+fn split(text: &str, separator: char) -> Vec<&str> {
+    let (mut is_quoted, mut is_escaped, mut previous) = (false, false, ' ');
+    let parts = text.split(move |it: char| {
+        is_quoted ^= it == '"' && !is_escaped;
+        is_escaped = is_quoted && it == '\\' && !is_escaped;
+        let continues = std::mem::replace(&mut previous, it) == ',' && it == ' ';
+        it == separator && !is_quoted && !continues
+    });
+    parts.collect()
+}
+
+fn word(text: &str) -> Option<String> {
+    match text.starts_with('"') {
+        true => serde_json::from_str(text).ok(),
+        false => Some(text.to_owned()),
     }
 }
 
-/// Everything that a grant says except its audience: `pay:send ttl=60s tool=pay.send(amount<=50)`.
-pub(crate) fn terms(grant: &api::Grant) -> String {
-    // Every field is named, so that a new one does not compile unless it is shown.
-    let api::Grant {
-        audience: _,
-        limited_audience: _,
-        scopes,
-        max_ttl_seconds,
-        bearer,
-        from,
-        until,
-        depth,
-        tool_calls,
-    } = grant;
-    // Without the prefix, such a scope would look like a limit.
-    let scope = |scope: &String| match scope.contains('=') || scope == "bearer" {
-        true => format!("scope={scope}"),
-        false => scope.clone(),
+fn parse_stored(text: &str) -> Option<api::Grant> {
+    let mut parts = split(text, '+').into_iter();
+    let [audience, scopes]: [&str; 2] = split(parts.next()?, '[').try_into().ok()?;
+    let scopes = split(scopes.strip_suffix(']')?, ',').into_iter();
+    let mut grant = api::Grant {
+        audience: word(audience)?,
+        scopes: (scopes.filter(|it| !it.is_empty()).map(word)).collect::<Option<_>>()?,
+        ..api::Grant::default()
     };
-    let time = |name, at: u64| (at != 0).then(|| format!("{name}={}", When::at(at, 0).exact));
-    let is_connection = audience(grant).starts_with(AUDIENCE_PREFIX);
-    let (mut words, mut tools) = (Vec::new(), Vec::new());
-    words.extend(scopes.iter().map(scope));
-    for calls in tool_calls {
-        match http_rule(calls).filter(|_| is_connection) {
-            Some(rule) => words.push(rule),
-            None => tools.push(tool_limit(calls)),
+    for part in parts {
+        match (split(part, '=').as_slice(), grant.tool_calls.last_mut()) {
+            (["bearer"], None) => grant.bearer = true,
+            ([ttl], None) => grant.max_ttl_seconds = ttl.strip_suffix('s')?.parse().ok()?,
+            (["from", at], None) => grant.from = at.parse().ok()?,
+            (["until", at], None) => grant.until = at.parse().ok()?,
+            (["depth", depth], None) => grant.depth = Some(depth.parse().ok()?),
+            ([name, values], Some(rule))
+                if values.starts_with('[') || values.starts_with("Between(") =>
+            {
+                rule.arguments.push(limit(name, values)?);
+            }
+            (["action", action], Some(rule)) => rule.actions.push(word(action)?),
+            (["location", location], Some(rule)) => rule.locations.push(word(location)?),
+            (["tool", tool], _) => grant.tool_calls.push(api::ToolCalls {
+                tool: word(tool)?,
+                ..api::ToolCalls::default()
+            }),
+            _ => return None,
         }
     }
-    words.extend((*max_ttl_seconds != 0).then(|| format!("ttl={max_ttl_seconds}s")));
-    words.extend(bearer.then(|| "bearer".to_owned()));
-    words.extend(time("from", *from));
-    words.extend(time("until", *until));
-    words.extend(depth.map(|depth| format!("depth={depth}")));
-    words.extend(tools);
-    words.join(" ")
+    Some(grant)
 }
 
-/// Formats a tool limit as an HTTP rule, such as `GET,POST /repos/acme/`, if that loses nothing.
-fn http_rule(calls: &api::ToolCalls) -> Option<String> {
-    let path = match calls.tool.strip_suffix('*') {
-        Some(prefix) => prefix.ends_with('/').then_some(prefix)?,
-        None => (!calls.tool.ends_with('/')).then_some(calls.tool.as_str())?,
+/// Reads `Between(0, 5)`, or literals and patterns as `["a"]~["b*"]`.
+fn limit(name: &str, values: &str) -> Option<api::ArgumentLimit> {
+    let mut limit = api::ArgumentLimit {
+        name: word(name.strip_suffix('?').unwrap_or(name))?,
+        ..api::ArgumentLimit::default()
     };
-    let is_method = |it: &String| it != "ANY" && it.bytes().all(|it| it.is_ascii_uppercase());
-    if !path.starts_with('/') || !calls.arguments.is_empty() || !calls.actions.iter().all(is_method)
-    {
-        return None;
+    if let Some(range) = values.strip_prefix("Between(") {
+        let (minimum, maximum) = range.strip_suffix(')')?.split_once(", ")?;
+        (limit.minimum, limit.maximum) = (minimum.parse().ok()?, maximum.parse().ok()?);
+        return Some(limit);
     }
-    let methods = match calls.actions.is_empty() {
-        true => "ANY".to_owned(),
-        false => calls.actions.join(","),
-    };
-    let is_origin = |it: &str| {
-        it.strip_prefix("https://")
-            .is_some_and(|it| !it.contains('/'))
-    };
-    match calls.locations.as_slice() {
-        [] => Some(format!("{methods} {path}")),
-        [origin] if is_origin(origin) => Some(format!("{methods} {origin}{path}")),
-        _ => None,
-    }
-}
-
-fn tool_limit(calls: &api::ToolCalls) -> String {
-    format!("tool={}", chancery_client::RuleText(calls.clone()))
+    let mut lists = split(values, '~').into_iter();
+    let mut list = || serde_json::from_str::<Vec<String>>(lists.next().unwrap_or("[]")).ok();
+    let mut all = Alternatives::default();
+    (all.one_of, all.patterns, all.absent) = (list()?, list()?, name.ends_with('?'));
+    limit.one_of = all.encode()?;
+    Some(limit)
 }
 
 /// The claims that a rule requires: `groups="staff" tid="t1"`.
@@ -110,71 +121,41 @@ pub(crate) fn rule(rule: &api::PlatformRule) -> String {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::RuleText;
-
     use super::*;
 
     #[test]
-    fn a_grant_is_shown_with_all_its_limits() {
-        let amount = api::ArgumentLimit {
-            name: "amount".to_owned(),
-            maximum: 50,
-            ..api::ArgumentLimit::default()
-        };
-        let currency = api::ArgumentLimit {
-            name: "currency".to_owned(),
-            one_of: vec!["EUR".to_owned(), "USD".to_owned()],
-            ..api::ArgumentLimit::default()
-        };
-        let grant = api::Grant {
-            limited_audience: "pay".to_owned(),
-            scopes: vec!["pay:send".to_owned(), "depth=0".to_owned()],
-            max_ttl_seconds: 60,
-            bearer: true,
-            until: 86_400,
-            depth: Some(1),
-            tool_calls: vec![api::ToolCalls {
-                tool: "pay.send".to_owned(),
-                actions: vec!["send".to_owned()],
-                locations: Vec::new(),
-                arguments: vec![amount, currency],
-            }],
-            ..api::Grant::default()
-        };
-        assert_eq!(audience(&grant), "pay");
-        assert_eq!(
-            terms(&grant),
-            "pay:send scope=depth=0 ttl=60s bearer until=1970-01-02T00:00:00Z depth=1 \
-             tool=pay.send(action:send,amount<=50,currency=EUR|USD)"
-        );
+    fn stored_grants_are_shown_as_they_are_typed() {
+        for (stored, typed) in [
+            ("pay[read,send]+60s+bearer", "pay read send ttl=60s bearer"),
+            (
+                "pay[send]+until=86400+depth=0+tool=t+amount=Between(0, 50)",
+                "pay send until=1970-01-02T00:00:00Z depth=0 tool=t(amount<=50)",
+            ),
+            (
+                "connection:a[]+tool=/repos/*+action=GET+action=POST",
+                "connection:a GET,POST /repos/",
+            ),
+            (
+                r#"connection:a[]+tool=t+branch=[]~["agent/*"]+tool?=["a", "b"]+tool=u"#,
+                "connection:a tool=t(branch~agent/*,tool?=a|b) tool=u",
+            ),
+            (r#"files["a]+1s+tool=x["]"#, "files scope=a]+1s+tool=x["),
+        ] {
+            let shown = retype(&format!("owner=o grant={stored} key=k"));
+            assert_eq!(shown, format!("owner=o grant='{typed}' key=k"));
+        }
     }
 
     #[test]
-    fn a_connection_grant_is_shown_as_methods_and_paths_if_that_loses_nothing() {
-        let shown = |audience: &str, limit: &str| {
-            terms(&api::Grant {
-                limited_audience: audience.to_owned(),
-                tool_calls: vec![limit.parse::<RuleText>().unwrap().0],
-                ..api::Grant::default()
-            })
-        };
-        for (limit, rule) in [
-            ("/repos/acme/*(action:GET)", "GET /repos/acme/"),
-            ("/user(action:GET|POST)", "GET,POST /user"),
-            ("/*(location:https://a.example)", "ANY https://a.example/"),
+    fn quoted_and_unknown_text_stays_as_it_is() {
+        for details in [
+            r#"description="a \" grant=pay[send] b""#,
+            "grant=pay[send]+approval=required",
+            "grant=pay[send",
+            "grant=\"",
+            "",
         ] {
-            assert_eq!(shown("connection:api", limit), rule);
-            assert_eq!(shown("https://a.example", limit), format!("tool={limit}"));
-        }
-        for limit in [
-            "/exactly/",
-            "/repos/acme*",
-            "/a(limit<=10)",
-            "/a(action:ANY)",
-            "/a(location:https://a.example/b)",
-            "search(limit<=10)",
-        ] {
-            assert_eq!(shown("connection:api", limit), format!("tool={limit}"));
+            assert_eq!(retype(details), details);
         }
     }
 }

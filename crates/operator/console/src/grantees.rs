@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chancery_admin::grant;
 use chancery_client::api;
 use chancery_connection::AUDIENCE_PREFIX;
 
-use crate::{cluster::Cluster, grant, problem::Problem, scan::Partial};
+use crate::{cluster::Cluster, problem::Problem, scan::Partial};
 
 /// The number of agents that are named for one connection. All are counted.
 const NAMED: usize = 3;

@@ -21,6 +21,7 @@ mod fields;
 mod grant;
 mod grantees;
 mod mint_history;
+mod offer;
 mod pages;
 mod people;
 mod problem;
@@ -51,9 +52,9 @@ pub struct Console(Arc<Context>);
 
 impl Console {
     /// Creates a console for the listener's address `at`. `client` calls the cluster; `nodes` has
-    /// each node's address and a client for it.
+    /// each node's address and a client for it. `key` selects this machine's runs.
     #[must_use]
-    pub fn new(client: Client, nodes: Vec<(String, Client)>, at: SocketAddr) -> Self {
+    pub fn new(client: Client, nodes: Vec<(String, Client)>, key: String, at: SocketAddr) -> Self {
         let cluster = Cluster::new(client);
         Self(Arc::new(Context {
             access: Access::at(at),
@@ -68,6 +69,7 @@ impl Console {
             gateway_scans: Scans::default(),
             actions: Actions::default(),
             cluster,
+            cluster_key: key,
         }))
     }
 

@@ -70,6 +70,8 @@ enum Part {
     /// A percentage, as a bar and as text.
     Meter(u64),
     Link(String, String),
+    /// A link to an action's confirmation page.
+    Button(String, &'static str),
     Badge(Badge),
     Time(When),
 }
@@ -288,6 +290,10 @@ impl Cell {
     pub(crate) fn link(href: String, text: &str) -> Self {
         let key = Key::Text(text.to_owned());
         Self::of(Part::Link(href, text.to_owned()), Some(key))
+    }
+
+    pub(crate) fn button(href: String, text: &'static str) -> Self {
+        Self::of(Part::Button(href, text), None)
     }
 
     /// A link to the page of an agent or a person.

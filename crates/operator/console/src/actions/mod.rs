@@ -1,6 +1,7 @@
 //! Runs the commands that operators submit from the pages, and tracks their progress. A command
 //! continues after its page is closed: a suspension is retried until it succeeds.
 
+mod access;
 mod order;
 
 use std::{
@@ -9,12 +10,16 @@ use std::{
     time::{Duration, Instant},
 };
 
+use chancery_admin::write::SECOND_PERSON_NEEDED;
 use chancery_client::Client;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::info;
 
-pub(crate) use self::order::{OperatorAction, THROTTLE_DURATIONS_S};
+pub(crate) use self::{
+    access::budget_of,
+    order::{OperatorAction, THROTTLE_DURATIONS_S},
+};
 use crate::problem::Problem;
 
 /// The number of submitted actions that are remembered.
@@ -29,8 +34,8 @@ pub(crate) enum Progress {
     /// The action is being retried after this error.
     Waits(Problem),
     Done(String),
-    /// The action was applied, but its enforcement is unconfirmed, its agent is unregistered, or
-    /// the agent has since been resumed.
+    /// The action awaits approval. Or it was applied, but its enforcement is unconfirmed, its agent
+    /// is unregistered, or the agent has since been resumed.
     Warning(String),
     Failed(Problem),
 }
@@ -85,7 +90,16 @@ impl Actions {
                 sender.send_replace(Progress::Waits(Problem::from(error.clone())));
                 begun.elapsed()
             });
-            let outcome = outcome.await.unwrap_or_else(Progress::Failed);
+            let outcome =
+                outcome.await.unwrap_or_else(|problem| {
+                    match &*problem.reason {
+                SECOND_PERSON_NEEDED => Progress::Warning(
+                    "Nothing has changed yet: another operator must approve this, under Approvals."
+                        .to_owned(),
+                ),
+                _ => Progress::Failed(problem),
+            }
+                });
             info!(order = order.title(), ?outcome, "ended");
             sender.send_replace(outcome);
         });

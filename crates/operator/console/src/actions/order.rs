@@ -5,15 +5,17 @@ use std::{
     time::{Duration, Instant},
 };
 
+use chancery_admin::{budget::syntax::Measure, grant::Grant};
 use chancery_client::{
     Client, Error,
     api::{self, subject::Subject},
     meta,
 };
 
-use super::Progress;
+use super::{Progress, access};
 use crate::{
     fields::Fields,
+    grant,
     problem::Problem,
     text::{grouped, short, span},
 };
@@ -28,7 +30,7 @@ const ENFORCED_WITHIN: Duration = Duration::from_secs(20);
 const GATEWAY_POLL: Duration = Duration::from_secs(1);
 
 /// An action that an operator can submit.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) enum OperatorAction {
     Slow {
         agent: String,
@@ -39,6 +41,16 @@ pub(crate) enum OperatorAction {
     },
     Resume {
         agent: String,
+    },
+    /// Adds a grant, which is written as it is typed.
+    Allow {
+        agent: String,
+        grant: String,
+    },
+    /// Raises a budget to the limit that the operator typed.
+    Raise {
+        key: api::BudgetKey,
+        limit: String,
     },
     /// Closes a finding, and has it not raised again for a week.
     Safe {
@@ -65,6 +77,15 @@ impl OperatorAction {
             }
             "suspend" => Self::Suspend { agent },
             "resume" => Self::Resume { agent },
+            "allow" => {
+                // The page shows what the text means, which a link cannot disguise.
+                let grant = grant::typed(&fields.get("grant").parse::<Grant>().ok()?.0);
+                Self::Allow { agent, grant }
+            }
+            "raise" => {
+                let limit = fields.get("limit").to_owned();
+                return access::key_of(fields.get("budget")).map(|key| Self::Raise { key, limit });
+            }
             "safe" => {
                 let finding = fields.get("finding").parse().ok()?;
                 return Some(Self::Safe { finding });
@@ -76,11 +97,17 @@ impl OperatorAction {
         (!order.agent().is_empty()).then_some(order)
     }
 
-    /// The ID of the agent that the action targets; empty for a finding or a pending change.
+    /// The ID of the agent that the action targets; empty for a budget, a finding or a pending change.
     pub(crate) fn agent(&self) -> &str {
         match self {
-            Self::Slow { agent, .. } | Self::Suspend { agent } | Self::Resume { agent } => agent,
-            Self::Safe { .. } | Self::Approve { .. } | Self::Decline { .. } => "",
+            Self::Slow { agent, .. }
+            | Self::Suspend { agent }
+            | Self::Resume { agent }
+            | Self::Allow { agent, .. } => agent,
+            Self::Raise { .. }
+            | Self::Safe { .. }
+            | Self::Approve { .. }
+            | Self::Decline { .. } => "",
         }
     }
 
@@ -98,6 +125,8 @@ impl OperatorAction {
             Self::Slow { .. } => "slow",
             Self::Suspend { .. } => "suspend",
             Self::Resume { .. } => "resume",
+            Self::Allow { .. } => "allow",
+            Self::Raise { .. } => "raise",
             Self::Safe { .. } => "safe",
             Self::Approve { .. } => "approve",
             Self::Decline { .. } => "decline",
@@ -109,6 +138,8 @@ impl OperatorAction {
             Self::Slow { agent, .. } => format!("Throttle {}", short(agent)),
             Self::Suspend { agent } => format!("Suspend {}", short(agent)),
             Self::Resume { agent } => format!("Resume {}", short(agent)),
+            Self::Allow { agent, .. } => format!("Add a grant to {}", short(agent)),
+            Self::Raise { .. } => "Raise the budget".to_owned(),
             Self::Safe { finding } => format!("Close finding {finding} as safe"),
             Self::Approve { pending } => format!("Approve change {pending}"),
             Self::Decline { pending } => format!("Decline change {pending}"),
@@ -131,6 +162,13 @@ impl OperatorAction {
             Self::Resume { .. } => {
                 "The agent can mint tokens again, at its normal rate. Revoked tokens stay \
                  revoked."
+            }
+            Self::Allow { .. } => {
+                "The agent gets this grant, in its current and later runs, until you remove it \
+                 with “chancery disallow”. The refused call is not sent again."
+            }
+            Self::Raise { .. } => {
+                "The new limit applies at once, and in later periods too. What is spent stays spent."
             }
             Self::Safe { .. } => {
                 "The finding is closed. The same finding is not raised again for a week, unless \
@@ -230,6 +268,23 @@ impl OperatorAction {
                         short(agent)
                     ),
                 })
+            }
+            Self::Allow { agent, grant } => {
+                let mut request = access::allow(client, agent, grant).await?;
+                request.meta = meta;
+                client.send(request).until_answered(waits).await?;
+                Ok(format!("{} now has the grant {grant}", short(agent)))
+            }
+            Self::Raise { key, limit } => {
+                let mut request = access::raise(client, key, limit).await?;
+                let (measure, limit) = (Measure::of(key), request.limit);
+                request.meta = meta;
+                client.send(request).until_answered(waits).await?;
+                let limit = measure.unit().quantity(limit);
+                Ok(format!(
+                    "The limit is now {limit} per {}.",
+                    measure.period()
+                ))
             }
             Self::Safe { finding } => {
                 let request = api::CloseFindingRequest {

@@ -1,9 +1,9 @@
-//! Reads an agent's last week from the call log, by run.
+//! Reads the last week of one agent, or of all, from the call log, by run.
 
 use std::collections::{BTreeMap, HashSet};
 
 use chancery_client::api::{self, CallOutcome};
-use chancery_connection::digest::Digest;
+use chancery_connection::digest::{Digest, action};
 
 use super::{Calls, MAX_ENTRIES, MAX_PAGES, PAGE_SIZE};
 use crate::{cluster::Cluster, problem::Problem, scan::Partial, text::now};
@@ -16,6 +16,8 @@ pub(crate) struct Story {
     pub(crate) all: Digest,
     /// The calls of each run, by its instance's number and its agent.
     pub(crate) runs: BTreeMap<(u64, String), Digest>,
+    /// The newest record of each change and refusal, by its audience, action and reason.
+    pub(crate) samples: BTreeMap<[String; 3], api::DetailedRecord>,
     /// The kinds of call of which older ones were not read.
     cut: Vec<&'static str>,
     /// Holds only the gaps, and the nodes that did not answer.
@@ -77,6 +79,14 @@ pub(crate) async fn scan(
 impl Story {
     fn add(&mut self, record: &api::DetailedRecord) {
         self.all.add(record);
+        if let (Some(token), Some(calls), Some(details)) =
+            (&record.token, &record.calls, &record.details)
+            && (details.is_change || !calls.reason.is_empty())
+        {
+            let action = action(calls, Some(details));
+            let key = [token.audience.clone(), action, calls.reason.clone()];
+            self.samples.entry(key).or_insert_with(|| record.clone());
+        }
         if let Some(token) = record.token.as_ref().filter(|it| it.instance != 0) {
             let caller = token.actors.first().unwrap_or(&token.subject);
             self.runs

@@ -2,10 +2,11 @@
 //!
 //! On this page, tokens are model tokens. Those that the agent mints are called credentials.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use askama::Template;
 use axum::{extract::State, response::Response};
+use chancery_admin::grant::audience;
 use chancery_client::api;
 use futures::future::try_join_all;
 use http::StatusCode;
@@ -15,7 +16,7 @@ use super::{
     calls::RecentCalls,
     frame::{Frame, Nothing},
     on_call::Finding,
-    page, person,
+    page, person, runs,
     spending::Spending,
     story::StoryView,
 };
@@ -91,10 +92,17 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         context.cluster.activity_of(id),
     );
     match (agent, activity) {
-        (Ok(agent), Ok(activity)) => page(
-            StatusCode::OK,
-            &read(&context, &fields, frame, agent, activity).await,
-        ),
+        (Ok(agent), Ok(activity)) => {
+            let spec = agent.spec.clone().unwrap_or_default();
+            let grants = grants_of(&context.cluster, &spec).await;
+            let held = Vec::from_iter(grants.iter().flatten().map(|it| it.1.clone()));
+            let story = context.story_of(id, &held, &fields, &frame).await;
+            if let Ok(number) = fields.get("run").parse() {
+                return runs::show(&context, frame, &spec, number, story).await;
+            }
+            let view = read(&context, frame, agent, activity, story, grants).await;
+            page(StatusCode::OK, &view)
+        }
         (Err(problem), _) | (_, Err(problem)) if problem.is_unknown() => {
             person::show(&context, frame, id).await
         }
@@ -106,21 +114,20 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
 
 async fn read(
     context: &Context,
-    fields: &Fields,
     frame: Frame,
     agent: api::Agent,
     activity: api::AgentActivity,
+    story: StoryView,
+    grants: Result<Grants, Problem>,
 ) -> Agent {
     let (cluster, now, id) = (&context.cluster, frame.now, activity.agent.as_str());
     let spec = agent.spec.clone().unwrap_or_default();
-    let (story, spending, findings, instances, terms, calls, budgets, changes) = tokio::join!(
-        context.story_of(id, fields, now),
+    let (spending, findings, instances, calls, budgets, changes) = tokio::join!(
         context.spending_of(id, now),
         cluster.findings(true),
         cluster.instances(id),
-        grant_terms(cluster, &spec),
         context.calls_of(id, now),
-        context.budgets_of(id, &spec.owners, now),
+        context.budgets_of(id, &spec.owners, &frame),
         context.changes_of(&frame, id),
     );
     let uses_of = |id: String| async move {
@@ -145,13 +152,12 @@ async fn read(
     ];
     let mut problems = Vec::from_iter(errors.into_iter().flatten().cloned());
     problems.dedup();
-    let no_terms = Terms::new();
-    let used = |label, terms: &Terms| used(&activity.uses, label, terms, now);
+    let used = |label, grants: &Grants| used(&activity.uses, label, grants, now);
     Agent {
         id: id.to_owned(),
         badges,
         denied: match frame.may_respond() {
-            true => frame.outside_team(&spec.owners),
+            true => frame.outside_team(api::Role::Responder, &spec.owners),
             false => Some(frame.lacks("throttle, suspend and resume agents", "responder")),
         },
         description: spec.description,
@@ -173,10 +179,10 @@ async fn read(
             busiest_day: grouped(activity.busiest_day.max(activity.minted_day)),
             refused: activity.refused,
         },
-        grants: terms.map_or_else(Table::from, |terms| used("Grant", &terms)),
-        audiences: used("Audience", &no_terms),
-        keys: used("Key", &no_terms).without("Calls"),
-        networks: used("Network", &no_terms).without("Calls"),
+        grants: grants.map_or_else(Table::from, |grants| used("Grant", &grants)),
+        audiences: used("Audience", &Vec::new()),
+        keys: used("Key", &Vec::new()).without("Calls"),
+        networks: used("Network", &Vec::new()).without("Calls"),
         acts_for,
         instances: instances
             .unwrap_or_default()
@@ -191,31 +197,28 @@ async fn read(
     }
 }
 
-/// Each grant as it is typed, keyed by `AUDIENCE` or `GRANT-SET: AUDIENCE`.
-type Terms = BTreeMap<String, Vec<String>>;
+/// Each grant with its name in activity records: `AUDIENCE` or `GRANT-SET: AUDIENCE`.
+type Grants = Vec<(String, api::Grant)>;
 
-/// Formats the scopes and limits of an agent's own grants, and of those in its grant sets.
-async fn grant_terms(cluster: &Cluster, spec: &api::AgentSpec) -> Result<Terms, Problem> {
+/// An agent's own grants, and those in its grant sets.
+async fn grants_of(cluster: &Cluster, spec: &api::AgentSpec) -> Result<Grants, Problem> {
     let sets = try_join_all(spec.grant_sets.iter().map(|name| cluster.grant_set(name))).await?;
     let shared = sets
         .iter()
         .map(|set| (format!("{}: ", set.name), &set.grants));
-    let mut terms = Terms::new();
+    let mut named = Grants::new();
     for (prefix, grants) in shared.chain([(String::new(), &spec.grants)]) {
-        for grant in grants {
-            let name = format!("{prefix}{}", grant::audience(grant));
-            terms.entry(name).or_default().push(format!(
-                "{} {}",
-                grant::audience(grant),
-                grant::terms(grant)
-            ));
-        }
+        named.extend(
+            grants
+                .iter()
+                .map(|it| (format!("{prefix}{}", audience(it)), it.clone())),
+        );
     }
-    Ok(terms)
+    Ok(named)
 }
 
 /// Builds the table of the agent's grants, audiences, keys or networks (`label`), last used first.
-fn used(uses: &[api::AgentUse], label: &'static str, terms: &Terms, now: u64) -> Table {
+fn used(uses: &[api::AgentUse], label: &'static str, grants: &Grants, now: u64) -> Table {
     let kind = label.to_lowercase();
     let last = |used: &api::AgentUse| used.last_at.max(used.last_call_at);
     let mut uses: Vec<_> = uses.iter().filter(|used| used.kind == kind).collect();
@@ -225,14 +228,15 @@ fn used(uses: &[api::AgentUse], label: &'static str, terms: &Terms, now: u64) ->
         if matches!(kind.as_str(), "grant" | "key") && !used.held {
             name = name.and(Cell::faint("(removed)"));
         }
-        if let Some(grants) = terms.get(&used.name) {
+        let grants = Vec::from_iter(grants.iter().filter(|it| it.0 == used.name));
+        if !grants.is_empty() {
             let set = used
                 .name
                 .split_once(": ")
                 .map(|(set, _)| format!("from the grant set {set}"));
             name = grants
                 .iter()
-                .map(|it| Cell::code(it))
+                .map(|it| Cell::code(&grant::typed(&it.1)))
                 .fold(Cell::default(), Cell::and)
                 .line(set.unwrap_or_default());
         }

@@ -73,7 +73,7 @@ impl Pending {
             sent: When::at(pending.sent_ms / 1_000, frame.now),
             reason: pending.reason.clone(),
             about: pending.about.join(", "),
-            details: pending.details.clone(),
+            details: grant::retype(&pending.details),
             gains: Table::new("Gains", &headings, rows)
                 .if_empty("This change gives nobody more access.")
                 .note(omitted),
@@ -99,7 +99,7 @@ fn row(gain: &api::Gain) -> Vec<Cell> {
         false => Cell::faint("no"),
     };
     let access = gain.grants.iter().fold(Cell::default(), |cell, grant| {
-        cell.and(Cell::text(grant::audience(grant)).line(grant::terms(grant)))
+        cell.and(Cell::code(&grant::typed(grant)))
     });
     vec![who, what, sensitive, access]
 }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::{extract::State, response::Response};
+use chancery_admin::budget::syntax::{self, Measure};
 use chancery_budget::{ALL_CONNECTIONS, DOLLAR, Unit};
-use chancery_client::api::{self, BudgetPeriod, budget_key::Subject};
+use chancery_client::api::{self, budget_key::Subject};
 use futures::future::try_join_all;
 use http::StatusCode;
 
@@ -56,7 +57,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         Ok(listed) => {
             let next = &listed.next_page_token;
             let next = (!next.is_empty()).then(|| fields.with(&[("after", next)]));
-            table(&listed.statuses, frame.now)
+            table(&listed.statuses, frame.now, frame.may_register())
                 .if_empty("No budgets match. Set one with “chancery budget set”.")
                 .next(next, "More budgets")
         }
@@ -72,7 +73,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
 
 impl Context {
     /// The budgets of an agent, and those of its owners.
-    pub(super) async fn budgets_of(&self, id: &str, owners: &[String], now: u64) -> Table {
+    pub(super) async fn budgets_of(&self, id: &str, owners: &[String], frame: &Frame) -> Table {
         let own = api::ListBudgetsRequest {
             agent: id.to_owned(),
             ..api::ListBudgetsRequest::default()
@@ -85,26 +86,26 @@ impl Context {
             };
             filters.push((shared, href("/budgets", "owner", owner)));
         }
-        self.budget_summary(filters, now).await
+        self.budget_summary(filters, frame).await
     }
 
     /// The budgets at a connection.
-    pub(super) async fn budgets_at(&self, connection: &str, now: u64) -> Table {
+    pub(super) async fn budgets_at(&self, connection: &str, frame: &Frame) -> Table {
         let filter = api::ListBudgetsRequest {
             connection: connection.to_owned(),
             ..api::ListBudgetsRequest::default()
         };
         let filters = vec![(filter, href("/budgets", "connection", connection))];
-        let table = self.budget_summary(filters, now).await;
+        let table = self.budget_summary(filters, frame).await;
         table.without("Connection")
     }
 
     /// Builds a table from the first page of budgets for each filter. Each filter is paired with
     /// the URL of its full list, for the "More budgets" link.
-    async fn budget_summary(
+    pub(super) async fn budget_summary(
         &self,
         filters: Vec<(api::ListBudgetsRequest, String)>,
-        now: u64,
+        frame: &Frame,
     ) -> Table {
         let (filters, addresses): (Vec<_>, Vec<_>) = filters.into_iter().unzip();
         let requests = filters.into_iter().map(|filter| {
@@ -119,17 +120,27 @@ impl Context {
         };
         let mut lists = pages.iter().zip(addresses);
         let cut = lists.find(|(page, _)| !page.next_page_token.is_empty());
-        table(pages.iter().flat_map(|page| &page.statuses), now)
-            .next(cut.map(|(_, address)| address), "More budgets")
+        table(
+            pages.iter().flat_map(|page| &page.statuses),
+            frame.now,
+            frame.may_register(),
+        )
+        .next(cut.map(|(_, address)| address), "More budgets")
     }
 }
 
-fn table<'a>(budgets: impl IntoIterator<Item = &'a api::BudgetStatus>, now: u64) -> Table {
-    let rows = budgets.into_iter().filter_map(|budget| row(budget, now));
+fn table<'a>(
+    budgets: impl IntoIterator<Item = &'a api::BudgetStatus>,
+    now: u64,
+    may_raise: bool,
+) -> Table {
+    let rows = budgets
+        .into_iter()
+        .filter_map(|budget| row(budget, now, may_raise));
     Table::new("Budgets", &HEADINGS, rows)
 }
 
-fn row(status: &api::BudgetStatus, now: u64) -> Option<Vec<Cell>> {
+fn row(status: &api::BudgetStatus, now: u64, may_raise: bool) -> Option<Vec<Cell>> {
     let budget = status.budget.as_ref()?;
     let (key, usage) = (budget.key.as_ref()?, budget.usage.as_ref()?);
     let subject = match &key.subject {
@@ -149,12 +160,11 @@ fn row(status: &api::BudgetStatus, now: u64) -> Option<Vec<Cell>> {
             .and(Cell::badge(Level::Fault, "blocking"))
             .line(format!("a call needs {}", text(unit, status.refused)));
     }
-    let period = match key.period() {
-        BudgetPeriod::Hour => "hour",
-        BudgetPeriod::Day => "day",
-        BudgetPeriod::Month => "month",
-        BudgetPeriod::Unspecified => "period",
-    };
+    if may_raise && (status.refused > 0 || percent(usage.spent, budget.limit) >= WARNING_PERCENT) {
+        let address = href("/order", "budget", &syntax::describe(key));
+        state = state.and(Cell::button(format!("{address}&action=raise"), "Raise"));
+    }
+    let period = Measure::of(key).period();
     // The page of a connection has no column for it.
     let scope = if key.connection == ALL_CONNECTIONS {
         " in total"
@@ -176,7 +186,7 @@ fn row(status: &api::BudgetStatus, now: u64) -> Option<Vec<Cell>> {
     ])
 }
 
-fn text(unit: Unit, amount: u64) -> String {
+pub(super) fn text(unit: Unit, amount: u64) -> String {
     match unit {
         Unit::Nanodollars if amount < DOLLAR => chancery_connection::digest::dollars(amount),
         Unit::Nanodollars => {
@@ -187,9 +197,41 @@ fn text(unit: Unit, amount: u64) -> String {
     }
 }
 
-fn used(spent: u64, limit: u64) -> Cell {
+/// Rewords a node's finding about budgets, which says "80 %" however much is spent, and has exact
+/// amounts without a currency before cluster version 19.
+pub(super) fn finding(what: &str) -> String {
+    let Some((head, rest)) = what.split_once(": ") else {
+        return what.to_owned();
+    };
+    let reword = |part: &str| {
+        let (spent, rest) = part.split_once(" of ")?;
+        let (limit, rest) = rest.split_once('/')?;
+        let (limit, unit) = limit.split_once(' ').unwrap_or((limit, "usd"));
+        let measure: Measure = format!("{unit}/day").parse().ok()?;
+        let [spent, limit] =
+            [spent, limit].map(|it| measure.limit(it.trim_start_matches('$')).ok());
+        let (spent, limit, unit) = (spent?, limit?, measure.unit());
+        let amounts = format!("{} of {}/{rest}", text(unit, spent), unit.quantity(limit));
+        Some((amounts, spent >= limit))
+    };
+    let parts = rest.split("; ");
+    let (parts, exhausted): (Vec<_>, Vec<_>) = parts
+        .map(|it| reword(it).unwrap_or_else(|| (it.to_owned(), false)))
+        .unzip();
+    let head = match exhausted.contains(&false) {
+        true => head.replace("reached 80 %", "used at least 80 %"),
+        false => head.replace("reached 80 % of", "exhausted"),
+    };
+    format!("{head}: {}", parts.join("; "))
+}
+
+fn percent(spent: u64, limit: u64) -> u64 {
     let percent = (u128::from(spent) * 100).checked_div(limit.into());
-    let percent = percent.and_then(|it| u64::try_from(it).ok()).unwrap_or(100);
+    percent.and_then(|it| u64::try_from(it).ok()).unwrap_or(100)
+}
+
+fn used(spent: u64, limit: u64) -> Cell {
+    let percent = percent(spent, limit);
     let meter = Cell::meter(percent);
     match percent {
         100.. => meter.and(Cell::badge(Level::Fault, "exhausted")),
@@ -223,7 +265,7 @@ mod tests {
             }),
             ..Default::default()
         };
-        let html = table([&status], 0).to_string();
+        let html = table([&status], 0, true).to_string();
         for text in [
             "all model APIs",
             "$1,500.00",
@@ -231,6 +273,24 @@ mod tests {
             "a call needs $2,000.00",
         ] {
             assert!(html.contains(text), "{text}: {html}");
+        }
+    }
+
+    #[test]
+    fn a_finding_says_when_a_budget_is_exhausted_and_shows_dollars() {
+        for (amounts, expected) in [
+            (
+                "0.006345 of 0.001 usd",
+                "exhausted a budget: $0.0063 of $0.001",
+            ),
+            ("$0.0063 of $0.001", "exhausted a budget: $0.0063 of $0.001"),
+            (
+                "80 of 100 calls",
+                "used at least 80 % of a budget: 80 of 100 calls",
+            ),
+        ] {
+            let what = format!("reached 80 % of a budget: {amounts}/day at connection a");
+            assert_eq!(finding(&what), format!("{expected}/day at connection a"));
         }
     }
 

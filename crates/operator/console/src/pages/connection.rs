@@ -45,7 +45,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
             Table::new("Connection", &["Hosts", "Sealing key", "Calls"], [row]),
         ),
         ("Provider", provider(spec.provider.as_ref())),
-        ("Budgets", context.budgets_at(name, frame.now).await),
+        ("Budgets", context.budgets_at(name, &frame).await),
     ];
     if let Some(section) = accounts::section(&context, Some(name), frame.now).await {
         tables.insert(1, section);

@@ -13,14 +13,14 @@ use http::StatusCode;
 use super::{Context, page};
 use crate::{
     problem::Problem,
-    pulse::{Level, Nodes, Who},
+    pulse::{Level, Nodes, Who, role_name},
     table::Table,
     text::now,
 };
 
 /// The paths and titles of the pages in the navigation bar.
 const PAGES: [(&str, &str); 11] = [
-    ("/", "On call"),
+    ("/", "Overview"),
     ("/agents", "Agents"),
     ("/owners", "Owners"),
     ("/people", "People"),
@@ -79,6 +79,11 @@ impl Frame {
         self.who.is(Role::Responder)
     }
 
+    /// Whether the operator may add grants and raise budgets.
+    pub(super) fn may_register(&self) -> bool {
+        self.who.is(Role::Registrar)
+    }
+
     /// Whether the operator may read the audit log.
     pub(super) fn may_audit(&self) -> bool {
         self.who.is(Role::Auditor)
@@ -96,12 +101,13 @@ impl Frame {
             .then(|| self.lacks(&what, "registrar, admin or auditor"))
     }
 
-    /// A denial message if the responder role is limited to owners other than these; else `None`.
-    pub(super) fn outside_team(&self, owners: &[String]) -> Option<String> {
-        let team = self.who.team(Role::Responder);
+    /// A denial message if the role is limited to owners other than these; else `None`.
+    pub(super) fn outside_team(&self, role: Role, owners: &[String]) -> Option<String> {
+        let team = self.who.team(role);
         (!team.is_empty() && !owners.iter().any(|owner| team.contains(owner))).then(|| {
             format!(
-                "Your responder role is limited to the agents of {}, so you cannot act on this one.",
+                "Your {} role is limited to the agents of {}, so you cannot act on this one.",
+                role_name(role),
                 team.join(", ")
             )
         })

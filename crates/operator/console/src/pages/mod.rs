@@ -18,6 +18,7 @@ mod ordering;
 mod owners;
 mod people;
 mod person;
+mod runs;
 mod services;
 mod spending;
 mod story;
@@ -50,6 +51,8 @@ use crate::{
 pub(crate) struct Context {
     pub(crate) access: Access,
     pub(crate) cluster: Cluster,
+    /// Identifies the cluster in this machine's history of runs.
+    pub(crate) cluster_key: String,
     pub(crate) pulse: Pulse,
     pub(crate) surveys: Scans<Survey>,
     pub(crate) rankings: Scans<Ranking>,

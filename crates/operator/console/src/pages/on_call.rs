@@ -1,4 +1,4 @@
-//! The on-call page: open findings, cluster health and the available actions.
+//! The first page: current problems, recent runs and spending.
 
 use std::{cmp::Reverse, sync::Arc};
 
@@ -8,7 +8,7 @@ use chancery_client::api;
 use futures::future::join_all;
 use http::StatusCode;
 
-use super::{Context, calls::RecentCalls, changes, frame::Frame, page, story};
+use super::{Context, budgets, calls::RecentCalls, changes, frame::Frame, page, runs, story};
 use crate::{
     chart::{Chart, whole},
     fields::Fields,
@@ -37,6 +37,10 @@ struct OnCall {
     pending: usize,
     /// The number of OAuth accounts that need a sign-in.
     signed_out: usize,
+    runs: Table,
+    /// What was spent today and in this month.
+    spent: Result<Option<(String, String)>, Problem>,
+    budgets: Table,
     latest: Table,
     calls: RecentCalls,
     chart: Option<Chart>,
@@ -66,7 +70,7 @@ impl Finding {
             is_alert: finding.alert,
             // On pages with findings, tokens are model tokens.
             what: match finding.signal.as_str() {
-                "budget" => finding.what,
+                "budget" => budgets::finding(&finding.what),
                 _ => finding.what.replace(" token", " credential"),
             },
             raised: When::at(finding.raised_ms / 1_000, now),
@@ -80,7 +84,7 @@ impl Finding {
 }
 
 pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) -> Response {
-    let frame = context.frame("On call").await;
+    let frame = context.frame("Overview").await;
     let now = frame.now;
     let history = api::ListHistoryRequest {
         since_ms: now.saturating_sub(REACH_S) * 1_000,
@@ -93,15 +97,33 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
             false => None,
         }
     };
-    let (findings, history, pending, accounts, calls, connections, samples) = tokio::join!(
+    let (
+        findings,
+        history,
+        pending,
+        accounts,
+        calls,
+        connections,
+        samples,
+        week,
+        local,
+        spent,
+        budgets,
+    ) = tokio::join!(
         context.cluster.findings(false),
         history,
         context.cluster.pending(),
         context.cluster.accounts(),
         context.calls(api::ListCallsRequest::default()),
-        context.connection_specs(),
+        context.cluster.registry(),
         samples(&context, &frame),
+        context.story(""),
+        context.local_runs(),
+        context.spent(now),
+        context.budget_summary(vec![(Default::default(), "/budgets".to_owned())], &frame),
     );
+    let mut caveats = story::warnings(&week, now);
+    caveats.extend(week.problem.as_ref().map(|it| it.what.clone()));
     let changes = history.map(|history| {
         let by_people = |it: &api::HistoryEntry| it.done && it.actor.starts_with("operator:");
         history.map(|page| {
@@ -140,6 +162,11 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
             .flatten()
             .filter(|it| it.state() == api::AccountState::SignInNeeded)
             .count(),
+        runs: runs::table(&week.value, &local, &fields, now)
+            .if_empty("No recent runs. Start one with “chancery run claude”.")
+            .note((!caveats.is_empty()).then(|| caveats.join(" "))),
+        spent,
+        budgets,
         latest: story::latest(&calls.value, &connections, now),
         calls: RecentCalls::of(&calls, Table::default(), now),
         chart,
@@ -183,7 +210,8 @@ async fn check_team(context: &Context, frame: &Frame, findings: &mut [Finding]) 
             let Some(id) = &finding.agent else { return };
             // If the lookup fails, the node decides.
             if let Ok(agent) = context.cluster.agent(&id.0).await {
-                finding.outside_team = frame.outside_team(&agent.spec.unwrap_or_default().owners);
+                let owners = agent.spec.unwrap_or_default().owners;
+                finding.outside_team = frame.outside_team(api::Role::Responder, &owners);
             }
         });
     }

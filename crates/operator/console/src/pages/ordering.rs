@@ -8,20 +8,26 @@ use axum::{
     extract::State,
     response::{IntoResponse, Redirect, Response},
 };
+use chancery_admin::budget::syntax::{self, Measure};
+use chancery_budget::ALL_CONNECTIONS;
+use chancery_client::api::Role;
 use http::StatusCode;
 use tokio::time::timeout;
 
 use super::{
     Context,
     approvals::Pending,
+    budgets,
     frame::{Frame, Nothing},
+    on_call::Finding,
     page,
 };
 use crate::{
-    actions::{OperatorAction, Progress, THROTTLE_DURATIONS_S},
+    actions::{OperatorAction, Progress, THROTTLE_DURATIONS_S, budget_of},
     fields::Fields,
     problem::Problem,
-    text::{AgentLink, When, grouped, href},
+    pulse::role_name,
+    text::{AgentLink, When, grouped, href, sentence},
 };
 
 /// The timeout for looking up the agent's activity. It is short, because a suspension is urgent.
@@ -36,7 +42,7 @@ struct Asked {
     /// The number of tokens that the agent has minted this hour.
     pace: Option<String>,
     last: Option<When>,
-    /// The finding's description; empty for an action on an agent.
+    /// The description of the finding or the budget; empty for an action on an agent.
     finding: String,
     /// The change to approve or decline.
     pending: Option<Pending>,
@@ -74,6 +80,12 @@ pub(super) async fn send(State(context): State<Arc<Context>>, body: Bytes) -> Re
             "Nothing was done: the reason is missing.",
             "Enter a reason for the audit log.",
         );
+        return form(&context, order, Some(problem)).await;
+    }
+    if let OperatorAction::Raise { key, limit } = &order
+        && let Err(why) = Measure::of(key).limit(limit)
+    {
+        let problem = Problem::new("Nothing was done.", sentence([why]));
         return form(&context, order, Some(problem)).await;
     }
     let number = context
@@ -120,19 +132,45 @@ async fn form(context: &Context, order: OperatorAction, problem: Option<Problem>
         };
         pending = found.ok();
         (denied, "/approvals".to_owned())
+    } else if let OperatorAction::Raise { key, .. } = &order {
+        let denied = match budget_of(&context.cluster.commands, key).await {
+            _ if !frame.may_register() => Some(frame.lacks("do this", "registrar")),
+            _ if !frame.who.team(Role::Registrar).is_empty() => Some(
+                "Your registrar role is limited to a team, so you cannot raise budgets.".to_owned(),
+            ),
+            Err(problem) => Some(problem.what),
+            Ok(budget) => {
+                let (unit, spent) = (
+                    Measure::of(key).unit(),
+                    budget.usage.unwrap_or_default().spent,
+                );
+                let (spent, limit) = (budgets::text(unit, spent), unit.quantity(budget.limit));
+                let subject = syntax::subject_of(key).replacen(':', " ", 1);
+                let place = key.connection.replace(ALL_CONNECTIONS, "all model APIs");
+                finding = format!("At {place}, {subject} has spent {spent} of {limit}.");
+                None
+            }
+        };
+        (denied, "/".to_owned())
     } else {
-        let mut denied = (!frame.may_respond()).then(|| frame.lacks("do this", "responder"));
+        let role = match order {
+            OperatorAction::Allow { .. } => Role::Registrar,
+            _ => Role::Responder,
+        };
+        let mut denied = (!frame.who.is(role)).then(|| frame.lacks("do this", role_name(role)));
         if let OperatorAction::Safe { finding: number } = order {
             let findings = context.cluster.findings(false).await.unwrap_or_default();
             let found = findings.into_iter().find(|it| it.number == number);
-            finding = found.map(|finding| finding.what).unwrap_or_default();
+            finding = found
+                .map(|it| Finding::of(it, frame.now).what)
+                .unwrap_or_default();
             (denied, "/".to_owned())
         } else {
             let agent = timeout(LOOKUP_TIMEOUT, context.cluster.activity_of(order.agent())).await;
             if let Ok(Ok(agent)) = agent {
                 last = agent.last_at.map(|at| When::at(at, frame.now));
-                pace = Some(grouped(agent.minted_hour));
-                denied = denied.or_else(|| frame.outside_team(&agent.owners));
+                pace = (role == Role::Responder).then(|| grouped(agent.minted_hour));
+                denied = denied.or_else(|| frame.outside_team(role, &agent.owners));
             }
             (denied, href("/agent", "id", order.agent()))
         }

@@ -1,4 +1,4 @@
-//! An agent's spending by day and by model, from the totals that outlive the call log.
+//! Spending by day and by model, from the totals that outlive the call log.
 
 use chancery_client::api;
 use chancery_connection::digest::{cost, dollars};
@@ -28,6 +28,21 @@ pub(super) struct Spending {
 }
 
 impl Context {
+    /// What all agents spent today and in this month, in UTC. `None` if they called no model.
+    pub(super) async fn spent(&self, now: u64) -> Result<Option<(String, String)>, Problem> {
+        let date = When::at(now, now).exact;
+        let day_of_month = date.get(8..10).and_then(|it| it.parse::<u64>().ok());
+        let since = |days: u64| {
+            self.cluster.spending(api::ListSpendingRequest {
+                since_ms: (now / DAY_S + 1).saturating_sub(days) * DAY_S * 1_000,
+                ..Default::default()
+            })
+        };
+        let (today, month) = tokio::try_join!(since(1), since(day_of_month.unwrap_or(1)))?;
+        let month = month.total.filter(|it| it.calls > 0);
+        Ok(month.map(|month| (amount(&today.total.unwrap_or_default()), amount(&month))))
+    }
+
     /// `None` if the agent has called no model in the period.
     pub(super) async fn spending_of(
         &self,

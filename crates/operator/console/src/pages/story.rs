@@ -1,7 +1,8 @@
-//! The top of an agent's page: its changes, refusals and runs, with reads folded away.
+//! What an agent or one of its runs did: its changes, refusals and runs, with reads folded away.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, sync::Arc};
 
+use chancery_admin::connection::Registry;
 use chancery_client::api;
 use chancery_connection::{
     AUDIENCE_PREFIX,
@@ -9,27 +10,27 @@ use chancery_connection::{
     operations::Api,
 };
 
-use super::{Context, changes::spoken};
+use super::{Context, changes::spoken, frame::Frame, runs};
 use crate::{
     calls::{
         Calls,
         story::{self, Story},
     },
     fields::Fields,
+    offer::{self, Remedy},
     problem::Problem,
     pulse::Level,
+    scan::Scanned,
     table::{Cell, Table, page_of},
     text::{grouped, href, span},
 };
 
 /// The number of rows on one page of each table.
-const ROWS: usize = 10;
+pub(super) const ROWS: usize = 10;
 
 pub(super) struct StoryView {
     pub(super) problem: Option<Problem>,
     pub(super) warnings: Vec<String>,
-    /// The run to which the tables are limited.
-    pub(super) run: Option<u64>,
     /// The age of the oldest call that was read, or the duration of the selected run.
     pub(super) period: Option<String>,
     /// Whether the call log has been read.
@@ -51,19 +52,24 @@ pub(super) struct StoryView {
 }
 
 impl Context {
-    /// Empty if they cannot be read. Operations then have no descriptions.
-    pub(super) async fn connection_specs(&self) -> Vec<api::ConnectionSpec> {
-        let listed = self.cluster.connections().await.ok().flatten();
-        let connections = listed.unwrap_or_default().connections;
-        connections.into_iter().filter_map(|it| it.spec).collect()
+    /// The last week of an agent, or of all if `id` is empty.
+    pub(super) async fn story(&self, id: &str) -> Arc<Scanned<Story>> {
+        let scan = |partial| story::scan(self.cluster.clone(), id.to_owned(), partial);
+        self.story_scans.get(id.to_owned(), scan).await
     }
 
-    pub(super) async fn story_of(&self, id: &str, fields: &Fields, now: u64) -> StoryView {
-        let scan = |partial| story::scan(self.cluster.clone(), id.to_owned(), partial);
-        let (scanned, connections) = tokio::join!(
-            self.story_scans.get(id.to_owned(), scan),
-            self.connection_specs()
-        );
+    /// The story of an agent that holds the grants `held`.
+    pub(super) async fn story_of(
+        &self,
+        id: &str,
+        held: &[api::Grant],
+        fields: &Fields,
+        frame: &Frame,
+    ) -> StoryView {
+        let (scanned, connections, mut local) =
+            tokio::join!(self.story(id), self.cluster.registry(), self.local_runs());
+        local.retain(|it| it.agent == id);
+        let now = frame.now;
         let (story, nothing) = (&scanned.value, Digest::default());
         let run: Option<u64> = fields.get("run").parse().ok();
         let shown = run.map_or(&story.all, |run| {
@@ -73,17 +79,45 @@ impl Context {
                 .find(|it| it.0.0 == run)
                 .map_or(&nothing, |it| it.1)
         });
-        let mut warnings = story.warnings(now);
-        warnings.extend(scanned.age(now));
-        if !scanned.is_complete && scanned.problem.is_none() {
-            warnings.push("Reading the call log…".to_owned());
-        }
+        let with_offer = |group: &Group, result: Cell| {
+            let is_refusal = group.effect == Effect::Refusal;
+            let reason = if is_refusal {
+                group.result.as_str()
+            } else {
+                ""
+            };
+            let key = [group.audience.as_str(), &group.action, reason].map(str::to_owned);
+            let record = story.samples.get(&key);
+            if let Some(record) = record.filter(|_| group.is_success && !is_refusal) {
+                let link = offer::link(record, &connections);
+                return result.and(link.map_or_else(Cell::default, |it| Cell::link(it.0, it.1)));
+            }
+            match record.and_then(|it| offer::remedy(it, &connections, (id, held), now)) {
+                Some(Remedy::Granted) => result.line("allowed since"),
+                Some(Remedy::Grant(grant)) if frame.may_register() => {
+                    let query = [
+                        ("action", "allow"),
+                        ("agent", id),
+                        ("grant", grant.as_str()),
+                    ];
+                    let query = Fields::default().with(&query);
+                    result.and(Cell::button(format!("/order{query}"), "Allow"))
+                }
+                Some(Remedy::Grant(grant)) => {
+                    result.line("needs the grant").and(Cell::code(&grant))
+                }
+                None if offer::lacks_grant(reason) => result.line("no exact grant is known"),
+                None => result,
+            }
+        };
         let table = |label: &'static str, effects: &[Effect]| {
             let groups = Vec::from_iter(effects.iter().flat_map(|it| shown.groups(*it)));
             let (page, next) = page_of(groups, ROWS, fields, &label.to_lowercase());
-            let rows = page
-                .into_iter()
-                .map(|(group, totals)| row(group, totals, &connections, now));
+            let rows = page.into_iter().map(|(group, totals)| {
+                let mut cells = row(group, totals, &connections, now);
+                cells.push(with_offer(group, result(group)));
+                cells
+            });
             Table::new(label, &["When", "Where", "What", "Calls", "Result"], rows)
                 .next(next, "Earlier calls")
         };
@@ -93,8 +127,7 @@ impl Context {
             changed,
             tried,
             problem: scanned.problem.clone(),
-            warnings,
-            run,
+            warnings: warnings(&scanned, now),
             is_complete: scanned.is_complete && scanned.problem.is_none(),
             period: (shown.totals.calls > 0).then(|| {
                 span(
@@ -110,13 +143,23 @@ impl Context {
             changes: table("Changes", &[Effect::Change]),
             refusals: table("Refusals", &[Effect::Refusal]),
             reads: table("Reads", &[Effect::Read, Effect::Unknown]),
-            runs: runs(story, id, fields, now),
+            runs: runs::table(story, &local, fields, now),
         }
     }
 }
 
+/// A sentence for each reason why calls may be missing or out of date.
+pub(super) fn warnings(scanned: &Scanned<Story>, now: u64) -> Vec<String> {
+    let mut warnings = scanned.value.warnings(now);
+    warnings.extend(scanned.age(now));
+    if !scanned.is_complete && scanned.problem.is_none() {
+        warnings.push("Reading the call log…".to_owned());
+    }
+    warnings
+}
+
 /// The latest changes and refusals of all agents.
-pub(super) fn latest(calls: &Calls, connections: &[api::ConnectionSpec], now: u64) -> Table {
+pub(super) fn latest(calls: &Calls, connections: &Registry, now: u64) -> Table {
     let mut groups = Vec::new();
     for (agent, digest) in &calls.callers {
         for effect in [Effect::Change, Effect::Refusal] {
@@ -131,6 +174,7 @@ pub(super) fn latest(calls: &Calls, connections: &[api::ConnectionSpec], now: u6
         .map(|(agent, (group, totals))| {
             let mut cells = row(group, totals, connections, now);
             cells.insert(1, Cell::principal(agent));
+            cells.push(result(group));
             cells
         });
     let headings = ["When", "Agent", "Where", "What", "Calls", "Result"];
@@ -138,7 +182,7 @@ pub(super) fn latest(calls: &Calls, connections: &[api::ConnectionSpec], now: u6
 }
 
 /// The number of changes that succeeded, and a note about any others.
-fn changes(digest: &Digest) -> (u64, String) {
+pub(super) fn changes(digest: &Digest) -> (u64, String) {
     let groups = digest.groups(Effect::Change).into_iter();
     let changed: u64 = groups
         .filter(|it| it.0.is_success)
@@ -151,24 +195,19 @@ fn changes(digest: &Digest) -> (u64, String) {
 }
 
 /// A reporter's clock may be ahead.
-fn seconds(time_ms: u64, now: u64) -> u64 {
+pub(super) fn seconds(time_ms: u64, now: u64) -> u64 {
     (time_ms / 1_000).min(now)
 }
 
 /// The first sentence of the description of a call's first operation, if that is built in.
-fn description(group: &Group, connections: &[api::ConnectionSpec]) -> Option<String> {
+fn description(group: &Group, connections: &Registry) -> Option<String> {
     let name = group.audience.strip_prefix(AUDIENCE_PREFIX)?;
-    let api = Api::of(connections.iter().find(|it| it.name == name)?, "").ok()?;
+    let api = Api::of(connections.spec(name).ok()?, "").ok()?;
     let definition = api.definition(group.action.split(['(', ' ']).next()?)?;
     definition.description.split(". ").next().map(str::to_owned)
 }
 
-fn row(group: &Group, totals: &Totals, connections: &[api::ConnectionSpec], now: u64) -> Vec<Cell> {
-    let result = if group.result.starts_with("HTTP ") {
-        group.result.clone()
-    } else {
-        spoken(&group.result)
-    };
+fn row(group: &Group, totals: &Totals, connections: &Registry, now: u64) -> Vec<Cell> {
     vec![
         Cell::time(seconds(totals.last_ms, now), now),
         Cell::link(
@@ -177,55 +216,18 @@ fn row(group: &Group, totals: &Totals, connections: &[api::ConnectionSpec], now:
         ),
         Cell::code(&group.action).line(description(group, connections).unwrap_or_default()),
         Cell::number(totals.calls),
-        match group.effect {
-            Effect::Refusal => Cell::badge(Level::Fault, &result.replace("token", "credential")),
-            Effect::Unknown => Cell::faint("accepted"),
-            _ if group.is_success => Cell::text(result),
-            _ => Cell::badge(Level::Warning, &result),
-        },
     ]
 }
 
-fn runs(story: &Story, id: &str, fields: &Fields, now: u64) -> Table {
-    let mut runs = Vec::from_iter(&story.runs);
-    runs.sort_by_key(|it| Reverse(it.1.totals.last_ms));
-    let (page, next) = page_of(runs, ROWS, fields, "runs");
-    let rows = page.into_iter().map(|((number, agent), digest)| {
-        let totals = &digest.totals;
-        let (changed, tried) = changes(digest);
-        let link = Cell::link(
-            format!("{}&run={number}", href("/agent", "id", id)),
-            &format!("Run {number}"),
-        );
-        vec![
-            if agent == id {
-                link
-            } else {
-                link.and(Cell::faint("of")).and(Cell::principal(agent))
-            },
-            Cell::time(seconds(totals.first_ms, now), now),
-            Cell::time(seconds(totals.last_ms, now), now),
-            Cell::number(totals.calls),
-            Cell::number(changed).line(tried),
-            Cell::number(totals.refused),
-            Cell::quantity(
-                totals.nanodollars,
-                cost(totals.nanodollars, totals.unpriced),
-            ),
-        ]
-    });
-    Table::new(
-        "Runs",
-        &[
-            "Run",
-            "First call",
-            "Last call",
-            "Calls",
-            "Changes",
-            "Refused",
-            "Cost",
-        ],
-        rows,
-    )
-    .next(next, "Earlier runs")
+fn result(group: &Group) -> Cell {
+    let result = match group.result.starts_with("HTTP ") {
+        true => group.result.clone(),
+        false => spoken(&group.result),
+    };
+    match group.effect {
+        Effect::Refusal => Cell::badge(Level::Fault, &result.replace("token", "credential")),
+        Effect::Unknown => Cell::faint("accepted"),
+        _ if group.is_success => Cell::text(result),
+        _ => Cell::badge(Level::Warning, &result),
+    }
 }

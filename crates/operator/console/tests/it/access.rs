@@ -31,7 +31,7 @@ async fn started() -> (Console, SocketAddr) {
         .await
         .unwrap();
     let at = listener.local_addr().unwrap();
-    let console = Console::new(client.clone(), vec![(node, client)], at);
+    let console = Console::new(client.clone(), vec![(node, client)], String::new(), at);
     tokio::spawn(console.clone().serve(listener, pending()));
     (console, at)
 }
