@@ -10,7 +10,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 #[command(next_help_heading = "Cluster and identity")]
 struct ClusterOptions {
     /// Profile directory (contains `client.toml`), created by `chancery init` or `chancery agent
-    /// key` [default: `~/chancery/profile`, if it exists]
+    /// key` [default: `~/chancery/profile`, or else the personal cluster of `chancery run`]
     #[arg(long, env = "CHANCERY_PROFILE", value_name = "DIR")]
     profile: Option<PathBuf>,
     /// API address of a node to call. Repeat for several nodes, with the preferred node first
@@ -35,9 +35,13 @@ struct ClusterOptions {
 pub struct ClusterArgs(ClusterAccess);
 
 /// The profile from which a command takes its nodes' addresses, if it does.
-pub fn profile_of_command(mut matches: &ArgMatches) -> Option<PathBuf> {
-    while let Some((_, inner)) = matches.subcommand() {
-        matches = inner;
+pub fn profile_of_command(mut command: &Command, mut matches: &ArgMatches) -> Option<PathBuf> {
+    while let Some((name, inner)) = matches.subcommand() {
+        (command, matches) = (command.find_subcommand(name)?, inner);
+    }
+    let has = |id: &str| command.get_arguments().any(|it| it.get_id() == id);
+    if !has("profile") || !has("endpoints") {
+        return None;
     }
     let profile = matches.try_get_one::<PathBuf>("profile").ok()?.cloned();
     let endpoints = matches.try_get_many::<String>("endpoints").ok()?;

@@ -16,7 +16,15 @@ use crate::{
 const COMMON: [(&str, &[&str]); 3] = [
     (
         "Give agents access",
-        &["dev", "agent", "allow", "connection", "budget", "token"],
+        &[
+            "run",
+            "dev",
+            "agent",
+            "allow",
+            "connection",
+            "budget",
+            "token",
+        ],
     ),
     (
         "Watch and stop agents",
@@ -39,7 +47,7 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Getting started",
         &[
-            "dev", "start", "allow", "disallow", "stop", "show", "status", "doctor",
+            "run", "dev", "start", "allow", "disallow", "stop", "show", "status", "doctor",
         ],
     ),
     (

@@ -34,6 +34,7 @@ mod secret_input;
 mod shell;
 mod similar_names;
 mod stop;
+mod subcommand;
 mod subject;
 mod verb;
 mod webhook;
@@ -63,10 +64,12 @@ const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILD_COMMI
 
 /// A replicated credential authority for AI agents and other machines
 ///
-/// To try it, run `chancery dev ./cluster`: it starts a local node and prints the next steps.
+/// To run a coding agent in a project, run `chancery run claude`. To try tokens, run `chancery dev
+/// ./cluster`: it starts a local node and prints the next steps.
 ///
 /// Commands find their cluster and their key in a profile: `--profile DIR`, CHANCERY_PROFILE, or
-/// `~/chancery/profile`, which `chancery start` creates.
+/// `~/chancery/profile`, which `chancery start` creates. Otherwise they use the personal cluster
+/// that `chancery run` creates.
 #[derive(Debug, Parser)]
 #[command(name = "chancery", version = VERSION, after_help = EXIT_CODES, max_term_width = 100)]
 struct Chancery {
@@ -96,7 +99,7 @@ fn main() -> ExitCode {
         Err(error) => return report_usage(&error),
     };
     let output = Output::new(chancery.output);
-    let code = match run(&chancery.command, output) {
+    let code = match run(&chancery, output) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             let failure = command::dev::with_restart_advice(failure, chancery.profile.as_deref());
@@ -119,7 +122,7 @@ fn parse(add_help: fn(clap::Command) -> clap::Command) -> Result<Chancery, clap:
         .try_get_matches_from_mut(std::env::args_os())
         .and_then(|matches| {
             Ok(Chancery {
-                profile: cluster_args::profile_of_command(&matches),
+                profile: cluster_args::profile_of_command(&command, &matches),
                 ..Chancery::from_arg_matches(&matches)?
             })
         })
@@ -176,7 +179,12 @@ fn asks_for_json(arguments: impl Iterator<Item = String>) -> bool {
 
 /// Checks the CPU, and runs the command on a Tokio runtime. Only `bench` gets a multi-threaded one;
 /// a node and a gateway create their own.
-fn run(command: &Command, output: Output) -> Result<(), Failure> {
+fn run(
+    Chancery {
+        command, profile, ..
+    }: &Chancery,
+    output: Output,
+) -> Result<(), Failure> {
     processor::check()?;
     let mut runtime = if command.needs_threads() {
         tokio::runtime::Builder::new_multi_thread()
@@ -187,7 +195,12 @@ fn run(command: &Command, output: Output) -> Result<(), Failure> {
         .enable_all()
         .build()
         .map_err(Failure::local)?
-        .block_on(command.run(output))
+        .block_on(async {
+            if let Some(profile) = profile.as_deref().filter(|_| command.wakes_cluster()) {
+                command::dev::personal::wake(profile, output).await;
+            }
+            command.run(output).await
+        })
 }
 
 #[cfg(test)]

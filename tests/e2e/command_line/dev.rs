@@ -56,16 +56,20 @@ async fn the_commands_that_dev_prints_work_and_a_restart_keeps_the_data() {
 
     let guide = dev.guide();
     let commands = guide.matches("  chancery ").count();
-    assert!(commands >= 7, "{guide}");
+    assert!(commands >= 3, "{guide}");
     let output = run_script(home.path(), &guide, None);
     assert!(output.status.success(), "{guide}\n{}", stderr(&output));
     assert_eq!(dev.stop(), Some(0), "{}", dev.log());
 
     let mut again = Dev::start(home.path(), Some("my cluster"));
-    let list = "chancery owner list --output json";
+    assert!(
+        !again.guide().contains("allow"),
+        "only a new cluster has first steps"
+    );
+    let list = "chancery agent list --output json";
     let output = run_script(home.path(), list, Some("my cluster/profile"));
-    let owners = String::from_utf8_lossy(&output.stdout);
-    assert!(owners.contains("payments"), "{owners}{}", stderr(&output));
+    let agents = String::from_utf8_lossy(&output.stdout);
+    assert!(agents.contains("helper"), "{agents}{}", stderr(&output));
     assert_eq!(again.stop(), Some(0), "{}", again.log());
 }
 

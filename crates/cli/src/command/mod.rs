@@ -45,6 +45,7 @@ mod recover;
 mod restore;
 mod review;
 mod root;
+mod run;
 mod serve;
 mod service;
 mod settings;
@@ -70,6 +71,15 @@ use crate::output::{Output, print};
 /// The command.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Run a coding agent in this project, isolated and within a daily budget
+    ///
+    /// The first run shows a plan and asks once: the model key, this repository, a daily budget and
+    /// the package registries. Later runs start without a question, and remember the plan's options.
+    /// Without a profile, the command starts a personal cluster in the background.
+    ///
+    /// There are recipes for claude, codex, gemini, opencode and aider. Another program needs
+    /// --model-api, or your own recipe in `~/.config/chancery/recipes/PROGRAM.toml`.
+    Run(run::RunArgs),
     /// Run a local cluster to try Chancery, and print the next steps
     Dev(dev::DevArgs),
 
@@ -272,8 +282,14 @@ impl Command {
         matches!(self, Self::Bench(_))
     }
 
+    /// Whether the command starts a stopped personal cluster. The others look at it, or at another cluster.
+    pub const fn wakes_cluster(&self) -> bool {
+        !matches!(self, Self::Doctor(_) | Self::Login(_) | Self::Logout(_))
+    }
+
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
+            Self::Run(args) => run::run(args, output).await,
             Self::Dev(args) => dev::run(args, output).await,
             Self::Start(args) => start::run(args),
             Self::Allow(args) => allow::run(args, output).await,

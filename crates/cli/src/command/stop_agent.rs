@@ -26,8 +26,9 @@ const LOOK_UP: Duration = Duration::from_secs(1);
 /// Arguments of `stop`.
 #[derive(Debug, Args)]
 pub struct StopArgs {
-    /// Agent name, such as `billing`, or its full SPIFFE ID
-    agent: String,
+    /// Agent name, such as `billing`, or its full SPIFFE ID [default: the agents that `chancery run`
+    /// has registered for this project]
+    agent: Option<String>,
     #[command(flatten)]
     write: WriteArgs,
     #[command(flatten)]
@@ -73,9 +74,22 @@ async fn look_up(client: &Client, id: &str) -> Result<(), Failure> {
 }
 
 pub async fn run(args: &StopArgs, output: Output) -> Result<(), Failure> {
+    let agents = match &args.agent {
+        Some(agent) => vec![agent.clone()],
+        None => super::run::agents_here(&args.cluster)?,
+    };
+    // One that was removed must not keep the others running.
+    let mut outcome = Ok(());
+    for agent in agents {
+        outcome = outcome.and(stop(&agent, args, output).await);
+    }
+    outcome
+}
+
+async fn stop(agent: &str, args: &StopArgs, output: Output) -> Result<(), Failure> {
     let until_done = !(args.write.is_bounded() || args.cluster.is_bounded());
     let client = args.cluster.client()?;
-    let id = known_agent(&client, &args.write.stop(until_done, output)?, &args.agent).await?;
+    let id = known_agent(&client, &args.write.stop(until_done, output)?, agent).await?;
     let subject = Subject::Agent(id.clone());
     let write = args.write.stop(until_done, output)?;
     let name = format!("agent {id}");

@@ -15,7 +15,7 @@ const VARIABLES: [(&str, &[(&str, &str)]); 5] = [
         &[
             (
                 "CHANCERY_PROFILE",
-                "The profile directory, which names the cluster and holds the caller's key. Default: `~/chancery/profile`.",
+                "The profile directory, which names the cluster and holds the caller's key. Default: `~/chancery/profile`, or else that of the personal cluster.",
             ),
             (
                 "CHANCERY_ENROLMENT",
@@ -52,11 +52,11 @@ const VARIABLES: [(&str, &[(&str, &str)]); 5] = [
             ),
             (
                 "XDG_CONFIG_HOME",
-                "Agents' saved isolation options are in its `chancery/isolation` directory. The default is `~/.config`.",
+                "Its `chancery` directory has saved isolation options, your recipes and the plans of `chancery run`. The default is `~/.config`.",
             ),
             (
                 "XDG_STATE_HOME",
-                "Isolated agents' home directories are in its `chancery/homes` directory, and the journals of runs in `chancery/runs`. The default is `~/.local/state`.",
+                "Its `chancery` directory has isolated agents' home directories, the journals and the history of runs, and the personal cluster. The default is `~/.local/state`.",
             ),
             (
                 "XDG_RUNTIME_DIR",

@@ -56,7 +56,12 @@ impl RunSecret {
     }
 
     pub(crate) fn placeholder(&self, prefix: &str, tag: &str) -> String {
-        format!("{prefix}{}{tag}", self.0)
+        // Claude Code asks before it uses a key, and remembers the answer by the last 20 characters.
+        let ending = match prefix {
+            "sk-ant-" => "chancery-placeholder",
+            _ => "",
+        };
+        format!("{prefix}{}{tag}{ending}", self.0)
     }
 
     /// The tag of the placeholder in a text. It is empty if the text has only the secret.

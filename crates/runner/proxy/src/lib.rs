@@ -61,10 +61,11 @@ pub use crate::{
     egress::{
         BlockedHosts, Isolation, NetworkPlan, OnBlocked,
         gate::AgentStatus,
-        hosts::{HostPattern, InvalidHost},
+        hosts::{HostPattern, InvalidHost, REGISTRIES},
         serve::Network,
     },
-    environment::{Environment, Variables, runtime::check_runtime},
+    environment::{Environment, Variables, keys::is_key, runtime::check_runtime},
+    refusals::BUDGET_EXHAUSTED,
     traffic::{SharedTraffic, Traffic},
 };
 
@@ -107,6 +108,8 @@ pub struct Config<'a> {
     pub directory: &'a Path,
     /// Shows the user why a call was refused.
     pub notify: Notify,
+    /// Whether every client gets status 402 at an exhausted budget, instead of a 429 that it may wait out.
+    pub fails_at_budget: bool,
     /// If set, the proxy opens no listener, and serves those given to [`Network::serve`].
     pub isolation: Option<Isolation<'a>>,
 }
@@ -160,7 +163,7 @@ impl Proxy {
             certificates: CertificateAuthority::generate()?,
             tunnels: Tunnels::new(config.inherited, config.nodes),
             peers: Peers::new(address),
-            refusals: Arc::new(Refusals::new(config.notify)),
+            refusals: Arc::new(Refusals::new(config.notify, config.fails_at_budget)),
         });
         let table = shared.catalog.table();
         let inputs = environment::Inputs {

@@ -23,7 +23,8 @@ use crate::{
     body::{Body, full, refuse},
 };
 
-const BUDGET_EXHAUSTED: &str = "BUDGET_EXHAUSTED";
+/// The reason code of a call that a budget does not allow before it resets or is raised.
+pub const BUDGET_EXHAUSTED: &str = "BUDGET_EXHAUSTED";
 /// Within this time a message is not repeated, and at most [`MAX_PER_REASON`] share a reason code.
 const QUIET_PERIOD: Duration = Duration::from_secs(60);
 const MAX_PER_REASON: usize = 5;
@@ -82,6 +83,7 @@ fn failed_push(message: &str) -> String {
 /// Reports refusals to the user, at a limited rate.
 pub(crate) struct Refusals {
     notify: Notify,
+    fails_at_budget: bool,
     recent: Mutex<Vec<Reported>>,
     pub(crate) traffic: SharedTraffic,
 }
@@ -93,9 +95,10 @@ struct Reported {
 }
 
 impl Refusals {
-    pub(crate) fn new(notify: Notify) -> Self {
+    pub(crate) fn new(notify: Notify, fails_at_budget: bool) -> Self {
         Self {
             notify,
+            fails_at_budget,
             recent: Mutex::default(),
             traffic: SharedTraffic::default(),
         }
@@ -150,6 +153,8 @@ impl Refusals {
         if is_reported {
             self.report(&reason, message, Instant::now());
         }
+        let must_not_wait = matches!(client, ClientKind::CodingAgent | ClientKind::GeminiCli)
+            || self.fails_at_budget && client == ClientKind::Other;
         match client {
             ClientKind::Stripe => {
                 let (code, message) = (reason.to_ascii_lowercase(), format!("Chancery: {message}"));
@@ -157,9 +162,7 @@ impl Refusals {
                 head.headers.remove(header::CONTENT_LENGTH);
                 return Response::from_parts(head, full(body.to_string().into()));
             }
-            ClientKind::CodingAgent | ClientKind::GeminiCli
-                if reason == BUDGET_EXHAUSTED && json.get("jsonrpc").is_none() =>
-            {
+            _ if must_not_wait && reason == BUDGET_EXHAUSTED && json.get("jsonrpc").is_none() => {
                 // The body is rewritten too, because these clients look for a rate limit in it.
                 let refusal = Refusal::new(StatusCode::PAYMENT_REQUIRED, &reason, message);
                 let mut response = refuse(&refusal, spec);
@@ -333,7 +336,10 @@ mod tests {
     fn reporter() -> (Refusals, Receiver<String>) {
         let (sender, notes) = channel();
         (
-            Refusals::new(Box::new(move |note| sender.send(note.to_owned()).unwrap())),
+            Refusals::new(
+                Box::new(move |note| sender.send(note.to_owned()).unwrap()),
+                false,
+            ),
             notes,
         )
     }

@@ -227,6 +227,7 @@ impl Running {
             nodes: &[],
             inherited: &inherited,
             directory: directory.path(),
+            fails_at_budget: false,
             isolation: None,
             notify: Box::new(|_| {}),
         });

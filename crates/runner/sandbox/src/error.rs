@@ -1,6 +1,6 @@
 //! Why a sandbox could not be set up, and what to do about it.
 
-use std::{fmt, fs, io, path::Path};
+use std::{env, fmt, fs, io, path::Path};
 
 use serde::{Deserialize, Serialize};
 
@@ -43,10 +43,11 @@ impl<T> Context<T> for io::Result<T> {
         let sysctl = |name: &str| fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok();
         self.map_err(|error| {
             let known = remedy(&error, sysctl);
-            let remedy = known.unwrap_or("run `chancery doctor --isolation` to check this machine");
+            let unknown = "run `chancery doctor --isolation` to check this machine";
             Error {
+                message: format!("{step}: {error}"),
                 is_unavailable: known.is_some(),
-                ..Error::new(format_args!("{step}: {error}"), remedy)
+                remedy: known.unwrap_or_else(|| unknown.to_owned()),
             }
         })
     }
@@ -61,16 +62,15 @@ impl<T> Context<T> for io::Result<T> {
     }
 }
 
-fn remedy(error: &io::Error, sysctl: impl Fn(&str) -> Option<String>) -> Option<&'static str> {
+fn remedy(error: &io::Error, sysctl: impl Fn(&str) -> Option<String>) -> Option<String> {
     let is = |name, value| sysctl(name).is_some_and(|it| it.trim() == value);
-    Some(match error.raw_os_error() {
+    let remedy = match error.raw_os_error() {
         Some(libc::ENOSPC | libc::EUSERS) => {
             "a limit on namespaces was reached: ask an administrator to raise \
              user.max_user_namespaces and the other user.max_*_namespaces with sysctl"
         }
         Some(libc::EPERM | libc::EACCES) if is("apparmor_restrict_unprivileged_userns", "1") => {
-            "AppArmor restricts user namespaces: ask an administrator to install a profile that \
-             grants `userns` to this binary, as docs/guides/isolation.md shows"
+            return Some(apparmor_remedy(&env::current_exe().unwrap_or_default()));
         }
         Some(libc::EPERM) if is("unprivileged_userns_clone", "0") => {
             "ask an administrator to run `sysctl kernel.unprivileged_userns_clone=1`"
@@ -83,7 +83,19 @@ fn remedy(error: &io::Error, sysctl: impl Fn(&str) -> Option<String>) -> Option<
             "isolation needs Linux 5.12 or newer, with user namespaces and seccomp"
         }
         _ => return None,
-    })
+    };
+    Some(remedy.to_owned())
+}
+
+fn apparmor_remedy(binary: &Path) -> String {
+    // The path stands in a shell's single quotes, and in a pattern, where `?` matches any character.
+    let is_special = |it: char| !it.is_alphanumeric() && !"/._-+ ".contains(it);
+    let binary = binary.to_string_lossy().replace(is_special, "?");
+    format!(
+        "AppArmor restricts user namespaces. To allow them for this program, run: echo 'abi <abi/4.0>, \
+         profile chancery \"{binary}\" flags=(unconfined) {{ userns, }}' | sudo tee \
+         /etc/apparmor.d/chancery && sudo apparmor_parser -r /etc/apparmor.d/chancery"
+    )
 }
 
 #[cfg(test)]
@@ -104,5 +116,12 @@ mod tests {
                 .contains("userns_clone")
         );
         assert!(remedy(&denied, |_| None).unwrap().contains("container"));
+    }
+
+    #[test]
+    fn the_apparmor_profile_names_the_binary_and_stays_one_shell_word() {
+        let remedy = apparmor_remedy(Path::new("/home/o'hara/my bin/chancery"));
+        assert!(remedy.contains(r#"profile chancery "/home/o?hara/my bin/chancery" flags"#));
+        assert_eq!(remedy.matches('\'').count(), 2);
     }
 }

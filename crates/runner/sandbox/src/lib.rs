@@ -20,6 +20,7 @@ mod journal;
 mod layout;
 mod mounts;
 mod network;
+pub mod outside;
 mod paths;
 mod process;
 mod scan;

@@ -55,11 +55,15 @@ pub(crate) fn identity(path: &Path) -> Identity {
 
 /// Reads a small regular file. It follows no link at the end, and never blocks on a FIFO.
 pub(crate) fn read_regular(path: &Path) -> io::Result<Vec<u8>> {
+    read_up_to(path, MAX_FILE_BYTES)
+}
+
+pub(crate) fn read_up_to(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_NOCTTY;
     let file = File::options().read(true).custom_flags(flags).open(path)?;
     let mut bytes = Vec::new();
-    let is_valid = file.metadata()?.is_file()
-        && (file.take(MAX_FILE_BYTES).read_to_end(&mut bytes)? as u64) < MAX_FILE_BYTES;
+    let is_valid =
+        file.metadata()?.is_file() && (file.take(limit).read_to_end(&mut bytes)? as u64) < limit;
     is_valid
         .then_some(bytes)
         .ok_or_else(|| io::ErrorKind::InvalidData.into())

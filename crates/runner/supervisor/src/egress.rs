@@ -20,6 +20,7 @@ use tokio::{sync::watch, task::JoinSet, time::timeout};
 use crate::{
     PublishedPort,
     control::Listener,
+    history::History,
     identity::UNKNOWN_KEY,
     network_changes::{Ports, check_unused},
     published_port::Bound,
@@ -82,12 +83,16 @@ impl Egress {
         &mut self,
         started: Started,
         record: &RunDirectory,
+        history: Option<History>,
         notes: Notes,
     ) -> Result<(), Failure> {
         let failed =
             |error| Failure::local(format_args!("cannot serve the program's network: {error}"));
         let (run, reported) = (record.id(), AtomicUsize::new(0));
         self.network.on_blocked(Box::new(move |host, option| {
+            if let Some(history) = history.as_ref().filter(|_| !is_link_local(host)) {
+                history.add_blocked(host, option);
+            }
             if !is_link_local(host) && reported.fetch_add(1, Ordering::Relaxed) < MAX_REPORTED_AT_ONCE {
                 // A name lookup does not show the port.
                 let port = if option.ends_with(host) && !host.contains(':') { ", with :PORT for a port other than 80 and 443" } else { "" };

@@ -246,7 +246,7 @@ async fn enrol_by_secret(
     if !options.is_isolated && options.secret.is_none() && options.cluster.has_default_profile() {
         notes.note(&format!(
             "`{agent}` runs under your user account, so it can read your operator key in \
-             ~/chancery/profile. If you do not fully trust the program, use `agent run --isolate`, \
+             your home directory. If you do not fully trust the program, use `agent run --isolate`, \
              or run it as another user with an enrolment secret: see `chancery agent secret --help`"
         ));
     }

@@ -8,8 +8,9 @@ use std::{
 };
 
 use chancery_admin::{
-    Failure, Notes,
+    Failure, Notes, directories,
     profile::{IDENTITY_FILE, ROOT_FILE},
+    run_history,
 };
 use chancery_client::{CLIENT_FILE, PlatformAccess};
 use chancery_credential::JOIN_TOKEN_PREFIX;
@@ -18,9 +19,7 @@ use chancery_proxy::HostPattern;
 use chancery_sandbox::Plan;
 
 use crate::{
-    EnrolmentOptions, InstanceDir, PublishedPort,
-    program::Launcher,
-    run_record::{runs_directory, state_directory},
+    EnrolmentOptions, InstanceDir, PublishedPort, program::Launcher, recipe::Recipe,
     svid::SVID_KEY_FILE,
 };
 
@@ -77,6 +76,8 @@ pub struct IsolationOptions {
     pub variables: Vec<String>,
     pub hosts: Vec<HostPattern>,
     pub published: Vec<PublishedPort>,
+    /// Brings the user's settings along, and ends the program at an exhausted budget.
+    pub recipe: Option<Recipe>,
 }
 
 impl IsolationOptions {
@@ -115,7 +116,7 @@ impl IsolationOptions {
         };
         let (home, state) = (env::home_dir()
             .filter(|it| is_below_root(it))
-            .zip(state_directory()))
+            .zip(directories::state()))
         .ok_or_else(|| {
             Failure::usage("isolation needs a home directory")
                 .next("set HOME to a directory that you own")
@@ -152,7 +153,9 @@ impl IsolationOptions {
                     self.hidden.clone(),
                     enrolment_files(enrolment),
                     vec![homes],
-                    Vec::from_iter(runs_directory()),
+                    Vec::from_iter(directories::runs()),
+                    Vec::from_iter(run_history::directory()),
+                    Vec::from_iter(directories::personal_cluster()),
                 ]
                 .concat(),
             ),

@@ -13,6 +13,7 @@ mod control;
 mod daemons;
 mod egress;
 pub mod enrolment;
+mod history;
 mod identity;
 mod instance_dir;
 mod isolation;
@@ -21,9 +22,11 @@ mod network_changes;
 pub mod program;
 mod proxy;
 mod published_port;
+pub mod recipe;
 mod recovery;
 mod renewer;
 mod replaced_keys;
+mod retries;
 mod run;
 mod run_record;
 mod session;
@@ -34,7 +37,8 @@ mod terminal;
 mod token_files;
 mod token_use;
 
-pub use chancery_proxy::HostPattern;
+pub use chancery_proxy::{HostPattern, REGISTRIES, is_key};
+pub use chancery_sandbox::outside;
 
 pub use self::{
     control::{IsolatedRun, NetworkStatus, RunChange, isolated_runs},

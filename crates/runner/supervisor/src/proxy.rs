@@ -1,11 +1,6 @@
 //! The proxy through which the program calls the agent's connections.
 
-use std::{
-    collections::BTreeSet,
-    ffi::{OsStr, OsString},
-    path::Path,
-    process::Command,
-};
+use std::{collections::BTreeSet, ffi::OsStr, path::Path, process::Command};
 
 use chancery_admin::{Failure, Notes, is_unsupported};
 use chancery_client::{Client, Profile, api};
@@ -17,20 +12,9 @@ use chancery_proxy::{
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::{
-    IsolationOptions, command_line::programs, instance_dir::Instance,
+    IsolationOptions, RunOptions, instance_dir::Instance, recipe::Recipe,
     token_files::is_for_connection,
 };
-
-/// The commands and packages of programs that cannot work without a model API.
-const CODING_AGENTS: [&str; 7] = [
-    "aider",
-    "aider-chat",
-    "codex",
-    "gemini",
-    "gemini-cli",
-    "opencode",
-    "opencode-ai",
-];
 
 /// The registered connections that the agent has grants for. The cluster is asked only if a grant
 /// names one.
@@ -73,30 +57,41 @@ pub(crate) fn report_missing(
     }
 }
 
-/// Warns if a coding agent has no connection that could be a model API. None of its model calls
-/// would be refused: it would ask for a key, or use its user's own account.
-pub(crate) fn report_missing_model(
-    command: &[OsString],
-    listed: &api::ListConnectionsResponse,
-    notes: Notes,
-) {
+/// Whether a connection could be a model API.
+pub(crate) fn has_model(listed: &api::ListConnectionsResponse) -> bool {
     let mut specs = listed.connections.iter().filter_map(|it| it.spec.as_ref());
-    if specs.any(|it| {
+    specs.any(|it| {
         !matches!(
             api_kind(it),
             ApiKind::Mcp | ApiKind::GitHub | ApiKind::Slack
         )
-    }) {
+    })
+}
+
+/// Says who pays for a coding agent's model calls, unless its user would expect that.
+pub(crate) fn report_model(options: &RunOptions, has_model: bool, notes: Notes) {
+    let Some(recipe) = (options.recipe().cloned()).or_else(|| Recipe::of_command(&options.command))
+    else {
         return;
-    }
-    let mut names = programs(command).into_iter().map(|(name, _)| name);
-    if let Some(program) = names.find(|name| CODING_AGENTS.contains(name)) {
-        notes.note_always(&format!(
+    };
+    let program = &recipe.name;
+    let note = match has_model {
+        _ if options.is_subscription => format!(
+            "{program} uses your subscription. Its model calls are not counted, limited or recorded"
+        ),
+        true if recipe.is_signed_in() => format!(
+            "{program} is signed in to a subscription, but this run gives it an API key, whose calls are \
+             billed. To use the subscription, run: chancery run --subscription {program}"
+        ),
+        // None of its model calls would be refused: it would ask for a key, or use its user's account.
+        false if !recipe.models.is_empty() => format!(
             "warning: the agent has no grant for a model API, so {program} gets no key, and budgets \
              and suspension do not apply to its model calls. To add one, run: chancery allow \
              AGENT 'connection:NAME POST /PATH'"
-        ));
-    }
+        ),
+        _ => return,
+    };
+    notes.note_always(&note);
 }
 
 /// A running proxy, and the environment variables that direct the program's traffic to it.
@@ -135,6 +130,7 @@ impl ProgramProxy {
                 hosts: &it.hosts,
                 passed: &passed,
             }),
+            fails_at_budget: isolation.is_some_and(|it| it.recipe.is_some()),
             notify: Box::new(move |message| notes.note_always(message)),
         });
         let (proxy, mut environment) = started.await.map_err(|error| {

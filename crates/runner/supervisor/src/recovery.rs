@@ -18,7 +18,7 @@ use crate::{
     Instance,
     instance_dir::{open_lock_file, temporary_prefix},
     program::helper_command,
-    run_record::{Description, RunDirectory, runs_directory},
+    run_record::{Description, RunDirectory},
 };
 
 /// How long to wait for another process that is cleaning up, or for the check of one run's repositories.
@@ -39,7 +39,7 @@ pub async fn recover_killed_runs(notes: Notes) {
                 .is_ok_and(|it| it.elapsed().is_ok_and(|it| it > CREATION_TIME))
         }
     });
-    let Some(runs) = runs_directory().filter(|_| !killed.is_empty()) else {
+    let Some(runs) = chancery_admin::directories::runs().filter(|_| !killed.is_empty()) else {
         return;
     };
     // A run that starts meanwhile must not take the unchecked settings for the user's.

@@ -25,7 +25,7 @@ use crate::{
     certificate_files::CertificateFiles,
     egress::Egress,
     instance_dir::{Instance, InstanceDir},
-    proxy::{ProgramProxy, list_connections, report_missing, report_missing_model},
+    proxy::{ProgramProxy, has_model, list_connections, report_missing, report_model},
     session::InstanceSession,
     suspension::{MintProbe, is_final, suspension_since},
     token_files::TokenFiles,
@@ -51,6 +51,8 @@ pub(crate) struct CredentialRenewer {
     pub(crate) certificate: CertificateFiles,
     /// The local proxy, if the run is isolated or the agent had a grant for a connection at startup.
     pub(crate) proxy: Option<ProgramProxy>,
+    /// Whether the agent had a grant for a model API at startup.
+    pub(crate) has_model: bool,
     /// Detects `suspend everything`. Present only with `--terminate-on-suspension`.
     probe: Option<MintProbe>,
     notes: Notes,
@@ -87,9 +89,10 @@ impl CredentialRenewer {
             ));
         }
         let endpoint = Endpoint::open(&agent)?;
+        let has_model = has_model(&listed);
         if options.proxy {
             report_missing(&who, &listed, notes);
-            report_missing_model(&options.command, &listed, notes);
+            report_model(options, has_model, notes);
         }
         let mut proxy = None;
         let isolation = options.isolation.as_ref();
@@ -107,6 +110,7 @@ impl CredentialRenewer {
             tokens,
             certificate,
             proxy,
+            has_model,
             probe: options.terminate_on_suspension.then(MintProbe::default),
             notes,
             reported,

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_admin::{Failure, Kind, Notes, Silent};
+use chancery_admin::{Failure, Kind, Notes, Silent, run_history::LocalRun};
 use chancery_client::{Client, RUN_VARIABLE};
 use chancery_sandbox::{Plan, Running};
 use tokio::sync::oneshot;
@@ -20,13 +20,15 @@ use tokio::sync::oneshot;
 use crate::{
     EnrolmentOptions, Instance, InstanceDir, IsolationOptions, daemons,
     egress::Egress,
+    history::History,
     identity,
     isolation::cannot_isolate,
     last_run,
     program::{Launcher, Program, Signals, endpoint_url},
+    recipe::Recipe,
     recovery::recover_killed_runs,
     renewer::CredentialRenewer,
-    replaced_keys,
+    replaced_keys, retries,
     run_record::{RunDirectory, RunRecord},
     summary::Summary,
     terminal::SharedTerminal,
@@ -58,11 +60,21 @@ pub struct RunOptions {
     pub isolation: Option<IsolationOptions>,
     /// Whether to print what the program changed, was refused and spent.
     pub summary: bool,
+    /// Whether this machine's history stores the program's arguments.
+    pub records_command: bool,
+    /// Whether the program reaches its model provider directly, with its user's own account.
+    pub is_subscription: bool,
     pub terminate_on_suspension: bool,
     /// The time between SIGTERM and SIGKILL.
     pub grace_period: Duration,
     /// Whether the helper process reports a failure to execute the program as JSON.
     pub json_errors: bool,
+}
+
+impl RunOptions {
+    pub(crate) fn recipe(&self) -> Option<&Recipe> {
+        self.isolation.as_ref()?.recipe.as_ref()
+    }
 }
 
 /// Why a program did not run to completion.
@@ -158,10 +170,24 @@ async fn run_in(
     }
     let summary = options.summary.then(|| Summary::begin(options, &prepared));
     let token_use = prepared.tokens.usage.clone();
+    let history = record.filter(|_| prepared.proxy.is_some()).map(|record| {
+        let run = LocalRun {
+            id: record.id(),
+            agent: prepared.principal().trim_start_matches("agent:").to_owned(),
+            instance: number.load(Ordering::Relaxed),
+            ..LocalRun::default()
+        };
+        History::begin(options, instance, run)
+    });
+    let end_history = |outcome: String| history.iter().for_each(|it| it.end(outcome.clone()));
+    let record = record.map(|it| (it, history.clone()));
     let (mut program, isolated) = start(
         options, record, home, instance, &prepared, signals, terminal,
     )
-    .await?;
+    .await
+    .inspect_err(|failure| end_history(failure.message.clone()))?;
+    let traffic = prepared.proxy.as_ref().map(|it| it.traffic());
+    let futile = retries::until_futile(traffic.filter(|_| options.recipe().is_some()));
     let (notify, terminate) = oneshot::channel();
     let suspension = prepared
         .proxy
@@ -169,15 +195,19 @@ async fn run_in(
         .then(|| prepared.suspension_check());
     let renewing = tokio::spawn(prepared.renew_forever(notify));
     let running = async {
-        tokio::select! {
-            ended = program.wait() => ended.map_err(RunError::Failed),
-            Ok(cause) = terminate => {
-                program.terminate(options.grace_period).await;
-                Err(RunError::Terminated(cause))
-            }
-        }
+        let cause = tokio::select! {
+            ended = program.wait() => return ended.map_err(RunError::Failed),
+            Ok(cause) = terminate => cause,
+            cause = futile => cause,
+        };
+        program.terminate(options.grace_period).await;
+        Err(RunError::Terminated(cause))
     };
     let ended = terminal.share(running).await;
+    end_history(match &ended {
+        Ok(status) => status.to_string(),
+        Err(RunError::Terminated(cause) | RunError::Failed(cause)) => cause.message.clone(),
+    });
     renewing.abort();
     // Waiting for the aborted task drops the renewer, which removes the socket's directory.
     let _ = renewing.await;
@@ -210,7 +240,7 @@ async fn run_in(
 /// Starts the program. If it is isolated, also returns its sandbox and its network.
 async fn start(
     options: &RunOptions,
-    record: Option<&RunDirectory>,
+    record: Option<(&RunDirectory, Option<History>)>,
     home: &InstanceDir,
     instance: &Instance,
     renewer: &CredentialRenewer,
@@ -228,10 +258,10 @@ async fn start(
         replaced_keys::conceal(&command);
         return Ok((Program::start(command, signals, &temporary).await?, None));
     };
-    let (mut egress, record) = (renewer.egress().zip(record))
+    let (mut egress, (record, history)) = (renewer.egress().zip(record))
         .ok_or_else(|| Failure::local("isolation needs the proxy"))?;
     egress.publish(&isolation.published)?;
-    let plan = Plan {
+    let mut plan = Plan {
         credentials: directories.map(|it| it.path.clone()).to_vec(),
         replaced: egress.plan.replaced.clone(),
         ports: egress.plan.ports.clone(),
@@ -246,6 +276,12 @@ async fn start(
     };
     let (mut command, sandbox) = launcher.isolated(&options.command)?;
     isolation.filter_environment(&mut command);
+    if let Some(recipe) = &isolation.recipe {
+        let has_key = renewer.has_model && !options.is_subscription;
+        recipe.install(&mut plan, &mut command, has_key, notes)?;
+    } else if let Some(recipe) = Recipe::of_command(&options.command) {
+        recipe.install_minimum(&plan, notes);
+    }
     let command = with_credentials(command, instance, renewer);
     let mut program = Program::start(command, signals, &temporary).await?;
     let started = sandbox.start(&plan).map_err(cannot_isolate)?;
@@ -253,7 +289,7 @@ async fn start(
         notes.note_always(message);
     }
     program.redirect_signals(started.program);
-    egress.serve(started, record, notes)?;
+    egress.serve(started, record, history, notes)?;
     let running = sandbox.release(move |it| notes.note_always(&format!("warning: {it}")));
     Ok((program, Some((running.map_err(cannot_isolate)?, egress))))
 }

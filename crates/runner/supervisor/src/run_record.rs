@@ -10,7 +10,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_admin::Failure;
+use chancery_admin::{
+    Failure,
+    directories::{self, RUN_LOCK},
+};
 use chancery_files::{durable, managed::create_private_directory};
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +22,6 @@ use crate::{
     instance_dir::{open_lock_file, run_id, temporary_parents},
 };
 
-const LOCK_FILE: &str = "lock";
 const DESCRIPTION_FILE: &str = "run.json";
 const JOURNAL_FILE: &str = "journal.json";
 
@@ -43,23 +45,9 @@ pub(crate) struct RunRecord {
     _lock: File,
 }
 
-/// Where agents' homes and the records of runs are kept.
-pub(crate) fn state_directory() -> Option<PathBuf> {
-    let is_below_root = |it: &PathBuf| it.is_absolute() && it.parent().is_some();
-    let given = env::var_os("XDG_STATE_HOME")
-        .map(PathBuf::from)
-        .filter(is_below_root);
-    let default = || Some(env::home_dir().filter(is_below_root)?.join(".local/state"));
-    Some(given.or_else(default)?.join("chancery"))
-}
-
-pub(crate) fn runs_directory() -> Option<PathBuf> {
-    Some(state_directory()?.join("runs"))
-}
-
 impl RunDirectory {
     pub(crate) fn all() -> Vec<Self> {
-        let entries = runs_directory().and_then(|it| it.read_dir().ok());
+        let entries = directories::runs().and_then(|it| it.read_dir().ok());
         let paths = entries.into_iter().flatten().flatten().map(|it| it.path());
         paths.filter(|it| it.is_dir()).map(Self).collect()
     }
@@ -82,13 +70,13 @@ impl RunDirectory {
 
     /// Whether the run's process has ended. Ask only once it has a description.
     pub(crate) fn has_ended(&self) -> bool {
-        File::open(self.0.join(LOCK_FILE)).map_or(true, |it| it.try_lock_shared().is_ok())
+        File::open(self.0.join(RUN_LOCK)).map_or(true, |it| it.try_lock_shared().is_ok())
     }
 }
 
 impl RunRecord {
     pub(crate) fn create(options: &RunOptions) -> Result<Self, Failure> {
-        let runs = runs_directory().ok_or_else(|| {
+        let runs = directories::runs().ok_or_else(|| {
             Failure::usage("isolation needs a home directory")
                 .next("set HOME to a directory that you own")
         })?;
@@ -118,7 +106,7 @@ impl RunRecord {
 
 /// Locks the directory, and then writes its description.
 fn describe(directory: &Path, description: &Description) -> io::Result<File> {
-    let lock = open_lock_file(&directory.join(LOCK_FILE))?;
+    let lock = open_lock_file(&directory.join(RUN_LOCK))?;
     lock.lock()?;
     let path = directory.join(DESCRIPTION_FILE);
     let staged = path.with_added_extension("new");

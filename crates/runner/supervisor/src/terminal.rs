@@ -82,7 +82,7 @@ impl Reporter for SharedTerminal {
     }
 }
 
-fn is_raw() -> bool {
+pub(crate) fn is_raw() -> bool {
     tcgetattr(io::stderr()).is_ok_and(|it| !it.local_modes.contains(LocalModes::ICANON))
         && !is_behind_prompt()
 }

@@ -7,39 +7,30 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_admin::{Failure, Notes};
+use chancery_admin::{Failure, Notes, directories};
 use chancery_files::durable;
 use chancery_supervisor::{HostPattern, IsolationOptions, PublishedPort};
 use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
 
+pub(super) const HEADING: &str = "Isolation";
+
 /// The isolation options.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Isolation")]
+#[command(next_help_heading = HEADING)]
 pub struct IsolationArgs {
-    /// Run the program in a sandbox, where it reaches only what it was granted (Linux)
-    ///
-    /// The working directory is writable, the system is read-only, and the agent has its own home
-    /// directory. Your profiles, your other credentials and most environment variables are hidden.
-    /// Blocked hosts are reported, and `chancery agent update-run` can allow them. The agent's saved options apply too.
-    #[arg(long, conflicts_with = "no_proxy")]
-    pub(super) isolate: bool,
     #[command(flatten)]
     access: Access,
     /// Port of the program's server to open at localhost, as PORT or OUTSIDE:INSIDE; repeat for more
     ///
     /// This option is not saved, because two runs cannot publish the same port.
-    #[arg(long, value_name = "PORT", value_delimiter = ',', requires = "isolate")]
+    #[arg(long, value_name = "PORT", value_delimiter = ',')]
     publish: Vec<PublishedPort>,
-    /// Save these options for the agent's later runs with --isolate
+    /// Save these options for the agent's later isolated runs
     ///
     /// The file is in `~/.config/chancery/isolation`, which no isolated program can read or change.
     #[arg(long, value_name = "HOW", value_enum, num_args = 0..=1, require_equals = true)]
-    #[arg(
-        default_missing_value = "replace",
-        requires = "isolate",
-        requires = "agent"
-    )]
+    #[arg(default_missing_value = "replace")]
     save_isolation: Option<Saving>,
 }
 
@@ -60,54 +51,42 @@ struct Access {
     /// A host is `example.com`, `*.example.com` or `10.0.0.5:5432`. The default ports are 80 and
     /// 443. The registries are conda, crates, go, maven, npm, pypi and rubygems. This traffic does
     /// not pass a gateway and is not recorded.
-    #[arg(long, value_name = "HOST", value_delimiter = ',', requires = "isolate")]
+    #[arg(long, value_name = "HOST", value_delimiter = ',')]
     allow_host: Vec<String>,
     /// TCP port on this machine's loopback interface that the program may reach; repeat for more
-    #[arg(long, value_name = "PORT", value_delimiter = ',', requires = "isolate")]
+    #[arg(long, value_name = "PORT", value_delimiter = ',')]
     allow_port: Vec<NonZeroU16>,
     /// File or directory that the program may read; repeat for more
-    #[arg(long, value_name = "PATH", requires = "isolate")]
+    #[arg(long, value_name = "PATH")]
     allow_read: Vec<PathBuf>,
     /// File or directory that the program may read and write; repeat for more
-    #[arg(long, value_name = "PATH", requires = "isolate")]
+    #[arg(long, value_name = "PATH")]
     allow_write: Vec<PathBuf>,
     /// Environment variable that the program inherits, as `NAME` or `PREFIX*`; repeat for more
-    #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "isolate")]
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
     allow_env: Vec<String>,
     /// File, directory or pattern to hide from the program, such as `.env*`; repeat for more
     ///
     /// Patterns are matched when the run starts. `**/.env` matches in every subdirectory, and
     /// `!.env.example` makes an exception.
-    #[arg(long, value_name = "PATH", requires = "isolate")]
+    #[arg(long, value_name = "PATH")]
     hide: Vec<PathBuf>,
 }
 
 impl IsolationArgs {
-    /// The given and the saved options, or `None` without --isolate. Saves the options if asked.
-    pub fn options(
-        &self,
-        agent: Option<&str>,
-        notes: Notes,
-    ) -> Result<Option<IsolationOptions>, Failure> {
-        let directory = saved_directory();
-        let file = directory
-            .as_ref()
-            .zip(agent)
-            .map(|(it, agent)| it.join(file_name(agent)));
-        if !self.isolate {
-            if file.is_some_and(|it| it.exists()) {
-                notes.note_always("warning: the agent has saved isolation options, but this run is not isolated: pass --isolate");
-            }
-            return Ok(None);
-        }
+    /// The given and the saved options. Saves the options if asked.
+    pub fn options(&self, agent: Option<&str>, notes: Notes) -> Result<IsolationOptions, Failure> {
         let mut options = IsolationOptions {
             published: self.publish.clone(),
             ..IsolationOptions::default()
         };
-        // It must exist to be hidden. Otherwise a program that can write to a parent could create it.
+        // They must exist to be hidden. Otherwise a program that can write to a parent could create them.
+        let own = ["isolation", "projects", "recipes"].into_iter();
+        let own = own.filter_map(|it| Some(directories::config()?.join(it)));
         options
             .hidden
-            .extend(directory.filter(|it| durable::create_private_directory(it).is_ok()));
+            .extend(own.filter(|it| it.is_dir() || durable::create_private_directory(it).is_ok()));
+        let file = agent.and_then(saved_file);
         self.access.add_to(&mut options)?;
         let Some(file) = file else {
             if self.save_isolation.is_some() {
@@ -117,7 +96,7 @@ impl IsolationArgs {
             if agent.is_none() {
                 notes.note("saved isolation options apply only if you name the agent");
             }
-            return Ok(Some(options));
+            return Ok(options);
         };
         let mut saved = Access::default();
         if self.save_isolation != Some(Saving::Replace) {
@@ -143,7 +122,7 @@ impl IsolationArgs {
                 file.display()
             ));
         }
-        Ok(Some(options))
+        Ok(options)
     }
 }
 
@@ -252,15 +231,12 @@ fn real_path(path: &Path) -> Result<PathBuf, Failure> {
         .map_err(|error| Failure::usage(format_args!("`{}`: {error}", path.display())))
 }
 
-fn saved_directory() -> Option<PathBuf> {
-    let absolute = |name: &str| {
-        std::env::var_os(name)
-            .map(PathBuf::from)
-            .filter(|it| it.is_absolute())
-    };
-    let configuration =
-        absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")))?;
-    Some(configuration.join("chancery/isolation"))
+pub(super) fn saved_file(agent: &str) -> Option<PathBuf> {
+    Some(
+        directories::config()?
+            .join("isolation")
+            .join(file_name(agent)),
+    )
 }
 
 /// The same for an agent's name and its SPIFFE ID, in which `+` cannot occur.

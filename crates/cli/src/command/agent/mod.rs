@@ -6,7 +6,7 @@ mod fleet;
 pub(crate) mod fleet_file;
 mod helper;
 mod instance;
-mod isolation;
+pub(super) mod isolation;
 mod public_key;
 pub(crate) mod read;
 pub(crate) mod registration;

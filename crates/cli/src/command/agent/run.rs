@@ -6,15 +6,20 @@ use std::{
     path::PathBuf,
 };
 
-use chancery_admin::{ClusterAccess, Failure, time::DurationArg};
-use chancery_supervisor::{EnrolmentOptions, RunOptions, describe, program::exit_like};
-use clap::{Args, ValueEnum};
+use chancery_admin::{ClusterAccess, Failure, Notes, time::DurationArg};
+use chancery_supervisor::{
+    EnrolmentOptions, HostPattern, IsolationOptions, RunOptions, describe, program::exit_like,
+};
+use clap::{Arg, Args, ValueEnum};
 
-use super::isolation::IsolationArgs;
-use crate::{cluster_args::ClusterArgs, output::Output, write_args::ReasonArgs};
+use super::isolation::{HEADING, IsolationArgs, saved_file};
+use crate::{
+    cluster_args::ClusterArgs, command::run::named_recipe, output::Output, write_args::ReasonArgs,
+};
 
 /// Arguments of `agent run`.
 #[derive(Debug, Clone, Args)]
+#[command(mut_args = require_isolation)]
 pub struct RunArgs {
     /// Agent name, such as `billing`, or its full SPIFFE ID. Optional with --platform, because the
     /// identity provider's token determines the agent
@@ -93,6 +98,9 @@ pub struct RunArgs {
         conflicts_with = "no_proxy"
     )]
     summary: When,
+    /// Store the program's arguments on this machine, so that your console shows them
+    #[arg(long)]
+    record_command: bool,
     /// Text that tells operators where the instance runs [default: the host name, program name and
     /// process ID]
     #[arg(long, value_name = "TEXT")]
@@ -104,8 +112,30 @@ pub struct RunArgs {
     write: ReasonArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
+    /// Run the program in a sandbox, where it reaches only what it was granted (Linux)
+    ///
+    /// The working directory is writable, the system is read-only, and the agent has its own home
+    /// directory. Your profiles, your other credentials and most environment variables are hidden.
+    /// Blocked hosts are reported, and `chancery agent update-run` can allow them. The agent's saved options apply too.
+    #[arg(long, conflicts_with = "no_proxy", help_heading = HEADING)]
+    isolate: bool,
+    /// Bring along your instructions and settings for this coding agent, and allow its recipe's hosts
+    ///
+    /// As under `chancery run`, an exhausted budget then answers every client with status 402.
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
+    recipe: Option<String>,
     #[command(flatten)]
     isolation: IsolationArgs,
+}
+
+fn require_isolation(option: Arg) -> Arg {
+    match option.get_id().as_str() {
+        "save_isolation" => option.requires("isolate").requires("agent"),
+        id if id != "isolate" && option.get_help_heading() == Some(HEADING) => {
+            option.requires("isolate")
+        }
+        _ => option,
+    }
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -126,17 +156,36 @@ impl RunArgs {
             platform: self.platform.clone(),
             description: describe(self.description.as_ref(), self.command.first()),
             shares_key: true,
-            is_isolated: self.isolation.isolate,
+            is_isolated: self.isolate,
             reason: self.write.reason().to_owned(),
             cluster: ClusterAccess::clone(&self.cluster),
         }
     }
+
+    fn isolation_options(&self, notes: Notes) -> Result<Option<IsolationOptions>, Failure> {
+        let agent = self.agent.as_deref();
+        if !self.isolate {
+            if agent.and_then(saved_file).is_some_and(|it| it.exists()) {
+                notes.note_always("warning: the agent has saved isolation options, but this run is not isolated: pass --isolate");
+            }
+            return Ok(None);
+        }
+        let mut options = self.isolation.options(agent, notes)?;
+        if let Some(name) = &self.recipe {
+            let recipe = named_recipe(name)?;
+            (options.hosts).extend(recipe.hosts.iter().flat_map(|it| it.parse::<HostPattern>()));
+            options.recipe = Some(recipe);
+        }
+        Ok(Some(options))
+    }
 }
 
 pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
+    let isolation = args.isolation_options(output.notes())?;
+    let recipe = isolation.as_ref().and_then(|it| it.recipe.as_ref());
     let options = RunOptions {
         enrolment: args.enrolment_options(),
-        command: args.command.clone(),
+        command: recipe.map_or_else(|| args.command.clone(), |it| it.complete(&args.command)),
         dir: args.dir.clone(),
         dns_names: args.dns_names.clone(),
         exclusive: args.exclusive,
@@ -149,9 +198,9 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         },
         terminate_on_suspension: args.terminate_on_suspension,
         grace_period: args.grace_period.0,
-        isolation: args
-            .isolation
-            .options(args.agent.as_deref(), output.notes())?,
+        isolation,
+        records_command: args.record_command,
+        is_subscription: false,
         json_errors: output.is_json(),
     };
     exit_like(chancery_supervisor::run(&options, output.notes()).await?)

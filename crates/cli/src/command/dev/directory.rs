@@ -9,8 +9,8 @@ use chancery_server::Config;
 use crate::command::{node::request::CONFIG_FILE, serve};
 
 /// Keeps the keys out of a project's repository. `*` would also ignore the user's own files.
-const GITIGNORE: &str = "/.gitignore\n/ca/\n/dev-node-*\n/dev.log\n/dev.pid\n/gateway/\n/gateway.log\n\
-    /node/\n/node.admission.json\n/profile/\n";
+const GITIGNORE: &str = "/.gitignore\n/ca/\n/dev-node-*\n/dev-upstream-ca.pem\n/dev.json\n/dev.log\n/dev.pid\n\
+    /gateway/\n/gateway.log\n/node/\n/node.admission.json\n/profile/\n";
 
 /// The directory of a development cluster. A temporary one is removed when the process ends.
 pub(super) struct DevDirectory {

@@ -18,6 +18,7 @@ use chancery_admin::{
 };
 use chancery_client::{Client, api};
 use chancery_connection::GatewayStatus;
+use chancery_files::managed;
 use clap::Args;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
@@ -31,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     DevArgs, DevDirectory, Startup,
     nodes::chancery,
+    options::{ROOTS_FILE, Remembered},
     ports::{Ports, loopback},
 };
 use crate::{
@@ -60,11 +62,42 @@ pub struct GatewayArgs {
     /// Do not run a gateway
     #[arg(long, conflicts_with_all = ["gateway_port", "networks", "roots", "connect_to"])]
     no_gateway: bool,
+    /// Start without the last start's --allow-network, --upstream-ca and --connect-to. Otherwise
+    /// they apply again, unless you give one of them
+    #[arg(long)]
+    forget_options: bool,
     #[command(flatten)]
     upstreams: UpstreamArgs,
 }
 
 impl GatewayArgs {
+    /// The options for upstream servers: the given ones, which are remembered, or else the last ones.
+    fn upstream_options(&self, dev: &Path, startup: &Startup) -> Result<Vec<OsString>, Failure> {
+        let (mut saved, roots) = (Remembered::load(dev), dev.join(ROOTS_FILE));
+        let (options, files) = (self.upstreams.address_options(), &self.upstreams.roots);
+        let is_given = self.forget_options || !options.is_empty() || !files.is_empty();
+        if is_given {
+            (saved.options, saved.has_roots) = (options, !files.is_empty());
+        }
+        if !files.is_empty() {
+            let texts = files.iter().map(|it| managed::read(it));
+            let text = texts.collect::<Result<Vec<_>, _>>()?.join("\n");
+            managed::replace_public(&roots, text.as_bytes())?;
+        }
+        saved.save(dev)?;
+        let mut options = Vec::from_iter(saved.options.iter().map(OsString::from));
+        if saved.has_roots {
+            options.extend(["--upstream-ca".into(), roots.into()]);
+        }
+        if !is_given && !options.is_empty() {
+            startup.note(&format!(
+                "using the options of the last start (--forget-options drops them): {}",
+                options.join(std::ffi::OsStr::new(" ")).display()
+            ));
+        }
+        Ok(options)
+    }
+
     /// Finds mistakes in these options before anything starts. `first` has the ports of the first
     /// of `count` nodes.
     pub(super) fn check(&self, first: Ports, count: u16) -> Result<(), Failure> {
@@ -105,6 +138,7 @@ impl DevGateway {
         args: &DevArgs,
         dev: &DevDirectory,
         has_default_ports: bool,
+        startup: &Startup,
     ) -> Result<Self, Failure> {
         let cluster = ClusterAccess::for_profile(&dev.profile(), DurationArg(TIMEOUT));
         // The operator may have moved the profile elsewhere, and the nodes run without it.
@@ -121,7 +155,7 @@ impl DevGateway {
             let key = sealing_key::from_file(&path.join(sealing_key::FILE))?;
             sealing_key::write(&dev.profile(), &key)?;
         }
-        let mut arguments = args.gateway.upstreams.arguments();
+        let mut arguments = args.gateway.upstream_options(&dev.path, startup)?;
         arguments.extend(args.log.arguments().map(OsString::from));
         Ok(Self {
             directory: is_wanted.then_some(path),

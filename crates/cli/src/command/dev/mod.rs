@@ -5,6 +5,8 @@ mod detach;
 mod directory;
 mod gateway;
 mod nodes;
+mod options;
+pub mod personal;
 mod pid_file;
 mod ports;
 mod renewal;
@@ -19,11 +21,12 @@ use chancery_admin::{
     write::WriteRequest,
 };
 use chancery_admission::host_of;
+use chancery_client::api;
 use chancery_credential::PrincipalName;
 use chancery_server::Config;
 use clap::Args;
 
-pub use self::pid_file::with_restart_advice;
+pub use self::pid_file::{directory_of, restart_advice, with_restart_advice};
 use self::{
     detach::Startup,
     directory::DevDirectory,
@@ -46,12 +49,18 @@ use crate::{key_storage::KeyStorageArgs, output::Output, shell::shell_word};
 
 const TRUST_DOMAIN: &str = "dev.internal";
 const DEFAULT_API_PORT: u16 = 7411;
+/// What to try in a cluster that has no agents.
+const FIRST_STEPS: [&str; 3] = [
+    "chancery allow helper 'http://localhost:8000/mcp tools:call'",
+    "chancery agent run helper -- sh -c 'cat $CHANCERY_TOKEN_FILE'",
+    "chancery stop helper",
+];
 
 /// Arguments of `dev`.
 #[derive(Debug, Clone, Args)]
 pub struct DevArgs {
     /// Directory that stores the cluster, so that you can start it again [default: a temporary
-    /// directory, deleted on exit]
+    /// directory, deleted on exit; with --detach or --stop, the personal cluster of `chancery run`]
     #[arg(value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Number of nodes, from 1 to 7. With more than one, each node is a separate process that you can
@@ -71,13 +80,13 @@ pub struct DevArgs {
     admin_port: Option<u16>,
     /// Run in the background, and return once the cluster and its gateway are ready. The log is
     /// DIR/dev.log
-    #[arg(long, requires = "dir")]
+    #[arg(long)]
     detach: bool,
     /// Stop the cluster that runs in DIR, and wait until it has exited. Its data is kept
-    #[arg(long, requires = "dir", conflicts_with_all = ["detach", "nodes"])]
+    #[arg(long, conflicts_with_all = ["detach", "nodes"])]
     stop: bool,
     /// Run as the background process of `--detach`
-    #[arg(long, hide = true, requires = "dir", conflicts_with = "detach")]
+    #[arg(long, hide = true, conflicts_with = "detach")]
     background: bool,
     /// Serve this node of DIR, as a child of another `chancery dev`
     #[arg(long, hide = true, requires_all = ["dir", "parent"])]
@@ -93,7 +102,7 @@ pub struct DevArgs {
 
 pub async fn run(args: &DevArgs, output: Output) -> Result<(), Failure> {
     if args.stop {
-        return pid_file::stop(&DevDirectory::of(args.dir.as_deref())?.path, output).await;
+        return pid_file::stop(&args.directory()?.path, output).await;
     }
     let startup = Startup::begin(args.background, output).map_err(Failure::local)?;
     run_cluster(args, &startup)
@@ -107,7 +116,7 @@ async fn run_cluster(args: &DevArgs, startup: &Startup) -> Result<(), Failure> {
     args.log.start()?;
     // Handle signals before creating any file, so that a temporary directory is always removed.
     let stopped = signals::until_stopped().map_err(Failure::local)?;
-    let directory = DevDirectory::of(args.dir.as_deref())?;
+    let directory = args.directory()?;
     if let Some(number) = args.serve_node {
         // A parent that is killed leaves no nodes behind.
         if !signals::follow_parent(args.parent).map_err(Failure::local)? {
@@ -128,10 +137,11 @@ async fn run_cluster(args: &DevArgs, startup: &Startup) -> Result<(), Failure> {
         ));
     }
     if existing == 0 {
-        args.ports().must_be_free(count, true)?;
-        args.gateway.check(args.ports(), count)?;
+        let ports = args.ports();
+        ports.must_be_free(count, true)?;
+        args.gateway.check(ports, count)?;
         directory.create()?;
-        create_cluster(args.ports(), &directory)?;
+        create_cluster(ports, &directory)?;
     }
     let config = directory.config(1)?;
     args.must_fit(&config, &directory.node(1).join(CONFIG_FILE))?;
@@ -141,6 +151,14 @@ async fn run_cluster(args: &DevArgs, startup: &Startup) -> Result<(), Failure> {
         admin: config.admin_listen.port(),
     };
     // A second `chancery dev` for a directory must not register the first one's gateway elsewhere.
+    if pid_file::is_running(&directory.path) {
+        let shown = shell_word(&directory.path);
+        return Err(
+            Failure::local(format_args!("`chancery dev` is already running in {shown}")).next(
+                format_args!("to restart it, first run `chancery dev --stop {shown}`"),
+            ),
+        );
+    }
     ports.must_be_free(count, false)?;
     if existing > 0 {
         args.gateway.check(ports, count)?;
@@ -150,7 +168,7 @@ async fn run_cluster(args: &DevArgs, startup: &Startup) -> Result<(), Failure> {
     }
     let _pid_file = PidFile::lock(&directory.path)?;
     renewal::start(&directory, count, output);
-    let gateway = DevGateway::prepare(args, &directory, ports.api == DEFAULT_API_PORT)?;
+    let gateway = DevGateway::prepare(args, &directory, ports.api == DEFAULT_API_PORT, startup)?;
     if count == 1 {
         let guide = tokio::spawn(guide(
             directory.path.clone(),
@@ -180,11 +198,27 @@ async fn run_cluster(args: &DevArgs, startup: &Startup) -> Result<(), Failure> {
 }
 
 impl DevArgs {
+    const fn is_personal(&self) -> bool {
+        self.dir.is_none() && (self.detach || self.background || self.stop)
+    }
+
+    fn directory(&self) -> Result<DevDirectory, Failure> {
+        let personal = self.is_personal().then(personal::directory).transpose()?;
+        DevDirectory::of(self.dir.as_deref().or(personal.as_deref()))
+    }
+
+    /// The ports of a new cluster.
     fn ports(&self) -> Ports {
+        let personal = self.is_personal().then(personal::free_ports).flatten();
+        let default = personal.unwrap_or(Ports {
+            api: DEFAULT_API_PORT,
+            peer: 7412,
+            admin: 7413,
+        });
         Ports {
-            api: self.api_port.unwrap_or(DEFAULT_API_PORT),
-            peer: self.peer_port.unwrap_or(7412),
-            admin: self.admin_port.unwrap_or(7413),
+            api: self.api_port.unwrap_or(default.api),
+            peer: self.peer_port.unwrap_or(default.peer),
+            admin: self.admin_port.unwrap_or(default.admin),
         }
     }
 
@@ -302,21 +336,27 @@ async fn try_guide(
     if let Ok(write) = WriteRequest::step("chancery dev") {
         let _ = certify_nodes(&client, &directory.join("ca"), false, &write).await;
     }
-    let gateway = gateway.start(&client, startup).await?.map(|address| {
-        format!(
-            "
-  # The gateway on {address} holds API keys for agents: see `chancery connection add --help`.
-  # It runs as your user, so agents could read its keys, unless you use `agent run --isolate`.
-"
-        )
-    });
-    let gateway = gateway.unwrap_or_default();
+    let gateway = gateway.start(&client, startup).await?;
     let what = match node::members(&client).await {
         _ if count > 1 => format!("{count} nodes on loopback"),
         Ok(all) if all > 1 => format!("one of {all} nodes, this one on loopback"),
         _ => "one node on loopback".to_owned(),
     };
-    let profile = shell_word(&profile);
+    let mut steps = Vec::new();
+    if !personal::is_personal(&profile) {
+        steps.push(format!("export CHANCERY_PROFILE={}", shell_word(&profile)));
+    }
+    let agents = client.send(api::ListRequest::default()).await;
+    if agents.is_ok_and(|it| it.agents.is_empty()) {
+        steps.extend(FIRST_STEPS.map(str::to_owned));
+    }
+    steps.extend(gateway.map(|address| {
+        format!(
+            "# The gateway on {address} holds API keys. To run a coding agent: chancery run claude\n  \
+             # Under plain `agent run`, a program can read those keys: use `agent run --isolate`."
+        )
+    }));
+    let steps = steps.join("\n  ");
     let (next, how_to_stop) = if startup.is_background() {
         let how_to_stop = format!(
             "It runs in the background as process {}, and logs to {}.\n\
@@ -333,23 +373,8 @@ async fn try_guide(
         "
 chancery runs {what}. {next}:
 
-  export CHANCERY_PROFILE={profile}
-  chancery allow helper 'http://localhost:8000/mcp tools:call'
-  chancery agent run helper -- sh -c 'cat $CHANCERY_TOKEN_FILE'
-  chancery stop helper
+  {steps}
 
-  # An agent with its own key, and tokens that are bound to that key:
-  chancery owner add payments
-  chancery agent key ./billing
-  chancery agent register spiffe://{TRUST_DOMAIN}/billing --owner payments \\
-      --public-key ./billing/identity.pub \\
-      --grant 'https://ledger.example/* ledger:read ledger:write'
-  chancery token mint --profile ./billing --audience https://ledger.example/v1 \\
-      --scope ledger:read --out ./token
-  chancery token verify ./token --audience https://ledger.example/v1 \\
-      --certificate ./billing/identity.pem
-  chancery suspend agent spiffe://{TRUST_DOMAIN}/billing --reason 'trying it'
-{gateway}
 {how_to_stop}"
     ));
     Ok(())

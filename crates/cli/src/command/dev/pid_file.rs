@@ -8,7 +8,7 @@ use std::{
     io::{self, Write as _},
     mem::ManuallyDrop,
     os::unix::fs::OpenOptionsExt as _,
-    path::Path,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -97,22 +97,31 @@ pub(super) async fn stop(directory: &Path, output: Output) -> Result<(), Failure
     Ok(())
 }
 
-/// Says how to start the development cluster, if `failure` is an outage and `profile` belongs to one
-/// that is not running.
+/// The development cluster to which a profile belongs, if any.
+pub fn directory_of(profile: &Path) -> Option<PathBuf> {
+    let profile = profile.canonicalize().ok()?;
+    let directory = profile.parent().filter(|_| profile.ends_with("profile"))?;
+    directory.join(FILE).exists().then(|| directory.to_owned())
+}
+
+pub(super) fn is_running(directory: &Path) -> bool {
+    !matches!(lock_on(&directory.join(FILE)), Ok(None))
+}
+
+/// How to start the profile's development cluster, if it has one that is not running.
+pub fn restart_advice(profile: &Path) -> Option<String> {
+    let directory = directory_of(profile).filter(|it| !is_running(it))?;
+    Some(format!(
+        "the development cluster is not running: start it with `chancery dev {} --detach`",
+        shell_word(&directory)
+    ))
+}
+
+/// Gives that advice if `failure` is an outage.
 pub fn with_restart_advice(failure: Failure, profile: Option<&Path>) -> Failure {
-    let profile = profile.and_then(|it| it.canonicalize().ok());
-    let directory = profile
-        .as_deref()
-        .filter(|it| it.ends_with("profile"))
-        .and_then(Path::parent);
-    let is_stopped =
-        |it: &&Path| it.join(FILE).exists() && matches!(lock_on(&it.join(FILE)), Ok(None));
     let is_unanswered = failure.kind == Kind::Outage && failure.reason.is_empty();
-    match directory.filter(|_| is_unanswered).filter(is_stopped) {
-        Some(directory) => failure.next(format_args!(
-            "the development cluster is not running: start it with `chancery dev {} --detach`",
-            shell_word(directory)
-        )),
+    match profile.filter(|_| is_unanswered).and_then(restart_advice) {
+        Some(advice) => failure.next(advice),
         None => failure,
     }
 }

@@ -62,9 +62,7 @@ impl Ports {
                         "check whether `chancery dev` is already running; if not, choose another \
                          port with {option} PORT"
                     ),
-                    false => "check whether `chancery dev` is already running; if not, stop the \
-                         program that uses the port"
-                        .to_owned(),
+                    false => "stop the program that uses the port".to_owned(),
                 })
             })?;
         }

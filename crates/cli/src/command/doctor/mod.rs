@@ -26,7 +26,7 @@ use clap::Args;
 use futures::future::join_all;
 
 use self::finding::{Finding, Severity};
-use super::{discovery::Destination, node::status::upgrade_note};
+use super::{dev, discovery::Destination, node::status::upgrade_note};
 use crate::{
     cluster_args::ClusterArgs,
     other_clusters::{self, ProbedNode},
@@ -136,6 +136,13 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
             "the leader is not among the nodes that answered, so replication and clocks were not \
              checked: add the leader's address with --endpoint",
         );
+    }
+    let profile = args.cluster.profile_of_endpoints();
+    let stopped = profile.and_then(|it| dev::restart_advice(&it));
+    if let Some(advice) = stopped.filter(|_| cluster.answers.is_empty()) {
+        findings
+            .iter_mut()
+            .for_each(|it| it.next.clone_from(&advice));
     }
     findings.sort_by_key(|finding| finding.severity);
     if findings.is_empty() {

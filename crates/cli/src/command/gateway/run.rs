@@ -1,6 +1,6 @@
 //! `chancery gateway run`.
 
-use std::{ffi::OsString, net::SocketAddr, path::PathBuf};
+use std::{net::SocketAddr, path::PathBuf};
 
 use chancery_admin::{ClusterAccess, Failure, time::DurationArg};
 use chancery_connection::Authority;
@@ -61,7 +61,7 @@ pub struct UpstreamArgs {
     /// PEM file with root certificates to trust for upstream servers, in addition to the public
     /// ones; repeat for more. A server's self-signed certificate works if it does not have `CA:TRUE`
     #[arg(long = "upstream-ca", value_name = "FILE")]
-    roots: Vec<PathBuf>,
+    pub roots: Vec<PathBuf>,
     /// Connect to this address instead of resolving the host; repeat for more. The server still
     /// needs a certificate for the host
     #[arg(long, value_name = "HOST:PORT=IP:PORT", value_parser = connect_to)]
@@ -85,19 +85,11 @@ impl UpstreamArgs {
         Ok(())
     }
 
-    /// The options that give another process the same settings.
-    pub fn arguments(&self) -> Vec<OsString> {
-        let mut arguments = Vec::new();
-        for network in &self.networks {
-            arguments.push(format!("--allow-network={network}").into());
-        }
-        for (host, address) in &self.connect_to {
-            arguments.push(format!("--connect-to={host}={address}").into());
-        }
-        for file in &self.roots {
-            arguments.extend(["--upstream-ca".into(), file.into()]);
-        }
-        arguments
+    /// The options that give another process the same settings, except for `--upstream-ca`.
+    pub fn address_options(&self) -> Vec<String> {
+        let networks = (self.networks.iter()).map(|it| format!("--allow-network={it}"));
+        let hosts = (self.connect_to.iter()).map(|(host, it)| format!("--connect-to={host}={it}"));
+        networks.chain(hosts).collect()
     }
 }
 

@@ -11,7 +11,7 @@ pub(super) const LOOPBACK: [&str; 2] = ["localhost", "127.0.0.1"];
 /// The ports of a host that is named without one.
 pub(super) const WEB_PORTS: [u16; 2] = [80, 443];
 /// The short name of each package registry, and the hosts from which its clients download.
-const REGISTRIES: [(&str, &[&str]); 7] = [
+pub const REGISTRIES: [(&str, &[&str]); 7] = [
     ("conda", &["conda.anaconda.org", "repo.anaconda.com"]),
     ("crates", &["index.crates.io", "static.crates.io"]),
     ("go", &["proxy.golang.org", "sum.golang.org"]),

@@ -138,7 +138,8 @@ const fn is_key_byte(byte: u8) -> bool {
 }
 
 /// Whether a variable looks like an API key, by its value's prefix or by its name.
-fn is_key(name: &str, value: &str) -> bool {
+#[must_use]
+pub fn is_key(name: &str, value: &str) -> bool {
     let is_opaque = value.len() >= MIN_KEY_BYTES
         && !value.starts_with(['/', '.'])
         && (value.bytes()).all(|byte| is_key_byte(byte) || b"+/=.".contains(&byte));

@@ -2,7 +2,7 @@
 
 mod aws;
 mod isolated;
-mod keys;
+pub(crate) mod keys;
 pub(crate) mod no_proxy;
 mod rc_files;
 mod roots;

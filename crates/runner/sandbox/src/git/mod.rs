@@ -10,6 +10,7 @@ mod remotes;
 mod settings;
 mod worktrees;
 
+pub use self::remotes::http_url;
 pub(crate) use self::{
     guard::{Baseline, Guard},
     pointers::outside_directory,

@@ -15,6 +15,12 @@ pub(super) struct Address<'a> {
     path: &'a str,
 }
 
+/// The URL that git uses inside for an SSH address. `hosts` is as in [`crate::Plan::git_hosts`].
+#[must_use]
+pub fn http_url(address: &str, hosts: &[(String, String)]) -> Option<String> {
+    Remotes::new(hosts).rewritten(&Address::of(address)?)
+}
+
 impl<'a> Address<'a> {
     pub(super) fn of(url: &'a str) -> Option<Self> {
         let (authority, path) = match url.split_once("://") {

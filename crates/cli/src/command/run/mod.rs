@@ -1,0 +1,292 @@
+//! `chancery run`: sets up an agent for a project, once, and runs a program as that agent.
+//!
+//! ```text
+//! project ─┐                      ┌─ unchanged ──────────────────────────┐
+//! recipe  ─┼─► the confirmed plan ┤                                      ├─► agent run --isolate
+//! options ─┘                      └─ proposal ─► question ─► set-up ─────┘
+//! ```
+
+mod plan;
+mod project;
+mod proposal;
+mod question;
+mod setup;
+mod state;
+
+use std::{
+    env,
+    ffi::OsString,
+    io::{self, IsTerminal},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use chancery_admin::{ClusterAccess, Failure, budget::syntax::dollars};
+use chancery_supervisor::{
+    EnrolmentOptions, HostPattern, RunOptions, check_isolation, describe, outside,
+    program::exit_like,
+    recipe::{BUILT_IN, Recipe},
+};
+use clap::Args;
+
+use self::{
+    plan::{Choices, ModelChoice, Plan, RepositoryChoice},
+    project::{Project, repository_name},
+    proposal::Proposal,
+    state::ClusterState,
+};
+use super::agent::isolation::IsolationArgs;
+use crate::output::Output;
+
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
+
+/// Arguments of `run`.
+#[derive(Debug, Args)]
+pub struct RunArgs {
+    /// Accept a first plan without a question
+    ///
+    /// This never widens an existing agent's access. It also refuses a changed git remote, and a new
+    /// repository inside a project that an agent has worked in.
+    #[arg(long, short)]
+    yes: bool,
+    /// Make a new plan, without the options of the previous one
+    #[arg(long)]
+    review: bool,
+    /// Connection or preset for model calls, such as `openai`; repeat for more [default: those of the
+    /// recipe for which there is a connection or a key]
+    #[arg(long = "model-api", value_name = "NAME", value_delimiter = ',')]
+    model_apis: Vec<String>,
+    /// Let the program sign in to your subscription. Its model calls are then not counted or limited
+    /// [default: if you are signed in]
+    #[arg(long, conflicts_with_all = ["model_apis", "budget"])]
+    subscription: bool,
+    /// Dollars that the agent may spend on models each day [default: 10]
+    #[arg(long, value_name = "USD", value_parser = dollars)]
+    budget: Option<u64>,
+    /// Repository that the agent may contribute to, as OWNER/NAME or HOST/OWNER/NAME [default: the
+    /// remote `origin`]
+    #[arg(long, value_name = "REPOSITORY", value_parser = repository_name)]
+    repo: Option<String>,
+    /// Give the agent no access to a repository
+    #[arg(long, conflicts_with = "repo")]
+    no_repo: bool,
+    /// Do not allow the package registries
+    #[arg(long)]
+    no_registries: bool,
+    /// Store the program's arguments on this machine, so that your console shows them
+    #[arg(long)]
+    record_command: bool,
+    /// Recipe to use [default: the program's name]
+    #[arg(long, value_name = "NAME")]
+    recipe: Option<String>,
+    /// Profile directory [default: `~/chancery/profile` if it exists, or else a personal cluster]
+    #[arg(long, env = "CHANCERY_PROFILE", value_name = "DIR")]
+    profile: Option<PathBuf>,
+    /// Program to run, and its arguments
+    #[arg(required = true, trailing_var_arg = true, value_name = "PROGRAM")]
+    command: Vec<OsString>,
+    #[command(flatten)]
+    isolation: IsolationArgs,
+}
+
+/// What a plan is made from.
+struct Request<'a> {
+    args: &'a RunArgs,
+    recipe: Recipe,
+    project: Project,
+    /// Every plan that the user has confirmed.
+    plans: Vec<Plan>,
+    cluster: ClusterState,
+}
+
+impl RunArgs {
+    /// These options, and for the others those of the previous plan.
+    fn choices(&self, previous: Option<&Plan>) -> Choices {
+        let previous = previous.filter(|_| !self.review);
+        let mut choices = previous.map(|it| it.choices.clone()).unwrap_or_default();
+        if self.subscription {
+            choices.model = ModelChoice::Subscription;
+        } else if !self.model_apis.is_empty() {
+            choices.model = ModelChoice::Apis(self.model_apis.clone());
+        }
+        if let Some(name) = &self.repo {
+            choices.repository = RepositoryChoice::Named(name.clone());
+        } else if self.no_repo {
+            choices.repository = RepositoryChoice::Nothing;
+        }
+        choices.has_no_registries |= self.no_registries;
+        choices.records_command |= self.record_command;
+        choices
+    }
+}
+
+/// The recipe that an option names.
+pub(super) fn named_recipe(name: &str) -> Result<Recipe, Failure> {
+    let mut recipe = Recipe::load(name)?.ok_or_else(|| {
+        Failure::usage(format_args!("there is no recipe `{name}`")).next(format_args!(
+            "name one of {}, or of your own in ~/.config/chancery/recipes, without `.toml`",
+            BUILT_IN.map(|it| it.0).join(", ")
+        ))
+    })?;
+    recipe.projects = Vec::from_iter(Plan::load_all()?.into_iter().map(|it| it.directory));
+    Ok(recipe)
+}
+
+/// The agents of the project around the working directory.
+pub(super) fn agents_here(cluster: &ClusterAccess) -> Result<Vec<String>, Failure> {
+    let profile = cluster.profile().and_then(|it| it.canonicalize().ok());
+    let here = env::current_dir().unwrap_or_default();
+    let mut plans = Plan::load_all()?;
+    plans.retain(|it| Some(&it.profile) == profile.as_ref() && here.starts_with(&it.directory));
+    let nearest = plans.iter().map(|it| it.directory.clone()).max();
+    plans.retain(|it| Some(&it.directory) == nearest.as_ref());
+    match plans.is_empty() {
+        true => Err(Failure::usage(
+            "no agent was named, and `chancery run` has none for this directory",
+        )
+        .next("run `chancery stop AGENT`; `chancery agent list` shows the agents")),
+        false => Ok(plans.into_iter().map(|it| it.agent).collect()),
+    }
+}
+
+impl<'a> Request<'a> {
+    async fn read(args: &'a RunArgs) -> Result<Self, Failure> {
+        let plans = Plan::load_all()?;
+        let mut projects = Vec::from_iter(plans.iter().map(|it| it.directory.clone()));
+        let project = Project::find(&mut projects)?;
+        let program = Path::new(
+            args.command
+                .first()
+                .map_or("".as_ref(), OsString::as_os_str),
+        );
+        let name = program.file_name().unwrap_or_default().to_string_lossy();
+        let mut recipe = match &args.recipe {
+            Some(name) => named_recipe(name)?,
+            None => Recipe::load(&name)?.unwrap_or_default(),
+        };
+        if recipe.name.is_empty() {
+            recipe.name = name.into_owned();
+        }
+        let file = Recipe::file_of(&recipe.name).filter(|_| !recipe.digest.is_empty());
+        if let Some(file) = file.filter(|it| outside::follow(it, &projects).is_none()) {
+            return Err(Failure::usage(format_args!(
+                "an agent could have made a link on the way to `{}`",
+                file.display()
+            ))
+            .next("put the recipe itself there"));
+        }
+        recipe.projects = projects;
+        let path = env::var_os("PATH").unwrap_or_default();
+        let is_installed = match program.components().count() {
+            1 => env::split_paths(&path).any(|it| it.join(program).is_file()),
+            _ => program.is_file(),
+        };
+        if !is_installed {
+            return Err(Failure::usage(format_args!(
+                "the program `{}` was not found",
+                program.display()
+            ))
+            .next("install it, or give its path"));
+        }
+        let cluster = ClusterState::read(args.profile.clone()).await?;
+        Ok(Self {
+            args,
+            recipe,
+            project,
+            plans,
+            cluster,
+        })
+    }
+
+    /// The plan for this project, program and cluster.
+    fn previous(&self) -> Option<&Plan> {
+        self.plans.iter().find(|it| {
+            (&it.directory, &it.program, &it.profile)
+                == (
+                    &self.project.directory,
+                    &self.recipe.name,
+                    &self.cluster.profile,
+                )
+        })
+    }
+
+    /// The previous plan, if nothing calls for a new one.
+    async fn unchanged(&self) -> Result<Option<Plan>, Failure> {
+        let Some(plan) = self
+            .previous()
+            .filter(|it| it.is_complete && !self.args.review)
+        else {
+            return Ok(None);
+        };
+        let remote = self.remote(&plan.choices);
+        let is_same = plan.choices == self.args.choices(Some(plan))
+            && plan.recipe_digest == self.recipe.digest
+            && (remote.is_none() || remote == plan.remote)
+            && (plan.grants()).all(|it| self.cluster.registry.find(&it.connection).is_some())
+            && self.cluster.has_agent(&plan.agent).await?
+            && (self.args.budget.is_none()
+                || self.args.budget == self.cluster.budget_of(&plan.agent).await?);
+        Ok(is_same.then(|| plan.clone()))
+    }
+
+    /// The repository that the project's remote proposes, unless the user has chosen otherwise.
+    fn remote(&self, choices: &Choices) -> Option<String> {
+        let remote = self.project.remote(&self.cluster.git_hosts());
+        remote.filter(|_| choices.repository == RepositoryChoice::Remote)
+    }
+}
+
+pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
+    let mut request = Request::read(args).await?;
+    let plan = match request.unchanged().await? {
+        Some(plan) => {
+            request.report_drift(&plan, output);
+            plan
+        }
+        None => {
+            check_isolation()?;
+            let _lock = Plan::lock(output)?;
+            // Another terminal may have confirmed the plan meanwhile.
+            request = Request::read(args).await?;
+            match request.unchanged().await? {
+                Some(plan) => plan,
+                None => {
+                    let proposal = Proposal::make(&request).await?;
+                    question::confirm(&request, &proposal, output)?;
+                    setup::apply(&request, proposal, output).await?
+                }
+            }
+        }
+    };
+    let mut isolation = args.isolation.options(Some(&plan.agent), output.notes())?;
+    (isolation.hosts).extend(plan.all_hosts().flat_map(|it| it.parse::<HostPattern>()));
+    isolation.writable.push(plan.directory.clone());
+    let command = request.recipe.complete(&args.command);
+    isolation.recipe = Some(request.recipe);
+    let options = RunOptions {
+        enrolment: EnrolmentOptions {
+            agent: Some(plan.agent),
+            secret: None,
+            platform: None,
+            description: describe(None, command.first()),
+            shares_key: true,
+            is_isolated: true,
+            reason: String::new(),
+            cluster: request.cluster.access(),
+        },
+        command,
+        dir: None,
+        dns_names: Vec::new(),
+        exclusive: false,
+        token_files: true,
+        proxy: true,
+        isolation: Some(isolation),
+        summary: io::stderr().is_terminal(),
+        records_command: plan.choices.records_command,
+        is_subscription: plan.models.is_empty(),
+        terminate_on_suspension: true,
+        grace_period: GRACE_PERIOD,
+        json_errors: output.is_json(),
+    };
+    exit_like(chancery_supervisor::run(&options, output.notes()).await?)
+}

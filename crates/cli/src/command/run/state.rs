@@ -1,0 +1,121 @@
+//! What `chancery run` reads from the cluster.
+
+use std::{net::TcpStream, path::PathBuf};
+
+use chancery_admin::{
+    ClusterAccess, Failure,
+    agent::get_agent,
+    budget::{list_budgets, syntax::Measure},
+    caller::in_domain,
+    connection::{Registry, definition::hosts_of},
+};
+use chancery_budget::ALL_CONNECTIONS;
+use chancery_client::{
+    Client,
+    api::{self, budget_key::Subject},
+    reasons,
+};
+use chancery_connection::{ApiKind, api_kind};
+
+use super::project::GITHUB;
+use crate::command::dev::{self, personal};
+
+pub(super) const BUDGET_MEASURE: &str = "usd/day";
+
+pub(super) struct ClusterState {
+    /// The profile's real path.
+    pub(super) profile: PathBuf,
+    /// `None` until the personal cluster is created.
+    pub(super) client: Option<Client>,
+    pub(super) registry: Registry,
+}
+
+impl ClusterState {
+    /// Starts the personal cluster, if it exists and is the one to use.
+    pub(super) async fn read(given: Option<PathBuf>) -> Result<Self, Failure> {
+        let mut state = Self {
+            profile: PathBuf::new(),
+            client: None,
+            registry: Registry::default(),
+        };
+        let access = ClusterAccess::new(given, Vec::new(), None, None, None);
+        let Some(profile) = access.profile() else {
+            return Ok(state);
+        };
+        access.try_profile()?;
+        state.profile = profile.canonicalize().map_err(Failure::local)?;
+        let is_personal = personal::directory().is_ok_and(|it| it.join("profile") == profile)
+            || personal::is_personal(&profile);
+        if is_personal {
+            personal::start(|| false).await?;
+        } else if let Some(advice) = dev::restart_advice(&profile) {
+            return Err(Failure {
+                kind: chancery_admin::Kind::Outage,
+                ..Failure::local(advice)
+            });
+        }
+        let client = access.client()?;
+        state.registry = Registry::read(&client, String::new()).await?;
+        let mut addresses = state.registry.gateways.iter().flat_map(|it| &it.addresses);
+        let has_no_gateway = || !addresses.any(|it| TcpStream::connect(it).is_ok());
+        if is_personal {
+            personal::start(has_no_gateway).await?;
+        }
+        state.client = Some(client);
+        Ok(state)
+    }
+
+    pub(super) fn access(&self) -> ClusterAccess {
+        let profile = self.client.as_ref().map(|_| self.profile.clone());
+        ClusterAccess::new(profile, Vec::new(), None, None, None)
+    }
+
+    /// Whether the cluster is the user's alone, so that it may hold the user's own keys.
+    pub(super) fn is_private(&self) -> bool {
+        self.client.is_none() || dev::directory_of(&self.profile).is_some()
+    }
+
+    /// The connection for a host, preferably the one called `name`.
+    pub(super) fn connection_for(&self, host: &str, name: &str) -> Option<&api::ConnectionSpec> {
+        let specs = self.registry.specs();
+        let specs = specs.filter(|it| hosts_of(it).iter().any(|it| it == host));
+        specs.min_by_key(|it| it.name != name)
+    }
+
+    /// The hosts whose repositories can be granted.
+    pub(super) fn git_hosts(&self) -> Vec<String> {
+        let specs = self.registry.specs();
+        let hosts = specs
+            .filter(|it| api_kind(it) == ApiKind::GitHub)
+            .flat_map(hosts_of);
+        hosts.chain([GITHUB.to_owned()]).collect()
+    }
+
+    pub(super) async fn has_agent(&self, name: &str) -> Result<bool, Failure> {
+        let Some(client) = &self.client else {
+            return Ok(false);
+        };
+        let id = in_domain(&self.registry.trust_domain, name)?;
+        match get_agent(client, &id, String::new()).await {
+            Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => Ok(false),
+            found => found.map(|_| true),
+        }
+    }
+
+    /// The agent's daily budget for all models, in nanodollars.
+    pub(super) async fn budget_of(&self, name: &str) -> Result<Option<u64>, Failure> {
+        let Some(client) = &self.client else {
+            return Ok(None);
+        };
+        let agent = in_domain(&self.registry.trust_domain, name)?;
+        let measure: Measure = BUDGET_MEASURE.parse().map_err(Failure::local)?;
+        let key = measure.key(Subject::Agent(agent.clone()), ALL_CONNECTIONS);
+        let request = api::ListBudgetsRequest {
+            agent,
+            ..Default::default()
+        };
+        let statuses = list_budgets(client, request).await?.into_iter();
+        let mut budgets = statuses.filter_map(|it| it.budget);
+        Ok((budgets.find(|it| it.key.as_ref() == Some(&key))).map(|it| it.limit))
+    }
+}

@@ -1,0 +1,63 @@
+//! Keeps a run's entry in this machine's history, which the console shows.
+
+use std::{
+    env,
+    path::Path,
+    sync::Arc,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use chancery_admin::run_history::{self, LocalRun, cluster_key};
+use chancery_client::Profile;
+use parking_lot::Mutex;
+
+use crate::{Instance, RunOptions};
+
+/// Clones are the same entry. A run works even if it cannot be saved.
+#[derive(Clone)]
+pub(crate) struct History(Arc<Mutex<LocalRun>>);
+
+impl History {
+    /// `run` has the fields that identify the run.
+    pub(crate) fn begin(options: &RunOptions, instance: &Instance, run: LocalRun) -> Self {
+        let words = options.command.iter();
+        let words = words.map(|it| it.to_string_lossy().into_owned());
+        let profile = Profile::read(&instance.home).ok();
+        let root = profile.and_then(|it| std::fs::read_to_string(instance.home.join(it.root)).ok());
+        let program = options
+            .command
+            .first()
+            .map(Path::new)
+            .and_then(Path::file_name);
+        let run = LocalRun {
+            cluster: cluster_key(&root.unwrap_or_default()),
+            program: program.unwrap_or_default().to_string_lossy().into_owned(),
+            command: options.records_command.then(|| words.collect()),
+            directory: env::current_dir().unwrap_or_default().display().to_string(),
+            is_isolated: options.isolation.is_some(),
+            is_subscription: options.is_subscription,
+            started_ms: now_ms(),
+            ..run
+        };
+        let _ = run.save();
+        Self(Arc::new(Mutex::new(run)))
+    }
+
+    pub(crate) fn add_blocked(&self, host: &str, option: &str) {
+        let mut run = self.0.lock();
+        run.blocked.insert(host.to_owned(), option.to_owned());
+        let _ = run.save();
+    }
+
+    pub(crate) fn end(&self, outcome: String) {
+        let mut run = self.0.lock();
+        (run.ended_ms, run.outcome) = (Some(now_ms()), outcome);
+        let _ = run.save();
+        run_history::forget_oldest();
+    }
+}
+
+fn now_ms() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(0)
+}

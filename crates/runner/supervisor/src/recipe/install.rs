@@ -1,0 +1,218 @@
+//! Brings the user's files and variables into a sandbox, at every start.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env, fs, io,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use chancery_admin::{Failure, Notes};
+use chancery_files::managed::{read, replace_public};
+use chancery_sandbox::{
+    Plan,
+    outside::{HomeFile, follow},
+};
+use serde::{Deserialize, Serialize};
+use yaml_serde::{Mapping, Value};
+
+use super::{
+    Recipe, below_home,
+    settings::{Format, Settings, is_secret, matches},
+    tree::{self, KeyPath},
+};
+
+/// What the previous start did to an agent's home. It is kept beside the home, out of the agent's sight.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Installed {
+    /// The values that were set, by file.
+    carried: BTreeMap<String, Vec<KeyPath>>,
+    /// What the user was told stays outside.
+    left_out: BTreeSet<String>,
+}
+
+impl Recipe {
+    /// Prepares the agent's home, and adds the shared files to the plan and the variables to the
+    /// command. `has_key` says whether model calls go through a gateway.
+    pub(crate) fn install(
+        &self,
+        plan: &mut Plan,
+        command: &mut Command,
+        has_key: bool,
+        notes: Notes,
+    ) -> Result<(), Failure> {
+        let Some((home, private)) = plan.home.clone() else {
+            return Ok(());
+        };
+        let record = PathBuf::from(format!("{}@{}.json", private.display(), self.name));
+        let previous = fs::read(&record).unwrap_or_default();
+        let previous: Installed = serde_json::from_slice(&previous).unwrap_or_default();
+        let mut now = Installed::default();
+        let writable = plan.writable.iter().chain([&plan.directory]);
+        let writable = Vec::from_iter(writable.filter_map(|it| it.canonicalize().ok()));
+        let projects = [&self.projects[..], &writable].concat();
+        let trusted = |source: PathBuf| {
+            follow(&source, &projects).or_else(|| {
+                let source = source.display();
+                notes.note_always(&format!("warning: `{source}` stays outside, because an agent could have made a link on the way to it"));
+                None
+            })
+        };
+        for (path, settings) in &self.settings {
+            let format = Format::of(path).map_err(Failure::usage)?;
+            let source = self.source(path).filter(|_| !settings.keep.is_empty());
+            let outside = match source.and_then(trusted) {
+                Some(source) => format.read(&read(&source)?).map_err(|why| {
+                    Failure::usage(format_args!("`{}`: {why}", source.display())).next(
+                        format_args!(
+                            "correct the file, so that its settings apply to {}",
+                            self.name
+                        ),
+                    )
+                })?,
+                None => Mapping::new().into(),
+            };
+            edit(&private, path, Some((settings, notes)), |inside| {
+                for earlier in previous.carried.get(path).into_iter().flatten() {
+                    tree::remove(inside, earlier);
+                }
+                let selection = settings.apply(inside, &outside, &plan.directory, has_key);
+                settings.add_defaults(inside, &plan.directory);
+                now.left_out.extend(selection.left_out);
+                now.carried.insert(path.clone(), selection.carried);
+            })?;
+        }
+        let home = home.canonicalize().unwrap_or(home);
+        for path in &self.share {
+            let Some(source) = self.source(path).and_then(trusted) else {
+                continue;
+            };
+            if source != home.join(below_home(path)) {
+                (HomeFile::at(&private, below_home(path)).and_then(|it| it.link(&source)))
+                    .map_err(|error| cannot_write(&private, path, &error))?;
+            }
+            // Skills are often links into a common directory.
+            let entries = source.read_dir().into_iter().flatten().flatten();
+            let links = entries
+                .map(|it| it.path())
+                .filter(|it| it.is_symlink() && it.exists());
+            let links = Vec::from_iter(links.filter(|it| trusted(it.clone()).is_some()));
+            let is_shared = |it: &PathBuf| {
+                let real = it.canonicalize().unwrap_or_default();
+                writable.iter().any(|it| real.starts_with(it))
+            };
+            (plan.readable).extend(
+                links
+                    .into_iter()
+                    .chain([source])
+                    .filter(|it| !is_shared(it)),
+            );
+        }
+        self.pass_variables(command, &mut now.left_out);
+        let new = Vec::from_iter(
+            now.left_out
+                .difference(&previous.left_out)
+                .map(String::as_str),
+        );
+        if !new.is_empty() {
+            notes.note_always(&format!(
+                "{} runs without these settings of yours, or the secrets in them: {}",
+                self.name,
+                new.join(", ")
+            ));
+        }
+        if now != previous {
+            replace_public(&record, &serde_json::to_vec(&now).map_err(Failure::local)?)?;
+        }
+        Ok(())
+    }
+
+    fn pass_variables(&self, command: &mut Command, left_out: &mut BTreeSet<String>) {
+        let passed = Vec::from_iter(command.get_envs().map(|it| it.0.to_owned()));
+        let defaults = self.set_env.iter();
+        command.envs(defaults.filter(|(name, _)| !passed.iter().any(|it| it == name.as_str())));
+        for (name, value) in env::vars_os().filter(|it| !passed.contains(&it.0)) {
+            if self
+                .env
+                .iter()
+                .any(|it| matches(it, &name.to_string_lossy()))
+            {
+                let names = [name.to_string_lossy().into_owned()];
+                match is_secret(&names, &value.to_string_lossy()) {
+                    true => left_out.extend(names),
+                    false => drop(command.env(name, value)),
+                }
+            }
+        }
+    }
+
+    /// For a run that does not use the recipe: sets only what the program cannot start without, and
+    /// names the user's files that it will not see.
+    pub(crate) fn install_minimum(&self, plan: &Plan, notes: Notes) {
+        let Some((_, private)) = &plan.home else {
+            return;
+        };
+        for (path, settings) in self.settings.iter().filter(|it| it.1.always) {
+            let _ = edit(private, path, None, |it| {
+                settings.add_defaults(it, &plan.directory)
+            });
+        }
+        let mut files = self.user_files();
+        let named = plan.readable.iter().chain(&plan.writable);
+        files.retain(|path| {
+            (self.source(path))
+                .is_some_and(|source| !named.clone().any(|it| source.starts_with(it)))
+        });
+        if !files.is_empty() {
+            notes.note_always(&format!(
+                "your {} will not apply inside. To bring along instructions and permission rules, pass --recipe {}",
+                files.join(", "),
+                self.name
+            ));
+        }
+    }
+}
+
+/// Changes a settings file in the agent's home. One that cannot be read is replaced only if
+/// the whole recipe is `applied`.
+fn edit(
+    private: &Path,
+    path: &str,
+    applied: Option<(&Settings, Notes)>,
+    change: impl FnOnce(&mut Value),
+) -> Result<(), Failure> {
+    let failed = |error: io::Error| cannot_write(private, path, &error);
+    let format = Format::of(path).map_err(Failure::usage)?;
+    let file = HomeFile::at(private, below_home(path)).map_err(failed)?;
+    let content = chancery_files::durable::if_present(file.read()).map(Option::unwrap_or_default);
+    let before = match (
+        content.ok().and_then(|it| format.read_written(&it)),
+        applied,
+    ) {
+        (Some(before), _) => before,
+        (None, None) => return Ok(()),
+        (None, Some((_, notes))) => {
+            file.set_aside().map_err(failed)?;
+            notes.note_always(&format!(
+                "the agent's own {path} could not be read, and is now {path}.previous"
+            ));
+            Mapping::new().into()
+        }
+    };
+    let mut after = before.clone();
+    change(&mut after);
+    // Texts are compared, because tables are equal in any order.
+    let text = format.write(&after).map_err(Failure::local)?;
+    // aider judges its cache by the file's age.
+    let is_renewed = applied.is_some_and(|it| !it.0.set.is_empty());
+    if is_renewed || Ok(&text) != format.write(&before).as_ref() {
+        file.write(text.as_bytes()).map_err(failed)?;
+    }
+    Ok(())
+}
+
+fn cannot_write(private: &Path, path: &str, error: &io::Error) -> Failure {
+    let file = private.join(below_home(path));
+    Failure::local(format_args!("cannot write `{}`: {error}", file.display()))
+        .next("the agent has changed its home directory: remove what is in the way")
+}
