@@ -42,7 +42,7 @@ async fn see_a_provider_and_budgets(deployment: &Deployment, browser: &Browser, 
     put_monthly_budget(cluster, "aws", Subject::Agent(agent.to_owned()), 10_000).await;
     put_monthly_budget(cluster, "github", Subject::Owner(OWNER.to_owned()), 0).await;
     let own = "triage aws 10,000 calls/month 0 10,000 0 %";
-    let shared = "owner payments github 0 calls/month 0 0 100 % exhausted";
+    let shared = "owner payments github 0 calls/month 0 0 100 % exhausted Raise";
 
     press(browser, "Budgets");
     sees(browser, "10,000 calls/month").await;
