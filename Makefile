@@ -69,7 +69,7 @@ SLOW_CHECKS := check-clippy check-docs
 LINTS := check-packages,check-suites
 INSTALL := install-test-tools,install-packages,interop-tools,install-oauth,install-console,install-differential,install-github,install-agents,install-isolation
 SCRIPTED := beside:handbook beside:typescript python go
-CLIENT_SUITES := oauth-clients examples differential-quick github-quick providers-quick beside:agents-quick isolation
+CLIENT_SUITES := oauth-clients examples differential-quick github-quick providers-quick beside:agents-quick daily-quick isolation
 RUST_SUITES := test-rust test-extended demo test-docs
 # What `make test-all` runs and CI does not.
 SLOW_SUITES := conformance go-extended export-quick
@@ -101,7 +101,7 @@ ci-clients:
 release-check: rocksdb ## Run every suite that CI does not, including the drills (needs root)
 	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" tests/harness/scripts/steps.sh \
 		beside:install-test-tools,install-deploy binary released wait check-sdk-rust $(SLOW_SUITES) \
-		upstream differential github operations accounts providers story agents agents-isolated llama \
+		upstream differential github operations accounts providers story agents agents-isolated daily llama \
 		package-quick package-test deploy-check attacks nemesis powercut \
 		drill-expiry drill-replace drill-go drill-records drill-refresh-kills drill-keycloak \
 		drill-isolation-kills kubernetes
@@ -392,6 +392,13 @@ agents-quick: binary install-agents
 	@$(IN_NAMESPACES) agents test_network test_codex.Codex.test_readme
 	@$(IN_NAMESPACES) agents test_claude -k five_dollars
 	@$(IN_NAMESPACES) agents test_sdk_budgets -k endless
+
+daily: binary install-github ## Test `chancery run` with real coding agents, on the first and the second day: ARGS='test_days -k codex'
+	@tests/clients/agents/install.sh "$(TARGET)-agents" all
+	@$(IN_NAMESPACES) daily $(or $(ARGS),test_days test_settings test_budget test_subscriptions)
+
+daily-quick: binary install-github install-agents
+	@$(IN_NAMESPACES) daily test_days -k claude
 
 install-isolation:
 	@tests/clients/isolation/install.sh "$(TARGET)/isolation"

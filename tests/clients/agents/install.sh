@@ -29,6 +29,8 @@ part gemini npm @google/gemini-cli@0.72.0
 opencode=opencode-linux-$arch
 part opencode npm "$opencode@1.19.5"
 ln -sfn "node_modules/$opencode/bin" "$into/opencode/bin"
+part qwen npm @qwen-code/qwen-code@0.24.4
+part mini pip litellm==1.115.1 mini-swe-agent==2.4.6 smolagents==1.26.0
 # aider needs Python 3.10 to 3.12, and older libraries than the frameworks.
 part aider pip aider-chat==0.86.2
 part python pip anthropic==2.25.0 'langchain[mcp]==1.7.1' langchain-anthropic==1.9.3 langchain-openai==1.8.11 \

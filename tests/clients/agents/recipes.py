@@ -1,4 +1,4 @@
-"""Reads the recipes from the manual.
+"""Reads the recipes for `agent run` from the manual.
 
 Each `chancery agent run` is a recipe, with the grant above it. Shell blocks without one are common set-up.
 Any other block is a file for the recipes of its section, and the line that introduces it ends in its path.
@@ -34,7 +34,7 @@ def read_page() -> tuple[list[str], list[Recipe]]:
     """The common commands, and the recipes."""
     common, recipes = [], []
     for section in PAGE.read_text().split("\n## ")[1:]:
-        program = section.partition("\n")[0].lower().replace(" ", "-")
+        program = section.partition("\n")[0].removesuffix(" under `agent run`").lower().replace(" ", "-")
         blocks = BLOCK.findall(section)
         files = {path: text for path, language, text in blocks if language != "sh"}
         for text in (text for _, language, text in blocks if language == "sh"):

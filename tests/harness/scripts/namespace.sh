@@ -13,6 +13,8 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-$tests/../target}")
 binary=$(realpath "${CHANCERY_BIN:?CHANCERY_BIN must name the chancery binary}")
 pictures=${PICTURES:+$(realpath "$PICTURES")}
 user=${AS_USER-}
+# What root of the user namespace does before the suite starts.
+prepare=true
 
 skip() {
     "$tests/harness/scripts/skip.sh" "$suite: $1"
@@ -59,6 +61,20 @@ agents)
     *) set -- python3 "$here/check.py" "$@" ;;
     esac
     ;;
+daily)
+    tools=$target-agents user=54321
+    programs "$target/github/conda/bin" gh git git-lfs gitea
+    programs "$tools/conda/bin" node rg
+    ln -s "$system_python" "$work/bin/python3"
+    ln -s "$tools/aider/bin/aider" "$tools/claude/bin/claude" "$tools/codex/node_modules/.bin/codex" \
+        "$tools/gemini/node_modules/.bin/gemini" "$tools/mini/bin/mini" "$tools/mini/bin/smolagent" \
+        "$tools/opencode/bin/opencode" "$tools/qwen/node_modules/.bin/qwen" "$work/bin"
+    # A personal cluster refuses private addresses. This public one is of AS112, a sink (RFC 7535), and only on loopback.
+    address=192.31.196.1
+    echo "ada:x:$user:$user::$work:/bin/bash" >"$work/passwd"
+    prepare="ip address add $address dev lo; sysctl -q net.ipv4.ip_unprivileged_port_start=0; mount --bind passwd /etc/passwd"
+    set -- ADDRESS=$address NODE_PATH="$target/github/js/node_modules" python3 -W ignore -m unittest -v "$@"
+    ;;
 differential | operations)
     # As root, nginx would change to a user that is not mapped.
     user=1000
@@ -101,7 +117,7 @@ isolated env -i HOME="$work" TMPDIR="$work/tmp" LANG=C.UTF-8 TOOLS="$tools" PICT
     PYTHONPATH="$tests/harness/python:$here" PYTHONUNBUFFERED=1 \
     PYTHONPYCACHEPREFIX="$tools/cache/python" NODE_COMPILE_CACHE="$tools/cache/node" \
     PATH="$work/bin:$tools/python/bin:/usr/bin:/bin:/usr/sbin:/sbin" \
-    sh -ec 'ip link set lo up; mount --bind hosts /etc/hosts; "$@"; exit' sh "$@" || {
+    sh -ec "ip link set lo up; mount --bind hosts /etc/hosts; $prepare; \"\$@\"; exit" sh "$@" || {
     tail -n 15 ./*.log
     exit 1
 }
