@@ -49,7 +49,11 @@ class Browser:
         return str(self.value("document.body?.innerText ?? ''"))
 
     def sees(self, *words: str) -> str:
-        assert eventually(lambda: all(it in self.text() for it in words)), f"no {words} in {self.text()}"
+        def missing() -> list[str]:
+            text = self.text()
+            return [it for it in words if it not in text]
+
+        assert eventually(lambda: not missing()), f"no {missing()} in {self.text()}"
         return self.text()
 
     def press(self, name: str) -> None:

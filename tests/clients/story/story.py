@@ -90,7 +90,7 @@ class Story(unittest.TestCase):
 
         self.assertTrue(eventually(lambda: not missing()), missing())
         if directory := os.environ["PICTURES"]:
-            console.screenshot(path, 1345, f"{directory}/operations/console-agent.png")
+            console.screenshot(path, 1410, f"{directory}/operations/console-agent.png")
 
     def browse(self) -> Browser:
         terminal = self.open("chancery console")
