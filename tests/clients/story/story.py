@@ -26,6 +26,8 @@ TASK = (
     "gh pr create --title a --body b --head agent/fix && gh issue comment 1 --body done"
 )
 FIX = f"{CLONE} && git push -f origin HEAD:agent/fix && gh pr create --title a --body b --head agent/fix"
+# Without this variable, gh sometimes calls its telemetry host.
+ISOLATE = "--isolate --allow-env DO_NOT_TRACK"
 HISTORY = ".local/state/chancery/history"
 MERGE, PUSH = "pulls.merge(repo=acme/secret)", "contents.write(branch=main,repo=acme/app)"
 
@@ -127,7 +129,7 @@ class Story(unittest.TestCase):
         shutil.rmtree(home / HISTORY, ignore_errors=True)
         merge = "gh pr merge 1 --merge --repo acme/app"
         self.codex(
-            f"{FIX} && ! {merge} && ! curl -fs https://web.test/", options="--isolate --record-command"
+            f"{FIX} && ! {merge} && ! curl -fs https://web.test/", options=f"{ISOLATE} --record-command"
         )
         browser = self.browse()
         browser.sees("~/project", "1 host blocked", "Today (UTC)", "$5.00 per day")
@@ -183,7 +185,7 @@ class Story(unittest.TestCase):
         self.apis.github.as_agent("local", "gh issue view 1 --repo acme/app")
         merge = "gh api --silent -X PUT repos/acme/app/pulls/1/merge"
         script = f"curl -fs https://web.test/; until {merge}; do read again; done; echo merged; cat"
-        terminal = self.open(f"chancery agent run local --isolate -- sh -c '{script}'")
+        terminal = self.open(f"chancery agent run local {ISOLATE} -- sh -c '{script}'")
         browser = self.browse()
         browser.sees("not recorded here", "running", "1 host blocked")
         browser.press("Run ")
