@@ -1,4 +1,4 @@
-"""Measures what isolation adds to the start of a run and to a request: run.sh benchmark."""
+"""Measures what isolation adds to the start of a run and to a request, and `chancery run` to a start."""
 
 import os
 import time
@@ -6,6 +6,7 @@ from statistics import median
 
 from harness.web import Handler, Server
 from machine import MachineTest
+from test_run import UserTest
 
 CLIENT = """
 import http.client, os, statistics, time, urllib.parse
@@ -55,3 +56,26 @@ class Benchmark(MachineTest):
         """)
         self.machine.write("project/client.py", CLIENT)
         self.compare("request", "python3 client.py", 11)
+
+
+class Run(UserTest):
+    def test_start(self) -> None:
+        """The time from the command to the program's first output, with Claude Code's recipe."""
+        user, clock = self.user, "date +%s.%N"
+        user.write("bin/claude", f"#!/bin/sh\n{clock}")
+        user.write(".claude/settings.json", '{"permissions": {"deny": ["Bash(rm:*)"]}}')
+        user.write(".claude/CLAUDE.md", "Be brief.")
+        user.shell("ANTHROPIC_API_KEY=$OPENAI_API_KEY chancery run --yes claude")
+        times: dict[str, list[float]] = {"alone": [], "running": [], "stopped": [], "killed": []}
+        for _ in range(15):
+            for case, samples in times.items():
+                if case == "stopped":
+                    user.shell("chancery dev --stop")
+                elif case == "killed":
+                    user.kill(*user.processes())
+                command = "claude" if case == "alone" else "chancery run claude"
+                before, after = map(float, user.shell(f"{clock}; {command}").split())
+                samples.append(after - before)
+        alone = median(times.pop("alone"))
+        for case, samples in times.items():
+            print(f"`chancery run`, cluster {case}: adds {median(samples) - alone:.3f} s")

@@ -23,7 +23,7 @@ mkdir -m 1777 tmp
 ln "$binary" bin/chancery 2>/dev/null || cp "$binary" bin/chancery
 [ -z "$lfs" ] || cp "$lfs" bin
 # The ordinary user may be unable to read the sources.
-cp -R "$here"/*.py "$here/../../harness/python/harness" .
+cp -R "$here"/*.py "$here/../../harness/python/harness" "$here/../../../README.md" .
 echo 'nameserver 127.0.0.1' >resolv.conf
 echo 'hosts: files dns' >nsswitch.conf
 uid=$(id -u) gid=$(id -g)
