@@ -289,6 +289,10 @@ class SecondDay(UserTest):
         self.assertEqual(user.shell("chancery agent run tool-app --isolate -- sh call"), "429\n")
         user.fails("chancery run tool 'while :; do ./call; sleep 0.2; done'", 3, "BUDGET_EXHAUSTED")
 
+    def test_a_program_without_a_recipe_remembers_its_options(self) -> None:
+        self.user.shell("chancery run --yes --model-api openai sh -c true")
+        self.assertRegex(self.user.shell("chancery run sh -c 'echo $OPENAI_API_KEY'"), "^sk-[0-9a-f]{40}$")
+
     def test_the_history_has_arguments_only_on_request(self) -> None:
         user = self.user
         user.shell("chancery run --yes tool ': first; curl -s http://far.test || true'")

@@ -22,7 +22,7 @@ use crate::output::Output;
 /// Ten dollars.
 const DEFAULT_BUDGET: u64 = 10_000_000_000;
 /// The rules for a model API that the recipe does not name.
-const ANY_MODEL: &str = "tool=@models";
+const ANY_MODEL: &str = "tool=@models(model~*)";
 /// A subscription's token, which Anthropic's terms forbid others to store.
 const SUBSCRIPTION_TOKEN: &str = "sk-ant-oat";
 
