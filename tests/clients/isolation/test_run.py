@@ -23,6 +23,7 @@ moved-by = { "~/.tool" = "CONFIG_OF_TOOL" }
 models.openai = "tool=@models(model~gpt-*)"
 [settings."~/.tool/settings.json"]
 keep = ["rules", "theme"]
+saved = ["theme"]
 with-key.login = "key"
 [subscription]
 signed-in = [{ path = "~/.tool/auth.json", key = "refresh" }]
@@ -188,6 +189,29 @@ class Consent(UserTest):
         user.shell("git remote set-url origin https://evil.test/acme/app; chancery run tool true")
         self.assertNotIn("evil", user.shell("chancery connection list"))
 
+    def test_a_changed_remote_stays_unconfirmed(self) -> None:
+        user, other = self.user, "chancery run --yes --model-api openai sh -c true"
+        user.shell("chancery run --yes --no-repo tool 'git remote set-url origin git@github.com:acme/secret'")
+        user.fails(f"chancery run --budget 5 tool true; {other}", 3, "changed from github.com/acme/app")
+        user.fails(f"cd; mv app moved; mkdir app; cd moved; {other}", 3, "changed from github.com/acme/app")
+
+    def test_an_unfinished_plan_is_no_consent(self) -> None:
+        user = self.user
+        broken = RECIPE.replace("@models(model~gpt-*)", "no.such.operation")
+        user.write(".config/chancery/recipes/tool.toml", broken)
+        user.fails("chancery run --yes tool true", 2, "no.such.operation")
+        user.write(".config/chancery/recipes/tool.toml", RECIPE)
+        user.fails("chancery run --budget 5000 tool true", 2, "add --yes")
+        user.shell("chancery run --yes tool true")
+        self.assertEqual(user.access().count("spiffe://"), 1)
+        user.shell("chancery dev --stop; rm -r ~/.local/state/chancery/cluster")
+        user.fails("chancery run tool true", 2, "add --yes")
+        user.shell("chancery run --yes tool true; chancery run tool true; chancery show tool-app")
+
+    def test_a_recipe_in_a_project_is_refused(self) -> None:
+        link = "mv ~/.config/chancery/recipes/tool.toml .; ln -s $PWD/tool.toml ~/.config/chancery/recipes"
+        self.user.fails(f"{link}; chancery run --yes tool true", 2, "a link into a project")
+
     def test_yes_narrows_but_never_widens(self) -> None:
         user = self.user
         user.shell("chancery run --yes --no-repo --budget 5 tool true; chancery run --budget 2 tool true")
@@ -320,7 +344,7 @@ class Settings(UserTest):
         self.assertNotRegex(done.stdout + done.stderr, f"{KEY}|hunter2")
         self.assertEqual(user.notes("chancery run tool true"), "")
 
-        self.inside(r'echo {\"rules\": [], \"theme\": 1} >~/.tool/settings.json')
+        self.inside(r'echo {\"rules\": [], \"theme\": 1, \"noHooks\": true} >~/.tool/settings.json')
         self.assertEqual(self.inside(), {"rules": ["deny rm"], "theme": 1, "login": "key"})
         user.write(".tool/settings.json", "")
         self.assertEqual(self.inside(), {"theme": 1, "login": "key"})

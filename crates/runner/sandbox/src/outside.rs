@@ -89,9 +89,16 @@ impl HomeFile {
     }
 
     pub fn link(&self, target: &Path) -> io::Result<()> {
-        // An earlier run's mount point may be there.
-        let _ = fs::remove_dir(&self.path);
+        self.remove_directory()?;
         self.replace(|it| symlink(target, it))
+    }
+
+    /// Removes a directory of this name, such as an earlier mount point, or sets it aside if it has files.
+    pub fn remove_directory(&self) -> io::Result<()> {
+        match self.path.symlink_metadata().is_ok_and(|it| it.is_dir()) {
+            true => fs::remove_dir(&self.path).or_else(|_| self.set_aside()),
+            false => Ok(()),
+        }
     }
 
     /// Adds `.previous` to the name.

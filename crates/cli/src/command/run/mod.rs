@@ -45,7 +45,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(10);
 pub struct RunArgs {
     /// Accept a first plan without a question
     ///
-    /// This never widens an existing agent's access. It also refuses a changed git remote, and a new
+    /// This never widens a plan that you have confirmed. It also refuses a changed git remote, and a new
     /// repository inside a project that an agent has worked in.
     #[arg(long, short)]
     yes: bool,
@@ -128,8 +128,25 @@ pub(super) fn named_recipe(name: &str) -> Result<Recipe, Failure> {
             BUILT_IN.map(|it| it.0).join(", ")
         ))
     })?;
-    recipe.projects = Vec::from_iter(Plan::load_all()?.into_iter().map(|it| it.directory));
+    let projects = Plan::load_all()?.into_iter().map(|it| it.directory);
+    guard(&mut recipe, projects.chain(env::current_dir()).collect())?;
     Ok(recipe)
+}
+
+/// Tells the recipe where agents can write, and refuses it if its own file is linked to such a place.
+fn guard(recipe: &mut Recipe, projects: Vec<PathBuf>) -> Result<(), Failure> {
+    if let Some(file) = Recipe::file_of(&recipe.name).filter(|it| it.is_symlink()) {
+        let real = outside::follow(&file, &projects);
+        if real.is_none_or(|real| projects.iter().any(|it| real.starts_with(it))) {
+            return Err(Failure::usage(format_args!(
+                "`{}` is a link into a project, where an agent can change it",
+                file.display()
+            ))
+            .next("check the recipe, and replace the link with a copy"));
+        }
+    }
+    recipe.projects = projects;
+    Ok(())
 }
 
 /// The agents of the project around the working directory.
@@ -167,15 +184,7 @@ impl<'a> Request<'a> {
         if recipe.name.is_empty() {
             recipe.name = name.into_owned();
         }
-        let file = Recipe::file_of(&recipe.name).filter(|_| !recipe.digest.is_empty());
-        if let Some(file) = file.filter(|it| outside::follow(it, &projects).is_none()) {
-            return Err(Failure::usage(format_args!(
-                "an agent could have made a link on the way to `{}`",
-                file.display()
-            ))
-            .next("put the recipe itself there"));
-        }
-        recipe.projects = projects;
+        guard(&mut recipe, projects)?;
         let path = env::var_os("PATH").unwrap_or_default();
         let is_installed = match program.components().count() {
             1 => env::split_paths(&path).any(|it| it.join(program).is_file()),
@@ -210,12 +219,14 @@ impl<'a> Request<'a> {
         })
     }
 
+    /// The previous plan, if it was carried out. Otherwise the next one is a first plan again.
+    fn confirmed(&self) -> Option<&Plan> {
+        (self.previous()).filter(|it| it.is_complete && self.cluster.client.is_some())
+    }
+
     /// The previous plan, if nothing calls for a new one.
     async fn unchanged(&self) -> Result<Option<Plan>, Failure> {
-        let Some(plan) = self
-            .previous()
-            .filter(|it| it.is_complete && !self.args.review)
-        else {
+        let Some(plan) = self.confirmed().filter(|_| !self.args.review) else {
             return Ok(None);
         };
         let remote = self.remote(&plan.choices);

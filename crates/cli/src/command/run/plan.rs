@@ -5,6 +5,7 @@ use std::{
     fmt,
     fs::{self, File},
     path::PathBuf,
+    time::SystemTime,
 };
 
 use chancery_admin::{Failure, directories};
@@ -27,6 +28,8 @@ pub(super) struct Plan {
     pub(super) agent: String,
     /// The repository's directory, which all of its worktrees can write to.
     pub(super) git_directory: Option<PathBuf>,
+    /// The directory's inode and creation time, by which it is recognized after a move.
+    pub(super) identity: Option<(u64, SystemTime)>,
     /// The project's remote at the time, as `HOST/OWNER/NAME`.
     pub(super) remote: Option<String>,
     pub(super) recipe_digest: String,

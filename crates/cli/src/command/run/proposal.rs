@@ -1,6 +1,6 @@
 //! Derives a plan from the recipe, the project, the environment and the cluster. It changes nothing.
 
-use std::{collections::BTreeMap, env};
+use std::{collections::BTreeMap, env, os::unix::fs::MetadataExt};
 
 use chancery_admin::{
     Failure,
@@ -57,6 +57,8 @@ impl Proposal {
             Some(plan) => plan.agent.clone(),
             None => unused_name(request).await?,
         };
+        let choices = request.args.choices(previous);
+        let metadata = request.project.directory.metadata().ok();
         let mut proposal = Self {
             is_registered: cluster.has_agent(&agent).await?,
             previous_budget: cluster.budget_of(&agent).await?,
@@ -66,9 +68,14 @@ impl Proposal {
                 profile: cluster.profile.clone(),
                 agent,
                 git_directory: request.project.git_directory.clone(),
-                remote: request.project.remote(&cluster.git_hosts()),
+                identity: metadata.and_then(|it| Some((it.ino(), it.created().ok()?))),
+                remote: match previous {
+                    // This plan does not show the remote, so it confirms none.
+                    Some(it) if choices.repository != RepositoryChoice::Remote => it.remote.clone(),
+                    _ => request.project.remote(&cluster.git_hosts()),
+                },
                 recipe_digest: recipe.digest.clone(),
-                choices: request.args.choices(previous),
+                choices,
                 hosts: recipe.hosts.clone(),
                 keys: previous.map(|it| it.keys.clone()).unwrap_or_default(),
                 ..Plan::default()

@@ -25,7 +25,7 @@ pub(super) fn confirm(
     output: Output,
 ) -> Result<(), Failure> {
     let doubt = suspicion(request, &proposal.plan).or_else(|| widening(request, proposal));
-    if doubt.is_none() && request.previous().is_some() && !request.args.review {
+    if doubt.is_none() && request.confirmed().is_some() && !request.args.review {
         return Ok(());
     }
     output.note(&describe(request, proposal));
@@ -94,12 +94,14 @@ fn suspicion(request: &Request<'_>, plan: &Plan) -> Option<String> {
         (plan.remote.as_ref()).filter(|_| plan.choices.repository == RepositoryChoice::Remote)?;
     let is_related = |known: &&Plan| {
         known.directory == plan.directory
+            || plan.identity.is_some() && known.identity == plan.identity
             || (plan.git_directory.as_ref()).is_some_and(|it| {
                 known.git_directory.as_ref() == Some(it) || it.starts_with(&known.directory)
             })
     };
     let related = Vec::from_iter(request.plans.iter().filter(is_related));
-    let own = request.previous().map(|it| vec![it]);
+    let own = (request.previous()).filter(|it| it.choices.repository == RepositoryChoice::Remote);
+    let own = own.map(|it| vec![it]);
     let changed = own
         .unwrap_or(related)
         .into_iter()
@@ -112,7 +114,7 @@ fn suspicion(request: &Request<'_>, plan: &Plan) -> Option<String> {
 
 /// What the proposal adds to the previous plan.
 fn widening(request: &Request<'_>, proposal: &Proposal) -> Option<String> {
-    let (previous, plan) = (request.previous()?, &proposal.plan);
+    let (previous, plan) = (request.confirmed()?, &proposal.plan);
     let grants = plan
         .grants()
         .filter(|it| !previous.grants().any(|held| held == *it));
@@ -136,12 +138,9 @@ fn widening(request: &Request<'_>, proposal: &Proposal) -> Option<String> {
             previous.recipe_digest != plan.recipe_digest,
             "your changed recipe",
         ),
+        (!proposal.imports.is_empty(), "a key"),
         (
-            previous.is_complete && !proposal.imports.is_empty(),
-            "a key",
-        ),
-        (
-            previous.is_complete && !proposal.is_registered,
+            !proposal.is_registered,
             "the agent itself, which was removed",
         ),
     ] {

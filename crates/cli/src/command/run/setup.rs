@@ -57,7 +57,10 @@ pub(super) async fn apply(
     if !proposal.is_registered {
         register(&client, &agent).await?;
     }
-    plan.save()?;
+    // This reserves the name. A complete plan stays in force until the new one is complete too.
+    if previous.is_none_or(|it| !it.is_complete) {
+        plan.save()?;
+    }
     for (name, import) in &proposal.imports {
         let add = [
             "connection",
@@ -99,7 +102,7 @@ pub(super) async fn apply(
     plan.save()?;
     if previous.is_none() {
         output.note(&format!(
-            "In any terminal: chancery console, chancery calls {agent}, chancery spending, chancery stop {agent}"
+            "To watch it, run `chancery console`. To stop it, run `chancery stop {agent}`."
         ));
     }
     Ok(plan)

@@ -16,6 +16,7 @@ use chancery_client::{
     reasons,
 };
 use chancery_connection::{ApiKind, api_kind};
+use chancery_supervisor::outside;
 
 use super::project::GITHUB;
 use crate::command::dev::{self, personal};
@@ -40,6 +41,8 @@ impl ClusterState {
         };
         let access = ClusterAccess::new(given, Vec::new(), None, None, None);
         let Some(profile) = access.profile() else {
+            let profile = personal::directory()?.join("profile");
+            state.profile = outside::follow(&profile, &[]).unwrap_or(profile);
             return Ok(state);
         };
         access.try_profile()?;

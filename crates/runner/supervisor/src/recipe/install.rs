@@ -1,7 +1,7 @@
 //! Brings the user's files and variables into a sandbox, at every start.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     env, fs, io,
     path::{Path, PathBuf},
     process::Command,
@@ -13,23 +13,13 @@ use chancery_sandbox::{
     Plan,
     outside::{HomeFile, follow},
 };
-use serde::{Deserialize, Serialize};
 use yaml_serde::{Mapping, Value};
 
 use super::{
     Recipe, below_home,
-    settings::{Format, Settings, is_secret, matches},
+    settings::{Format, is_secret, matches},
     tree::{self, KeyPath},
 };
-
-/// What the previous start did to an agent's home. It is kept beside the home, out of the agent's sight.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-struct Installed {
-    /// The values that were set, by file.
-    carried: BTreeMap<String, Vec<KeyPath>>,
-    /// What the user was told stays outside.
-    left_out: BTreeSet<String>,
-}
 
 impl Recipe {
     /// Prepares the agent's home, and adds the shared files to the plan and the variables to the
@@ -44,10 +34,11 @@ impl Recipe {
         let Some((home, private)) = plan.home.clone() else {
             return Ok(());
         };
+        // What the user was told stays outside. It is kept beside the home, out of the agent's sight.
         let record = PathBuf::from(format!("{}@{}.json", private.display(), self.name));
-        let previous = fs::read(&record).unwrap_or_default();
-        let previous: Installed = serde_json::from_slice(&previous).unwrap_or_default();
-        let mut now = Installed::default();
+        let told = fs::read(&record).ok();
+        let told: Option<BTreeSet<String>> = told.and_then(|it| serde_json::from_slice(&it).ok());
+        let mut left_out = BTreeSet::new();
         let writable = plan.writable.iter().chain([&plan.directory]);
         let writable = Vec::from_iter(writable.filter_map(|it| it.canonicalize().ok()));
         let projects = [&self.projects[..], &writable].concat();
@@ -72,14 +63,15 @@ impl Recipe {
                 })?,
                 None => Mapping::new().into(),
             };
-            edit(&private, path, Some((settings, notes)), |inside| {
-                for earlier in previous.carried.get(path).into_iter().flatten() {
-                    tree::remove(inside, earlier);
-                }
-                let selection = settings.apply(inside, &outside, &plan.directory, has_key);
+            let mode = Mode::Whole {
+                is_first: told.is_none(),
+                // aider judges its cache by the file's age.
+                is_renewed: !settings.set.is_empty(),
+                notes,
+            };
+            edit(&private, path, mode, |inside| {
+                left_out.extend(settings.apply(inside, &outside, &plan.directory, has_key));
                 settings.add_defaults(inside, &plan.directory);
-                now.left_out.extend(selection.left_out);
-                now.carried.insert(path.clone(), selection.carried);
             })?;
         }
         let home = home.canonicalize().unwrap_or(home);
@@ -87,10 +79,14 @@ impl Recipe {
             let Some(source) = self.source(path).and_then(trusted) else {
                 continue;
             };
-            if source != home.join(below_home(path)) {
-                (HomeFile::at(&private, below_home(path)).and_then(|it| it.link(&source)))
-                    .map_err(|error| cannot_write(&private, path, &error))?;
-            }
+            let place = HomeFile::at(&private, below_home(path)).and_then(|it| {
+                match source == home.join(below_home(path)) {
+                    true if source.is_dir() => Ok(()),
+                    true => it.remove_directory(),
+                    false => it.link(&source),
+                }
+            });
+            place.map_err(|error| cannot_write(&private, path, &error))?;
             // Skills are often links into a common directory.
             let entries = source.read_dir().into_iter().flatten().flatten();
             let links = entries
@@ -108,12 +104,9 @@ impl Recipe {
                     .filter(|it| !is_shared(it)),
             );
         }
-        self.pass_variables(command, &mut now.left_out);
-        let new = Vec::from_iter(
-            now.left_out
-                .difference(&previous.left_out)
-                .map(String::as_str),
-        );
+        self.pass_variables(command, &mut left_out);
+        let is_new = |name: &&String| told.as_ref().is_none_or(|it| !it.contains(*name));
+        let new = Vec::from_iter(left_out.iter().filter(is_new).map(String::as_str));
         if !new.is_empty() {
             notes.note_always(&format!(
                 "{} runs without these settings of yours, or the secrets in them: {}",
@@ -121,8 +114,11 @@ impl Recipe {
                 new.join(", ")
             ));
         }
-        if now != previous {
-            replace_public(&record, &serde_json::to_vec(&now).map_err(Failure::local)?)?;
+        if told.as_ref() != Some(&left_out) {
+            replace_public(
+                &record,
+                &serde_json::to_vec(&left_out).map_err(Failure::local)?,
+            )?;
         }
         Ok(())
     }
@@ -153,7 +149,7 @@ impl Recipe {
             return;
         };
         for (path, settings) in self.settings.iter().filter(|it| it.1.always) {
-            let _ = edit(private, path, None, |it| {
+            let _ = edit(private, path, Mode::Defaults, |it| {
                 settings.add_defaults(it, &plan.directory)
             });
         }
@@ -173,42 +169,57 @@ impl Recipe {
     }
 }
 
-/// Changes a settings file in the agent's home. One that cannot be read is replaced only if
-/// the whole recipe is `applied`.
+#[derive(Clone, Copy)]
+enum Mode {
+    /// A file that cannot be read is left alone.
+    Defaults,
+    Whole {
+        /// Whether the file may be one that the user put there for runs without the recipe.
+        is_first: bool,
+        /// Whether to write it even if nothing has changed.
+        is_renewed: bool,
+        notes: Notes,
+    },
+}
+
+/// Changes a settings file in the agent's home.
 fn edit(
     private: &Path,
     path: &str,
-    applied: Option<(&Settings, Notes)>,
+    mode: Mode,
     change: impl FnOnce(&mut Value),
 ) -> Result<(), Failure> {
     let failed = |error: io::Error| cannot_write(private, path, &error);
     let format = Format::of(path).map_err(Failure::usage)?;
     let file = HomeFile::at(private, below_home(path)).map_err(failed)?;
     let content = chancery_files::durable::if_present(file.read()).map(Option::unwrap_or_default);
-    let before = match (
-        content.ok().and_then(|it| format.read_written(&it)),
-        applied,
-    ) {
-        (Some(before), _) => before,
-        (None, None) => return Ok(()),
-        (None, Some((_, notes))) => {
-            file.set_aside().map_err(failed)?;
-            notes.note_always(&format!(
-                "the agent's own {path} could not be read, and is now {path}.previous"
-            ));
-            Mapping::new().into()
-        }
-    };
-    let mut after = before.clone();
+    let before = content.ok().and_then(|it| format.read_written(&it));
+    let mut after = before.clone().unwrap_or_else(|| Mapping::new().into());
     change(&mut after);
     // Texts are compared, because tables are equal in any order.
     let text = format.write(&after).map_err(Failure::local)?;
-    // aider judges its cache by the file's age.
-    let is_renewed = applied.is_some_and(|it| !it.0.set.is_empty());
-    if is_renewed || Ok(&text) != format.write(&before).as_ref() {
-        file.write(text.as_bytes()).map_err(failed)?;
+    let is_changed = before
+        .as_ref()
+        .is_none_or(|it| format.write(it).as_ref() != Ok(&text));
+    let is_written = match mode {
+        Mode::Defaults => is_changed && before.is_some(),
+        Mode::Whole {
+            is_first,
+            is_renewed,
+            notes,
+        } => {
+            let is_lost = |(path, value): (KeyPath, Value)| tree::get(&after, path) != Some(&value);
+            if before.is_none_or(|it| is_first && tree::leaves(&it).into_iter().any(is_lost)) {
+                file.set_aside().map_err(failed)?;
+                notes.note_always(&format!("the agent's own {path} is now {path}.previous"));
+            }
+            is_changed || is_renewed
+        }
+    };
+    match is_written {
+        true => file.write(text.as_bytes()).map_err(failed),
+        false => Ok(()),
     }
-    Ok(())
 }
 
 fn cannot_write(private: &Path, path: &str, error: &io::Error) -> Failure {

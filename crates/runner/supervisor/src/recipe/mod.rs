@@ -256,6 +256,7 @@ mod tests {
     fn a_mistake_is_named() {
         for (own, expected) in [
             ("\nhost = []", "line 2: unknown field `host`"),
+            ("set-env = 'KEY=hunter2'", "string, expected a map"),
             ("share = ['~/a/../.ssh']", "without `..`"),
             ("share = ['~//etc']", "below `~/`"),
             ("share = ['~/']", "below `~/`"),

@@ -1,9 +1,10 @@
 //! Derives a settings file of the agent's home from the user's file, without its secrets.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{collections::BTreeSet, path::Path, sync::LazyLock};
 
 use chancery_proxy::is_key;
 use glob::Pattern;
+use regex_lite::Regex;
 use serde::Deserialize;
 use yaml_serde::{Mapping, Value};
 
@@ -23,6 +24,20 @@ const SECRET_NAMES: [&str; 7] = [
 const DIRECTORY: &str = "{directory}";
 /// Shorter values, such as `deny`, are not taken for secrets.
 const MIN_SECRET_BYTES: usize = 8;
+
+/// A secret in a command or a URL. Permission rules often quote a command that the user once approved.
+static SECRET: LazyLock<Option<Regex>> = LazyLock::new(|| {
+    let forms = [
+        r#"(key|token|secret|passw(or)?d)\w*=['"]?[^\s$*'")]{6}"#,
+        r#"(bearer|basic|token|key|password)['"]?[ :]+['"]?([\w.+/-]{7,}\d|[\w.+/-]*\d[\w.+/-]{7})"#,
+        r#"(-u|--user)[ =]['"]?[^\s:]+:[^\s$*'")]{6}"#,
+        r"://[^/ @]*:[^/ @]+@",
+        r"hooks\.slack\.com/services/\w|/api/webhooks/\d",
+    ];
+    Regex::new(&format!("(?i){}", forms.join("|"))).ok()
+});
+/// The JSON5 parser is recursive, and has no limit of its own.
+const MAX_DEPTH: i32 = 128;
 
 #[derive(Clone, Copy)]
 pub(super) enum Format {
@@ -45,11 +60,18 @@ impl Format {
 
     /// Reads a file of the user's. An error quotes no value.
     pub(super) fn read(self, text: &str) -> Result<Value, String> {
+        let mut depths = text.bytes().scan(0, |depth, it| {
+            *depth += i32::from(b"[{".contains(&it)) - i32::from(*depth > 0 && b"]}".contains(&it));
+            Some(*depth)
+        });
         let read = match self {
+            Self::Json if depths.any(|it| it > MAX_DEPTH) => {
+                Err("it is nested too deeply".to_owned())
+            }
             _ if text.trim().is_empty() => Ok(Value::Null),
             Self::Json => json5::from_str(text).map_err(|it| it.to_string()),
             Self::Toml => toml::from_str(text).map_err(|it| toml_problem(text, &it)),
-            Self::Yaml => yaml_serde::from_str(text).map_err(|it| it.to_string()),
+            Self::Yaml => yaml_serde::from_str(text).map_err(|it| without_values(&it.to_string())),
         };
         match read? {
             Value::Null => Ok(Mapping::new().into()),
@@ -81,7 +103,15 @@ impl Format {
 pub(super) fn toml_problem(text: &str, error: &toml::de::Error) -> String {
     let before = error.span().and_then(|it| text.get(..it.start));
     let line = before.unwrap_or_default().matches('\n').count() + 1;
-    format!("line {line}: {}", error.message())
+    format!("line {line}: {}", without_values(error.message()))
+}
+
+/// Serde quotes a string of the wrong type.
+fn without_values(message: &str) -> String {
+    match message.split_once(" \"").zip(message.rsplit_once('"')) {
+        Some(((before, _), (_, after))) => format!("{before}{after}"),
+        None => message.to_owned(),
+    }
 }
 
 /// What a recipe says about one settings file.
@@ -90,6 +120,7 @@ pub(super) fn toml_problem(text: &str, error: &toml::de::Error) -> String {
 pub(super) struct Settings {
     pub(super) keep: Vec<String>,
     omit: Vec<String>,
+    saved: Vec<String>,
     defaults: Mapping,
     pub(super) set: Mapping,
     with_key: Mapping,
@@ -98,31 +129,40 @@ pub(super) struct Settings {
 
 /// What one start takes from the user's file.
 #[derive(Default)]
-pub(super) struct Selection {
+struct Selection {
     directory: String,
-    /// The values that the next start removes again.
-    pub(super) carried: Vec<KeyPath>,
+    /// The values that `keep` names.
+    carried: Vec<KeyPath>,
     /// The dotted names of the settings that stay outside.
-    pub(super) left_out: BTreeSet<String>,
+    left_out: BTreeSet<String>,
 }
 
 impl Settings {
     pub(super) fn check(&self) -> Result<(), String> {
         let is_valid = |text: &&String| text.split('.').all(|it| Pattern::new(it).is_ok());
-        match self.keep.iter().chain(&self.omit).find(|it| !is_valid(it)) {
+        match self
+            .keep
+            .iter()
+            .chain(&self.omit)
+            .chain(&self.saved)
+            .find(|it| !is_valid(it))
+        {
             Some(text) => Err(format!("`{text}` is not a valid pattern")),
             None => Ok(()),
         }
     }
 
-    /// Adds the user's settings and the recipe's to the agent's own.
+    /// Replaces the agent's settings, except the `saved` ones, with the user's and the recipe's. Returns
+    /// the names of the user's settings that stay outside.
     pub(super) fn apply(
         &self,
         inside: &mut Value,
         outside: &Value,
         directory: &Path,
         has_key: bool,
-    ) -> Selection {
+    ) -> BTreeSet<String> {
+        let saved = Vec::from_iter(self.saved.iter().map(|it| Vec::from_iter(it.split('.'))));
+        retain(inside, &saved);
         let mut selection = Selection {
             directory: directory.to_string_lossy().into_owned(),
             ..Selection::default()
@@ -133,14 +173,17 @@ impl Settings {
                 tree::put(inside, path, value.clone());
             }
         }
-        let tables = [&self.set]
-            .into_iter()
-            .chain(has_key.then_some(&self.with_key));
-        for (path, value) in tables.flat_map(|it| leaves(it, directory)) {
+        for (path, value) in leaves(&self.set, directory) {
             tree::put(inside, &path, value);
-            selection.carried.push(path);
         }
-        selection
+        for (path, value) in leaves(&self.with_key, directory) {
+            if has_key {
+                tree::put(inside, &path, value);
+            } else if tree::get(inside, &path) == Some(&value) {
+                tree::remove(inside, &path);
+            }
+        }
+        selection.left_out
     }
 
     pub(super) fn add_defaults(&self, inside: &mut Value, directory: &Path) {
@@ -224,6 +267,25 @@ pub(super) fn matches(pattern: &str, name: &str) -> bool {
     }
 }
 
+/// Removes what no pattern names.
+fn retain(tree: &mut Value, patterns: &[Vec<&str>]) {
+    if patterns.iter().any(Vec::is_empty) {
+        return;
+    }
+    let mut entries = std::mem::take(tree)
+        .as_mapping()
+        .cloned()
+        .unwrap_or_default();
+    entries.retain(|key, child| {
+        let patterns = patterns.iter().filter_map(|it| it.split_first());
+        let below = patterns.filter(|it| key.as_str().is_some_and(|key| matches(it.0, key)));
+        let below = Vec::from_iter(below.map(|it| it.1.to_vec()));
+        retain(child, &below);
+        !below.is_empty()
+    });
+    *tree = entries.into();
+}
+
 fn leaves(table: &Mapping, directory: &Path) -> Vec<(KeyPath, Value)> {
     let mut leaves = tree::leaves(&table.clone().into());
     for key in leaves.iter_mut().flat_map(|it| &mut it.0) {
@@ -241,25 +303,12 @@ pub(super) fn is_secret(names: &[String], text: &str) -> bool {
     has_secret(text) || text.len() >= MIN_SECRET_BYTES && names.iter().any(is_secret_name)
 }
 
-/// Finds a provider's key, `NAME=KEY`, a credential of HTTP, or a password in a URL.
 fn has_secret(text: &str) -> bool {
-    let is_token = |it: char| it.is_ascii_alphanumeric() || "-_.+".contains(it);
-    let words = Vec::from_iter(text.split(|it| !is_token(it)).filter(|it| !it.is_empty()));
-    let has_key = words.iter().any(|it| is_key("", it));
-    let has_pair = words.array_windows().any(|[name, value]| {
-        let is_scheme = ["bearer", "basic", "token"].contains(&&*name.to_ascii_lowercase());
-        let is_random =
-            value.len() >= MIN_SECRET_BYTES && value.contains(|it: char| it.is_ascii_digit());
-        let variable = format!("_{}", name.to_ascii_uppercase().replace('-', "_"));
-        is_random && (is_scheme || is_key(&variable, value))
-    });
-    let mut authorities = text
-        .split("://")
-        .skip(1)
-        .filter_map(|it| it.split(['/', ' ']).next());
-    has_key
-        || has_pair
-        || authorities.any(|it| it.split_once('@').is_some_and(|it| it.0.contains(':')))
+    let mut words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"-_.+".contains(it));
+    // Compiling the pattern takes time, and names and short values need none.
+    let is_command = text.contains([' ', '=', '/']);
+    words.any(|it| is_key("", it))
+        || is_command && SECRET.as_ref().is_none_or(|it| it.is_match(text))
 }
 
 #[cfg(test)]
@@ -268,27 +317,39 @@ mod tests {
 
     fn derived(recipe: &str, outside: &str) -> (String, Vec<String>) {
         let settings: Settings = toml::from_str(recipe).unwrap();
-        let mut inside = Format::Json.read(r#"{"own": 1}"#).unwrap();
+        let mut inside = Format::Json
+            .read(r#"{"own": {"a": 1, "b": 2}, "noHooks": true}"#)
+            .unwrap();
         let outside = Format::Json.read(outside).unwrap();
-        let selection = settings.apply(&mut inside, &outside, Path::new("/a.b"), true);
-        let text = serde_json::to_string(&inside).unwrap();
-        for path in &selection.carried {
-            tree::remove(&mut inside, path);
+        let left_out = settings.apply(&mut inside, &outside, Path::new("/a.b"), true);
+        (
+            serde_json::to_string(&inside).unwrap(),
+            Vec::from_iter(left_out),
+        )
+    }
+
+    #[test]
+    fn an_invalid_file_is_refused_without_its_values() {
+        let deep = "[".repeat(100_000);
+        for (format, text) in [
+            (Format::Json, &*deep),
+            (Format::Yaml, "a: !!int hunter2"),
+            (Format::Toml, "a = hunter2"),
+        ] {
+            assert!(!format.read(text).unwrap_err().contains("hunter2"));
         }
-        assert_eq!(serde_json::to_string(&inside).unwrap(), r#"{"own":1}"#);
-        (text, Vec::from_iter(selection.left_out))
     }
 
     #[test]
     fn only_named_settings_come_along_and_keep_their_order() {
         let (text, left_out) = derived(
-            "keep = ['rules', 'env.DISABLE_*']\nomit = ['schema', 'rules.old']\nwith-key.p.'{directory}' = 1",
+            "keep = ['rules', 'env.DISABLE_*']\nomit = ['schema', 'rules.old']\nsaved = ['own.a']\nwith-key.p.'{directory}' = 1",
             r#"{rules: {z: "allow", old: 1, "*.key": "deny"}, // a comment
                 env: {DISABLE_X: "1", OTHER: "2"}, schema: "x", servers: {a: {}}}"#,
         );
         assert_eq!(
             text,
-            r#"{"own":1,"rules":{"z":"allow","*.key":"deny"},"env":{"DISABLE_X":"1"},"p":{"/a.b":1}}"#
+            r#"{"own":{"a":1},"rules":{"z":"allow","*.key":"deny"},"env":{"DISABLE_X":"1"},"p":{"/a.b":1}}"#
         );
         assert_eq!(left_out, ["env.OTHER", "servers"]);
     }
@@ -299,6 +360,10 @@ mod tests {
             r#""Bash(curl -H 'Authorization: Bearer hunter2hunter2' x)""#,
             r#""Bash(GH_TOKEN=ghp_hunter2hunter2hunter2 gh pr list)""#,
             r#""tool --api-key hunter2hunter2hunter2""#,
+            r#""Bash(PGPASSWORD=hunter2x psql)""#,
+            r#""AWS_SECRET_ACCESS_KEY=wJal/hunter2 aws s3 ls""#,
+            r#""curl -u admin:hunter2x https://example.com""#,
+            r#""curl https://hooks.slack.com/services/T0/B0/hunter2""#,
             r#""psql postgres://app:hunter2@db/app""#,
             r#"{"apiKey": "hunter2hunter2"}"#,
             r#"{"headers": {"X-Team": "hunter2hunter2"}}"#,
@@ -318,6 +383,9 @@ mod tests {
             "Read(~/.ssh/**)",
             "Read(./config/secret/production-credentials.yml)",
             "Bash(gh auth token:*)",
+            "Read(./token/prod-2024.json)",
+            "Bash(API_KEY=* deploy:*)",
+            "Bash(docker run -u 1000:1000 *)",
             "Bash(kubectl get secret production-database-credentials)",
             "WebFetch(https://example.com:8443/@user)",
         ] {
