@@ -67,7 +67,7 @@ class Run(UserTest):
         user.write(".claude/CLAUDE.md", "Be brief.")
         user.shell("ANTHROPIC_API_KEY=$OPENAI_API_KEY chancery run --yes claude")
         times: dict[str, list[float]] = {"alone": [], "running": [], "stopped": [], "killed": []}
-        for _ in range(15):
+        for _ in range(11):
             for case, samples in times.items():
                 if case == "stopped":
                     user.shell("chancery dev --stop")

@@ -20,6 +20,9 @@ use crate::{
 };
 
 const REASON: &str = "chancery run";
+/// The commands still wait for the gateways that answer. A node that has just started would also wait
+/// five seconds for any that it does not know yet.
+const COMMITTED: &str = "--until=committed";
 
 pub(super) async fn apply(
     request: &Request<'_>,
@@ -68,8 +71,8 @@ pub(super) async fn apply(
             name,
             "--preset",
             name,
-            "--secret-file",
-            "-",
+            "--secret-file=-",
+            COMMITTED,
         ];
         step(&add, Some(&import.key)).await?;
         let revision = Registry::read(&client, String::new())
@@ -87,7 +90,11 @@ pub(super) async fn apply(
         && (has_new_model || is_repeated || Some(budget) != proposal.previous_budget)
     {
         let amount = Unit::Nanodollars.amount(budget);
-        step(&["budget", "set", &agent, &amount, BUDGET_MEASURE], None).await?;
+        step(
+            &["budget", "set", &agent, &amount, BUDGET_MEASURE, COMMITTED],
+            None,
+        )
+        .await?;
     }
     // What the user has removed since stays removed.
     let new = plan.grants().filter(|it| is_repeated || !held.contains(it));
