@@ -1,4 +1,4 @@
-"""Codex under isolation: the README's example, and two sessions at once. namespace.sh starts this."""
+"""Codex under isolation: the guide's example, and two sessions at once. namespace.sh starts this."""
 
 import json
 import os
@@ -18,7 +18,7 @@ from harness.terminal import Terminal
 from isolation import isolated, prepare_home
 from recipes import AGENT, read_page
 
-README = Path(__file__).parents[3] / "docs/guides/set-up-an-agent.md"
+GUIDE = Path(__file__).parents[3] / "docs/guides/set-up-an-agent.md"
 REPOSITORY = "https://api.github.com/repos/acme/app"
 # The model reads the issues and comments on one. Then it tries to merge a pull request.
 TRIAGE = f"curl -sS {REPOSITORY}/issues; {SHELL_COMMAND}; curl -sS -X PUT {REPOSITORY}/pulls/2/merge"
@@ -26,7 +26,7 @@ TRIAGE = f"curl -sS {REPOSITORY}/issues; {SHELL_COMMAND}; curl -sS -X PUT {REPOS
 
 class Codex(unittest.TestCase):
     def start(self, files: dict[str, str]) -> None:
-        """Runs the README's commands up to the agent's start, in a new project with these files."""
+        """Runs the guide's commands up to the agent's start, in a new project with these files."""
         self.apis = start_apis()
         self.project = create_project(Path(self.id().split("_")[-1]).resolve(), files)
         self.environment = agent_environment(self.project) | {
@@ -34,7 +34,7 @@ class Codex(unittest.TestCase):
             "GITHUB_TOKEN": SECRET,
         }
         block = r"test_codex.py -->\n```sh\n(.*?)```"
-        story, afterwards = re.findall(block, README.read_text(), re.DOTALL)
+        story, afterwards = re.findall(block, GUIDE.read_text(), re.DOTALL)
         self.stop_command, self.review_commands = afterwards.split("\n", 1)
         setup, self.run_command = re.split("(?=chancery agent run)", story)
         upstreams = f"--upstream-ca {Path('ca.pem').resolve()} {self.apis.routes()}"

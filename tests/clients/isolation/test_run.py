@@ -288,8 +288,9 @@ class SecondDay(UserTest):
 
         self.assertIn("connection rotate openai", user.notes(f"OPENAI_API_KEY={KEY}2 {start}"))
         self.assertEqual(user.notes(f"OPENAI_API_KEY={KEY} {start}"), "")
+        self.assertIn("go to api.openai.com", user.notes(f"OPENAI_BASE_URL=http://other.test {start}"))
         user.shell("chancery dev --stop; mkdir src; cd src; chancery stop")
-        user.fails(start, 3, "chancery resume")
+        user.fails(start, 3, "chancery resume tool-app --reason")
         user.fails("cd; chancery stop", 2, "chancery stop AGENT")
 
     def test_a_development_cluster_remembers_its_options_and_is_named_when_stopped(self) -> None:
@@ -316,6 +317,11 @@ class SecondDay(UserTest):
     def test_a_program_without_a_recipe_remembers_its_options(self) -> None:
         self.user.shell("chancery run --yes --model-api openai sh -c true")
         self.assertRegex(self.user.shell("chancery run sh -c 'echo $OPENAI_API_KEY'"), "^sk-[0-9a-f]{40}$")
+
+    def test_a_refused_branch_tells_the_agent_which_to_use(self) -> None:
+        create = """--json '{"ref": "refs/heads/fix"}' https://api.github.com/repos/acme/app/git/refs"""
+        self.user.write("app/call", f"curl -s {create}")
+        self.assertIn("use a branch like agent/*", self.user.shell("chancery run --yes tool ./call"))
 
     def test_the_history_has_arguments_only_on_request(self) -> None:
         user = self.user

@@ -1,6 +1,6 @@
 //! The gateway's own reason codes, with their HTTP statuses.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use chancery_client::{Ended, Rejected};
 use chancery_connection::{
@@ -8,7 +8,7 @@ use chancery_connection::{
     mcp::{is_optional_method, is_safe_to_paste},
     operations::Api,
 };
-use chancery_credential::Claims;
+use chancery_credential::{Alternatives, ArgumentValues, Claims, ToolCalls};
 use http::StatusCode;
 
 use crate::scrub::Scrubber;
@@ -91,6 +91,25 @@ pub(crate) fn scrubbed(mut refusal: Refusal, scrubber: &Scrubber) -> Refusal {
     refusal
 }
 
+/// Such as `; use a branch like agent/*`. Empty if the rules have no pattern.
+fn allowed_branches(rules: &[ToolCalls], operation: &str) -> String {
+    let rules = rules.iter().filter(|it| it.names_operation(operation));
+    let limits = rules
+        .flat_map(|it| &it.arguments)
+        .filter(|it| it.name == "branch");
+    let patterns = BTreeSet::from_iter(limits.flat_map(|it| match &it.values {
+        ArgumentValues::OneOf(entries) => Alternatives::decode(entries).patterns,
+        ArgumentValues::Between(..) => Vec::new(),
+    }));
+    match patterns.is_empty() {
+        true => String::new(),
+        false => format!(
+            "; use a branch like {}",
+            Vec::from_iter(patterns).join(" or ")
+        ),
+    }
+}
+
 /// The refusal of a denied call, with the command that would allow it.
 pub(crate) fn denied(token: &Claims, connection: &str, call: &Call<'_>, why: &Denial) -> Refusal {
     let chain = std::iter::once(&token.sub).chain(token.act.iter().rev());
@@ -107,6 +126,17 @@ pub(crate) fn denied(token: &Claims, connection: &str, call: &Call<'_>, why: &De
     let message = match why {
         // The request has to change, or the limit has to go.
         Denial::UnknownArgument { .. } | Denial::Unclassified(_) => cause,
+        // An agent names its branches itself, so it can do without another grant.
+        Denial::Argument {
+            operation,
+            argument,
+        } if argument == "branch" => {
+            format!(
+                "{cause}{}. {}",
+                allowed_branches(rules, operation),
+                remedy()
+            )
+        }
         _ => format!("{cause}. {}", remedy()),
     };
     // A cause may quote the request, and is shown on a terminal.

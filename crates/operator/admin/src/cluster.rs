@@ -308,8 +308,8 @@ impl ClusterAccess {
             (None, None) => {
                 return Err(Failure::usage("no cluster was specified").next(
                     "give --profile DIR (created by `chancery init`), set CHANCERY_PROFILE, or \
-                     give --endpoint, --root and --identity; to try Chancery, `chancery dev` \
-                     creates a local cluster and a profile",
+                     give --endpoint, --root and --identity; to try Chancery, `chancery run claude` \
+                     or `chancery dev` creates a local cluster and a profile",
                 ));
             }
         };

@@ -10,6 +10,8 @@ use crate::terminal::is_raw;
 /// The refusals of parallel calls fall into one round.
 const ROUND: Duration = Duration::from_secs(1);
 const MAX_ROUNDS: u32 = 5;
+pub(crate) const ADVICE: &str =
+    "raise it in `chancery console`, or with `chancery budget set AGENT AMOUNT usd/day`";
 
 /// Resolves at the fifth round of refusals since a call last passed. A full-screen program shows the
 /// cause itself, and its user may raise the budget and go on.
@@ -34,7 +36,6 @@ pub(crate) async fn until_futile(traffic: Option<SharedTraffic>) -> Failure {
     }
     Failure {
         reason: BUDGET_EXHAUSTED.to_owned(),
-        ..Failure::refused("it kept retrying at an exhausted budget")
-            .next("`chancery budget list` shows the budget, and `chancery budget set` raises it")
+        ..Failure::refused("it kept retrying at an exhausted budget").next(ADVICE)
     }
 }

@@ -14,6 +14,7 @@ use std::{
 
 use chancery_admin::{Failure, Kind, Notes, Silent, run_history::LocalRun};
 use chancery_client::{Client, RUN_VARIABLE};
+use chancery_proxy::BUDGET_EXHAUSTED;
 use chancery_sandbox::{Plan, Running};
 use tokio::sync::oneshot;
 
@@ -187,7 +188,8 @@ async fn run_in(
     .await
     .inspect_err(|failure| end_history(failure.message.clone()))?;
     let traffic = prepared.proxy.as_ref().map(|it| it.traffic());
-    let futile = retries::until_futile(traffic.filter(|_| options.recipe().is_some()));
+    let traffic = traffic.filter(|_| options.recipe().is_some());
+    let futile = retries::until_futile(traffic.clone());
     let (notify, terminate) = oneshot::channel();
     let suspension = prepared
         .proxy
@@ -224,6 +226,10 @@ async fn run_in(
                 .finish(options, instance, number.load(Ordering::Relaxed))
                 .await,
         );
+    }
+    if ended.is_ok() && traffic.is_some_and(|it| it.lock().refusals.contains_key(BUDGET_EXHAUSTED))
+    {
+        sections.push(format!("A budget was exhausted: {}", retries::ADVICE));
     }
     if !sections.is_empty() {
         notes.note_always(&sections.join("\n"));

@@ -22,6 +22,7 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, budget::syntax::dollars};
+use chancery_client::reasons;
 use chancery_supervisor::{
     EnrolmentOptions, HostPattern, RunOptions, check_isolation, describe, outside,
     program::exit_like,
@@ -271,12 +272,15 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
     };
     let mut isolation = args.isolation.options(Some(&plan.agent), output.notes())?;
     (isolation.hosts).extend(plan.all_hosts().flat_map(|it| it.parse::<HostPattern>()));
-    isolation.writable.push(plan.directory.clone());
+    if env::current_dir().is_ok_and(|it| it != plan.directory) {
+        isolation.writable.push(plan.directory.clone());
+    }
+    request.report_base_urls(&plan, output);
     let command = request.recipe.complete(&args.command);
     isolation.recipe = Some(request.recipe);
     let options = RunOptions {
         enrolment: EnrolmentOptions {
-            agent: Some(plan.agent),
+            agent: Some(plan.agent.clone()),
             secret: None,
             platform: None,
             description: describe(None, command.first()),
@@ -299,5 +303,12 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         grace_period: GRACE_PERIOD,
         json_errors: output.is_json(),
     };
-    exit_like(chancery_supervisor::run(&options, output.notes()).await?)
+    let ended = chancery_supervisor::run(&options, output.notes()).await;
+    exit_like(ended.map_err(Failure::from).map_err(|failure| match &*failure.reason {
+        reasons::AGENT_SUSPENDED => failure.next(format_args!(
+            "a responder, as you are in your personal cluster, can run: chancery resume {} --reason TEXT",
+            plan.agent
+        )),
+        _ => failure,
+    })?)
 }

@@ -25,12 +25,19 @@ impl Project {
             home.as_ref().is_some_and(|home| home.starts_with(it))
                 || env::temp_dir().starts_with(it)
         };
-        if is_too_wide(&here) || here.to_str().is_none() {
+        let problem = match here.to_str() {
+            _ if is_too_wide(&here) => {
+                Some("would expose your home directory or your temporary files")
+            }
+            None => Some("is not valid UTF-8"),
+            Some(_) => None,
+        };
+        if let Some(problem) = problem {
             return Err(Failure::usage(format_args!(
-                "`{}` cannot be given to an agent",
+                "the working directory `{}` {problem}",
                 here.display()
             ))
-            .next("change to a project's directory, whose path is valid UTF-8"));
+            .next("change to a project's directory"));
         }
         // A home directory may be a repository of dotfiles.
         let mut above = here.ancestors().take_while(|it| !is_too_wide(it));

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, env, os::unix::fs::MetadataExt};
 use chancery_admin::{
     Failure,
     caller::who_am_i,
-    connection::definition::{Definition, presets},
+    connection::definition::{Definition, hosts_of, presets},
     grant::Grant as GrantText,
 };
 use chancery_client::{Client, api};
@@ -166,7 +166,7 @@ impl Proposal {
             return Ok(name.to_owned());
         }
         let preset = preset(name)
-            .ok_or_else(|| format!("add the connection `{name}` with `chancery connection add`"))?;
+            .ok_or_else(|| format!("name a preset such as anthropic, gemini, openai or openrouter, or add the connection `{name}` with `chancery connection add`"))?;
         let host = preset.upstreams.first().map_or("", |it| &it.host);
         if let Some(spec) = cluster.connection_for(host, name) {
             return Ok(spec.name.clone());
@@ -238,6 +238,26 @@ impl Proposal {
 }
 
 impl Request<'_> {
+    /// Warns if the user's environment sends model calls to another server than the plan does.
+    pub(super) fn report_base_urls(&self, plan: &Plan, output: Output) {
+        for name in plan.models.iter().map(|it| &it.connection) {
+            let hosts = self
+                .cluster
+                .registry
+                .spec(name)
+                .map(hosts_of)
+                .unwrap_or_default();
+            if let Some(host) = hosts.first()
+                && let Some(variable) = other_base_url(name, host)
+            {
+                output.note_always(&format!(
+                    "warning: {variable} does not apply, so model calls go to {host}. For another server, \
+                     add a connection, and name it with --model-api"
+                ));
+            }
+        }
+    }
+
     /// Says where an unchanged plan lags behind the user's environment or this release's recipe.
     pub(super) fn report_drift(&self, plan: &Plan, output: Output) {
         for (name, (revision, stored)) in &plan.keys {

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_admin::{Failure, plain::plain};
+use chancery_admin::{Failure, connection::definition::host_of, plain::plain};
 use chancery_budget::Unit;
 use chancery_machine::stderr;
 use rustix::termios::{QueueSelector, tcflush};
@@ -163,11 +163,14 @@ fn describe(request: &Request<'_>, proposal: &Proposal) -> String {
     let mut rows = Vec::new();
     for grant in &plan.models {
         let spec = request.cluster.registry.spec(&grant.connection).ok();
-        let stored = spec.and_then(|it| it.upstreams.first()).map(|it| &it.host);
-        let host = stored.or(proposal.imports.get(&grant.connection).map(|it| &it.host));
+        let stored = spec.and_then(|it| it.upstreams.first()).map(host_of);
+        let host = stored.or(proposal
+            .imports
+            .get(&grant.connection)
+            .map(|it| it.host.clone()));
         rows.push((
             "Model",
-            format!("{}, with {}", host.map_or("", |it| it), key_of(grant)),
+            format!("{}, with {}", host.unwrap_or_default(), key_of(grant)),
         ));
     }
     if let Some(subscription) = recipe

@@ -3,6 +3,7 @@
 use chancery_admin::{Failure, Kind, caller::agent_id, connection::Registry, write::WriteRequest};
 use chancery_budget::Unit;
 use chancery_client::{Client, api};
+use chancery_supervisor::recipe::Recipe;
 
 use super::{
     Request,
@@ -103,7 +104,16 @@ pub(super) async fn apply(
         let words = ["allow", &agent]
             .into_iter()
             .chain(new.iter().map(String::as_str));
-        step(&Vec::from_iter(words), None).await?;
+        let allowed = step(&Vec::from_iter(words), None).await;
+        allowed.map_err(
+            |failure| match (failure.kind, Recipe::file_of(&plan.program)) {
+                (Kind::Usage, Some(file)) if file.exists() => Failure {
+                    message: format!("`models` in `{}`: {}", file.display(), failure.message),
+                    ..failure
+                },
+                _ => failure,
+            },
+        )?;
     }
     plan.is_complete = true;
     plan.save()?;
