@@ -177,7 +177,12 @@ class Consent(UserTest):
             user.fails(f"cd {place}; chancery run --yes tool true", 3, "separate project")
 
         user.shell("chancery run tool 'git remote set-url origin https://github.com/acme/secret'")
-        for command in ("tool true", "--yes tool true", "--yes --review tool true", "-y --model-api openai sh"):
+        for command in (
+            "tool true",
+            "--yes tool true",
+            "--yes --review tool true",
+            "-y --model-api openai sh",
+        ):
             user.fails(f"chancery run {command}", 3, "changed from github.com/acme/app")
         worktree = "git -c user.name=a -c user.email=a@a commit -qm a --allow-empty; git worktree add -q ~/b"
         user.fails(f"{worktree}; cd ~/b; chancery run --yes tool true", 3, "changed from")
@@ -350,7 +355,7 @@ class Settings(UserTest):
         self.assertNotRegex(done.stdout + done.stderr, f"{KEY}|hunter2")
         self.assertEqual(user.notes("chancery run tool true"), "")
 
-        self.inside(r'echo {\"rules\": [], \"theme\": 1, \"noHooks\": true} >~/.tool/settings.json')
+        self.inside(r"echo {\"rules\": [], \"theme\": 1, \"noHooks\": true} >~/.tool/settings.json")
         self.assertEqual(self.inside(), {"rules": ["deny rm"], "theme": 1, "login": "key"})
         user.write(".tool/settings.json", "")
         self.assertEqual(self.inside(), {"theme": 1, "login": "key"})

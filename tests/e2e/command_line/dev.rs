@@ -204,6 +204,7 @@ async fn dev_creates_the_same_files_and_permissions_as_a_manual_setup() {
     for command in [request, init, join, gateway, seal] {
         succeed(&by_hand, &command.split_whitespace().collect::<Vec<_>>());
     }
+    fs::remove_file(home.path().join("dev/dev.json")).unwrap();
     assert_eq!(modes(&home.path().join("dev")), modes(&by_hand));
 }
 

@@ -46,8 +46,8 @@ pub(crate) fn remedy(
             return Some(Remedy::Granted);
         }
         // The gateway's own suggestion. One with a placeholder begins differently.
-        let advice = advice("AGENT", name, &held.concat(), &call);
-        let grant = advice.strip_prefix("To allow it, run: chancery allow AGENT '")?;
+        let advice = advice("agent", name, &held.concat(), &call);
+        let grant = advice.strip_prefix("To allow it, run: chancery allow agent '")?;
         Some(Remedy::Grant(grant.strip_suffix('\'')?.to_owned()))
     };
     if api_kind(spec) == ApiKind::Mcp {
