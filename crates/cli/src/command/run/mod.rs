@@ -22,7 +22,6 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, budget::syntax::dollars};
-use chancery_client::reasons;
 use chancery_supervisor::{
     EnrolmentOptions, HostPattern, RunOptions, check_isolation, describe, outside,
     program::exit_like,
@@ -304,11 +303,15 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         json_errors: output.is_json(),
     };
     let ended = chancery_supervisor::run(&options, output.notes()).await;
-    exit_like(ended.map_err(Failure::from).map_err(|failure| match &*failure.reason {
-        reasons::AGENT_SUSPENDED => failure.next(format_args!(
-            "a responder, as you are in your personal cluster, can run: chancery resume {} --reason TEXT",
-            plan.agent
+    exit_like(ended.map_err(|it| with_resume_advice(it.into(), &plan.agent))?)
+}
+
+/// The cluster's own advice is to ask somebody else, but this user has usually stopped the agent.
+fn with_resume_advice(failure: Failure, agent: &str) -> Failure {
+    match failure.reason.ends_with("_SUSPENDED") && failure.message.contains(agent) {
+        true => failure.next(format_args!(
+            "to let it run again, run `chancery resume {agent} --reason TEXT`"
         )),
-        _ => failure,
-    })?)
+        false => failure,
+    }
 }
