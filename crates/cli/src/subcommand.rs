@@ -17,8 +17,8 @@ impl Subcommand {
         Ok(Self(command))
     }
 
-    /// Returns the command's own failure.
-    pub async fn run(mut self, input: Option<&str>) -> Result<(), Failure> {
+    /// Returns the command's notes, or its own failure.
+    pub async fn run(mut self, input: Option<&str>) -> Result<Vec<String>, Failure> {
         let command = self.0.stdin(Stdio::piped()).stdout(Stdio::null());
         let mut child = (command.stderr(Stdio::piped()).spawn()).map_err(Failure::local)?;
         if let Some((mut pipe, input)) = child.stdin.take().zip(input) {
@@ -26,10 +26,14 @@ impl Subcommand {
             let _ = pipe.write_all(input.as_bytes()).await;
         }
         let done = child.wait_with_output().await.map_err(Failure::local)?;
-        if done.status.success() {
-            return Ok(());
-        }
         let errors = String::from_utf8_lossy(&done.stderr);
+        if done.status.success() {
+            let lines = errors
+                .lines()
+                .filter_map(|it| serde_json::from_str::<Value>(it).ok());
+            let notes = lines.filter_map(|it| Some(it.get("note")?.as_str()?.to_owned()));
+            return Ok(notes.collect());
+        }
         let last = errors.lines().last().unwrap_or_default();
         let json: Value = serde_json::from_str(last).unwrap_or_default();
         let field = |name| Some(json.get("error")?.get(name)?.as_str()?.to_owned());

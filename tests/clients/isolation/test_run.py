@@ -213,6 +213,10 @@ class Consent(UserTest):
         user.fails("chancery run tool true", 2, "add --yes")
         user.shell("chancery run --yes tool true; chancery run tool true; chancery show tool-app")
 
+    def test_the_user_learns_who_else_gets_a_new_key(self) -> None:
+        self.user.shell("chancery dev --detach; chancery allow other 'connection:openai GET /v1/models'")
+        self.assertIn("existing grants already name", self.user.notes("chancery run --yes tool true"))
+
     def test_a_recipe_in_a_project_is_refused(self) -> None:
         link = "mv ~/.config/chancery/recipes/tool.toml .; ln -s $PWD/tool.toml ~/.config/chancery/recipes"
         self.user.fails(f"{link}; chancery run --yes tool true", 2, "a link into a project")

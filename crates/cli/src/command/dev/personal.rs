@@ -74,7 +74,7 @@ pub async fn start(is_broken: impl FnOnce() -> bool) -> Result<(), Failure> {
             dev.0.env_remove(name);
         }
     }
-    dev.run(None).await
+    dev.run(None).await.map(drop)
 }
 
 /// Before a command that uses `profile`: starts a stopped personal cluster, or names another stopped

@@ -44,7 +44,11 @@ pub(super) async fn apply(
             .0
             .args(["--reason", REASON, "--profile"])
             .arg(&profile);
-        command.run(input).await
+        // Nobody expects a budget for models to cover the repository.
+        let mut notes = command.run(input).await?;
+        notes.retain(|it| !it.starts_with("not covered"));
+        notes.iter().for_each(|it| output.note_always(it));
+        Ok::<_, Failure>(())
     };
     let previous = request.previous().filter(|_| proposal.is_registered);
     let held = Vec::from_iter(previous.into_iter().flat_map(Plan::grants));
