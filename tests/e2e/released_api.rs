@@ -15,9 +15,9 @@ use chancery_wire::{FILE_DESCRIPTOR_SET, PEER_FILE_DESCRIPTOR_SET};
 use prost::Message;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
-const COMMITS: [&str; 13] = [
+const COMMITS: [&str; 14] = [
     "9d3fb3d", "12fe71e5", "4b39d5ea", "def14724", "b7da7d17", "a4ed1cda", "3c176629", "158392b8",
-    "e2800d21", "e2442ffe", "91ce9033", "6f19ecc5", "b0e5f907",
+    "e2800d21", "e2442ffe", "91ce9033", "6f19ecc5", "b0e5f907", "7576f812",
 ];
 
 /// Maps each protobuf method, message, field and enum value to the signature that must not change.

@@ -153,6 +153,11 @@ async fn the_data_of_0_7_0_opens_and_its_pending_operations_complete() {
     goes_on("b0e5f907").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_of_0_8_0_opens_and_its_pending_operations_complete() {
+    goes_on("7576f812").await;
+}
+
 async fn goes_on(commit: &str) {
     let _ports = lease_ports(commit);
     let home = unpack(commit);

@@ -23,6 +23,7 @@ fn released_data_has_a_readable_row_in_every_table() {
         ("91ce9033", Table::Prices),
         ("6f19ecc5", Table::Prices),
         ("b0e5f907", Table::Prices),
+        ("7576f812", Table::Prices),
     ] {
         let home = unpack(commit);
         let survivor = Survivor::open(&home.path().join("cluster/node/data")).unwrap();

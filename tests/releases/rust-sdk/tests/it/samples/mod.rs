@@ -1,6 +1,7 @@
 mod release_158392b8;
 mod release_3c176629;
 mod release_6f19ecc5;
+mod release_7576f812;
 mod release_91ce9033;
 mod release_9d3fb3d;
 mod release_a4ed1cda;
