@@ -14,7 +14,13 @@ const ROOT: &str = "../../../proto";
 
 /// Messages that carry a token, a secret or a proof. Their `Debug`, and that of their `oneof`s, is
 /// written by hand (`src/redaction.rs`) and shows none of it.
-const SECRET: [&str; 17] = [
+const SECRET: [&str; 23] = [
+    ".chancery.v1.AddEnrolmentRequest",
+    ".chancery.v1.ConfirmPersonRequest",
+    ".chancery.v1.HoldCallRequest",
+    ".chancery.v1.ListHeldCallsResponse",
+    ".chancery.v1.LogInRequest",
+    ".chancery.peer.v1.FindPreviewResponse",
     ".chancery.v1.MintResponse",
     ".chancery.v1.EnrolRequest",
     ".chancery.v1.EnrolByPlatformRequest",

@@ -114,9 +114,12 @@ fn tool_calls(out: &mut Vec<u8>, calls: &ToolCalls) {
             string(out, location.as_str());
         },
     );
-    if !calls.arguments.is_empty() {
+    if calls.needs_approval() {
+        out.extend_from_slice(br#","approval":"required""#);
+    }
+    if !calls.limits().is_empty() {
         out.extend_from_slice(br#","arguments":{"#);
-        list(out, calls.arguments.iter(), b',', |out, limit| {
+        list(out, calls.limits().iter(), b',', |out, limit| {
             string(out, &limit.name);
             match &limit.values {
                 ArgumentValues::OneOf(values) if limit.values.is_extended() => {

@@ -125,6 +125,42 @@ impl Grant {
             )
     }
 
+    /// Whether a person must approve the calls that the grant allows.
+    #[must_use]
+    pub fn needs_approval(&self) -> bool {
+        let rules = &self.conditions().tool_calls;
+        rules.iter().any(ToolCalls::needs_approval)
+    }
+
+    /// The grant that permits what both permit, or `None` if that is nothing.
+    #[must_use]
+    pub fn intersect(&self, other: &Self, kind: RuleKind) -> Option<Self> {
+        let audience = match self.audience.covers(&other.audience) {
+            true => &other.audience,
+            false => Some(&self.audience).filter(|it| other.audience.covers(it))?,
+        };
+        let is_in = |grant: &Self, scope| grant.scopes.iter().any(|wide| wide.covers(scope));
+        let all = self.scopes.iter().chain(&other.scopes);
+        let common = all.filter(|it| is_in(self, it) && is_in(other, it));
+        let mut scopes: Vec<_> = common.cloned().collect();
+        scopes.sort();
+        scopes.dedup();
+        let (one, two) = (self.conditions(), other.conditions());
+        let conditions = Conditions {
+            from: one.from.max(two.from),
+            until: lowest_limit(one.until, two.until),
+            depth: one.depth.into_iter().chain(two.depth).min(),
+            tool_calls: kind.intersect(&one.tool_calls, &two.tool_calls)?,
+        };
+        conditions.are_sound().then(|| Self {
+            audience: audience.clone(),
+            scopes,
+            max_ttl_seconds: lowest_limit(self.max_ttl_seconds, other.max_ttl_seconds),
+            bearer: self.bearer && other.bearer,
+            limited: conditions.boxed(),
+        })
+    }
+
     fn covers_except_rules(&self, other: &Self) -> bool {
         self.audience.covers(&other.audience)
             && other
@@ -136,6 +172,12 @@ impl Grant {
             && (self.bearer || !other.bearer)
             && self.conditions().cover(other.conditions())
     }
+}
+
+/// The lower of two limits, of which 0 means none.
+fn lowest_limit<T: Ord + Default>(one: T, other: T) -> T {
+    let limits = [one, other].into_iter().filter(|it| *it != T::default());
+    limits.min().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -180,6 +222,25 @@ mod tests {
             let is = permits(&files, audience, scopes);
             assert_eq!(is, permitted, "{audience} {scopes}");
         }
+    }
+
+    #[test]
+    fn an_intersection_has_the_narrower_of_each_limit() {
+        let agent = Grant {
+            bearer: true,
+            ..grant("https://a/*", "files:* mail.read")
+        };
+        let person = Grant {
+            max_ttl_seconds: 60,
+            ..grant("https://a/b", "files:read mail.* pay")
+        };
+        let expected = Grant {
+            max_ttl_seconds: 60,
+            ..grant("https://a/b", "files:read mail.read")
+        };
+        assert_eq!(agent.intersect(&person, RuleKind::Tools), Some(expected));
+        let elsewhere = grant("https://b", "files:*");
+        assert_eq!(agent.intersect(&elsewhere, RuleKind::Tools), None);
     }
 
     #[test]

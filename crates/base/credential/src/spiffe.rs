@@ -142,6 +142,20 @@ impl SpiffeId {
         self.trust_domain() == domain.as_str()
     }
 
+    /// Whether it matches a pattern in which `{}` stands for some text, at most once in each segment.
+    #[must_use]
+    pub fn matches_pattern(&self, pattern: &str) -> bool {
+        let fits = |segment: &str, expected: &str| match expected.split_once("{}") {
+            None => segment == expected,
+            Some((before, after)) => (segment.strip_prefix(before))
+                .and_then(|rest| rest.strip_suffix(after))
+                .is_some_and(|text| !text.is_empty()),
+        };
+        let mut patterns = pattern.split('/');
+        (self.as_str().split('/')).all(|it| patterns.next().is_some_and(|next| fits(it, next)))
+            && patterns.next().is_none()
+    }
+
     fn parts(&self) -> (&str, &str) {
         let name = self.0.get(SCHEME.len()..).unwrap_or_default();
         let slash = name.find('/').unwrap_or(name.len());

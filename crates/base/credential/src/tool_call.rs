@@ -2,6 +2,7 @@
 //! type `tool_call`. These express limits that a scope cannot, such as a maximum payment amount.
 
 mod alternative;
+mod approval;
 mod rule_kind;
 mod value_pattern;
 
@@ -97,7 +98,7 @@ impl ToolCalls {
             && self.locations.len() <= MAX_ENTRIES
             && self.arguments.len() <= MAX_ENTRIES
             && names.is_sorted_by(|one, next| one < next)
-            && self.arguments.iter().all(ArgumentLimit::is_sound)
+            && self.limits().iter().all(ArgumentLimit::is_sound)
     }
 
     /// The rule's size in bytes for the grant size limit: its strings, plus 16 per numeric range.

@@ -24,10 +24,16 @@ pub const FORWARDING_UNSUPPORTED: &str = "FORWARDING_UNSUPPORTED";
 pub const GRANT_SET_SUSPENDED: &str = "GRANT_SET_SUSPENDED";
 /// No grant set has this name.
 pub const GRANT_SET_UNKNOWN: &str = "GRANT_SET_UNKNOWN";
+/// Another gateway has claimed the held call, or it is no longer approved.
+pub const HELD_CALL_CHANGED: &str = "HELD_CALL_CHANGED";
+/// The run, the person or the agent has too many calls that await approval.
+pub const HELD_CALLS_FULL: &str = "HELD_CALLS_FULL";
 /// The caller has too many audit log reads in progress.
 pub const HISTORY_BUSY: &str = "HISTORY_BUSY";
 /// This instance of the agent is suspended.
 pub const INSTANCE_SUSPENDED: &str = "INSTANCE_SUSPENDED";
+/// The instance needs a new ID token of its person.
+pub const LOGIN_REQUIRED: &str = "LOGIN_REQUIRED";
 /// The consistency token has another cluster ID.
 pub const OTHER_LINEAGE: &str = "OTHER_LINEAGE";
 /// It is not known whether the command was carried out.
@@ -36,6 +42,8 @@ pub const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 pub const OVERLOADED: &str = "OVERLOADED";
 /// An owner of the agent is suspended.
 pub const OWNER_SUSPENDED: &str = "OWNER_SUSPENDED";
+/// The person, or the person for whom the instance acts, is suspended.
+pub const PERSON_SUSPENDED: &str = "PERSON_SUSPENDED";
 /// The agent minted more tokens than it may.
 pub const RATE_LIMITED: &str = "RATE_LIMITED";
 /// The table of request ids, which deduplicates commands, is full.

@@ -37,6 +37,7 @@ macro_rules! hide_token {
 macro_rules! redact_public_api {
     ($module:ident) => {
         show_only! { $module:
+            AddEnrolmentRequest { meta, agent, valid_for, instance_lasts }
             CheckRequest { credential, min_revision }
             Credential { credential }
             EnrolByPlatformRequest { meta, description }
@@ -62,7 +63,13 @@ macro_rules! redact_public_api {
 redact_public_api!(api);
 redact_public_api!(v1);
 show_only! { log: SealedSecret { key_id } }
-show_only! { peer: ProposeRequest { from } }
+show_only! { api:
+    ConfirmPersonRequest {}
+    HoldCallRequest { summary }
+    ListHeldCallsResponse { calls }
+    LogInRequest { meta, lasts }
+}
+show_only! { peer: FindPreviewResponse {} ProposeRequest { from } }
 
 #[cfg(test)]
 mod tests {

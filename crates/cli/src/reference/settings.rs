@@ -30,6 +30,8 @@ fn default(option: &str) -> String {
         "second-person" => it.second_person.to_string(),
         "sensitive" if it.sensitive.is_empty() => "none".to_owned(),
         "hold-idle-days" => it.hold_idle_days.to_string(),
+        "person-grace-s" => it.person_grace_s.to_string(),
+        "unisolated-self-approval" => it.unisolated_self_approval.to_string(),
         other => panic!("add the default of --{other} here"),
     };
     format!("`{value}`")

@@ -241,6 +241,11 @@ impl Account {
         !self.waiting.is_empty()
     }
 
+    /// Whether the account has no slice and no report in flight, so that a new one would do the same.
+    pub fn is_unused(&mut self, now: Duration) -> bool {
+        self.urgency(now).is_none() && self.slice.sequence == 0
+    }
+
     /// The time at which the most recently answered report was sent.
     #[must_use]
     pub fn leased_at(&self) -> Option<Duration> {
@@ -300,6 +305,7 @@ impl Account {
             wanted,
             needed,
             is_new: slice.lease.is_none(),
+            person: None,
             overdraft: (overdraft != OverdraftClaim::Unspecified).then_some(overdraft.into()),
         }
     }

@@ -96,6 +96,8 @@ macro_rules! define {
                     slow_on_alert: false,
                     second_person: false,
                     hold_idle_days: 0,
+                    person_grace_s: chancery_authority::DEFAULT_PERSON_GRACE_S,
+                    unisolated_self_approval: false,
                     sensitive: Vec::new(),
                     former: FormerSpans::default(),
                 })

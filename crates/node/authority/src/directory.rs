@@ -7,14 +7,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use chancery_credential::{
     Algorithm, Audience, ConnectionName, GrantSetName, InstanceNumber, KeyThumbprint, Lineage,
-    OwnerName, SpiffeId, Subject,
+    OwnerName, PrincipalName, SpiffeId, Subject,
 };
 
 use crate::agent::AgentRecord;
 use crate::command::event::Event;
 use crate::connection::ConnectionRecord;
 use crate::finding::Slowed;
+use crate::identity_provider::PlatformRecord;
 use crate::instance::InstanceRecord;
+use crate::person::Person;
 use crate::principal::{
     AccessDenial, AgentEntry, GrantSetEntry, InstanceEntry, OwnerEntry, Principal, has_ended,
 };
@@ -49,8 +51,10 @@ struct Tables {
     /// The agents that have instances. So a change of an agent is published once, however many
     /// instances it has.
     instanced: HashMap<SpiffeId, AgentEntry>,
-    /// The suspended agents from which others were created.
-    suspended_templates: HashMap<SpiffeId, ()>,
+    /// The suspended agents from which others were created, and the suspended names that are no agent's,
+    /// which include people.
+    suspended_names: HashMap<SpiffeId, ()>,
+    platforms: ArcSwap<BTreeMap<PrincipalName, Arc<PlatformRecord>>>,
     owners: HashMap<OwnerName, OwnerEntry>,
     grant_sets: HashMap<GrantSetName, GrantSetEntry>,
     /// The token settings of audiences that do not use the defaults.
@@ -142,9 +146,8 @@ impl Directory {
     pub fn check_authorized(&self, principal: &Principal, now_s: u64) -> Result<(), AccessDenial> {
         match principal {
             Principal::Agent(agent) => self.check_agent(agent, now_s),
-            Principal::Operator(_) | Principal::Service(_) if principal.has_ended(now_s) => {
-                Err(AccessDenial::Expired)
-            }
+            _ if principal.has_ended(now_s) => Err(AccessDenial::Expired),
+            Principal::Person(login) => self.check_person(&login.person),
             Principal::Operator(_) | Principal::Service(_) => Ok(()),
         }
     }
@@ -158,10 +161,12 @@ impl Directory {
             return Err(AccessDenial::Suspended);
         }
         for template in &agent.templates {
-            let tables = self.tables.load();
-            if tables.suspended_templates.pin().contains_key(template) {
+            if self.is_name_suspended(template) {
                 return Err(AccessDenial::TemplateSuspended(template.clone()));
             }
+        }
+        if let Some(person) = agent.person() {
+            self.check_person(person)?;
         }
         if agent
             .instance
@@ -177,6 +182,33 @@ impl Directory {
             Some(owner) => Err(AccessDenial::OwnerSuspended(owner)),
             None => Ok(()),
         }
+    }
+
+    fn is_name_suspended(&self, id: &SpiffeId) -> bool {
+        self.tables.load().suspended_names.pin().contains_key(id)
+    }
+
+    fn check_person(&self, person: &Person) -> Result<(), AccessDenial> {
+        match self.is_name_suspended(&person.id) {
+            true => Err(AccessDenial::PersonSuspended(person.id.clone())),
+            false => Ok(()),
+        }
+    }
+
+    /// [`Person::valid_until`] under the identity provider's current rules.
+    #[must_use]
+    pub fn person_valid_until(&self, person: &Person, agent: &SpiffeId, grace_s: u64) -> u64 {
+        let platforms = self.tables.load().platforms.load();
+        let platform = platforms.get(&person.platform).map(|it| &**it);
+        person.valid_until(agent, platform, grace_s)
+    }
+
+    /// Whether a rule of an identity provider gives this name to people.
+    #[must_use]
+    pub fn is_person(&self, id: &SpiffeId) -> bool {
+        let platforms = self.tables.load().platforms.load();
+        let mut rules = platforms.values().flat_map(|platform| &platform.spec.rules);
+        rules.any(|rule| rule.people.is_some() && rule.may_name(id))
     }
 
     /// The first suspended owner of an agent. An unknown owner counts as suspended.
@@ -333,9 +365,12 @@ impl Tables {
             tables.publish_instanced(state, &instance.agent);
             tables.publish_keys(state, [&instance.key]);
         }
-        for template in state.tables.derived_from.keys() {
-            tables.publish_template(state, template);
+        for subject in state.tables.suspensions.keys() {
+            if let Subject::Agent(id) = subject {
+                tables.publish_name(state, id);
+            }
         }
+        tables.publish_keys(state, state.tables.logins.keys());
         for owner in state.owners_after(None) {
             tables.publish_owner(state, &owner.name);
         }
@@ -351,7 +386,7 @@ impl Tables {
         for record in state.audiences() {
             tables.publish_audience(state, &record.audience);
         }
-        tables.publish_connections(state);
+        tables.publish_platforms(state);
         tables.publish_gateways(state);
         tables.publish_settings(state);
         tables.publish_everything(state);
@@ -366,9 +401,10 @@ impl Tables {
             Event::AudienceChanged(audience) => self.publish_audience(state, audience),
             Event::AgentChanged(id) => {
                 self.publish_instanced(state, id);
-                self.publish_template(state, id);
+                self.publish_name(state, id);
             }
             Event::ConnectionsChanged => self.publish_connections(state),
+            Event::PlatformsChanged => self.publish_platforms(state),
             Event::ServiceChanged(_) => self.publish_gateways(state),
             Event::SettingsChanged => self.publish_settings(state),
             Event::FindingsChanged => self.slowed.store(Arc::new(state.slowed())),
@@ -415,13 +451,13 @@ impl Tables {
         }
     }
 
-    /// Publishes whether the agent is a suspended template. Templates without derived agents are
-    /// omitted, because none can be created during the suspension.
-    fn publish_template(&self, state: &State, id: &SpiffeId) {
-        let suspended =
-            state.derived_from(id) > 0 && state.is_suspended(&Subject::Agent(id.clone()));
-        if suspended || !self.suspended_templates.is_empty() {
-            put(&self.suspended_templates, id, suspended.then_some(()));
+    /// Publishes whether the name is that of a suspended template or person. Templates without derived
+    /// agents are omitted, because none can be created during the suspension.
+    fn publish_name(&self, state: &State, id: &SpiffeId) {
+        let suspended = state.is_suspended(&Subject::Agent(id.clone()))
+            && (state.derived_from(id) > 0 || state.agent(id).is_none());
+        if suspended || !self.suspended_names.is_empty() {
+            put(&self.suspended_names, id, suspended.then_some(()));
         }
     }
 
@@ -471,6 +507,14 @@ impl Tables {
         self.connections.store(Arc::new(connections));
     }
 
+    /// Also publishes the connections again, because gateways receive the patterns of people's names
+    /// with them.
+    fn publish_platforms(&self, state: &State) {
+        self.platforms
+            .store(Arc::new(state.tables.platforms.clone()));
+        self.publish_connections(state);
+    }
+
     fn publish_gateways(&self, state: &State) {
         (self.has_gateways).store(state.has_gateways(), Ordering::Release);
     }
@@ -509,6 +553,7 @@ fn principal(state: &State, holder: &Holder) -> Option<Principal> {
         Holder::Agent(id) => agent_entry(state, id).map(Principal::Agent),
         Holder::Operator(name) => state.operator(name).cloned().map(Principal::Operator),
         Holder::Service(name) => (state.tables.services.get(name).cloned()).map(Principal::Service),
+        Holder::Login(key) => state.login(key).cloned().map(Principal::Person),
         // Nodes call each other on another listener, never here. Instances have a table of their
         // own.
         Holder::Node(_) | Holder::Instance(_) => None,

@@ -27,9 +27,9 @@
 //!
 //! | Area | Modules |
 //! |---|---|
-//! | Identities | `agent`, `instance`, `principal`, `public_key`, `identity_provider`, `sso` |
+//! | Identities | `agent`, `instance`, `principal`, `public_key`, `identity_provider`, `sso`, `person` |
 //! | Credentials | `signing_key`, `audience`, `workload_ca`, `trust_domain` |
-//! | Safeguards | `suspension`, `revocation`, `finding`, `approval` |
+//! | Safeguards | `suspension`, `revocation`, `finding`, `approval`, `held_call` |
 //! | Outside APIs | `connection`, `budget` |
 //! | Cluster | `cluster`, `node`, `settings` |
 //!
@@ -62,9 +62,11 @@ mod command;
 mod connection;
 mod directory;
 mod finding;
+mod held_call;
 mod identity_provider;
 mod instance;
 mod node;
+mod person;
 mod principal;
 mod public_key;
 mod revocation;
@@ -110,7 +112,7 @@ pub use connection::account::{
     ACCOUNT_PROVIDER, ACCOUNT_TOKENS_PREFIX, ACCOUNTS_SINCE, Account, AccountPhase,
     AccountPosition, AccountStep, AccountUpdate,
 };
-pub use connection::capability::MONEY_BUDGETS;
+pub use connection::capability::{MONEY_BUDGETS, PERSON_BUDGETS};
 pub use connection::gateway::{
     GATEWAYS_SINCE, GatewaySpec, GatewayTerms, MAX_GATEWAY_ADDRESSES, MAX_GATEWAYS,
 };
@@ -127,6 +129,9 @@ pub use finding::{
     MANUAL_THROTTLE_SIGNAL, MAX_AUTO_THROTTLES_PER_HOUR, MAX_FINDING_BYTES, MAX_FINDINGS, Slowed,
     Slowing,
 };
+pub use held_call::{
+    CallAnswer, CallSpec, CallState, HeldCallRecord, MAX_HELD_CALLS, MAX_HELD_CALLS_OF_RUN,
+};
 pub use identity_provider::rule::{People, PlatformClaim, PlatformRule};
 pub use identity_provider::{
     PROVIDER_SUSPENSIONS_SINCE, PlatformEnrolment, PlatformKeys, PlatformRecord, PlatformSpec,
@@ -135,6 +140,10 @@ pub use identity_provider::{
 pub use instance::{EnrolmentRecord, EnrolmentSpec, InstanceRecord, Run};
 pub use node::issuance_log_head::{CallLogHead, ISSUANCE_LOG_HEADS_SINCE, RecordsHead, SumsHead};
 pub use node::{NodeRecord, NodeSpec};
+pub use person::{
+    LogIn, LoginRecord, MAX_CONFIRMED_AT_ONCE, MAX_LOGINS, MAX_OPERATOR_RUNS, MAX_PERSON_RUNS,
+    Origin, Person, RUNS_FOR_PEOPLE_SINCE, RunStart,
+};
 pub use principal::keys::KeyChange;
 pub use principal::operator::{MAX_OPERATOR_OWNERS, OperatorChange, OperatorRecord, OperatorSpec};
 pub use principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
@@ -145,7 +154,9 @@ pub use principal::{
 pub use public_key::PublicKeyRecord;
 pub use revocation::ViewCursor;
 pub use settings::inequality::Inequality;
-pub use settings::{FormerSpans, ParseWhenBehindError, Settings, SettingsChange, WhenBehind};
+pub use settings::{
+    DEFAULT_PERSON_GRACE_S, FormerSpans, ParseWhenBehindError, Settings, SettingsChange, WhenBehind,
+};
 pub use signing_key::registration_transitions::open_issuer_message;
 pub use signing_key::{EpochRecord, IssuerRecord, SigningKeyStatus};
 pub use sso::{

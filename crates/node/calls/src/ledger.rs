@@ -137,8 +137,13 @@ impl Ledger {
         request
     }
 
-    /// Counts the response to [`request`](Self::request).
-    pub fn advance(&self, mut response: api::ReadCallLogsResponse) {
+    /// Counts the response to [`request`](Self::request). `is_person` says whether the subject of a
+    /// delegated token is a person.
+    pub fn advance(
+        &self,
+        mut response: api::ReadCallLogsResponse,
+        is_person: impl Fn(&str) -> bool,
+    ) {
         let mut state = self.state.write();
         let previous_ms = state.cursor.read_until_ms.max(state.cursor.since_ms);
         state.cursor.advance(&mut response);
@@ -155,11 +160,14 @@ impl Ledger {
             for encoded in &report.tokens {
                 let entry = api::DetailedCalls::decode(encoded.as_slice()).unwrap_or_default();
                 let token = entry.token.unwrap_or_default();
+                let is_for_person = !token.actors.is_empty() && is_person(&token.subject);
                 for call in entry.calls {
                     if let Some(details) = call.details.filter(|it| !it.is_pending)
                         && let Some(usage) = &details.usage
                     {
-                        state.day(call.time_ms).add(&token, &details.owners, usage);
+                        state
+                            .day(call.time_ms)
+                            .add(&token, &details.owners, usage, is_for_person);
                     }
                 }
             }

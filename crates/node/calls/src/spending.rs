@@ -24,6 +24,9 @@ pub(crate) struct Day {
     /// The same calls again, for each agent that delegated their token, with that agent in the key.
     #[prost(btree_map = "string, message", tag = "3")]
     delegated: BTreeMap<String, api::Spending>,
+    /// The calls for people again. The key is the person and the key in `rows`, on separate lines.
+    #[prost(btree_map = "string, message", tag = "4")]
+    people: BTreeMap<String, api::Spending>,
 }
 
 impl Day {
@@ -32,6 +35,7 @@ impl Day {
             rows: BTreeMap::new(),
             has_gaps: true,
             delegated: BTreeMap::new(),
+            people: BTreeMap::new(),
         }
     }
 
@@ -40,6 +44,7 @@ impl Day {
         token: &api::CallToken,
         owners: &[String],
         usage: &api::CallUsage,
+        is_for_person: bool,
     ) {
         let Some(connection) = token.audience.strip_prefix("connection:") else {
             return;
@@ -62,6 +67,13 @@ impl Day {
         call.unpriced_calls = usage.cost_nanodollars.is_none().into();
         call.estimated_calls = usage.is_estimate.into();
         call.partly_priced_calls = usage.is_partly_priced().then_some(1);
+        if is_for_person {
+            let key = format!("{}\n{key}", token.subject);
+            match self.people.len() < MAX_ROWS || self.people.contains_key(&key) {
+                true => add_amounts(self.people.entry(key).or_default(), &call),
+                false => self.has_gaps = true,
+            }
+        }
         add_amounts(self.rows.entry(key).or_default(), &call);
         let chain = BTreeSet::from_iter(token.actors.iter().chain([&token.subject]));
         for delegator in chain.into_iter().filter(|it| *it != agent) {
@@ -74,7 +86,33 @@ impl Day {
     }
 }
 
+impl Day {
+    /// The rows with their people, where `""` stands for the calls without one.
+    fn rows_by_person(&self) -> Vec<(&str, &str, api::Spending)> {
+        let mut others: BTreeMap<_, _> = self
+            .rows
+            .iter()
+            .map(|(key, row)| (&**key, row.clone()))
+            .collect();
+        let mut rows = Vec::new();
+        for (key, row) in &self.people {
+            let (person, key) = key.split_once('\n').unwrap_or_default();
+            if let Some(rest) = others.get_mut(key) {
+                combine(rest, row, u64::saturating_sub);
+            }
+            rows.push((person, key, row.clone()));
+        }
+        let others = others.into_iter().filter(|(_, row)| row.calls > 0);
+        rows.extend(others.map(|(key, row)| ("", key, row)));
+        rows
+    }
+}
+
 fn add_amounts(sum: &mut api::Spending, more: &api::Spending) {
+    combine(sum, more, u64::saturating_add);
+}
+
+fn combine(sum: &mut api::Spending, more: &api::Spending, operation: fn(u64, u64) -> u64) {
     for (sum, more) in [
         (&mut sum.calls, more.calls),
         (&mut sum.input_tokens, more.input_tokens),
@@ -85,16 +123,16 @@ fn add_amounts(sum: &mut api::Spending, more: &api::Spending) {
         (&mut sum.unpriced_calls, more.unpriced_calls),
         (&mut sum.estimated_calls, more.estimated_calls),
     ] {
-        *sum = sum.saturating_add(more);
+        *sum = operation(*sum, more);
     }
     if let Some(more) = more.partly_priced_calls {
-        sum.partly_priced_calls = Some(sum.partly_priced_calls().saturating_add(more));
+        sum.partly_priced_calls = Some(operation(sum.partly_priced_calls(), more));
     }
 }
 
 #[derive(Default)]
 pub(crate) struct Sums {
-    groups: BTreeMap<(u64, [String; 4]), api::Spending>,
+    groups: BTreeMap<(u64, [String; 5]), api::Spending>,
     pub response: api::ListSpendingResponse,
 }
 
@@ -103,14 +141,26 @@ impl Sums {
         let is_grouped = |by: &str| request.group_by.iter().any(|it| it == by);
         let passes = |filter: &str, value: &str| filter.is_empty() || filter == value;
         self.response.has_gaps |= day.has_gaps;
+        let needs_people = is_grouped("person") || request.person.is_some();
+        let by_person = needs_people.then(|| day.rows_by_person());
+        let by_person = by_person
+            .iter()
+            .flatten()
+            .map(|(person, key, row)| (*person, *key, row, false));
+        let all = day
+            .rows
+            .iter()
+            .filter(|_| !needs_people)
+            .map(|(key, row)| ("", &**key, row, false));
         let delegated = day.delegated.iter().filter(|_| !request.agent.is_empty());
-        let rows = day.rows.iter().map(|row| (row, false));
-        for ((key, row), is_delegated) in rows.chain(delegated.map(|row| (row, true))) {
+        let delegated = delegated.map(|(key, row)| ("", &**key, row, true));
+        for (person, key, row, is_delegated) in by_person.chain(all).chain(delegated) {
             let mut fields = key.split('\n');
             let [agent, connection, model] = [(); 3].map(|()| fields.next().unwrap_or_default());
             let mut owners = Vec::from_iter(fields.filter(|it| passes(&request.owner, it)));
             if owners.is_empty()
                 || !passes(&request.agent, agent)
+                || !passes(request.person(), person)
                 || !passes(&request.connection, connection)
             {
                 continue;
@@ -129,6 +179,7 @@ impl Sums {
                     ("agent", agent),
                     ("connection", connection),
                     ("model", model),
+                    ("person", person),
                 ];
                 let names = names.map(|(by, name)| {
                     if is_grouped(by) {
@@ -150,7 +201,15 @@ impl Sums {
         let mut response = self.response;
         for ((day_ms, names), mut group) in self.groups {
             group.day_ms = day_ms;
-            [group.owner, group.agent, group.connection, group.model] = names;
+            let person;
+            [
+                group.owner,
+                group.agent,
+                group.connection,
+                group.model,
+                person,
+            ] = names;
+            group.person = Some(person).filter(|it| !it.is_empty());
             response.groups.push(group);
         }
         response

@@ -18,7 +18,7 @@ use chancery_server_replica::{
 };
 use tokio::runtime::Handle;
 
-use crate::{Calls, ForwardedRequests, Handover, health::NodeStatus};
+use crate::{Calls, ForwardedRequests, Handover, Previews, health::NodeStatus};
 
 /// The parts of a node that the API is built from. No service holds all of them.
 pub struct Components {
@@ -41,6 +41,7 @@ pub struct Components {
     pub activity: Arc<AgentsActivity>,
     pub calls: Arc<Calls>,
     pub handover: Arc<Handover>,
+    pub previews: Arc<Previews>,
     pub records_heads: Arc<LogHeads>,
     pub checkpoint_key: CheckpointKey,
     pub forwarded: Arc<ForwardedRequests>,

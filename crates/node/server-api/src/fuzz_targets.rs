@@ -242,7 +242,10 @@ mod corpus {
                 ..api::Grant::default()
             }],
             grant_sets: vec!["readers".to_owned()],
-            limits: Some(api::Limits { rate: 7 }),
+            limits: Some(api::Limits {
+                rate: 7,
+                people_only: None,
+            }),
             expires_at: 2_000_000_000,
             description: "Pays bills".to_owned(),
             ..api::AgentSpec::default()

@@ -6,12 +6,13 @@
 //! | `revocation` | `RevocationService`, polling, the certificate revocation list |
 //! | `oauth` | the OAuth endpoints |
 //! | `registry` | agents, instances, grant sets, audiences, principals, approvals, dry runs |
-//! | `federation` | identity providers, sign-in, trust domains, the SPIFFE bundle |
+//! | `federation` | identity providers, sign-in, people, trust domains, the SPIFFE bundle |
 //! | `cluster` | membership, settings, signing keys and the JWKS, backups |
 //! | `handover` | copies the logs of removed nodes between members; `ExportService` |
 //! | `audit` | the audit log, proofs, activity, findings |
 //! | `calls` | `CallService` |
 //! | `gateways` | `GatewayService` |
+//! | `held_calls` | `HeldCallService` |
 //! | `budgets` | `BudgetService` |
 //! | [`health`] | readiness, `grpc.health.v1` |
 //!
@@ -43,6 +44,7 @@ pub mod fuzz_targets;
 mod gateways;
 mod handover;
 pub mod health;
+mod held_calls;
 mod oauth;
 mod openapi;
 mod page;
@@ -61,6 +63,7 @@ pub use components::Components;
 pub use dispatch::Dispatcher;
 pub use federation::bundle::routes as bundle_routes;
 pub use handover::{Handover, HandoverRequests, LogStore};
+pub use held_calls::Previews;
 pub use revocation::check_metrics::{IN_FORCE, REFUSED};
 pub use router::{ReflectionError, router};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use chancery_revocation::SignedTokens;
 use chancery_server_listener::listener::Limits;
-use chancery_server_replica::feed::RevocationFeed;
+use chancery_server_replica::{feed::RevocationFeed, instance_renewal::Confirmations};
 use chancery_wire::api::{
     activity_service_server::ActivityServiceServer, agent_service_server::AgentServiceServer,
     approval_service_server::ApprovalServiceServer, audience_service_server::AudienceServiceServer,
@@ -13,7 +13,8 @@ use chancery_wire::api::{
     call_service_server::CallServiceServer, certificate_service_server::CertificateServiceServer,
     cluster_service_server::ClusterServiceServer, export_service_server::ExportServiceServer,
     finding_service_server::FindingServiceServer, gateway_service_server::GatewayServiceServer,
-    grant_set_service_server::GrantSetServiceServer, history_service_server::HistoryServiceServer,
+    grant_set_service_server::GrantSetServiceServer,
+    held_call_service_server::HeldCallServiceServer, history_service_server::HistoryServiceServer,
     instance_service_server::InstanceServiceServer, key_service_server::KeyServiceServer,
     membership_service_server::MembershipServiceServer,
     platform_service_server::PlatformServiceServer, price_service_server::PriceServiceServer,
@@ -48,6 +49,7 @@ use crate::{
     gateways::Gateways,
     handover::{Exporters, Exports},
     health,
+    held_calls::HeldCalls,
     oauth::{self, Assertions, OauthContext},
     openapi,
     registry::{
@@ -100,6 +102,7 @@ pub fn router(
         replica: node.replica.clone(),
         provider_keys: node.provider_keys.clone(),
         reviewer: node.reviewer.clone(),
+        confirmations: Confirmations::default(),
     });
     let mut grpc = GrpcServices::default();
     let credentials = add_credentials(&mut grpc, &node, &provider_tokens);
@@ -211,7 +214,15 @@ fn add_gateways(grpc: &mut GrpcServices, node: &Components, tokens: Tokens) {
         replica: replica.clone(),
         scheduler: scheduler.clone(),
     };
-    add_services!(grpc, BudgetServiceServer(budgets.clone()));
+    let held_calls = HeldCalls {
+        replica: replica.clone(),
+        previews: node.previews.clone(),
+    };
+    add_services!(
+        grpc,
+        BudgetServiceServer(budgets.clone()),
+        HeldCallServiceServer(held_calls)
+    );
     let prices = PriceServiceServer::new(budgets.clone());
     grpc.add_service(prices.max_decoding_message_size(PRICES_REQUEST_BYTES));
     let leases = BudgetServiceServer::new(budgets).max_decoding_message_size(LEASE_REQUEST_BYTES);

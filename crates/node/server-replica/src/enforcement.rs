@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chancery_authority::Command;
+use chancery_authority::{CallAnswer, Command};
 use chancery_consensus::{Enforcement, EnforcementState, Wait};
 use chancery_credential::Revision;
 use chancery_machine::SystemClock;
@@ -110,6 +110,11 @@ const fn changes_existing(command: &Command) -> bool {
         | Command::PutPlatform(_)
         | Command::SignIn(_)
         | Command::SignOut
+        | Command::LogIn(_)
+        | Command::AnswerCall {
+            answer: CallAnswer::No,
+            ..
+        }
         | Command::ShareGrantSet { .. }
         | Command::RemovePlatform(_)
         | Command::CertifyIssuingCas(_)
@@ -162,6 +167,10 @@ const fn changes_existing(command: &Command) -> bool {
         | Command::SlowAgent { .. }
         | Command::LeaseBudgets(_)
         | Command::UpdateAccount(_)
+        | Command::ConfirmPeople(_)
+        | Command::HoldCall(_)
+        | Command::AnswerCall { .. }
+        | Command::ClaimCall { .. }
         | Command::Decline(_) => false,
     }
 }

@@ -1,17 +1,23 @@
 //! Extends the expiry of instances that call this node. An instance only has to keep making calls;
-//! one that stops calling expires.
+//! one that stops calling expires. Also stores the confirmations of instances' people.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use chancery_authority::{Actor, Command, Evidence, MAX_RENEWED_AT_ONCE};
+use chancery_authority::{
+    Actor, Command, Evidence, MAX_CONFIRMED_AT_ONCE, MAX_RENEWED_AT_ONCE, Person,
+};
 use chancery_consensus::{Consensus, Proposal};
 use chancery_credential::InstanceNumber;
+use parking_lot::Mutex;
 use tracing::warn;
 
 /// How often instances are checked for renewal. An active instance is due after an eighth of its
 /// lifetime, which is at least 37.5 s, so the interval must be shorter than that.
 const CHECK_EVERY: Duration = Duration::from_secs(15);
 const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
+
+/// How long confirmations are collected for one command.
+const BATCH_WAIT: Duration = Duration::from_millis(200);
 
 /// Renews instances until the node stops.
 pub async fn run(consensus: Consensus) {
@@ -31,28 +37,58 @@ pub async fn run(consensus: Consensus) {
 
 /// Proposes the renewal. If that fails, an instance is renewed after its next call.
 async fn renew(consensus: &Consensus, instances: &[InstanceNumber]) {
-    let Ok(request) = consensus.new_request() else {
-        return;
-    };
+    let command = Command::RenewInstances(instances.to_vec());
+    if let Err(why) = propose(consensus, command).await {
+        warn!(
+            instances = instances.len(),
+            why, "could not extend the expiry of some instances; trying again when they next call"
+        );
+    }
+}
+
+async fn propose(consensus: &Consensus, command: Command) -> Result<(), String> {
     let proposal = Proposal {
-        command: Command::RenewInstances(instances.to_vec()),
+        command,
         actor: Actor::Node(consensus.node()),
         evidence: Evidence::Nothing,
         authorised_at: consensus.view().revision(),
         reason: "the instances are active".to_owned(),
-        request,
+        request: consensus.new_request().map_err(|error| error.to_string())?,
         retried: false,
         awaited: false,
     };
-    let why = match consensus.propose(proposal, PROPOSAL_WAIT).await {
-        Ok(outcome) => match outcome.verdict {
-            Ok(_) => return,
-            Err(rejection) => rejection.to_string(),
-        },
-        Err(error) => error.to_string(),
-    };
-    warn!(
-        instances = instances.len(),
-        why, "could not extend the expiry of some instances; trying again when they next call"
-    );
+    let outcome = consensus.propose(proposal, PROPOSAL_WAIT).await;
+    let verdict = outcome.map_err(|error| error.to_string())?.verdict;
+    verdict.map(drop).map_err(|rejection| rejection.to_string())
+}
+
+/// The confirmations of people that wait for a command. Those that arrive together share one, so a node
+/// writes only a few log entries a second however many runs there are.
+#[derive(Default)]
+pub struct Confirmations {
+    waiting: Mutex<BTreeMap<InstanceNumber, Person>>,
+    proposing: tokio::sync::Mutex<()>,
+}
+
+impl Confirmations {
+    /// Returns when a command with the confirmation has been applied, or has failed. The state says which.
+    pub async fn confirm(&self, consensus: &Consensus, instance: InstanceNumber, person: Person) {
+        self.waiting.lock().insert(instance, person);
+        let _turn = self.proposing.lock().await;
+        while self.waiting.lock().contains_key(&instance) {
+            tokio::time::sleep(BATCH_WAIT).await;
+            let batch = {
+                let mut waiting = self.waiting.lock();
+                let batch = std::iter::from_fn(|| waiting.pop_first());
+                batch.take(MAX_CONFIRMED_AT_ONCE).collect()
+            };
+            if let Err(why) = propose(consensus, Command::ConfirmPeople(batch)).await {
+                warn!(
+                    why,
+                    "could not confirm the people of some instances, which will try again"
+                );
+                return;
+            }
+        }
+    }
 }

@@ -94,6 +94,7 @@ impl StateFixture {
             agent: agent.clone(),
             valid_ms: HOUR_MS,
             lifetime_ms: 24 * HOUR_MS,
+            run: None,
         }));
         let command = Command::Enrol {
             key: key(name),

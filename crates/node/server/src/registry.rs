@@ -54,6 +54,9 @@ impl Registry for Principals {
                 name: record.name.clone(),
                 roles: record.roles,
             },
+            Principal::Person(login) => Identity::Person {
+                id: login.person.id.clone(),
+            },
             Principal::Service(record) => Identity::Service {
                 name: record.name.clone(),
             },

@@ -423,7 +423,10 @@ fn spec(name: &str, agent: Agent, path: &Path) -> Result<DesiredAgent, String> {
             public_keys,
             grants: grants(&agent.grants)?,
             grant_sets: agent.grant_sets,
-            limits: Some(api::Limits { rate: agent.rate }),
+            limits: Some(api::Limits {
+                rate: agent.rate,
+                people_only: None,
+            }),
             expires_at,
             description: agent.description,
             key_thumbprints: Vec::new(),

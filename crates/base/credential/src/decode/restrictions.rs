@@ -31,7 +31,7 @@ fn tool_call(value: Value<'_>) -> Result<ToolCalls, Malformed> {
     let Value::Object(members) = value else {
         return Err(expected(DETAILS, what));
     };
-    let (mut kind, mut tool) = (None, None);
+    let (mut kind, mut tool, mut needs_approval) = (None, None, false);
     let (mut actions, mut locations, mut arguments) = (vec![], vec![], vec![]);
     for (name, value) in members {
         match &*name {
@@ -40,12 +40,19 @@ fn tool_call(value: Value<'_>) -> Result<ToolCalls, Malformed> {
             "actions" => actions = list(DETAILS, "a list of actions", MAX_ENTRIES, &value)?,
             "locations" => locations = list(DETAILS, "a list of locations", MAX_ENTRIES, &value)?,
             "arguments" => arguments = limits(value)?,
+            "approval" if matches!(&value, Value::String(it) if it == "required") => {
+                needs_approval = true;
+            }
             _ => return Err(expected(DETAILS, what)),
         }
     }
     if !matches!(kind, Some(Value::String(kind)) if kind == "tool_call") {
         return Err(expected(DETAILS, "of type tool_call"));
     }
+    if arguments.iter().any(ArgumentLimit::is_approval) {
+        return Err(expected(DETAILS, what));
+    }
+    arguments.splice(..0, needs_approval.then(ArgumentLimit::approval));
     Ok(ToolCalls {
         tool: present(DETAILS, tool)?,
         actions,

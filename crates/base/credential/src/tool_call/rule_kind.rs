@@ -49,12 +49,16 @@ impl ToolCalls {
     /// Whether the rule is `ANY /` or `tool=*`, at some or all of an HTTP API's hosts.
     #[must_use]
     pub fn allows_any_path(&self) -> bool {
+        self.names_any_path() && !self.needs_approval()
+    }
+
+    fn names_any_path(&self) -> bool {
         let is_root = match &self.tool.0 {
             Pattern::Any => true,
             Pattern::Under(prefix) => &**prefix == "/",
             Pattern::Exact(_) => false,
         };
-        is_root && self.actions.is_empty() && self.arguments.is_empty()
+        is_root && self.actions.is_empty() && self.limits().is_empty()
     }
 
     /// Whether the rule's name or pattern matches an operation of an HTTP API.
@@ -67,7 +71,7 @@ impl ToolCalls {
     /// Whether, at an HTTP API, the rule can allow only classified requests.
     #[must_use]
     pub fn is_operation_rule(&self) -> bool {
-        !self.is_path_rule() && (self.tool.0 != Pattern::Any || !self.arguments.is_empty())
+        !self.is_path_rule() && (self.tool.0 != Pattern::Any || !self.limits().is_empty())
     }
 
     pub(super) fn limit_of(&self, argument: &str) -> Option<&ArgumentValues> {
@@ -135,7 +139,7 @@ impl RuleKind {
         match (self, &wide.tool.0, &narrow.tool.0) {
             (Self::Tools, wide, narrow) => wide.covers(narrow),
             (_, _, Pattern::Exact(name)) if self.reserves(name) => wide.tool == narrow.tool,
-            _ if wide.allows_any_path() => true,
+            _ if wide.names_any_path() => true,
             // A path prefix also matches itself.
             (_, Pattern::Under(prefix), Pattern::Exact(path)) if wide.is_path_rule() => {
                 path.starts_with(&**prefix)
@@ -174,7 +178,7 @@ impl RuleKind {
             return Some(vec![one.clone()]);
         }
         let named = match (self.covers_tool(one, other), self.covers_tool(other, one)) {
-            (true, true) if other.allows_any_path() => one,
+            (true, true) if other.names_any_path() => one,
             (true, _) => other,
             (_, true) => one,
             _ => return None,
@@ -191,13 +195,15 @@ impl RuleKind {
         limits.sort();
         limits.dedup_by(|a, b| a.name == b.name);
         if limits.len() > MAX_ENTRIES
-            || self != Self::Tools && named.is_path_rule() && !limits.is_empty()
+            || self != Self::Tools
+                && named.is_path_rule()
+                && !limits.iter().all(|it| it.is_approval())
         {
             return None;
         }
-        for ArgumentLimit { name, values } in limits {
+        for limit @ ArgumentLimit { name, values } in limits {
             let choices = match (one.limit_of(name), other.limit_of(name)) {
-                (Some(one), Some(other)) => one.intersect(other),
+                (Some(one), Some(other)) if !limit.is_approval() => one.intersect(other),
                 _ => vec![values.clone()],
             };
             let repeated = choices

@@ -357,7 +357,7 @@ mod tests {
             owners: vec!["a".to_owned(), "b".to_owned()],
             public_keys: Vec::new(),
             key_thumbprints: vec![KeyThumbprint::of_spki(b"key").to_string()],
-            limits: Some(api::Limits { rate: 0 }),
+            limits: Some(api::Limits::default()),
             expires_at: 99_000,
             ..api::AgentSpec::default()
         };

@@ -163,7 +163,7 @@ impl RegistrationArgs {
             grant_sets.clone_from(&self.grant_sets);
         }
         if let Some(rate) = self.rate {
-            *limits = Some(api::Limits { rate });
+            limits.get_or_insert_default().rate = rate;
         }
         if let Some(expires) = self.expires {
             *expires_at = expires.seconds(now);

@@ -203,6 +203,7 @@ async fn change(
             same.agent.clone_from(id);
         }
         Some(Subject::Owner(name)) => same.owner.clone_from(name),
+        Some(Subject::EachPerson(_)) => same.with_defaults = Some(true),
         None => {}
     }
     // Warn before sending, so that the warning also appears if the change has to wait for approval.
@@ -286,6 +287,7 @@ async fn has_known_subject(client: &Client, key: &api::BudgetKey) -> Result<bool
             Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => Ok(false),
             found => found.map(|_| true),
         },
+        Some(Subject::EachPerson(_)) => Ok(true),
         Some(Subject::Owner(name)) => {
             let mut request = api::ListOwnersRequest::default();
             loop {

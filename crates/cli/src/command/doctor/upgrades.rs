@@ -101,6 +101,7 @@ fn of_budget(registry: &Registry, key: &api::BudgetKey) -> Option<Finding> {
     let subject = match key.subject.as_ref()? {
         Subject::Agent(id) => id.clone(),
         Subject::Owner(name) => format!("--owner {name}"),
+        Subject::EachPerson(_) => "--each-person".to_owned(),
     };
     (is_http && Unit::of(key) == Unit::Tokens).then(|| {
         Finding::warning(

@@ -236,7 +236,10 @@ mod tests {
             warnings: ["x\n[complete]".to_owned()].into(),
             spec: api::AgentSpec {
                 id: "a".to_owned(),
-                limits: Some(api::Limits { rate: 5 }),
+                limits: Some(api::Limits {
+                    rate: 5,
+                    people_only: None,
+                }),
                 expires_at: 86_400,
                 ..api::AgentSpec::default()
             },

@@ -91,6 +91,15 @@ pub(super) struct ChangeArgs {
     /// days, until an operator resumes it. At most 3650; 0 disables this. Initially 0
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u64).range(..=3_650))]
     hold_idle_days: Option<u64>,
+    /// How many seconds after a person's last ID token their runs stop, from 10 to 86400. It bounds both
+    /// the time to offboard a person, and the outage of the identity provider that runs survive.
+    /// Initially 600
+    #[arg(long, value_name = "SECONDS")]
+    person_grace_s: Option<u64>,
+    /// Whether people and operators may approve the calls of their own runs that are not isolated,
+    /// although such an agent can read their key. Initially false
+    #[arg(long, value_name = "true|false")]
+    unisolated_self_approval: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -116,6 +125,8 @@ impl ChangeArgs {
             slow_on_alert: self.slow_on_alert,
             second_person: self.second_person,
             hold_idle_days: self.hold_idle_days,
+            person_grace_s: self.person_grace_s,
+            unisolated_self_approval: self.unisolated_self_approval,
             sensitive: (!self.sensitive.is_empty()).then(|| api::AudiencePatterns {
                 patterns: match &*self.sensitive {
                     [none] if none == "none" => Vec::new(),

@@ -102,6 +102,8 @@ struct SettingsView {
     second_person: bool,
     sensitive: Vec<String>,
     hold_idle_days: u64,
+    person_grace_s: Option<u64>,
+    unisolated_self_approval: Option<bool>,
     w: String,
     rotation_lead: String,
     issuer_expiry: String,
@@ -110,7 +112,7 @@ struct SettingsView {
 }
 
 /// The output columns. A changeable setting's heading is the name of its option.
-const COLUMNS: [Column; 24] = [
+const COLUMNS: [Column; 26] = [
     ("trust domain", "/trust_domain"),
     ("issuer-url", "/issuer_url"),
     ("ttl", "/ttl_default"),
@@ -130,6 +132,8 @@ const COLUMNS: [Column; 24] = [
     ("second-person", "/second_person"),
     ("sensitive", "/sensitive"),
     ("hold-idle-days", "/hold_idle_days"),
+    ("person-grace-s", "/person_grace_s"),
+    ("unisolated-self-approval", "/unisolated_self_approval"),
     ("freshness expiry", "/w"),
     ("a new signing key is used after", "/rotation_lead"),
     ("a retired signing key expires after", "/issuer_expiry"),
@@ -186,6 +190,8 @@ impl SettingsView {
             second_person: settings.second_person,
             sensitive: settings.sensitive,
             hold_idle_days: settings.hold_idle_days,
+            person_grace_s: settings.person_grace_s,
+            unisolated_self_approval: settings.unisolated_self_approval,
             w: format_milliseconds(spans.w_ms),
             rotation_lead: format_milliseconds(spans.rotation_lead_ms),
             issuer_expiry: format_milliseconds(spans.issuer_expiry_ms),
@@ -263,7 +269,7 @@ impl From<api::Rule> for RuleView {
 }
 
 /// Each setting's name in the server's messages, and the command-line option that changes it.
-const OPTIONS: [(&str, &str); 18] = [
+const OPTIONS: [(&str, &str); 20] = [
     ("issuer_url", "--issuer-url"),
     ("ttl_default_s", "--ttl"),
     ("ttl_cap_s", "--ttl-cap"),
@@ -282,6 +288,8 @@ const OPTIONS: [(&str, &str); 18] = [
     ("second_person", "--second-person"),
     ("sensitive", "--sensitive"),
     ("hold_idle_days", "--hold-idle-days"),
+    ("person_grace_s", "--person-grace-s"),
+    ("unisolated_self_approval", "--unisolated-self-approval"),
 ];
 
 fn option_of(setting: &str) -> Option<&'static str> {

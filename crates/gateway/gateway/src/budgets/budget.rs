@@ -1,6 +1,7 @@
 //! One budget, shared by the calls that it covers.
 
 use std::{
+    collections::HashMap,
     fmt,
     pin::pin,
     sync::{
@@ -13,6 +14,7 @@ use std::{
 use chancery_budget::{ALL_CONNECTIONS, Account, Reservation, Shortage, Unit};
 use chancery_client::api::{self, BudgetPeriod, ReservationRule, budget_key::Subject};
 use chancery_connection::{Refusal, digest};
+use chancery_credential::SpiffeId;
 use metrics::Counter;
 use parking_lot::Mutex;
 use tokio::{
@@ -44,6 +46,10 @@ pub(super) struct Budget {
     /// Notified when a waiting call may be able to proceed.
     pub(super) changed: Notify,
     spent: Counter,
+    /// Whose share this is of a budget for each person.
+    pub(super) person: Option<SpiffeId>,
+    /// The shares of a budget for each person that are in use here.
+    shares: Mutex<HashMap<SpiffeId, Arc<Budget>>>,
 }
 
 /// What a call waits for.
@@ -76,16 +82,22 @@ impl Budget {
         demand: Arc<Notify>,
         telemetry: &Telemetry,
     ) -> Self {
-        let unit = Unit::of(&key);
+        let spent = match Unit::of(&key) {
+            // Money is counted at the connection of each call.
+            Unit::Nanodollars => Counter::noop(),
+            unit => telemetry.budget_spent(&key.connection, unit.name()),
+        };
+        Self::counted_by(spent, id, key, demand)
+    }
+
+    fn counted_by(spent: Counter, id: u64, key: api::BudgetKey, demand: Arc<Notify>) -> Self {
         Self {
             id,
-            unit,
-            spent: match unit {
-                // Money is counted at the connection of each call.
-                Unit::Nanodollars => Counter::noop(),
-                _ => telemetry.budget_spent(&key.connection, unit.name()),
-            },
+            unit: Unit::of(&key),
+            spent,
             key,
+            person: None,
+            shares: Mutex::default(),
             limit: AtomicU64::new(0),
             rule: AtomicI32::new(ReservationRule::Requested.into()),
             is_removed: AtomicBool::new(false),
@@ -95,11 +107,43 @@ impl Budget {
         }
     }
 
+    /// A person's share of this budget for each person. It is created by their first call.
+    pub(super) fn share_of(&self, person: &SpiffeId) -> Arc<Self> {
+        let mut shares = self.shares.lock();
+        let share = shares.entry(person.clone()).or_insert_with(|| {
+            let (spent, demand) = (self.spent.clone(), self.demand.clone());
+            let share = Self {
+                person: Some(person.clone()),
+                ..Self::counted_by(spent, self.id, self.key.clone(), demand)
+            };
+            share.set_terms(self.limit.load(Relaxed), self.rule());
+            Arc::new(share)
+        });
+        share.clone()
+    }
+
+    /// The shares that are in use. One that no call holds and that has no slice is dropped.
+    pub(super) fn shares(&self) -> Vec<Arc<Self>> {
+        let (mut shares, now) = (self.shares.lock(), now());
+        shares.retain(|_, share| {
+            Arc::strong_count(share) > 1 || !share.account.lock().is_unused(now)
+        });
+        shares.values().cloned().collect()
+    }
+
+    /// Whether both count the same unit in the same period.
+    pub(super) fn has_same_measure(&self, other: &Self) -> bool {
+        (self.unit, self.key.period) == (other.unit, other.key.period)
+    }
+
     pub(super) fn is_across_connections(&self) -> bool {
         self.key.connection == ALL_CONNECTIONS
     }
 
     pub(super) fn set_terms(&self, limit: u64, rule: ReservationRule) {
+        // Locked throughout, so that no new share gets the old terms.
+        let shares = self.shares.lock();
+        shares.values().for_each(|it| it.set_terms(limit, rule));
         let mut account = self.account.lock();
         let rule = i32::from(rule.max(ReservationRule::Requested));
         let is_same_rule = self.rule.swap(rule, Relaxed) == rule;
@@ -123,6 +167,7 @@ impl Budget {
 
     /// Notes that the budget no longer exists, so that the calls in flight need no more of it.
     pub(super) fn remove(&self) {
+        self.shares.lock().values().for_each(|it| it.remove());
         self.is_removed.store(true, Relaxed);
         self.changed.notify_waiters();
     }
@@ -247,10 +292,17 @@ impl Budget {
         self.spent.increment(cost);
     }
 
-    /// Whether the budget is an agent's or an owner's, and that one's name.
+    /// Whether the budget is an agent's, an owner's or a person's, and that one's name.
     fn subject(&self) -> (&'static str, &str) {
+        fn path(id: &str) -> &str {
+            id.splitn(4, '/').last().unwrap_or(id)
+        }
         match &self.key.subject {
-            Some(Subject::Agent(id)) => ("agent", id.splitn(4, '/').last().unwrap_or(id)),
+            Some(Subject::Agent(id)) => ("agent", path(id)),
+            Some(Subject::EachPerson(_)) => (
+                "person",
+                self.person.as_ref().map_or("", |it| path(it.as_str())),
+            ),
             Some(Subject::Owner(name)) => ("owner", name.as_str()),
             None => ("", ""),
         }
@@ -267,6 +319,7 @@ impl Budget {
     pub(super) fn removal_command(&self) -> String {
         let subject = match self.subject() {
             ("owner", name) => format!("--owner {name}"),
+            ("person", _) => "--each-person".to_owned(),
             (_, name) => name.to_owned(),
         };
         let connection = match self.is_across_connections() {

@@ -14,6 +14,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The most reports that one `LeaseBudgets` request may have.
 const MAX_REPORTS: usize = 4_096;
+/// The most that the people's IDs in one request may take.
+const MAX_PERSON_BYTES: usize = 256 << 10;
 /// Optional reports are added to a request only until it has this many reports.
 const MAX_WITH_OPTIONAL_REPORTS: usize = 128;
 
@@ -44,10 +46,7 @@ impl Budgets {
         loop {
             if self.finishing.is_cancelled() && !std::mem::replace(&mut is_recalled, true) {
                 let table = self.table.read().clone();
-                table
-                    .by_id
-                    .values()
-                    .for_each(|it| it.account.lock().recall());
+                table.all().for_each(|it| it.account.lock().recall());
             }
             let next_at = Instant::now() + INTERVAL;
             let (budgets, request) = self.next_request(is_recalled);
@@ -62,7 +61,13 @@ impl Budgets {
                 .await
                 .and_then(|response| accept(&budgets, &response.leases))
             {
-                Ok(()) if is_recalled && budgets.len() < MAX_REPORTS => return,
+                Ok(())
+                    if is_recalled
+                        && budgets.len() < MAX_REPORTS
+                        && budgets.iter().all(|it| it.person.is_none()) =>
+                {
+                    return;
+                }
                 Ok(()) => last_problem.clear(),
                 Err(problem) if problem == last_problem => {}
                 Err(problem) => {
@@ -79,18 +84,24 @@ impl Budgets {
     fn next_request(&self, is_recalled: bool) -> (Vec<Arc<Budget>>, api::LeaseBudgetsRequest) {
         let (table, now) = (self.table.read().clone(), now());
         let mut ranked = Vec::new();
-        for budget in table.by_id.values() {
+        for budget in table.all() {
             let mut account = budget.account.lock();
             if let Some(urgency) = account.urgency(now) {
-                ranked.push((Reverse(urgency), account.leased_at(), budget));
+                ranked.push((Reverse(urgency), account.leased_at(), budget.clone()));
             }
         }
         ranked.sort_unstable_by_key(|(urgency, leased_at, _)| (*urgency, *leased_at));
         let required = ranked.partition_point(|(urgency, ..)| urgency.0 > Urgency::Optional);
         ranked.truncate(required.clamp(MAX_WITH_OPTIONAL_REPORTS, MAX_REPORTS));
+        let mut person_bytes = 0;
+        let fits = |budget: &Arc<Budget>| {
+            person_bytes += budget.person.as_ref().map_or(0, |it| it.as_str().len());
+            person_bytes <= MAX_PERSON_BYTES
+        };
         let budgets: Vec<_> = ranked
             .into_iter()
-            .map(|(.., budget)| budget.clone())
+            .map(|(.., budget)| budget)
+            .take_while(fits)
             .collect();
         // One random id serves all new slices, because ids need to be unique only within a budget.
         let mut random = [0; 8];
@@ -102,7 +113,10 @@ impl Budgets {
             if is_recalled {
                 account.recall();
             }
-            account.report(budget.id, u64::from_le_bytes(random), now)
+            api::SliceReport {
+                person: budget.person.as_ref().map(ToString::to_string),
+                ..account.report(budget.id, u64::from_le_bytes(random), now)
+            }
         };
         let request = api::LeaseBudgetsRequest {
             reports: budgets.iter().map(report).collect(),

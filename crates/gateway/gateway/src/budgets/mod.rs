@@ -43,6 +43,19 @@ struct Table {
     by_connection: HashMap<String, Subjects>,
     /// The connections that budgets across all connections cover.
     model_apis: HashMap<String, Arc<Pricing>>,
+    /// The patterns of people's SPIFFE IDs.
+    people: Vec<String>,
+}
+
+impl Table {
+    /// Every budget, and every person's share that is in use.
+    fn all(&self) -> impl Iterator<Item = Arc<Budget>> {
+        let defaults = self.by_connection.values().flat_map(|it| &it.each_person);
+        self.by_id
+            .values()
+            .cloned()
+            .chain(defaults.flat_map(|it| it.shares()))
+    }
 }
 
 /// The budgets at one connection, or across all.
@@ -52,6 +65,7 @@ struct Subjects {
     /// the tokens of agents that were created from it.
     agents: HashMap<String, Vec<Arc<Budget>>>,
     owners: HashMap<String, Vec<Arc<Budget>>>,
+    each_person: Vec<Arc<Budget>>,
 }
 
 /// The time on a clock that also counts while the machine sleeps, so that no slice outlasts its period.
@@ -115,6 +129,7 @@ impl Budgets {
         let previous = self.table.read().clone();
         let mut next = Table {
             state: message.consistency_token.parse().ok(),
+            people: configuration.people.clone(),
             ..Table::default()
         };
         let is_same_cluster =
@@ -162,6 +177,7 @@ impl Budgets {
                     }
                 }
                 Some(Subject::Owner(owner)) => add(&mut subjects.owners, owner),
+                Some(Subject::EachPerson(_)) => subjects.each_person.push(budget.clone()),
                 None => {}
             }
             next.by_id.insert(listed.id, budget);
@@ -187,8 +203,8 @@ impl Budgets {
             .map(|it| it.prices.clone())
     }
 
-    /// The budgets of every agent, template and owner in the token, so that delegation evades no
-    /// budget.
+    /// The budgets of every person, agent, template and owner in the token, so that delegation evades
+    /// no budget.
     pub(crate) fn covering(&self, connection: &str, token: &Claims) -> CoveringBudgets {
         let mut budgets: Vec<Arc<Budget>> = Vec::new();
         let table = self.table.read();
@@ -210,6 +226,20 @@ impl Budgets {
                     budgets.push(budget.clone());
                 }
             }
+            if !subjects.each_person.is_empty()
+                && !token.act.is_empty()
+                && table.people.iter().any(|it| token.sub.matches_pattern(it))
+            {
+                let own = subjects
+                    .agents
+                    .get(token.sub.as_str())
+                    .map_or(&[][..], Vec::as_slice);
+                let defaults = subjects
+                    .each_person
+                    .iter()
+                    .filter(|it| !own.iter().any(|own| own.has_same_measure(it)));
+                budgets.extend(defaults.map(|it| it.share_of(&token.sub)));
+            }
         }
         // Calls wait for their budgets in one order, so that no two wait for each other.
         budgets.sort_unstable_by_key(|budget| budget.id);
@@ -224,7 +254,7 @@ impl Budgets {
 impl Budgets {
     /// Gives every budget a slice, as a cluster would in which only `left` remains of that budget.
     pub(crate) fn lease_all(&self, left: u64) {
-        for budget in self.table.read().by_id.values() {
+        for budget in self.table.read().all() {
             let mut account = budget.account.lock();
             let sequence = account.report(budget.id, 1, now()).sequence;
             account.leased(&api::SliceLease {
@@ -239,7 +269,7 @@ impl Budgets {
 
     /// The total spending that the next reports to the cluster would state.
     pub(crate) fn spent(&self) -> u64 {
-        let spent = |budget: &Arc<Budget>| budget.account.lock().report(budget.id, 1, now()).spent;
-        self.table.read().by_id.values().map(spent).sum()
+        let spent = |budget: Arc<Budget>| budget.account.lock().report(budget.id, 1, now()).spent;
+        self.table.read().all().map(spent).sum()
     }
 }

@@ -11,10 +11,12 @@ const CAPABILITIES: &[&str] = &[
     "oauth-accounts",
     "oauth-providers",
     "operations",
+    "person-budgets",
     "plain-http",
     "provider-grants",
     "required-recording",
     // No connection needs these. `doctor` names the gateways that lack them.
+    "call-approvals",
     "reservation-rules",
     "route-additions",
 ];

@@ -180,10 +180,13 @@ impl State {
                 Ok(record.roles)
             }
             Actor::Service(name) => {
-                // A gateway is accepted as the actor only for budget leases and accounts.
+                // A gateway is accepted as the actor only for budget leases, accounts and held calls.
                 let is_for_gateways = matches!(
                     stamped.command,
-                    Command::LeaseBudgets(_) | Command::UpdateAccount(_)
+                    Command::LeaseBudgets(_)
+                        | Command::UpdateAccount(_)
+                        | Command::HoldCall(_)
+                        | Command::ClaimCall { .. }
                 );
                 let gateway = || self.gateway(name).filter(|_| is_for_gateways);
                 let record = self.service(name).or_else(gateway).ok_or_else(unknown)?;
@@ -197,6 +200,16 @@ impl State {
                 if self.is_agent_suspended(id) {
                     return Err(refuse(Reason::ActorSuspended));
                 }
+                Ok(Roles::NONE)
+            }
+            Actor::Person(id) => {
+                let login = meta.evidence.key().and_then(|key| self.login(key));
+                let login = login.filter(|it| it.person.id == *id).ok_or_else(unknown)?;
+                check_expiry(meta, login.expires_at, now_ms)?;
+                if self.is_suspended(&Subject::Agent(id.clone())) {
+                    return Err(refuse(Reason::ActorSuspended));
+                }
+                self.check_own_run(&meta.actor, &stamped.command)?;
                 Ok(Roles::NONE)
             }
             Actor::Node(number) => {

@@ -93,6 +93,8 @@ pub enum Gain {
     GrantSet(GrantSetName),
     /// A higher rate of mints per second; 0: unlimited.
     Rate(u32),
+    /// An agent that acted only for people may also act without one.
+    WithoutPerson,
     /// A later expiry, in seconds since the Unix epoch; 0: never.
     Expiry(u64),
     /// A key that can act as the subject.
@@ -148,6 +150,7 @@ impl State {
                 secret: _,
                 valid_ms: _,
                 lifetime_ms: _,
+                run: _,
             }) => self.new_holder(agent, Gain::EnrolmentSecret),
             Command::Enrol {
                 key,
@@ -238,6 +241,11 @@ one(Grantee::Connection(connection.clone()), gains)
             | Command::CloseFinding { number: _, safe: _ }
             // These only continue access that a rule or a secret already allowed.
             | Command::SignIn(_)
+            | Command::LogIn(_)
+            | Command::ConfirmPeople(_)
+            | Command::HoldCall(_)
+            | Command::AnswerCall { .. }
+            | Command::ClaimCall { .. }
             | Command::RenewInstances(_)
             | Command::LeaseBudgets(_)
             | Command::UpdateAccount(_)
@@ -423,14 +431,15 @@ one(Grantee::Connection(connection.clone()), gains)
     }
 
     /// The effect of setting a budget's limit, or of removing the budget if `limit` is `None`. Only
-    /// raising or removing an existing limit is a gain.
+    /// raising or removing an existing limit is a gain. A person's own budget replaces the default.
     pub(crate) fn of_budget(
         &self,
         key: &BudgetKey,
         limit: Option<u64>,
         reservation: Option<ReservationRule>,
     ) -> Effect {
-        let before = self.budget(key).map(|budget| budget.ledger.limit);
+        let current = self.budget(key).or_else(|| self.default_for(key));
+        let before = current.map(|budget| budget.ledger.limit);
         let raised = before.filter(|before| limit.is_none_or(|limit| limit > *before));
         let gain = raised.map(|before| {
             let after = limit.map_or_else(|| "unlimited".to_owned(), |it| key.unit.amount(it));
@@ -438,7 +447,7 @@ one(Grantee::Connection(connection.clone()), gains)
             setting("budget", format_args!("{after} {key} (was {before})"))
         });
         // Under either of the other rules, some calls can overspend more than before.
-        let loosened = self.budget(key).and_then(|budget| {
+        let loosened = current.and_then(|budget| {
             let before = budget.ledger.reservation;
             let after =
                 reservation.filter(|it| ![before, ReservationRule::WorstCase].contains(it))?;
@@ -466,7 +475,7 @@ one(Grantee::Connection(connection.clone()), gains)
             owners,
             grants,
             grant_sets,
-            limits: Limits { rate },
+            limits: Limits { rate, people_only },
         } = &**terms;
         let nothing = AgentTerms::default();
         let old = before.map_or(&nothing, |before| &before.terms);
@@ -483,6 +492,7 @@ one(Grantee::Connection(connection.clone()), gains)
             if unlimited_last((*rate).into()) > unlimited_last(old.limits.rate.into()) {
                 gains.push(Gain::Rate(*rate));
             }
+            gains.extend((old.limits.people_only && !people_only).then_some(Gain::WithoutPerson));
             gains.extend(later_expiry(before.expires_at, *expires_at));
         }
         let grantee = Grantee::Agent {

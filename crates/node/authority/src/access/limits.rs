@@ -161,6 +161,7 @@ impl State {
         let relaxed = effect.gains.iter().find_map(|gain| match gain {
             Gain::Rate(_) => Some("from another registrar a higher rate"),
             Gain::Expiry(_) => Some("from another registrar a later expiry"),
+            Gain::WithoutPerson => Some("from another registrar for use without a person"),
             _ => None,
         });
         relaxed.map_or(Ok(()), |what| {

@@ -41,14 +41,17 @@ impl Command {
             | Self::PutGrantSet { .. }
             | Self::RemoveGrantSet(_) => Operation::RegisterAgents,
             Self::PutPlatform(spec) if spec.has_operators() => Operation::RegisterOperators,
+            Self::AddEnrolment(spec) if spec.is_for_person() => Operation::StartRun,
             Self::AddEnrolment(_)
             | Self::PutPlatform(_)
             | Self::RemovePlatform(_)
             | Self::ShareGrantSet { .. } => Operation::RegisterAgents,
-            Self::SignIn(_) => Operation::SignIn,
+            Self::SignIn(_) | Self::LogIn(_) => Operation::SignIn,
+            Self::AnswerCall { .. } => Operation::AnswerCalls,
+            Self::HoldCall(_) | Self::ClaimCall { .. } => Operation::HoldCalls,
             Self::SignOut => Operation::SignOut,
             Self::Enrol { .. } | Self::EnrolByPlatform(_) => Operation::Enrol,
-            Self::RenewInstances(_) => Operation::RenewInstances,
+            Self::RenewInstances(_) | Self::ConfirmPeople(_) => Operation::RenewInstances,
             Self::EndInstance(_) => Operation::EndInstance,
             Self::BeginRun { .. } => Operation::BeginRun,
             Self::AddService(_)
@@ -129,6 +132,7 @@ impl Command {
         let allowed = match (actor, self) {
             (Actor::Operator(_), _) => who.has(Who::of_roles(roles)),
             (Actor::Service(_), _) => who.has(Who::SERVICE),
+            (Actor::Person(_), _) => who.has(Who::PERSON),
             (Actor::Agent(id), Self::RevokeToken { agent, .. }) if who.has(Who::AGENT) => {
                 if agent.as_ref() != Some(id) {
                     return Err(Rejection::new(Reason::NotYourToken, id));
@@ -158,7 +162,9 @@ impl Command {
                 }
                 true
             }
-            (Actor::Node(_), Self::RenewInstances(_)) => who.has(Who::NODE),
+            (Actor::Node(_), Self::RenewInstances(_) | Self::ConfirmPeople(_)) => {
+                who.has(Who::NODE)
+            }
             // Which node leads is not part of the state, so here every node may send the leader's
             // commands. The leader refuses them from others (`propose/forwarded.rs`).
             (Actor::Node(_), _) => who.has(Who::LEADER),
@@ -166,7 +172,10 @@ impl Command {
             // `authorize` checks that the provider's rules can map a token to the agent.
             (
                 Actor::Platform(_),
-                Self::EnrolByPlatform(_) | Self::SignIn(_) | Self::Suspend(Subject::Agent(_)),
+                Self::EnrolByPlatform(_)
+                | Self::SignIn(_)
+                | Self::LogIn(_)
+                | Self::Suspend(Subject::Agent(_)),
             ) => true,
             (Actor::Platform(_), _) => false,
         };

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use chancery_credential::{GrantSetName, KeyThumbprint, OwnerName, SpiffeId, Subject};
+use chancery_credential::{GrantSetName, KeyThumbprint, OwnerName, Revision, SpiffeId, Subject};
 
 use crate::access::gains::Gain;
 use crate::access::role::{Role, Roles};
@@ -14,6 +14,7 @@ use crate::budget::{BudgetKey, BudgetSubject, ReservationRule};
 use crate::command::Command;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
+use crate::held_call::CallAnswer;
 use crate::principal::operator::OperatorRecord;
 use crate::state::State;
 use crate::state::key_holders::Holder;
@@ -149,6 +150,7 @@ impl Team<'_> {
                 reservation,
             } => self.check_budget(key, *limit, *reservation),
             Command::SignOut => Ok(()),
+            Command::AnswerCall { number, answer } => self.check_answer(*number, *answer),
             Command::Approve(number) | Command::Decline(number) => {
                 // A pending command is never an approval or a decline, so this recursion ends.
                 (self.state.pending(*number)).map_or(Ok(()), |pending| self.check(&pending.command))
@@ -213,6 +215,25 @@ impl Team<'_> {
         }
     }
 
+    /// Checks an answer to a held call. Any agent in its token may have required the approval, so the
+    /// team must manage all of them to approve. One is enough to decline.
+    fn check_answer(&self, number: Revision, answer: CallAnswer) -> Result<(), Rejection> {
+        let Some(call) = self.state.held_call(number) else {
+            return Ok(());
+        };
+        let mut agents = call
+            .spec
+            .parties()
+            .filter(|it| *it == call.spec.agent() || self.state.agent(it).is_some());
+        if answer != CallAnswer::No {
+            return agents.try_for_each(|id| self.check_owners_for_role(id));
+        }
+        match agents.any(|id| self.check_has_any_owner(id).is_ok()) {
+            true => Ok(()),
+            false => self.check_has_any_owner(call.spec.agent()),
+        }
+    }
+
     fn check_subject(&self, subject: &Subject) -> Result<(), Rejection> {
         match subject {
             Subject::Agent(id) => self.check_has_any_owner(id),
@@ -244,7 +265,9 @@ impl Team<'_> {
         match &key.subject {
             BudgetSubject::Agent(id) => self.check_has_all_owners(id)?,
             BudgetSubject::Owner(owner) if self.has(owner) => {}
-            BudgetSubject::Owner(_) => return Err(self.outside(&key.subject)),
+            BudgetSubject::Owner(_) | BudgetSubject::EachPerson => {
+                return Err(self.outside(&key.subject));
+            }
         }
         match self
             .state
@@ -283,6 +306,7 @@ impl Team<'_> {
             | Gain::Key(_)
             | Gain::EnrolmentSecret
             | Gain::Rate(_)
+            | Gain::WithoutPerson
             | Gain::Expiry(_)
             | Gain::Owner(_)
             | Gain::LeavesOwner(_)

@@ -29,14 +29,19 @@ impl Who {
     pub const LEADER: Self = Self(1 << 8);
     /// The run of `chancery init` that creates the cluster.
     pub const BOOTSTRAP: Self = Self(1 << 9);
+    /// People who have logged in.
+    pub const PERSON: Self = Self(1 << 10);
 
     /// Every operator, whatever its role.
     pub const OPERATOR: Self = Self::REGISTRAR
         .or(Self::RESPONDER)
         .or(Self::ADMIN)
         .or(Self::AUDITOR);
-    /// Every registered operator, agent and service.
-    pub const PRINCIPAL: Self = Self::OPERATOR.or(Self::AGENT).or(Self::SERVICE);
+    /// Every registered operator, agent and service, and every person who has logged in.
+    pub const PRINCIPAL: Self = Self::OPERATOR
+        .or(Self::AGENT)
+        .or(Self::SERVICE)
+        .or(Self::PERSON);
 
     /// The empty set.
     pub const NOBODY: Self = Self(0);
@@ -83,10 +88,11 @@ impl Who {
 /// Formats the set as a list, such as `agents, services, operators`.
 impl fmt::Display for Who {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const NAMES: [(Who, &str); 11] = [
+        const NAMES: [(Who, &str); 12] = [
             (Who::ANYONE, "anyone"),
             (Who::AGENT, "agents"),
             (Who::SERVICE, "services"),
+            (Who::PERSON, "people"),
             (Who::OPERATOR, "operators"),
             (Who::REGISTRAR, "registrars"),
             (Who::RESPONDER, "responders"),

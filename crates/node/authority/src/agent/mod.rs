@@ -42,6 +42,8 @@ pub(crate) fn have_conditions(grants: &[Grant]) -> bool {
 pub struct Limits {
     /// Maximum mints per second on each node; 0 means unlimited.
     pub rate: u32,
+    /// Whether the agent gets only tokens whose subject is a person. From cluster version 20 on.
+    pub people_only: bool,
 }
 
 /// The owners of an agent, and what it may mint.
@@ -155,6 +157,7 @@ impl AgentSpec {
     /// | grants | one is not covered by a single new one | a token may have a scope that no grant allows any more. Grants of a set do not count: a token that names no set would outlive the set's suspension |
     /// | grant sets | one is missing | tokens minted under it are no longer allowed. Another one only widens |
     /// | rate | lower than before (0 is the highest) | a limit was tightened |
+    /// | people only | it is newly set | its other tokens are no longer allowed |
     /// | expiry | earlier than before (0 is the latest) | no token may outlive its registration |
     /// | description | never | it limits nothing |
     pub(crate) fn tightens(&self, former: &Self, state: &State) -> bool {
@@ -169,7 +172,7 @@ impl AgentSpec {
             owners,
             grants,
             grant_sets,
-            limits: Limits { rate },
+            limits: Limits { rate, people_only },
         } = &**terms;
         let before = &former.terms;
         *owners != before.owners
@@ -177,6 +180,7 @@ impl AgentSpec {
             || !covers(grants, &before.grants, state)
             || !all_in(&before.grant_sets, grant_sets)
             || unlimited_last((*rate).into()) < unlimited_last(before.limits.rate.into())
+            || *people_only && !before.limits.people_only
             || unlimited_last(*expires_at) < unlimited_last(former.expires_at)
     }
 
@@ -202,13 +206,14 @@ impl AgentSpec {
             owners: _,
             grants,
             grant_sets: _,
-            limits: Limits { rate },
+            limits: Limits { rate, people_only },
         } = &**terms;
         details.keys(keys);
         details.grants(grants);
         if *rate != 0 {
             details.field("rate", rate);
         }
+        details.flag("people-only", *people_only);
         details.expiry(*expires_at);
     }
 }
@@ -228,7 +233,10 @@ impl Transition<'_> {
             owners,
             grants,
             grant_sets,
-            limits: Limits { rate: _ },
+            limits: Limits {
+                rate: _,
+                people_only: _,
+            },
         } = &**terms;
         self.check_domain(id)?;
         if self.state.version() >= TRUST_DOMAINS_SINCE && id.path() == BUNDLE_ENDPOINT {
@@ -298,7 +306,7 @@ impl AgentRecord {
             owners,
             grants,
             grant_sets,
-            limits: Limits { rate },
+            limits: Limits { rate, people_only },
         } = &**terms;
         out.text(id.as_str());
         out.list(owners, |out, owner| out.text(owner.as_str()));
@@ -313,6 +321,9 @@ impl AgentRecord {
         // Omitted when absent, so that the digest matches older builds.
         if !templates.is_empty() {
             out.list(templates, |out, template| out.text(template.as_str()));
+        }
+        if *people_only {
+            out.text("people only");
         }
     }
 
@@ -335,7 +346,10 @@ impl AgentRecord {
             owners,
             grants,
             grant_sets,
-            limits: Limits { rate: _ },
+            limits: Limits {
+                rate: _,
+                people_only: _,
+            },
         } = &**terms;
         let domain = state.settings().map(|settings| &settings.trust_domain);
         let least_keys = usize::from(state.version() < INSTANCES_SINCE);
@@ -462,7 +476,10 @@ mod tests {
                 owners: names(&["alice", "bob"]),
                 grants: [grant("files", "read"), grant("mail", "send:*")].into(),
                 grant_sets: names(&["base"]),
-                limits: Limits { rate: 10 },
+                limits: Limits {
+                    rate: 10,
+                    people_only: false,
+                },
             }),
             expires_at: 1_000,
             description: "".into(),

@@ -95,6 +95,7 @@ impl<'a> Sensitivity<'a> {
             | Gain::EnrolmentSecret
             | Gain::Owner(_)
             | Gain::Rate(_)
+            | Gain::WithoutPerson
             | Gain::Expiry(_) => match grantee {
                 Grantee::Agent { id, after, .. } => {
                     // An update drops the agent's pending updates, but a new enrolment secret does

@@ -2,7 +2,7 @@
 //! ends, unless that gateway returns it. So reports can be lost, repeated and reordered, and the
 //! gateways together are never granted more than the limit.
 
-use chancery_credential::Revision;
+use chancery_credential::{Revision, SpiffeId};
 
 use super::{BudgetPeriod, OverdraftClaim, OverdraftState, ReservationRule};
 
@@ -51,10 +51,12 @@ pub struct Slice {
 }
 
 /// What a gateway says about its slice. Amounts are totals since the slice started.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SliceReport {
     /// The budget's id.
     pub budget: Revision,
+    /// For a budget for each person: whose usage is reported.
+    pub person: Option<SpiffeId>,
     /// The slice's id.
     pub slice: u64,
     /// The report's sequence number, from 1. The report is ignored unless this exceeds that of the

@@ -4,6 +4,7 @@
 
 mod ledger;
 mod overdraft;
+mod people;
 mod period;
 mod price;
 mod scope;
@@ -59,6 +60,9 @@ pub enum BudgetSubject {
     Agent(SpiffeId),
     /// The budget counts calls made with any token that names this owner.
     Owner(OwnerName),
+    /// Each person has the budget separately, unless they have their own with the same connection,
+    /// unit and period.
+    EachPerson,
 }
 
 /// What a budget counts.
@@ -162,12 +166,13 @@ pub struct BudgetRecord {
     pub ledger: BudgetLedger,
 }
 
-/// Formats as `agent:<SPIFFE ID>` or `owner:<name>`.
+/// Formats as `agent:<SPIFFE ID>`, `owner:<name>` or `each-person`.
 impl fmt::Display for BudgetSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Agent(id) => write!(f, "agent:{id}"),
             Self::Owner(name) => write!(f, "owner:{name}"),
+            Self::EachPerson => f.write_str("each-person"),
         }
     }
 }

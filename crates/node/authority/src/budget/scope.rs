@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use chancery_credential::ConnectionName;
 
-use super::BudgetUnit;
+use super::{BudgetSubject, BudgetUnit};
 use crate::connection::Connection;
 use crate::connection::capability::{
-    MONEY_BUDGETS, OPERATIONS, PROVIDER_GRANTS, REQUIRED_RECORDING,
+    MONEY_BUDGETS, OPERATIONS, PERSON_BUDGETS, PROVIDER_GRANTS, REQUIRED_RECORDING,
 };
 use crate::state::State;
 
@@ -91,12 +91,17 @@ impl State {
             .keys()
             .filter(|key| key.unit == BudgetUnit::Nanodollars);
         let scopes: BTreeSet<_> = money.map(|key| key.connection.name()).collect();
+        let keys = self.tables.budget_ids.keys();
+        let of_people = keys.filter(|key| key.subject == BudgetSubject::EachPerson);
+        let of_people: BTreeSet<_> = of_people.map(|key| key.connection.name()).collect();
         let of = |connection: &Connection| {
             let name = &connection.spec.name;
             let is_model_api = self.is_model_api(name);
             let mut capabilities = connection.required_capabilities();
-            if scopes.contains(&Some(name)) || is_model_api && scopes.contains(&None) {
-                capabilities.push(MONEY_BUDGETS);
+            for (scopes, capability) in [(&scopes, MONEY_BUDGETS), (&of_people, PERSON_BUDGETS)] {
+                if scopes.contains(&Some(name)) || is_model_api && scopes.contains(&None) {
+                    capabilities.push(capability);
+                }
             }
             let routes = self
                 .connection(name.as_str())

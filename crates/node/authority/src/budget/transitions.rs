@@ -91,11 +91,13 @@ impl Transition<'_> {
         // again.
         record.warned &= is_nearly_spent(&record.ledger, self.now.calendar_ms());
         self.put(Row::Budget(Arc::new(record)));
-        if self.has_limits() {
-            self.revoke_kept_tokens(&match &key.subject {
-                BudgetSubject::Agent(id) => Subject::Agent(id.clone()),
-                BudgetSubject::Owner(name) => Subject::Owner(name.clone()),
-            });
+        let subject = match &key.subject {
+            BudgetSubject::Agent(id) => Some(Subject::Agent(id.clone())),
+            BudgetSubject::Owner(name) => Some(Subject::Owner(name.clone())),
+            BudgetSubject::EachPerson => None,
+        };
+        if let Some(subject) = subject.filter(|_| self.has_limits()) {
+            self.revoke_kept_tokens(&subject);
         }
         self.emit(Event::ConnectionsChanged);
         Ok(Answer::Nothing)
@@ -131,7 +133,7 @@ impl Transition<'_> {
         let (gateways, now_ms) = (self.state.tables.gateways.len(), self.now.calendar_ms());
         let (mut bytes, mut reported) = (0, Vec::new());
         for report in reports {
-            let Some(former) = self.state.budget_by_id(report.budget) else {
+            let Some(former) = &self.state.reported_budget(report) else {
                 continue;
             };
             let mut record = BudgetRecord::clone(former);
@@ -151,7 +153,10 @@ impl Transition<'_> {
             if record.warned && !was_warned || is_newly_blocking {
                 reported.push(Arc::clone(&record));
             }
-            self.put(Row::Budget(record));
+            self.put(match report.person {
+                Some(_) => Row::PersonBudget(record),
+                None => Row::Budget(record),
+            });
         }
         if !reported.is_empty() {
             self.raise_budget_finding(&reported);
@@ -178,7 +183,7 @@ impl Transition<'_> {
         let agent =
             match subject.filter(|one| budgets.iter().all(|budget| budget.key.subject == **one)) {
                 Some(BudgetSubject::Agent(id)) => Some(id.clone()),
-                Some(BudgetSubject::Owner(_)) | None => None,
+                _ => None,
             };
         self.put(Row::Finding(Arc::new(FindingRecord {
             number: self.revision,
@@ -229,6 +234,7 @@ fn stored_bytes(record: &BudgetRecord) -> usize {
     let subject = match &record.key.subject {
         BudgetSubject::Agent(id) => id.as_str(),
         BudgetSubject::Owner(name) => name.as_str(),
+        BudgetSubject::EachPerson => "",
     };
     160 + subject.len() + 56 * record.ledger.slices.len()
 }

@@ -13,7 +13,7 @@ use chancery_credential::{
 
 use crate::access::role::Role;
 use crate::bounds::{EFFECTS_SINCE, MAX_NODES};
-use crate::budget::BudgetRecord;
+
 use crate::command::Command;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
@@ -44,7 +44,13 @@ impl Table {
     pub const fn is_inherited(self) -> bool {
         !matches!(
             self,
-            Self::Issuer | Self::Watermark | Self::RevokedToken | Self::Request | Self::Enrolment
+            Self::Issuer
+                | Self::Watermark
+                | Self::RevokedToken
+                | Self::Request
+                | Self::Enrolment
+                | Self::Login
+                | Self::HeldCall
         )
     }
 }
@@ -231,12 +237,20 @@ impl State {
     /// Counts all leased budget slices as spent, because gateways may have spent them after the
     /// backup.
     fn settle_budgets(&mut self) {
-        let leased =
-            (self.tables.budgets.values()).filter(|budget| !budget.ledger.slices.is_empty());
-        for budget in leased.cloned().collect::<Vec<_>>() {
-            let mut budget = BudgetRecord::clone(&budget);
-            budget.ledger.settle_all();
-            self.put(Row::Budget(Arc::new(budget)));
+        let budgets = self.tables.budgets.values().cloned().map(Row::Budget);
+        let of_people = self
+            .tables
+            .person_budgets
+            .values()
+            .cloned()
+            .map(Row::PersonBudget);
+        for mut row in budgets.chain(of_people).collect::<Vec<_>>() {
+            if let Row::Budget(budget) | Row::PersonBudget(budget) = &mut row
+                && !budget.ledger.slices.is_empty()
+            {
+                Arc::make_mut(budget).ledger.settle_all();
+                self.put(row);
+            }
         }
     }
 

@@ -71,6 +71,7 @@ about_kinds! {
     Node(PrincipalName) = "node", "NUMBER";
     Finding(u64) = "finding", "NUMBER";
     Pending(u64) = "pending", "NUMBER";
+    Call(u64) = "call", "NUMBER";
 }
 
 impl AboutKind {

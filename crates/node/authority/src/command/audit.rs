@@ -7,13 +7,15 @@ use chancery_credential::KeyThumbprint;
 
 use crate::AboutKind;
 use crate::agent::AgentSpec;
+use crate::budget::BudgetSubject;
 use crate::command::Command;
 use crate::command::details::Details;
+use crate::held_call::CallAnswer;
 use crate::node::issuance_log_head::RecordsHead;
 
 impl Command {
     /// Every [`name`](Self::name).
-    pub const NAMES: [&str; 76] = [
+    pub const NAMES: [&str; 83] = [
         "SIGN_IN",
         "SIGN_OUT",
         "SHARE_GRANT_SET",
@@ -90,6 +92,13 @@ impl Command {
         "PUT_RECORDING",
         "NOTE_CALLS",
         "PUT_PROVIDER_POLICY",
+        "LOG_IN",
+        "CONFIRM_PEOPLE",
+        "HOLD_CALL",
+        "APPROVE_CALL",
+        "DECLINE_CALL",
+        "CLAIM_CALL",
+        "RELEASE_CALL",
     ];
 
     /// The command's stable `UPPER_SNAKE` name in the audit log.
@@ -172,6 +181,16 @@ impl Command {
             Self::PutProviderPolicy { .. } => "PUT_PROVIDER_POLICY",
             Self::NoteCalls(_) => "NOTE_CALLS",
             Self::UpdateAccount(_) => "UPDATE_ACCOUNT",
+            Self::LogIn(_) => "LOG_IN",
+            Self::ConfirmPeople(_) => "CONFIRM_PEOPLE",
+            Self::HoldCall(_) => "HOLD_CALL",
+            Self::AnswerCall {
+                answer: CallAnswer::No,
+                ..
+            } => "DECLINE_CALL",
+            Self::AnswerCall { .. } => "APPROVE_CALL",
+            Self::ClaimCall { release: false, .. } => "CLAIM_CALL",
+            Self::ClaimCall { .. } => "RELEASE_CALL",
         }
     }
 
@@ -241,7 +260,16 @@ impl Command {
             }
             Self::CloseFinding { number, .. } => one(AboutKind::Finding, number),
             Self::Approve(number) | Self::Decline(number) => one(AboutKind::Pending, number),
-            Self::AddEnrolment(spec) => one(AboutKind::Agent, &spec.agent),
+            Self::AddEnrolment(spec) => {
+                let person = spec.run.iter().flat_map(|run| &run.person).map(|it| &it.id);
+                [&spec.agent].into_iter().chain(person).map(|id| AboutKind::Agent.subject(id)).collect()
+            }
+            Self::LogIn(log_in) => one(AboutKind::Agent, &log_in.person.id),
+            Self::HoldCall(spec) => {
+                let parties = spec.parties().map(|id| AboutKind::Agent.subject(id));
+                parties.chain([AboutKind::Connection.subject(&spec.connection)]).collect()
+            }
+            Self::AnswerCall { number, .. } | Self::ClaimCall { number, .. } => one(AboutKind::Call, number),
             Self::EndInstance(number)
             | Self::BeginRun {
                 instance: number, ..
@@ -264,7 +292,8 @@ impl Command {
             Self::RemoveConnection(name) => one(AboutKind::Connection, name),
             Self::PutBudget { key, .. } | Self::RemoveBudget(key) => {
                 let connection = key.connection.name().map(|it| AboutKind::Connection.subject(it));
-                [key.subject.to_string()].into_iter().chain(connection).collect()
+                let subject = Some(&key.subject).filter(|it| **it != BudgetSubject::EachPerson);
+                subject.map(ToString::to_string).into_iter().chain(connection).collect()
             }
             Self::PutPrices(list) => one(AboutKind::Connection, &list.connection),
             Self::KeepPublicKey(spki) => vec![AboutKind::Key.subject(KeyThumbprint::of_spki(spki))],
@@ -278,6 +307,7 @@ impl Command {
             | Self::CompareState { .. }
             | Self::RaiseVersion(_)
             | Self::LeaseBudgets(_)
+            | Self::ConfirmPeople(_)
             // These commands concern only their sender, which the audit log records separately.
             | Self::SignOut
             | Self::Enrol { .. }
@@ -344,7 +374,32 @@ impl Command {
             Self::AddEnrolment(spec) => {
                 details.field("valid-s", spec.valid_ms / 1_000);
                 details.field("lasts-s", spec.lifetime_ms / 1_000);
+                if let Some(run) = &spec.run {
+                    details.field(
+                        "run",
+                        if run.is_isolated {
+                            "isolated"
+                        } else {
+                            "not-isolated"
+                        },
+                    );
+                    run.person.iter().for_each(|it| it.describe(&mut details));
+                }
             }
+            Self::LogIn(log_in) => {
+                log_in.person.describe(&mut details);
+                details.field("key", log_in.key);
+                details.field("lasts-s", log_in.lasts_ms / 1_000);
+            }
+            Self::HoldCall(spec) => spec.describe(&mut details),
+            Self::AnswerCall {
+                answer: CallAnswer::Once,
+                ..
+            } => details.flag("once", true),
+            Self::AnswerCall {
+                answer: CallAnswer::For(lasts_ms),
+                ..
+            } => details.field("lasts-s", lasts_ms / 1_000),
             Self::Enrol { key, description } => {
                 details.field("key", key);
                 details.field("description", format_args!("{description:?}"));
@@ -390,6 +445,7 @@ impl Command {
                 reservation,
             } => {
                 details.field("budget", format_args!("{}/{}", key.unit, key.period));
+                details.flag("each-person", key.subject == BudgetSubject::EachPerson);
                 details.field("limit", key.unit.amount(*limit));
                 if let Some(rule) = reservation {
                     details.field("reserve", rule);
@@ -403,6 +459,7 @@ impl Command {
             }
             Self::RemoveBudget(key) => {
                 details.field("budget", format_args!("{}/{}", key.unit, key.period));
+                details.flag("each-person", key.subject == BudgetSubject::EachPerson);
             }
             Self::PutProviderPolicy {
                 requires_grants, ..

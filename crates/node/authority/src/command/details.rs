@@ -130,6 +130,7 @@ impl Details {
             );
             texts.extend((locations.iter()).map(|it| format!("+location={}", self.word(it))));
             texts.extend(arguments.iter().map(|it| match &it.values {
+                _ if it.is_approval() => "+approval=required".to_owned(),
                 ArgumentValues::OneOf(texts) => {
                     let all = Alternatives::decode(texts);
                     let optional = if all.absent { "?" } else { "" };
@@ -169,6 +170,11 @@ impl SettingsChange {
             ),
             ("slow_on_alert", one(self.slow_on_alert)),
             ("hold_idle_days", one(self.hold_idle_days)),
+            ("person_grace_s", one(self.person_grace_s)),
+            (
+                "unisolated_self_approval",
+                one(self.unisolated_self_approval),
+            ),
             ("second_person", one(self.second_person)),
             ("sensitive", sensitive),
         ];

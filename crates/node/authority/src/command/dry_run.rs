@@ -101,6 +101,9 @@ impl DryRun {
                         .instances
                         .extend(instance.map(|instance| (*number, instance.clone())));
                 }
+                Holder::Login(key) => tables
+                    .logins
+                    .extend(live.login(key).map(|login| (*key, login.clone()))),
                 Holder::Operator(_) | Holder::Service(_) | Holder::Node(_) => {}
             }
             tables.keys.insert(key, holder);

@@ -31,6 +31,8 @@ pub enum Event {
     ServiceChanged(PrincipalName),
     /// A connection, a budget or a price was created, changed or removed. Leases do not count.
     ConnectionsChanged,
+    /// An identity provider was added, changed or removed.
+    PlatformsChanged,
     /// A key was registered or removed, or its holder's record changed.
     KeyChanged(KeyThumbprint),
     /// A node was admitted, quarantined, retired, readmitted or removed.

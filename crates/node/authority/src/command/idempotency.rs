@@ -67,7 +67,7 @@ impl State {
         }
         let limit = match meta.actor {
             Actor::Operator(_) | Actor::Node(_) | Actor::Bootstrap => MAX_REQUESTS,
-            Actor::Agent(_) | Actor::Service(_) | Actor::Platform(_) => {
+            Actor::Agent(_) | Actor::Service(_) | Actor::Platform(_) | Actor::Person(_) => {
                 MAX_REQUESTS - RESERVED_REQUESTS
             }
         };

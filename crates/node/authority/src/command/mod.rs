@@ -30,15 +30,17 @@ use crate::agent::{AgentSpec, CONDITIONS_SINCE, have_conditions};
 use crate::approval::APPROVALS_SINCE;
 use crate::audience::{ALGORITHMS_SINCE, STATUS_LISTS_SINCE};
 use crate::bounds::{CAPABILITIES_SINCE, PERSISTENT_KEYS_SINCE};
-use crate::budget::{BudgetKey, BudgetScope, BudgetUnit, PriceList, SliceReport};
+use crate::budget::{BudgetKey, BudgetScope, BudgetSubject, BudgetUnit, PriceList, SliceReport};
 use crate::connection::Connection;
 use crate::connection::account::{ACCOUNTS_SINCE, AccountStep, AccountUpdate};
 use crate::connection::gateway::{GATEWAYS_SINCE, GatewaySpec};
 use crate::finding::{FINDINGS_SINCE, FindingSpec, IDLE_SUSPENSIONS_SINCE, Slowing};
+use crate::held_call::{CallAnswer, CallSpec};
 use crate::identity_provider::{PEOPLE_SINCE, PLATFORMS_SINCE, PlatformEnrolment, PlatformSpec};
 use crate::instance::{EXCLUSIVE_RUNS_SINCE, EnrolmentSpec, INSTANCES_SINCE, RUNS_SINCE};
 use crate::node::NodeSpec;
 use crate::node::issuance_log_head::{ISSUANCE_LOG_HEADS_SINCE, RecordsHead};
+use crate::person::{LogIn, Person, RUNS_FOR_PEOPLE_SINCE};
 use crate::principal::operator::{OperatorChange, OperatorSpec};
 use crate::principal::service::{ServiceChange, ServiceSpec};
 use crate::public_key::PUBLIC_KEYS_SINCE;
@@ -120,7 +122,8 @@ pub enum Command {
     UpdateOperator(OperatorChange),
     /// Changes a service. Removed audiences and keys stop working immediately.
     UpdateService(ServiceChange),
-    /// Removes an operator, but never the last admin with no expiry date.
+    /// Removes an operator, but never the last admin with no expiry date. Also ends the interactive runs
+    /// that they started.
     RemoveOperator(PrincipalName),
     /// Removes a service.
     RemoveService(PrincipalName),
@@ -368,6 +371,29 @@ pub enum Command {
     },
     /// A gateway's step in refreshing, resealing or revoking the tokens of an OAuth account.
     UpdateAccount(Box<AccountUpdate>),
+
+    /// Registers a person's key for up to 12 hours. The actor is the person's identity provider.
+    LogIn(Box<LogIn>),
+    /// Stores what newer ID tokens prove about the people of up to 256 instances.
+    ConfirmPeople(Vec<(InstanceNumber, Person)>),
+    /// A gateway requests approval of a call.
+    HoldCall(Box<CallSpec>),
+    /// Approves or declines a held call.
+    AnswerCall {
+        /// The call.
+        number: Revision,
+        /// The answer.
+        answer: CallAnswer,
+    },
+    /// A gateway takes or returns the right to send a call that was approved once.
+    ClaimCall {
+        /// The call.
+        number: Revision,
+        /// A random number that identifies one attempt to send it.
+        holder: u64,
+        /// Whether the holder returns the claim, having sent nothing.
+        release: bool,
+    },
 }
 
 impl Command {
@@ -415,11 +441,37 @@ impl Command {
         }
     }
 
+    /// Whether the command needs cluster version 20.
+    pub(crate) fn is_about_people(&self) -> bool {
+        let of_grants = |grants: &[Grant]| grants.iter().any(Grant::needs_approval);
+        let of_agent = |it: &AgentSpec| it.terms.limits.people_only || of_grants(&it.terms.grants);
+        match self {
+            Self::LogIn(_)
+            | Self::ConfirmPeople(_)
+            | Self::HoldCall(_)
+            | Self::AnswerCall { .. }
+            | Self::ClaimCall { .. } => true,
+            Self::AddEnrolment(spec) => spec.run.is_some(),
+            Self::RegisterAgent(spec) | Self::UpdateAgent { spec, .. } => of_agent(spec),
+            Self::RegisterAgents(specs) => specs.iter().any(of_agent),
+            Self::PutGrantSet { grants, .. } => of_grants(grants),
+            Self::PutBudget { key, .. } | Self::RemoveBudget(key) => {
+                key.subject == BudgetSubject::EachPerson
+            }
+            Self::LeaseBudgets(reports) => reports.iter().any(|it| it.person.is_some()),
+            Self::SetSettings(change) => {
+                change.person_grace_s.is_some() || change.unisolated_self_approval.is_some()
+            }
+            _ => false,
+        }
+    }
+
     /// The first cluster version in which the command may enter the log. Builds that know only
     /// lower versions stop at it.
     #[must_use]
     pub fn needs_version(&self) -> u32 {
         match self {
+            _ if self.is_about_people() => RUNS_FOR_PEOPLE_SINCE,
             Self::PutConnection { connection, .. } if connection.spec.api_kind.is_some() => {
                 crate::API_KINDS_SINCE
             }
@@ -543,6 +595,7 @@ impl Command {
                 | Self::AddEnrolment(_)
                 | Self::PutAudience { .. }
                 | Self::PutPlatform(_)
+                | Self::HoldCall(_)
                 | Self::EnrolByPlatform(_)
                 | Self::KeepPublicKey(_)
                 | Self::PutTrustDomain(_)

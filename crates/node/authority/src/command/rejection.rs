@@ -623,6 +623,46 @@ reasons! {
         "{} is not a valid address"
         "use the form host:port, with at most 256 visible characters"
 
+    PersonNameTaken "PERSON_NAME_TAKEN" AlreadyExists
+        "the name {} belongs to an agent, or to another account at the identity provider"
+        "ask a registrar to name people by `sub`, or wait until the other account's runs and login keys have expired"
+    AgentNotForPerson "AGENT_NOT_FOR_PERSON" PermissionDenied
+        "the identity provider's rule for this person does not list agent {}"
+        "run an agent that `chancery whoami` lists, or ask a registrar to add `agent=NAME` to the rule"
+    AgentOnlyForPeople "AGENT_ONLY_FOR_PEOPLE" PermissionDenied
+        "agent {} acts only for people"
+        "log in as a person with `chancery login`, and run the agent with that profile"
+    OtherPerson "OTHER_PERSON" PermissionDenied
+        "the ID token is for {}, who is not the person of this key"
+        "log in again with the same account as before, or start a new run"
+    IdTokenTooOld "ID_TOKEN_TOO_OLD" PermissionDenied
+        "the ID token was issued more than {} s ago"
+        "run `chancery login`"
+    RunsFull "RUNS_FULL" ResourceExhausted
+        "the caller already has {} runs, which is the limit"
+        "stop the runs that you no longer need, or wait until idle runs expire"
+    ApprovalInvalid "APPROVAL_INVALID" InvalidArgument
+        "the grant for {} cannot require approval"
+        "use `approval=required` only for a connection, and for every rule of the grant"
+    HeldCallInvalid "HELD_CALL_INVALID" InvalidArgument
+        "the request about a held call is invalid, because {}"
+        "correct the request"
+    HeldCallUnknown "HELD_CALL_UNKNOWN" NotFound
+        "call {} is not held for you to answer, because it has expired, was voided or never existed"
+        "list the held calls with `chancery approve`; an agent that retries makes a new request"
+    HeldCallChanged "HELD_CALL_CHANGED" FailedPrecondition
+        "call {}"
+        "list the held calls with `chancery approve`"
+    HeldCallsFull "HELD_CALLS_FULL" ResourceExhausted
+        "too many calls need approval ({}, which is the limit)"
+        "wait until a person has answered the earlier calls"
+    RunNotIsolated "RUN_NOT_ISOLATED" PermissionDenied
+        "call {} is from a run that you started without isolation, so its agent could have sent this approval with your key"
+        "ask another operator to approve it, or run the agent with `--isolate`; an admin can allow this with `chancery settings set --unisolated-self-approval true`"
+    LoginExposed "LOGIN_EXPOSED" PermissionDenied
+        "call {} cannot be approved with a login key that has started a run without isolation, because that agent could read the key"
+        "stop that run, and then run `chancery login` again"
+
     RevokedTokensFull "REVOKED_TOKENS_FULL" ResourceExhausted
         "signing key {} has reached the limit of individually revoked tokens"
         "revoke all of the agent's tokens (`chancery revoke`), or the signing key (`chancery epoch revoke --issuer NUMBER`)"

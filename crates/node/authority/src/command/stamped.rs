@@ -44,7 +44,7 @@ pub struct Meta {
 pub enum Actor {
     /// An operator: a person, or a tool of that person.
     Operator(PrincipalName),
-    /// A service. Only a gateway may send a command, to lease budgets.
+    /// A service. Only a gateway may send commands.
     Service(PrincipalName),
     /// An agent, which may revoke its own tokens and manage its own instances.
     Agent(SpiffeId),
@@ -55,6 +55,8 @@ pub enum Actor {
     /// An identity provider whose token was presented, to enrol an instance, sign in or suspend an
     /// agent.
     Platform(PrincipalName),
+    /// A person who has logged in. They can start and end their own runs, and answer their held calls.
+    Person(SpiffeId),
 }
 
 impl Actor {
@@ -74,6 +76,7 @@ impl fmt::Display for Actor {
             Self::Node(number) => write!(f, "node:{number}"),
             Self::Bootstrap => f.write_str("birth"),
             Self::Platform(name) => write!(f, "platform:{name}"),
+            Self::Person(id) => write!(f, "person:{id}"),
         }
     }
 }

@@ -6,6 +6,8 @@ use super::{Connection, UpstreamCredential};
 
 /// The capability to price calls and to enforce money budgets.
 pub const MONEY_BUDGETS: &str = "money-budgets";
+/// The capability to enforce the budgets that each person has.
+pub const PERSON_BUDGETS: &str = "person-budgets";
 /// The capability to classify requests. A route file can reserve operations, which limits path rules.
 pub(crate) const OPERATIONS: &str = "operations";
 /// The capability to refuse a provider operation that no grant allows.

@@ -55,6 +55,9 @@ impl Transition<'_> {
         let workload = workload.filter(|_| self.has_effects());
         let source = (self.state.agent(&agent)).or_else(|| self.state.agent(rule.like.as_ref()?));
         self.check_not_suspended(&platform, &enrolment.claims, workload, source)?;
+        if let Some(source) = source {
+            self.check_without_person(&source.id)?;
+        }
         // All checks have passed. Any remaining suspensions under previous rules are of grant sets.
         let former_sets = source.into_iter().flat_map(|source| {
             let claims = &enrolment.claims;
@@ -98,6 +101,7 @@ impl Transition<'_> {
             platform_token: Some(Box::new(*token)),
             workload: workload.map(Box::new),
             run: None,
+            origin: None,
         });
         Ok(Answer::Instance(number))
     }

@@ -343,7 +343,8 @@ impl State {
 
     /// Whether a rule of an identity provider gives this name to people, so that no agent can have
     /// it.
-    pub(crate) fn is_person(&self, id: &SpiffeId) -> bool {
+    #[must_use]
+    pub fn is_person(&self, id: &SpiffeId) -> bool {
         let platforms = self.tables.platforms.values();
         let mut rules = platforms.flat_map(|platform| &platform.spec.rules);
         rules.any(|rule| rule.people.is_some() && rule.may_name(id))

@@ -215,18 +215,18 @@ impl PlatformRule {
     #[must_use]
     pub fn may_name(&self, id: &SpiffeId) -> bool {
         let prefix = self.agent.split('{').next().unwrap_or_default();
-        id.as_str().starts_with(prefix) && are_alike(id.as_str(), &self.shape(), fits)
+        id.as_str().starts_with(prefix) && id.matches_pattern(&self.shape())
     }
 
     /// Whether both rules are for people, or both for operators, and could produce the same name.
     pub(crate) fn may_share_names(&self, other: &Self) -> bool {
         let are_for_people = self.people.is_some() && other.people.is_some()
             || self.operators.is_some() && other.operators.is_some();
-        are_for_people && are_alike(&self.shape(), &other.shape(), overlap)
+        are_for_people && may_overlap(&self.shape(), &other.shape())
     }
 
     /// The id pattern with each `{name}` replaced by `{}`, since claim names may contain slashes.
-    fn shape(&self) -> String {
+    pub(crate) fn shape(&self) -> String {
         let parts = parts(&self.agent).unwrap_or_default().into_iter();
         parts
             .map(|part| match part {
@@ -246,13 +246,13 @@ impl PlatformRule {
     }
 }
 
-/// Whether two paths have the same number of segments, and `is_alike` accepts every pair.
-fn are_alike(one: &str, other: &str, is_alike: fn(&str, &str) -> bool) -> bool {
+/// Whether two patterns have the same number of segments, and every pair overlaps.
+fn may_overlap(one: &str, other: &str) -> bool {
     let (mut one, mut other) = (one.split('/'), other.split('/'));
     loop {
         match (one.next(), other.next()) {
             (None, None) => return true,
-            (Some(one), Some(other)) if is_alike(one, other) => {}
+            (Some(one), Some(other)) if overlap(one, other) => {}
             _ => return false,
         }
     }

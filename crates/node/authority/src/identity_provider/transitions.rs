@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chancery_credential::{PrincipalName, Subject};
 
 use crate::bounds::MAX_PLATFORMS;
-use crate::command::event::Answer;
+use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::identity_provider::rule::{People, PlatformClaim, PlatformRule};
 use crate::identity_provider::{PlatformRecord, PlatformSpec};
@@ -62,6 +62,7 @@ impl Transition<'_> {
             self.end_sign_ins(name, Some(spec));
             self.keep_rules(&former.spec, Some(spec));
             self.revoke_renamed_people(&former.spec, Some(spec));
+            self.revoke_disallowed_runs(&former.spec, spec);
         } else if self.state.platforms().count() >= MAX_PLATFORMS {
             return Err(Rejection::new(Reason::PlatformsFull, MAX_PLATFORMS));
         }
@@ -70,6 +71,7 @@ impl Transition<'_> {
             changed_at: self.revision,
             asked_ms,
         })));
+        self.emit(Event::PlatformsChanged);
         Ok(Answer::Nothing)
     }
 
@@ -132,6 +134,7 @@ impl Transition<'_> {
         self.revoke_renamed_people(&former.spec, None);
         self.erase(RowKey::Platform(name.clone()));
         self.end_sign_ins(name, None);
+        self.emit(Event::PlatformsChanged);
         Ok(Answer::Nothing)
     }
 }

@@ -12,6 +12,7 @@ use crate::bounds::{
     LONGEST_ENROLMENT_MS, LONGEST_INSTANCE_MS, MAX_DESCRIPTION_BYTES, SHORTEST_INSTANCE_MS,
 };
 use crate::command::rejection::{Reason, Rejection};
+use crate::person::{Origin, RunStart};
 use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::state::validate::{Broken, ensure};
@@ -46,6 +47,8 @@ pub struct InstanceRecord {
     /// The last run that started with the instance's key. `None` until the second run, and after a
     /// resumption. Boxed because few instances have one.
     pub run: Option<Box<Run>>,
+    /// Who started it, if it is an interactive run. From cluster version 20 on.
+    pub origin: Option<Box<Origin>>,
 }
 
 /// One start of the process that stores an instance's key on disk. Each run names its predecessor,
@@ -84,6 +87,7 @@ impl InstanceRecord {
             platform_token,
             workload,
             run,
+            origin,
         } = self;
         out.u64(number.0);
         out.text(agent.as_str());
@@ -107,6 +111,9 @@ impl InstanceRecord {
             if let Some(secret) = &run.exclusive {
                 out.fixed(secret.as_bytes());
             }
+        }
+        if let Some(origin) = origin {
+            origin.encode(out);
         }
     }
 
@@ -135,6 +142,8 @@ pub struct EnrolmentRecord {
     pub ends_ms: u64,
     /// The [`lifetime_ms`](InstanceRecord::lifetime_ms) of the instance that the secret will enrol.
     pub lifetime_ms: u64,
+    /// The [`origin`](InstanceRecord::origin) of that instance.
+    pub origin: Option<Box<Origin>>,
 }
 
 impl EnrolmentRecord {
@@ -145,12 +154,16 @@ impl EnrolmentRecord {
             made_at,
             ends_ms,
             lifetime_ms,
+            origin,
         } = self;
         out.fixed(secret.as_bytes());
         out.text(agent.as_str());
         out.u64(made_at.0);
         out.u64(*ends_ms);
         out.u64(*lifetime_ms);
+        if let Some(origin) = origin {
+            origin.encode(out);
+        }
     }
 
     pub(crate) fn validate(&self, state: &State) -> Result<(), Broken> {
@@ -177,9 +190,16 @@ pub struct EnrolmentSpec {
     /// How long the instance lasts after it was last renewed, in milliseconds: 5 minutes to 90
     /// days.
     pub lifetime_ms: u64,
+    /// Set if the sender runs the instance interactively. From cluster version 20 on.
+    pub run: Option<Box<RunStart>>,
 }
 
 impl EnrolmentSpec {
+    /// Whether the instance will act for a person.
+    pub(crate) fn is_for_person(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| run.person.is_some())
+    }
+
     pub(crate) fn check(&self) -> Result<(), Rejection> {
         if self.valid_ms == 0 || self.valid_ms > LONGEST_ENROLMENT_MS {
             return Err(Rejection::new(Reason::EnrolmentTooLong, self.valid_ms));

@@ -25,12 +25,21 @@ impl Transition<'_> {
         if self.state.enrolment(&spec.secret).is_some() {
             return Err(Rejection::new(Reason::EnrolmentExists, &spec.agent));
         }
+        if !spec.is_for_person() {
+            self.check_without_person(&spec.agent)?;
+        }
+        let origin = spec
+            .run
+            .as_ref()
+            .map(|run| self.start_run(&spec.agent, run))
+            .transpose()?;
         self.put(Row::Enrolment(Arc::new(EnrolmentRecord {
             secret: spec.secret,
             agent: spec.agent.clone(),
             made_at: self.revision,
             ends_ms: self.now.log_ms.saturating_add(spec.valid_ms),
             lifetime_ms: spec.lifetime_ms,
+            origin: origin.map(Box::new),
         })));
         Ok(Answer::Nothing)
     }
@@ -62,6 +71,7 @@ impl Transition<'_> {
             platform_token: None,
             workload: None,
             run: None,
+            origin: enrolment.origin.clone(),
         });
         Ok(Answer::Instance(number))
     }

@@ -73,6 +73,7 @@ impl Transition<'_> {
                     self.keys_changed(&operator.keys);
                 }
             }
+            Holder::Login(key) => self.log_out(*key),
             // Services and nodes never expire.
             Holder::Service(_) | Holder::Node(_) => {}
             Holder::Instance(_) => self.drop_stale_instance(holder),

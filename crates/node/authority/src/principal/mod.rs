@@ -20,6 +20,7 @@ use crate::access::role::Roles;
 use crate::agent::AgentRecord;
 use crate::command::stamped::Actor;
 use crate::instance::InstanceRecord;
+use crate::person::{LoginRecord, Person};
 use crate::principal::operator::OperatorRecord;
 use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
 use crate::principal::service::ServiceRecord;
@@ -45,6 +46,12 @@ pub struct InstanceEntry {
 }
 
 impl AgentEntry {
+    /// The person for whom the calling instance acts.
+    #[must_use]
+    pub fn person(&self) -> Option<&Person> {
+        self.instance.as_ref()?.record.person()
+    }
+
     /// The names that the agent's credentials carry among their grant sets, so that suspending its
     /// instance or one of its templates revokes them at verifiers of any release.
     pub fn revocation_names(&self) -> impl Iterator<Item = GrantSetName> {
@@ -91,6 +98,8 @@ pub enum Principal {
     Operator(Arc<OperatorRecord>),
     /// A service or a gateway.
     Service(Arc<ServiceRecord>),
+    /// A person, by one of their login keys.
+    Person(Arc<LoginRecord>),
 }
 
 impl Principal {
@@ -101,6 +110,7 @@ impl Principal {
             Self::Agent(entry) => Actor::Agent(entry.record.id.clone()),
             Self::Operator(record) => Actor::Operator(record.name.clone()),
             Self::Service(record) => Actor::Service(record.name.clone()),
+            Self::Person(login) => Actor::Person(login.person.id.clone()),
         }
     }
 
@@ -109,7 +119,7 @@ impl Principal {
     pub fn roles(&self) -> Roles {
         match self {
             Self::Operator(record) => record.roles,
-            Self::Agent(_) | Self::Service(_) => Roles::NONE,
+            Self::Agent(_) | Self::Service(_) | Self::Person(_) => Roles::NONE,
         }
     }
 
@@ -124,7 +134,7 @@ impl Principal {
     pub fn audiences(&self) -> &[Audience] {
         match self {
             Self::Service(record) => &record.audiences,
-            Self::Agent(_) | Self::Operator(_) => &[],
+            Self::Agent(_) | Self::Operator(_) | Self::Person(_) => &[],
         }
     }
 
@@ -135,6 +145,7 @@ impl Principal {
             Self::Agent(entry) => &entry.record.keys,
             Self::Operator(record) => &record.keys,
             Self::Service(record) => &record.keys,
+            Self::Person(login) => std::slice::from_ref(&login.key),
         }
     }
 
@@ -144,6 +155,7 @@ impl Principal {
         match self {
             Self::Agent(entry) => entry.record.expires_at,
             Self::Operator(record) => record.expires_at,
+            Self::Person(login) => login.expires_at,
             Self::Service(_) => 0,
         }
     }
@@ -181,6 +193,14 @@ pub enum AccessDenial {
     /// One of the agent's owners is suspended.
     #[error("the agent's owner `{0}` is suspended")]
     OwnerSuspended(OwnerName),
+    /// The person, or the person for whom the instance acts, is suspended.
+    #[error("the person `{0}` is suspended")]
+    PersonSuspended(SpiffeId),
+    /// The instance's person has presented no recent ID token that the current rules accept.
+    #[error(
+        "the identity provider has not recently confirmed that this run's person may run the agent"
+    )]
+    LoginRequired,
 }
 
 impl AccessDenial {
@@ -193,6 +213,8 @@ impl AccessDenial {
             Self::Suspended | Self::TemplateSuspended(_) => "AGENT_SUSPENDED",
             Self::InstanceSuspended => "INSTANCE_SUSPENDED",
             Self::OwnerSuspended(_) => "OWNER_SUSPENDED",
+            Self::PersonSuspended(_) => "PERSON_SUSPENDED",
+            Self::LoginRequired => "LOGIN_REQUIRED",
         }
     }
 
@@ -205,6 +227,8 @@ impl AccessDenial {
                 "if you signed in through SSO, run `chancery login`; otherwise ask a registrar to \
                  register the agent again, or an admin to register the operator again"
             }
+            Self::PersonSuspended(_) => "ask a responder about the suspension",
+            Self::LoginRequired => "run `chancery login`; the run then continues",
             Self::InstanceSuspended => {
                 "ask a responder to resume the instance; `chancery history` shows why it was \
                  suspended. If its key was copied, the responder must remove the instance before \

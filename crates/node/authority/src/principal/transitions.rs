@@ -9,6 +9,7 @@ use crate::bounds::MAX_OPERATORS;
 use crate::command::Command;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
 use crate::instance::INSTANCES_SINCE;
 use crate::principal::operator::{OperatorChange, OperatorRecord, OperatorSpec};
 use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
@@ -170,10 +171,19 @@ impl Transition<'_> {
         }
     }
 
+    /// Removes an operator, and ends the interactive runs that they started. Those outlast an expired
+    /// registration or SSO session, so a name that has only runs can be removed too.
     pub(crate) fn remove_operator(&mut self, name: &PrincipalName) -> Result<Answer, Rejection> {
-        let unknown = || Rejection::new(Reason::OperatorUnknown, name);
-        let record = self.state.operator(name).cloned().ok_or_else(unknown)?;
+        let actor = Actor::Operator(name.clone());
+        let Some(record) = self.state.operator(name).cloned() else {
+            if self.state.tables.rows_of(&actor).next().is_none() {
+                return Err(Rejection::new(Reason::OperatorUnknown, name));
+            }
+            self.end_runs_of(&actor);
+            return Ok(Answer::Nothing);
+        };
         self.must_leave_an_admin(name)?;
+        self.end_runs_of(&actor);
         self.erase(RowKey::Operator(name.clone()));
         self.emit(Event::OperatorChanged(name.clone()));
         self.keys_changed(&record.keys);

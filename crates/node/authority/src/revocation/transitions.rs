@@ -29,6 +29,7 @@ impl Transition<'_> {
             | Actor::Service(_)
             | Actor::Node(_)
             | Actor::Bootstrap
+            | Actor::Person(_)
             | Actor::Platform(_) => MAX_REVOKED_TOKENS - RESERVED_REVOKED_TOKENS,
         };
         if self.state.revoked_tokens(number) >= limit {

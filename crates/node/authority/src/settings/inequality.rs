@@ -82,6 +82,8 @@ impl Settings {
         let mut rules = Rules::default();
         self.check_durations(&mut rules);
         self.check_issuer_url(&mut rules);
+        rules.at_least("person_grace_s", self.person_grace_s, 10, "ten seconds");
+        rules.at_most("person_grace_s", self.person_grace_s, 86_400, "a day");
         let mut rules = rules.only_broken();
         self.check_freshness(&mut rules);
         self.check_verifiers(&mut rules);

@@ -8,6 +8,9 @@ use std::{fmt, str::FromStr};
 
 use chancery_credential::{AudiencePattern, Revision, TrustDomain};
 
+/// The default of [`Settings::person_grace_s`].
+pub const DEFAULT_PERSON_GRACE_S: u64 = 600;
+
 /// The settings that are numbers and can be changed: names as in the API, and defaults. Calls
 /// the macro `$with` with all of them, so that this is the only list.
 #[macro_export]
@@ -79,6 +82,13 @@ macro_rules! define {
             /// The number of days without a mint after which an agent is suspended automatically,
             /// until an operator resumes it. 0 disables this. Needs cluster version 10.
             pub hold_idle_days: u64,
+            /// How long after a person's last ID token was issued their runs stop, in seconds. It
+            /// bounds both the time to offboard a person, and the outage of their identity provider
+            /// that runs survive. Needs cluster version 20.
+            pub person_grace_s: u64,
+            /// Whether people and operators may approve the calls of their own runs that are not
+            /// isolated, although such an agent can read their key. Needs cluster version 20.
+            pub unisolated_self_approval: bool,
             /// Longer durations from previous settings that may still be in use. No command sets
             /// them directly.
             pub former: FormerSpans,
@@ -98,6 +108,8 @@ macro_rules! define {
                     second_person: false,
                     sensitive: Vec::new(),
                     hold_idle_days: 0,
+                    person_grace_s: DEFAULT_PERSON_GRACE_S,
+                    unisolated_self_approval: false,
                     former: FormerSpans::default(),
                 }
             }
@@ -128,6 +140,10 @@ macro_rules! define {
             pub sensitive: Option<Vec<AudiencePattern>>,
             /// See [`Settings::hold_idle_days`].
             pub hold_idle_days: Option<u64>,
+            /// See [`Settings::person_grace_s`].
+            pub person_grace_s: Option<u64>,
+            /// See [`Settings::unisolated_self_approval`].
+            pub unisolated_self_approval: Option<bool>,
         }
 
         impl SettingsChange {
@@ -155,6 +171,9 @@ macro_rules! define {
                     sensitive: (self.sensitive.clone())
                         .unwrap_or_else(|| present.sensitive.clone()),
                     hold_idle_days: self.hold_idle_days.unwrap_or(present.hold_idle_days),
+                    person_grace_s: self.person_grace_s.unwrap_or(present.person_grace_s),
+                    unisolated_self_approval: (self.unisolated_self_approval)
+                        .unwrap_or(present.unisolated_self_approval),
                 };
                 made.keep_longer_durations(present);
                 made

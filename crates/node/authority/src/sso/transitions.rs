@@ -94,6 +94,10 @@ impl Transition<'_> {
 
     /// Ends the actor's own sign-in.
     pub(crate) fn sign_out(&mut self) -> Result<Answer, Rejection> {
+        if let (Actor::Person(_), Some(key)) = (self.actor, self.evidence.key()) {
+            self.log_out(*key);
+            return Ok(Answer::Nothing);
+        }
         let record = match self.actor {
             Actor::Operator(name) => self.state.operator(name).cloned(),
             _ => None,

@@ -13,7 +13,7 @@ use crate::command::event::Answer;
 use crate::command::idempotency::{RequestKey, RequestRecord};
 use crate::command::stamped::Actor;
 use crate::principal::owner_and_grant_set::GrantSetRecord;
-use crate::settings::{Settings, WhenBehind};
+use crate::settings::{DEFAULT_PERSON_GRACE_S, Settings, WhenBehind};
 use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::row::Row;
 use crate::suspension::SuspendedBy;
@@ -103,7 +103,9 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
         Row::Finding(finding) => finding.encode(&mut out),
         Row::Pending(pending) => pending.encode(&mut out),
         Row::Connection(connection) => connection.encode(&mut out),
-        Row::Budget(budget) => budget.encode(&mut out),
+        Row::Budget(budget) | Row::PersonBudget(budget) => budget.encode(&mut out),
+        Row::Login(login) => login.encode(&mut out),
+        Row::HeldCall(call) => call.encode(&mut out),
         Row::Prices(list) => list.encode(&mut out),
     }
     out.0
@@ -234,6 +236,11 @@ impl Canonical {
             self.text("idle");
             self.u64(settings.hold_idle_days);
         }
+        if settings.person_grace_s != DEFAULT_PERSON_GRACE_S || settings.unisolated_self_approval {
+            self.text("people");
+            self.u64(settings.person_grace_s);
+            self.flag(settings.unisolated_self_approval);
+        }
     }
 
     pub(crate) fn grants(&mut self, grants: &[Grant]) {
@@ -347,6 +354,10 @@ impl Canonical {
             Actor::Platform(name) => {
                 self.u8(6);
                 self.text(name.as_str());
+            }
+            Actor::Person(id) => {
+                self.u8(7);
+                self.text(id.as_str());
             }
         }
     }

@@ -17,6 +17,8 @@ pub enum Holder {
     Node(NodeNumber),
     /// An instance of an agent.
     Instance(InstanceNumber),
+    /// A person's login key.
+    Login(KeyThumbprint),
 }
 
 /// The principal or node of each key. There may be millions of agents and many instances, so

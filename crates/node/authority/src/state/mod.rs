@@ -259,6 +259,7 @@ impl State {
         let expires_at = match holder {
             Holder::Agent(id) => self.agent(id).map(|agent| agent.expires_at),
             Holder::Operator(name) => self.operator(name).map(|operator| operator.expires_at),
+            Holder::Login(key) => self.login(key).map(|login| login.expires_at),
             Holder::Service(_) | Holder::Node(_) => None,
             // An instance of a previous registration.
             Holder::Instance(number) => return self.current_instance(*number).is_none(),

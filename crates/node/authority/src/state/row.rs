@@ -12,14 +12,16 @@ use chancery_credential::{
 use crate::agent::AgentRecord;
 use crate::approval::PendingRecord;
 use crate::audience::AudienceRecord;
-use crate::budget::{BudgetRecord, PriceList};
+use crate::budget::{BudgetRecord, BudgetSubject, PriceList};
 use crate::cluster::{CalendarRecord, ClockRecord, MetaRecord, VersionRecord};
 use crate::command::idempotency::{RequestKey, RequestRecord};
 use crate::connection::ConnectionRecord;
 use crate::finding::FindingRecord;
+use crate::held_call::HeldCallRecord;
 use crate::identity_provider::{PlatformRecord, PlatformTokenRecord};
 use crate::instance::{EnrolmentRecord, InstanceRecord};
 use crate::node::NodeRecord;
+use crate::person::LoginRecord;
 use crate::principal::operator::OperatorRecord;
 use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
 use crate::principal::service::ServiceRecord;
@@ -101,11 +103,17 @@ pub enum Table {
     Budget = 32,
     /// Price lists, from cluster version 15 on.
     Prices = 33,
+    /// People's login keys, from cluster version 20 on.
+    Login = 34,
+    /// People's usage of the budgets for each person, from cluster version 20 on.
+    PersonBudget = 35,
+    /// Calls that need approval, from cluster version 20 on.
+    HeldCall = 36,
 }
 
 impl Table {
     /// All of them, in order.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 36] = [
         Self::Clock,
         Self::Meta,
         Self::Settings,
@@ -139,6 +147,9 @@ impl Table {
         Self::Connection,
         Self::Budget,
         Self::Prices,
+        Self::Login,
+        Self::PersonBudget,
+        Self::HeldCall,
     ];
 
     /// Whether builds of cluster version 1 know the table. The others are empty until the version
@@ -217,6 +228,12 @@ pub enum RowKey {
     Budget(Revision),
     /// A row of [`Table::Prices`].
     Prices(ConnectionName),
+    /// A row of [`Table::Login`].
+    Login(KeyThumbprint),
+    /// A row of [`Table::PersonBudget`]: the budget's id, and the person.
+    PersonBudget(Box<(Revision, BudgetSubject)>),
+    /// A row of [`Table::HeldCall`].
+    HeldCall(Revision),
 }
 
 impl RowKey {
@@ -257,6 +274,9 @@ impl RowKey {
             Self::Connection(_) => Table::Connection,
             Self::Budget(_) => Table::Budget,
             Self::Prices(_) => Table::Prices,
+            Self::Login(_) => Table::Login,
+            Self::PersonBudget(_) => Table::PersonBudget,
+            Self::HeldCall(_) => Table::HeldCall,
         }
     }
 }
@@ -330,6 +350,12 @@ pub enum Row {
     Budget(Arc<BudgetRecord>),
     /// A row of [`Table::Prices`].
     Prices(Arc<PriceList>),
+    /// A row of [`Table::Login`].
+    Login(Arc<LoginRecord>),
+    /// A row of [`Table::PersonBudget`]. Its id is that of the budget, and its subject is the person.
+    PersonBudget(Arc<BudgetRecord>),
+    /// A row of [`Table::HeldCall`].
+    HeldCall(Arc<HeldCallRecord>),
 }
 
 impl Row {
@@ -370,6 +396,9 @@ impl Row {
             Self::Connection(record) => RowKey::Connection(record.name.clone()),
             Self::Budget(record) => RowKey::Budget(record.id),
             Self::Prices(list) => RowKey::Prices(list.connection.clone()),
+            Self::Login(record) => RowKey::Login(record.key),
+            Self::PersonBudget(record) => RowKey::PersonBudget(Box::new(record.person_key())),
+            Self::HeldCall(record) => RowKey::HeldCall(record.number),
         }
     }
 }

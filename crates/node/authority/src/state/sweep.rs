@@ -8,12 +8,14 @@ use crate::state::row::RowKey;
 
 impl State {
     /// Drops up to [`SWEPT_ROWS`] rows: first requests too old to retry, then revoked ids of
-    /// expired signing keys, then watermarks at or below the garbage-collection horizon.
+    /// expired signing keys, then watermarks at or below the garbage-collection horizon, then
+    /// people's usage of past periods.
     pub(crate) fn sweep(&mut self) {
         for _ in 0..SWEPT_ROWS {
             let unreachable = (self.old_request())
                 .or_else(|| self.orphaned_token())
-                .or_else(|| self.obsolete_watermark());
+                .or_else(|| self.obsolete_watermark())
+                .or_else(|| self.ended_person_budget());
             match unreachable {
                 Some(key) => self.erase(key),
                 None => return,

@@ -15,14 +15,17 @@ use chancery_credential::{
 use crate::agent::{AgentRecord, AgentTerms};
 use crate::approval::PendingRecord;
 use crate::audience::AudienceRecord;
-use crate::budget::{BudgetKey, BudgetRecord, PriceList};
+use crate::budget::{BudgetKey, BudgetRecord, BudgetSubject, PriceList};
 use crate::cluster::{CalendarRecord, ClockRecord, MetaRecord, VersionRecord};
 use crate::command::idempotency::{RequestKey, RequestRecord};
+use crate::command::stamped::Actor;
 use crate::connection::ConnectionRecord;
 use crate::finding::FindingRecord;
+use crate::held_call::HeldCallRecord;
 use crate::identity_provider::{PlatformRecord, PlatformTokenRecord};
 use crate::instance::{EnrolmentRecord, InstanceRecord};
 use crate::node::NodeRecord;
+use crate::person::LoginRecord;
 use crate::principal::operator::OperatorRecord;
 use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
 use crate::principal::service::ServiceRecord;
@@ -74,6 +77,16 @@ pub(crate) struct Tables {
     pub(crate) connections: BTreeMap<ConnectionName, Arc<ConnectionRecord>>,
     pub(crate) budgets: BTreeMap<Revision, Arc<BudgetRecord>>,
     pub(crate) prices: BTreeMap<ConnectionName, Arc<PriceList>>,
+    pub(crate) logins: BTreeMap<KeyThumbprint, Arc<LoginRecord>>,
+    pub(crate) person_budgets: BTreeMap<(Revision, BudgetSubject), Arc<BudgetRecord>>,
+    pub(crate) held_calls: BTreeMap<Revision, Arc<HeldCallRecord>>,
+    /// Index: the login keys of each person, and the instances and enrolment secrets of each person's
+    /// and operator's interactive runs. Never an empty set.
+    pub(crate) actor_rows: BTreeMap<Actor, BTreeSet<RowKey>>,
+    /// Index: people's usage of budgets, ordered by the end of its period.
+    pub(crate) person_budget_ends: BTreeSet<(u64, RowKey)>,
+    /// Index: the held calls whose token names a subject. Never an empty set.
+    pub(crate) call_subjects: BTreeMap<Subject, BTreeSet<Revision>>,
     /// Index: the id of each budget.
     pub(crate) budget_ids: BTreeMap<BudgetKey, Revision>,
     /// Index: the rows of `services` that are gateways.
@@ -90,8 +103,8 @@ pub(crate) struct Tables {
     pub(crate) watermark_at: BTreeMap<Revision, BTreeSet<Subject>>,
     /// Index: the registrations that expire, ordered by expiry in seconds since the Unix epoch.
     pub(crate) ends: BTreeSet<(u64, Holder)>,
-    /// Index: the instances, enrolment secrets, identity providers' tokens and links, ordered by
-    /// the log time at which they end.
+    /// Index: the instances, enrolment secrets, identity providers' tokens, links and held calls,
+    /// ordered by the log time at which they end.
     pub(crate) log_time_ends: BTreeSet<(u64, RowKey)>,
     /// Index: the instances of each agent.
     pub(crate) agent_instances: BTreeSet<(SpiffeId, InstanceNumber)>,
@@ -208,6 +221,11 @@ impl Tables {
             RowKey::Connection(name) => self.connections.get(name).cloned().map(Row::Connection),
             RowKey::Budget(id) => self.budgets.get(id).cloned().map(Row::Budget),
             RowKey::Prices(name) => self.prices.get(name).cloned().map(Row::Prices),
+            RowKey::Login(key) => self.logins.get(key).cloned().map(Row::Login),
+            RowKey::PersonBudget(key) => {
+                self.person_budgets.get(key).cloned().map(Row::PersonBudget)
+            }
+            RowKey::HeldCall(number) => self.held_calls.get(number).cloned().map(Row::HeldCall),
             RowKey::WorkloadRoot => self.workload_root.clone().map(Row::WorkloadRoot),
             RowKey::PublicKey(key) => self.public_keys.get(key).cloned().map(Row::PublicKey),
             RowKey::TrustDomain(name) => {
@@ -266,6 +284,9 @@ impl Tables {
             .chain(self.connections.values().cloned().map(Row::Connection))
             .chain(self.budgets.values().cloned().map(Row::Budget))
             .chain(self.prices.values().cloned().map(Row::Prices))
+            .chain(self.logins.values().cloned().map(Row::Login))
+            .chain(self.person_budgets.values().cloned().map(Row::PersonBudget))
+            .chain(self.held_calls.values().cloned().map(Row::HeldCall))
     }
 
     pub(crate) fn row_count(&self) -> usize {
@@ -306,6 +327,9 @@ impl Tables {
             + self.connections.len()
             + self.budgets.len()
             + self.prices.len()
+            + self.logins.len()
+            + self.person_budgets.len()
+            + self.held_calls.len()
     }
 
     pub(crate) fn is_revoked(&self, token: &TokenId) -> bool {
@@ -337,6 +361,11 @@ impl Tables {
         let range = self.agent_instances.range(from);
         let own = range.take_while(move |(id, _)| id == agent);
         own.filter_map(|(_, number)| self.instances.get(number))
+    }
+
+    /// The rows of an actor in [`actor_rows`](Self::actor_rows).
+    pub(crate) fn rows_of(&self, actor: &Actor) -> impl Iterator<Item = &RowKey> + use<'_> {
+        self.actor_rows.get(actor).into_iter().flatten()
     }
 
     /// The unused enrolment secrets of an agent.
@@ -439,6 +468,15 @@ impl Tables {
             Row::FormerPlatform(record) => {
                 self.former_platforms.insert(record.changed_at, record);
             }
+            Row::Login(record) => {
+                self.logins.insert(record.key, record);
+            }
+            Row::PersonBudget(record) => {
+                self.person_budgets.insert(record.person_key(), record);
+            }
+            Row::HeldCall(record) => {
+                self.held_calls.insert(record.number, record);
+            }
             Row::Prices(list) => {
                 self.prices.insert(list.connection.clone(), list);
             }
@@ -529,6 +567,15 @@ impl Tables {
             RowKey::FormerPlatform(at) => {
                 self.former_platforms.remove(at);
             }
+            RowKey::Login(key) => {
+                self.logins.remove(key);
+            }
+            RowKey::PersonBudget(key) => {
+                self.person_budgets.remove(key);
+            }
+            RowKey::HeldCall(number) => {
+                self.held_calls.remove(number);
+            }
             RowKey::Prices(name) => {
                 self.prices.remove(name);
             }
@@ -544,6 +591,21 @@ impl Tables {
     }
 
     fn index(&mut self, row: &Row) {
+        if let Some(actor) = actor_of(row) {
+            self.actor_rows.entry(actor).or_default().insert(row.key());
+        }
+        if let Row::PersonBudget(budget) = row {
+            self.person_budget_ends
+                .insert((budget.ledger.resets_ms, row.key()));
+        }
+        if let Row::HeldCall(call) = row {
+            for subject in call.spec.subjects() {
+                self.call_subjects
+                    .entry(subject)
+                    .or_default()
+                    .insert(call.number);
+            }
+        }
         if let Row::Watermark(subject, revision) = row {
             (self.watermark_at.entry(*revision).or_default()).insert(subject.clone());
         }
@@ -587,6 +649,18 @@ impl Tables {
     }
 
     fn unindex(&mut self, row: &Row) {
+        if let Some(actor) = actor_of(row) {
+            remove_from(&mut self.actor_rows, &actor, &row.key());
+        }
+        if let Row::PersonBudget(budget) = row {
+            self.person_budget_ends
+                .remove(&(budget.ledger.resets_ms, row.key()));
+        }
+        if let Row::HeldCall(call) = row {
+            for subject in call.spec.subjects() {
+                remove_from(&mut self.call_subjects, &subject, &call.number);
+            }
+        }
         if let Row::Watermark(subject, revision) = row {
             remove_from(&mut self.watermark_at, revision, subject);
         }
@@ -655,18 +729,30 @@ fn end_of(row: &Row) -> Option<(u64, Holder)> {
     let (at, holder) = match row {
         Row::Agent(agent) => (agent.expires_at, Holder::Agent(agent.id.clone())),
         Row::Operator(operator) => (operator.expires_at, Holder::Operator(operator.name.clone())),
+        Row::Login(login) => (login.expires_at, Holder::Login(login.key)),
         _ => return None,
     };
     (at != 0).then_some((at, holder))
 }
 
-/// The log time at which an instance, an enrolment secret, an identity provider's token or a link
-/// ends.
+/// The person whose login key a row is, or whoever started its interactive run.
+fn actor_of(row: &Row) -> Option<Actor> {
+    match row {
+        Row::Login(login) => Some(Actor::Person(login.person.id.clone())),
+        Row::Instance(instance) => Some(instance.origin.as_ref()?.actor.clone()),
+        Row::Enrolment(enrolment) => Some(enrolment.origin.as_ref()?.actor.clone()),
+        _ => None,
+    }
+}
+
+/// The log time at which an instance, an enrolment secret, an identity provider's token, a link or a
+/// held call ends.
 fn log_time_end_of(row: &Row) -> Option<(u64, RowKey)> {
     match row {
         Row::Instance(instance) => Some((instance.ends_ms, row.key())),
         Row::Enrolment(enrolment) => Some((enrolment.ends_ms, row.key())),
         Row::PlatformToken(token) => Some((token.ends_ms, row.key())),
+        Row::HeldCall(call) => Some((call.ends_ms, row.key())),
         Row::Link(_, ends_ms) if *ends_ms != 0 => Some((*ends_ms, row.key())),
         _ => None,
     }
@@ -693,6 +779,7 @@ pub(crate) fn held_keys(row: &Row) -> Vec<(KeyThumbprint, Holder)> {
         Row::Service(service) => with_holder(&service.keys, &Holder::Service(service.name.clone())),
         Row::Node(node) => vec![(node.peer_key.thumbprint(), Holder::Node(node.number))],
         Row::Instance(instance) => vec![(instance.key, Holder::Instance(instance.number))],
+        Row::Login(login) => vec![(login.key, Holder::Login(login.key))],
         _ => Vec::new(),
     }
 }

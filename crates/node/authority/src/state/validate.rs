@@ -263,6 +263,9 @@ impl State {
         for node in self.tables.nodes.values() {
             check(&[node.peer_key.thumbprint()], &Holder::Node(node.number))?;
         }
+        for key in self.tables.logins.keys() {
+            check(&[*key], &Holder::Login(*key))?;
+        }
         for instance in self.tables.instances.values() {
             check(&[instance.key], &Holder::Instance(instance.number))?;
         }
@@ -278,7 +281,13 @@ impl State {
             .map(|agent| (agent.expires_at, Holder::Agent(agent.id.clone())));
         let operators = (self.tables.operators.values())
             .map(|operator| (operator.expires_at, Holder::Operator(operator.name.clone())));
-        let expected: BTreeSet<_> = agents.chain(operators).filter(|(at, _)| *at != 0).collect();
+        let logins =
+            (self.tables.logins.values()).map(|login| (login.expires_at, Holder::Login(login.key)));
+        let expected: BTreeSet<_> = agents
+            .chain(operators)
+            .chain(logins)
+            .filter(|(at, _)| *at != 0)
+            .collect();
         ensure(
             expected == self.tables.ends,
             "the index of expiry times does not match the registrations",
@@ -289,6 +298,7 @@ impl State {
             == tables.instances.len()
                 + tables.enrolments.len()
                 + tables.platform_tokens.len()
+                + tables.held_calls.len()
                 + links
             && tables.agent_instances.len() == tables.instances.len()
             && tables.agent_enrolments.len() == tables.enrolments.len();

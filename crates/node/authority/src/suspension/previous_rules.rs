@@ -23,7 +23,9 @@ impl State {
         let rules = self.other_rules(platform).flat_map(|(spec, _)| &spec.rules);
         let names = rules.flat_map(PlatformRule::names).chain(WORKLOAD_CLAIMS);
         let names = names.filter(|_| self.version() >= EFFECTS_SINCE);
-        names.map(str::to_owned).collect()
+        let account = platform.spec.has_people().then_some(ACCOUNT);
+        let account = account.filter(|_| self.version() >= crate::RUNS_FOR_PEOPLE_SINCE);
+        names.chain(account).map(str::to_owned).collect()
     }
 
     /// Whether no agent may act for a person at an audience: a suspension covers the person's

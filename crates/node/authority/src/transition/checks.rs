@@ -125,6 +125,12 @@ pub(crate) fn check_grants(grants: &[Grant], version: u32) -> Result<(), Rejecti
         if is_too_new || !conditions.are_sound() {
             return refuse(Reason::GrantInvalid, &grant.audience);
         }
+        let rules = &conditions.tool_calls;
+        if grant.needs_approval()
+            && (grant.connection_name().is_none() || !rules.iter().all(ToolCalls::needs_approval))
+        {
+            return refuse(Reason::ApprovalInvalid, &grant.audience);
+        }
         length.count(&grant.audience);
         grant.scopes.iter().for_each(|scope| length.count(scope));
         let tool_calls = conditions.tool_calls.iter().map(ToolCalls::text_bytes);

@@ -97,6 +97,7 @@ impl<'a> Transition<'a> {
 
     pub(crate) fn carry_out(&mut self, command: &Command) -> Result<Answer, Rejection> {
         let needed = match command {
+            _ if command.is_about_people() => crate::RUNS_FOR_PEOPLE_SINCE,
             // Earlier builds log a newer kind of connection and reject it as invalid. Its own checks
             // give the same outcome here.
             Command::PutConnection { .. } => crate::GATEWAYS_SINCE,
@@ -265,6 +266,15 @@ impl<'a> Transition<'a> {
             Command::PutPrices(list) => self.put_prices(list),
             Command::PutRoutes { connection, routes } => self.put_routes(connection, routes),
             Command::UpdateAccount(update) => self.update_account(update),
+            Command::LogIn(log_in) => self.log_in(log_in),
+            Command::ConfirmPeople(confirmations) => self.confirm_people(confirmations),
+            Command::HoldCall(spec) => self.hold_call(spec),
+            Command::AnswerCall { number, answer } => self.answer_call(*number, *answer),
+            Command::ClaimCall {
+                number,
+                holder,
+                release,
+            } => self.claim_call(*number, *holder, *release),
         }
     }
 
@@ -335,8 +345,10 @@ impl<'a> Transition<'a> {
         }
     }
 
-    /// Revokes the subject's tokens by a watermark, which is compared with their `rev`.
+    /// Revokes the subject's tokens by a watermark, which is compared with their `rev`, and voids the
+    /// approvals of their calls.
     pub(crate) fn revoke_tokens_of(&mut self, subject: Subject) {
+        self.void_calls(&subject);
         let revision = self.revision;
         self.put(Row::Watermark(subject.clone(), revision));
         self.emit(Event::View(Change::Watermark { subject, revision }));

@@ -87,7 +87,10 @@ fn agent_spec() -> impl Strategy<Value = AgentSpec> {
                     owners: owners.into(),
                     grants: grants.into(),
                     grant_sets: grant_sets.into(),
-                    limits: Limits { rate },
+                    limits: Limits {
+                        rate,
+                        people_only: false,
+                    },
                 };
                 spec
             },
@@ -336,6 +339,7 @@ fn of_instances() -> impl Strategy<Value = Command> {
                     agent: agent_id(name),
                     valid_ms,
                     lifetime_ms,
+                    run: None,
                 })
             }
         ),

@@ -38,6 +38,7 @@ fn report(world: &World, subject: &str, spent: u64) -> SliceReport {
         needed: 0,
         is_new: true,
         overdraft: Default::default(),
+        person: None,
     }
 }
 
@@ -62,7 +63,7 @@ fn only_a_gateway_may_lease_and_a_lease_writes_only_the_budget_row() {
     let mut world = world();
     world.must("rita", Command::AddService(service_spec("s")));
     let one = report(&world, "a", 1);
-    let lease = |count| Command::LeaseBudgets(vec![one; count]);
+    let lease = |count| Command::LeaseBudgets(vec![one.clone(); count]);
     assert_eq!(world.refused("service:s", lease(1)), Reason::RoleMissing);
     assert_eq!(
         world.refused("service:g", lease(MAX_SLICE_REPORTS + 1)),

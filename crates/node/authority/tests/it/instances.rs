@@ -417,6 +417,7 @@ fn cluster_version_2_does_not_support_instances() {
         agent: agent_id("a"),
         valid_ms: MINUTE_MS,
         lifetime_ms: INSTANCE_LASTS_MS,
+        run: None,
     };
     let refused = world.refused("rita", Command::AddEnrolment(spec));
     assert_eq!(refused, Reason::VersionTooLow);

@@ -166,6 +166,7 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
                 agent: agent_id("a"),
                 valid_ms: 60_000,
                 lifetime_ms: 600_000,
+                run: None,
             }),
             registrars,
         ),

@@ -169,6 +169,7 @@ fn a_budget_is_blocking_from_a_refusal_until_it_is_used_again() {
                 needed: spent + refused,
                 is_new: true,
                 overdraft: Default::default(),
+                person: None,
             };
             world.must("service:g", Command::LeaseBudgets(vec![report]));
             let budget = world.state.budget(&key).unwrap();

@@ -56,6 +56,7 @@ fn a_team_manages_only_agents_that_it_owns_before_and_after_the_change() {
             agent: agent_id(name),
             valid_ms: 60_000,
             lifetime_ms: 600_000,
+            run: None,
         })
     };
     world.must("tina", Command::RegisterAgent(of("mine", &["alice"])));

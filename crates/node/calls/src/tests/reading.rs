@@ -225,10 +225,13 @@ async fn totals_count_a_call_once_and_outlive_its_record_and_its_node() {
     for (sequence, now_ms) in [(1, NOW_MS), (1, NOW_MS), (2, later_ms)] {
         store(&log, sequence, false, vec![model_call.clone(), pending()]).await;
         let ledger = Ledger::open(path, NOW_MS).unwrap();
-        ledger.advance(merge_reads(
-            vec![read_log(path, &ledger.request(), true).unwrap()],
-            now_ms,
-        ));
+        ledger.advance(
+            merge_reads(
+                vec![read_log(path, &ledger.request(), true).unwrap()],
+                now_ms,
+            ),
+            |_| false,
+        );
         ledger.save(now_ms).unwrap();
     }
     let [old, new] = [path, other.path()].map(|it| Ledger::open(it, later_ms).unwrap());

@@ -25,6 +25,7 @@ pub(super) fn key(key: &BudgetKey) -> pb::BudgetKey {
         subject: Some(match subject {
             BudgetSubject::Agent(id) => Subject::Agent(text(id)),
             BudgetSubject::Owner(name) => Subject::Owner(text(name)),
+            BudgetSubject::EachPerson => Subject::EachPerson(pb::Nothing {}),
         }),
         unit: *unit as u32,
         period: *period as u32,
@@ -38,6 +39,7 @@ pub(super) fn read_key(key: Option<&pb::BudgetKey>) -> Result<BudgetKey, Undecod
         subject: match &key.subject {
             Some(Subject::Agent(id)) => BudgetSubject::Agent(parse("an agent's id", id)?),
             Some(Subject::Owner(name)) => BudgetSubject::Owner(parse("an owner's name", name)?),
+            Some(Subject::EachPerson(_)) => BudgetSubject::EachPerson,
             None => return Err(Undecodable::Unknown("a budget's subject")),
         },
         unit: match key.unit {
@@ -67,6 +69,7 @@ pub(super) fn read_rule(rule: u32) -> Result<ReservationRule, Undecodable> {
 pub(super) fn reports(reports: &[SliceReport]) -> pb::LeaseBudgets {
     let report = |it: &SliceReport| pb::SliceReport {
         budget: it.budget.0,
+        person: it.person.as_ref().map(text),
         slice: it.slice,
         sequence: it.sequence,
         spent: it.spent,
@@ -84,6 +87,11 @@ pub(super) fn read_reports(command: &pb::LeaseBudgets) -> Result<Vec<SliceReport
     let report = |it: &pb::SliceReport| {
         Ok(SliceReport {
             budget: Revision(it.budget),
+            person: it
+                .person
+                .as_ref()
+                .map(|id| parse("a person's id", id))
+                .transpose()?,
             slice: it.slice,
             sequence: it.sequence,
             spent: it.spent,
@@ -167,6 +175,7 @@ pub(super) mod samples {
         let subject = prop_oneof![
             agent_id().prop_map(BudgetSubject::Agent),
             owner_name().prop_map(BudgetSubject::Owner),
+            Just(BudgetSubject::EachPerson),
         ];
         let unit = select(vec![
             BudgetUnit::Calls,
@@ -197,18 +206,28 @@ pub(super) mod samples {
             OverdraftClaim::Wanted,
             OverdraftClaim::InUse,
         ]);
-        (revision(), any::<[u64; 5]>(), any::<bool>(), claim).prop_map(
-            |(budget, [slice, sequence, spent, wanted, needed], is_new, overdraft)| SliceReport {
-                overdraft,
-                budget,
-                slice,
-                sequence,
-                spent,
-                wanted,
-                needed,
-                is_new,
-            },
+        (
+            revision(),
+            any::<[u64; 5]>(),
+            any::<bool>(),
+            claim,
+            proptest::option::of(agent_id()),
         )
+            .prop_map(
+                |(budget, [slice, sequence, spent, wanted, needed], is_new, overdraft, person)| {
+                    SliceReport {
+                        person,
+                        overdraft,
+                        budget,
+                        slice,
+                        sequence,
+                        spent,
+                        wanted,
+                        needed,
+                        is_new,
+                    }
+                },
+            )
     }
 
     pub(in crate::codec) fn budget_record() -> impl Strategy<Value = BudgetRecord> {

@@ -13,8 +13,10 @@ use super::{
     audience::{algorithm, read_algorithm},
     budget, check_version, finding, gateway,
     grant::{grants, read_grants, read_subject, subject},
+    held_call,
     instance::{enrolment_spec, read_enrolment_spec, read_secret_hash},
     meta::{read_meta, read_stamp, stamp},
+    person,
     platform::{
         platform_enrolment, platform_spec, read_platform_enrolment, read_platform_spec,
         read_sign_in, sign_in,
@@ -227,6 +229,21 @@ pub(super) fn command(command: &Command) -> pb::Command {
         Command::RemoveBudget(key) => Kind::RemoveBudget(budget::key(key)),
         Command::LeaseBudgets(reports) => Kind::LeaseBudgets(budget::reports(reports)),
         Command::UpdateAccount(update) => Kind::UpdateAccount(account::update(update)),
+        Command::LogIn(it) => Kind::LogIn(person::log_in(it)),
+        Command::ConfirmPeople(it) => Kind::ConfirmPeople(person::confirmations(it)),
+        Command::HoldCall(it) => Kind::HoldCall(held_call::spec(it)),
+        Command::AnswerCall { number, answer } => {
+            Kind::AnswerCall(held_call::answer(*number, *answer))
+        }
+        Command::ClaimCall {
+            number,
+            holder,
+            release,
+        } => Kind::ClaimCall(pb::ClaimCall {
+            number: number.0,
+            holder: *holder,
+            release: *release,
+        }),
         Command::PutPrices(list) => Kind::PutPrices(price::list(list)),
         Command::PutProviderPolicy {
             connection,
@@ -412,6 +429,15 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             Kind::RemoveBudget(key) => Command::RemoveBudget(budget::read_key(Some(key))?),
             Kind::LeaseBudgets(it) => Command::LeaseBudgets(budget::read_reports(it)?),
             Kind::UpdateAccount(it) => Command::UpdateAccount(Box::new(account::read_update(it)?)),
+            Kind::LogIn(it) => Command::LogIn(Box::new(person::read_log_in(it)?)),
+            Kind::ConfirmPeople(it) => Command::ConfirmPeople(person::read_confirmations(it)?),
+            Kind::HoldCall(it) => Command::HoldCall(Box::new(held_call::read_spec(it)?)),
+            Kind::AnswerCall(it) => held_call::read_answer(it)?,
+            Kind::ClaimCall(it) => Command::ClaimCall {
+                number: Revision(it.number),
+                holder: it.holder,
+                release: it.release,
+            },
             Kind::PutPrices(it) => Command::PutPrices(price::read_list(it)?),
             Kind::PutProviderPolicy(it) => Command::PutProviderPolicy {
                 connection: parse("a connection's name", &it.connection)?,

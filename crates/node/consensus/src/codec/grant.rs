@@ -138,12 +138,11 @@ pub(super) fn read_grants(grants: &[pb::Grant]) -> Result<Vec<Grant>, Undecodabl
 }
 
 pub(super) fn limits(limits: &Limits) -> pb::Limits {
-    let Limits { rate } = *limits;
-    pb::Limits { rate }
+    let Limits { rate, people_only } = *limits;
+    pb::Limits { rate, people_only }
 }
 
 pub(super) fn read_limits(limits: Option<pb::Limits>) -> Result<Limits, Undecodable> {
-    Ok(Limits {
-        rate: required(limits, "limits")?.rate,
-    })
+    let pb::Limits { rate, people_only } = required(limits, "limits")?;
+    Ok(Limits { rate, people_only })
 }

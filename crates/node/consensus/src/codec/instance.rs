@@ -5,7 +5,7 @@ use chancery_credential::{InstanceNumber, Revision, SecretHash};
 use chancery_wire::log as pb;
 
 use super::{
-    Undecodable,
+    Undecodable, person,
     scalar::{array, bytes, parse, read_thumbprint, text},
 };
 
@@ -24,6 +24,7 @@ pub(super) fn instance(record: &InstanceRecord) -> pb::Instance {
         platform_token,
         workload,
         run,
+        origin,
     } = record;
     pb::Instance {
         number: number.0,
@@ -34,6 +35,7 @@ pub(super) fn instance(record: &InstanceRecord) -> pb::Instance {
         ends_ms: *ends_ms,
         platform_token: platform_token.as_ref().map(|it| bytes(it.as_bytes())),
         workload: workload.as_ref().map(|it| bytes(it.as_bytes())),
+        origin: origin.as_deref().map(person::origin),
         run: run.as_ref().map(|run| pb::Run {
             number: run.number,
             from: text(&run.from),
@@ -55,6 +57,7 @@ pub(super) fn read_instance(row: &pb::Instance) -> Result<InstanceRecord, Undeco
         platform_token: hash(row.platform_token.as_deref())?,
         workload: hash(row.workload.as_deref())?,
         run: row.run.as_ref().map(read_run).transpose()?.map(Box::new),
+        origin: row.origin.as_ref().map(person::read_origin).transpose()?,
     })
 }
 
@@ -74,6 +77,7 @@ pub(super) fn enrolment(record: &EnrolmentRecord) -> pb::Enrolment {
         made_at,
         ends_ms,
         lifetime_ms,
+        origin,
     } = record;
     pb::Enrolment {
         secret: bytes(secret.as_bytes()),
@@ -81,6 +85,7 @@ pub(super) fn enrolment(record: &EnrolmentRecord) -> pb::Enrolment {
         made_at: made_at.0,
         ends_ms: *ends_ms,
         lifetime_ms: *lifetime_ms,
+        origin: origin.as_deref().map(person::origin),
     }
 }
 
@@ -91,6 +96,7 @@ pub(super) fn read_enrolment(row: &pb::Enrolment) -> Result<EnrolmentRecord, Und
         made_at: Revision(row.made_at),
         ends_ms: row.ends_ms,
         lifetime_ms: row.lifetime_ms,
+        origin: row.origin.as_ref().map(person::read_origin).transpose()?,
     })
 }
 
@@ -100,12 +106,14 @@ pub(super) fn enrolment_spec(spec: &EnrolmentSpec) -> pb::AddEnrolment {
         agent,
         valid_ms,
         lifetime_ms,
+        run,
     } = spec;
     pb::AddEnrolment {
         secret: bytes(secret.as_bytes()),
         agent: text(agent),
         valid_ms: *valid_ms,
         lifetime_ms: *lifetime_ms,
+        run: run.as_deref().map(person::run_start),
     }
 }
 
@@ -115,6 +123,12 @@ pub(super) fn read_enrolment_spec(spec: &pb::AddEnrolment) -> Result<EnrolmentSp
         agent: parse("an agent's id", &spec.agent)?,
         valid_ms: spec.valid_ms,
         lifetime_ms: spec.lifetime_ms,
+        run: spec
+            .run
+            .as_ref()
+            .map(person::read_run_start)
+            .transpose()?
+            .map(Box::new),
     })
 }
 
@@ -147,6 +161,7 @@ pub(crate) mod samples {
             option::of(secret()),
             option::of(secret()),
             option::of(run),
+            person::samples::origin(),
         );
         (any::<u64>(), agent_id(), thumbprint(), any_text(), rest).prop_map(
             |(
@@ -154,7 +169,7 @@ pub(crate) mod samples {
                 agent,
                 key,
                 description,
-                (lifetime_ms, ends_ms, platform_token, workload, run),
+                (lifetime_ms, ends_ms, platform_token, workload, run, origin),
             )| {
                 InstanceRecord {
                     number: InstanceNumber(number),
@@ -166,6 +181,7 @@ pub(crate) mod samples {
                     platform_token: platform_token.map(Box::new),
                     workload: workload.map(Box::new),
                     run: run.map(Box::new),
+                    origin,
                 }
             },
         )
@@ -180,26 +196,41 @@ pub(crate) mod samples {
 
     pub(crate) fn enrolment_record() -> impl Strategy<Value = EnrolmentRecord> {
         let times = (any::<u64>(), any::<u64>());
-        (secret(), agent_id(), revision(), times).prop_map(
-            |(secret, agent, made_at, (ends_ms, lifetime_ms))| EnrolmentRecord {
-                secret,
-                agent,
-                made_at,
-                ends_ms,
-                lifetime_ms,
-            },
+        (
+            secret(),
+            agent_id(),
+            revision(),
+            times,
+            person::samples::origin(),
         )
+            .prop_map(|(secret, agent, made_at, (ends_ms, lifetime_ms), origin)| {
+                EnrolmentRecord {
+                    origin,
+                    secret,
+                    agent,
+                    made_at,
+                    ends_ms,
+                    lifetime_ms,
+                }
+            })
     }
 
     pub(crate) fn enrolment_spec() -> impl Strategy<Value = EnrolmentSpec> {
         let times = (any::<u64>(), any::<u64>());
-        (secret(), agent_id(), times).prop_map(|(secret, agent, (valid_ms, lifetime_ms))| {
-            EnrolmentSpec {
-                secret,
-                agent,
-                valid_ms,
-                lifetime_ms,
-            }
-        })
+        (
+            secret(),
+            agent_id(),
+            times,
+            option::of(person::samples::run_start()),
+        )
+            .prop_map(
+                |(secret, agent, (valid_ms, lifetime_ms), run)| EnrolmentSpec {
+                    run: run.map(Box::new),
+                    secret,
+                    agent,
+                    valid_ms,
+                    lifetime_ms,
+                },
+            )
     }
 }

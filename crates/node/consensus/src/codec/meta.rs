@@ -20,6 +20,7 @@ pub(super) fn actor(actor: &Actor) -> pb::Actor {
         Actor::Node(number) => Kind::Node(number.0),
         Actor::Bootstrap => Kind::Bootstrap(true),
         Actor::Platform(name) => Kind::Platform(text(name)),
+        Actor::Person(id) => Kind::Person(text(id)),
     };
     pb::Actor { kind: Some(kind) }
 }
@@ -39,6 +40,7 @@ pub(super) fn read_actor(actor: Option<&pb::Actor>) -> Result<Actor, Undecodable
             Kind::Node(number) => Actor::Node(NodeNumber(*number)),
             Kind::Bootstrap(_) => Actor::Bootstrap,
             Kind::Platform(name) => Actor::Platform(parse("a platform's name", name)?),
+            Kind::Person(id) => Actor::Person(parse("a person's id", id)?),
         },
     )
 }

@@ -11,7 +11,7 @@ use prost::Message;
 use super::{
     Undecodable, VERSION, agent, audience, budget, check_version, finding, gateway,
     grant::{read_subject, subject},
-    instance, pending, platform, price, principal,
+    held_call, instance, pending, person, platform, price, principal,
     raft::required,
     record,
     scalar::{bytes, read_token_id},
@@ -38,7 +38,10 @@ pub(crate) fn encode_key(key: &RowKey) -> Bytes {
         RowKey::Issuer(number) => bytes(&number.0.to_be_bytes()),
         RowKey::Instance(number) => bytes(&number.0.to_be_bytes()),
         RowKey::Enrolment(secret) | RowKey::PlatformToken(secret) => bytes(secret.as_bytes()),
-        RowKey::PublicKey(key) => bytes(key.as_bytes()),
+        RowKey::PersonBudget(key) => [&key.0.0.to_be_bytes(), key.1.to_string().as_bytes()]
+            .concat()
+            .into(),
+        RowKey::PublicKey(key) | RowKey::Login(key) => bytes(key.as_bytes()),
         RowKey::Audience(audience) => bytes(audience.as_str().as_bytes()),
         RowKey::Platform(name) => bytes(name.as_str().as_bytes()),
         RowKey::TrustDomain(name) => bytes(name.as_str().as_bytes()),
@@ -46,6 +49,7 @@ pub(crate) fn encode_key(key: &RowKey) -> Bytes {
         RowKey::Finding(number)
         | RowKey::Pending(number)
         | RowKey::FormerPlatform(number)
+        | RowKey::HeldCall(number)
         | RowKey::Budget(number) => bytes(&number.0.to_be_bytes()),
         RowKey::Link(link) => format!("{} {}", link.subject, link.to).into(),
         RowKey::Suspension(subject) | RowKey::Watermark(subject) => subject.to_string().into(),
@@ -106,6 +110,9 @@ pub(crate) fn encode_row(row: &Row) -> Bytes {
         Row::Connection(it) => Kind::Connection(gateway::connection_row(it)),
         Row::Budget(it) => Kind::Budget(budget::row(it)),
         Row::Prices(it) => Kind::Prices(price::list(it)),
+        Row::Login(it) => Kind::Login(person::login(it)),
+        Row::PersonBudget(it) => Kind::PersonBudget(budget::row(it)),
+        Row::HeldCall(it) => Kind::HeldCall(held_call::row(it)),
     };
     pb::Row {
         version: VERSION,
@@ -172,6 +179,9 @@ pub(crate) fn decode_row(encoded: Bytes) -> Result<Row, Undecodable> {
             Kind::Connection(it) => Row::Connection(Arc::new(gateway::read_connection_row(&it)?)),
             Kind::Budget(it) => Row::Budget(Arc::new(budget::read_row(&it)?)),
             Kind::Prices(it) => Row::Prices(price::read_list(&it)?),
+            Kind::Login(it) => Row::Login(Arc::new(person::read_login(&it)?)),
+            Kind::PersonBudget(it) => Row::PersonBudget(Arc::new(budget::read_row(&it)?)),
+            Kind::HeldCall(it) => Row::HeldCall(Arc::new(held_call::read_row(&it)?)),
             Kind::PlatformToken(it) => {
                 Row::PlatformToken(Arc::new(platform::read_platform_token(&it)?))
             }

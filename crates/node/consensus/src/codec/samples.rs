@@ -154,7 +154,7 @@ pub(super) fn roles() -> impl Strategy<Value = Roles> {
 }
 
 pub(super) fn limits() -> impl Strategy<Value = Limits> {
-    any::<u32>().prop_map(|rate| Limits { rate })
+    any::<(u32, bool)>().prop_map(|(rate, people_only)| Limits { rate, people_only })
 }
 
 fn lineage() -> impl Strategy<Value = Lineage> {
@@ -207,6 +207,8 @@ fn settings() -> impl Strategy<Value = Settings> {
                 slow_on_alert,
                 second_person,
                 hold_idle_days,
+                person_grace_s: hold_idle_days.max(1),
+                unisolated_self_approval: !slow_on_alert,
                 sensitive: grants.into_iter().map(|grant| grant.audience).collect(),
                 ..numbers.applied_to(&settings)
             }
@@ -247,6 +249,8 @@ fn settings_change() -> impl Strategy<Value = SettingsChange> {
                 slow_on_alert,
                 second_person,
                 hold_idle_days,
+                person_grace_s: hold_idle_days.map(|it| !it),
+                unisolated_self_approval: slow_on_alert.map(|it| !it),
                 sensitive: grants
                     .map(|grants| grants.into_iter().map(|grant| grant.audience).collect()),
                 ..numbers
@@ -355,6 +359,7 @@ pub(super) fn actor() -> impl Strategy<Value = Actor> {
         node_number().prop_map(Actor::Node),
         Just(Actor::Bootstrap),
         principal_name().prop_map(Actor::Platform),
+        agent_id().prop_map(Actor::Person),
     ]
 }
 

@@ -1,6 +1,8 @@
 //! The replicated settings.
 
-use chancery_authority::{FormerSpans, Settings, SettingsChange, WhenBehind};
+use chancery_authority::{
+    DEFAULT_PERSON_GRACE_S, FormerSpans, Settings, SettingsChange, WhenBehind,
+};
 use chancery_credential::{AudiencePattern, Revision};
 use chancery_wire::log as pb;
 
@@ -23,6 +25,11 @@ macro_rules! convert {
                 second_person: settings.second_person,
                 sensitive: settings.sensitive.iter().map(text).collect(),
                 hold_idle_days: settings.hold_idle_days,
+                person_grace_s: match settings.person_grace_s {
+                    DEFAULT_PERSON_GRACE_S => 0,
+                    seconds => seconds,
+                },
+                unisolated_self_approval: settings.unisolated_self_approval,
                 former: (*left != FormerSpans::default()).then(|| former(left)),
             }
         }
@@ -39,6 +46,11 @@ macro_rules! convert {
                 second_person: settings.second_person,
                 sensitive: read_audiences(&settings.sensitive)?,
                 hold_idle_days: settings.hold_idle_days,
+                person_grace_s: match settings.person_grace_s {
+                    0 => DEFAULT_PERSON_GRACE_S,
+                    seconds => seconds,
+                },
+                unisolated_self_approval: settings.unisolated_self_approval,
                 former: former.unwrap_or_default(),
             })
         }
@@ -51,6 +63,8 @@ macro_rules! convert {
                 slow_on_alert: change.slow_on_alert,
                 second_person: change.second_person,
                 hold_idle_days: change.hold_idle_days,
+                person_grace_s: change.person_grace_s,
+                unisolated_self_approval: change.unisolated_self_approval,
                 sensitive: change.sensitive.as_ref().map(|all| pb::AudiencePatterns {
                     patterns: all.iter().map(text).collect(),
                 }),
@@ -68,6 +82,8 @@ macro_rules! convert {
                 slow_on_alert: change.slow_on_alert,
                 second_person: change.second_person,
                 hold_idle_days: change.hold_idle_days,
+                person_grace_s: change.person_grace_s,
+                unisolated_self_approval: change.unisolated_self_approval,
                 sensitive: (change.sensitive.as_ref())
                     .map(|all| read_audiences(&all.patterns))
                     .transpose()?,

@@ -30,6 +30,15 @@ fn names_for_numbers(state: &State, command: &Command) -> Vec<String> {
         let agent = state.finding(*number).and_then(|known| known.agent.clone());
         return agent.iter().map(|agent| format!("agent:{agent}")).collect();
     }
+    if let Command::AnswerCall { number, .. } | Command::ClaimCall { number, .. } = command {
+        let Some(call) = state.held_call(*number) else {
+            return Vec::new();
+        };
+        let held = Command::HoldCall(Box::new(call.spec.clone()));
+        let mut named = held.about();
+        named.push(format!("{} {}", held.name(), held.details()));
+        return named;
+    }
     if let Command::Approve(number) | Command::Decline(number) = command {
         let Some(pending) = state.pending(*number) else {
             return Vec::new();

@@ -33,9 +33,15 @@ impl Class {
             return Self::HEADS;
         }
         let actor = match entry.meta.actor {
+            // An approval is kept as long as an operator's change, whoever gave it.
+            Actor::Person(_)
+                if matches!(entry.command, Command::AnswerCall { .. }) && entry.verdict.is_ok() =>
+            {
+                0
+            }
             Actor::Operator(_) | Actor::Bootstrap => 0,
             Actor::Node(_) => 2,
-            Actor::Agent(_) | Actor::Service(_) | Actor::Platform(_) => 4,
+            Actor::Agent(_) | Actor::Service(_) | Actor::Platform(_) | Actor::Person(_) => 4,
         };
         Self(actor + u8::from(entry.verdict.is_err()))
     }

@@ -269,13 +269,16 @@ fn read_amounts(store: &StateStore) -> io::Result<PartitionStates> {
 
 /// Whether the audit log records a command. It does not record the commands by which the leader
 /// keeps time and compares states, or those by which gateways lease budgets: they come every
-/// second. Nor does it record routine refreshes of accounts.
+/// second. Nor does it record routine refreshes of accounts, or of people's ID tokens.
 pub(crate) fn is_recorded(command: &Command) -> bool {
     if let Command::UpdateAccount(update) = command {
         return !update.is_routine();
     }
     !matches!(
         command,
-        Command::Tick | Command::CompareState { .. } | Command::LeaseBudgets(_)
+        Command::Tick
+            | Command::CompareState { .. }
+            | Command::LeaseBudgets(_)
+            | Command::ConfirmPeople(_)
     )
 }

@@ -50,6 +50,7 @@ macro_rules! peer_messages {
 peer_messages! {
     exchange_sealing_keys(ExchangeSealingKeysRequest) -> ExchangeSealingKeysResponse;
     find_calls(FindCallsRequest) -> FindCallsResponse;
+    find_preview(FindPreviewRequest) -> FindPreviewResponse;
     find_status_list(FindStatusListRequest) -> FindStatusListResponse;
     forward(ForwardRequest) -> ForwardResponse;
     get_handovers(GetHandoversRequest) -> GetHandoversResponse;

@@ -531,6 +531,13 @@ impl PeerService for Peers {
         self.dispatch(request).await
     }
 
+    async fn find_preview(
+        &self,
+        request: Request<pb::FindPreviewRequest>,
+    ) -> Result<Response<pb::FindPreviewResponse>, Status> {
+        self.dispatch(request).await
+    }
+
     async fn read_spending(
         &self,
         request: Request<pb::ReadSpendingRequest>,

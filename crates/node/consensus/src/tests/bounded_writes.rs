@@ -301,7 +301,10 @@ fn the_largest_registration_writes_a_bounded_number_of_bytes() {
         grant_sets: (0..MAX_AGENT_GRANT_SETS)
             .map(|number| name('s', number).parse().unwrap())
             .collect(),
-        limits: Limits { rate: u32::MAX },
+        limits: Limits {
+            rate: u32::MAX,
+            people_only: false,
+        },
     };
     let owner = name('o', 0).parse().unwrap();
     let spec = AgentSpec {
@@ -413,6 +416,7 @@ fn check_budgets_are_bounded(world: &mut World, connection: &ConnectionName) {
         needed: 0,
         is_new: false,
         overdraft: Default::default(),
+        person: None,
     };
     let reports = (0..MAX_SLICE_REPORTS as u64).map(report).collect();
     let written = world.write(gateway, Command::LeaseBudgets(reports));

@@ -162,6 +162,10 @@ async fn every_call(client: &mut PeerClient, from: u64) -> Vec<(&'static str, St
             refusal::<pb::ReadCallsRequest>(client, from).await,
         ),
         (
+            "FindPreview",
+            refusal::<pb::FindPreviewRequest>(client, from).await,
+        ),
+        (
             "ReadSpending",
             refusal::<pb::ReadSpendingRequest>(client, from).await,
         ),

@@ -15,8 +15,9 @@ use tonic::Status;
 use super::Budgets;
 use crate::gateways::gateway_key;
 
-/// The maximum size of a `LeaseBudgets` request in bytes. Each slice report takes at most 72.
-pub(crate) const LEASE_REQUEST_BYTES: usize = MAX_SLICE_REPORTS * 74;
+/// The maximum size of a `LeaseBudgets` request in bytes. Each slice report takes at most 76, beside its
+/// person's ID.
+pub(crate) const LEASE_REQUEST_BYTES: usize = MAX_SLICE_REPORTS * 78 + (256 << 10);
 
 impl Budgets {
     pub(super) async fn lease(
@@ -34,11 +35,10 @@ impl Budgets {
         if reports.is_empty() {
             return Ok(Vec::new());
         }
-        let command = Command::LeaseBudgets(reports);
+        let command = Command::LeaseBudgets(reports.clone());
         replica.command(caller, None, command).await?;
         let find = |state: &State| {
-            let budget = |it: &api::SliceReport| state.budget_by_id(Revision(it.budget)).cloned();
-            let budgets: Vec<_> = request.reports.iter().map(budget).collect();
+            let budgets: Vec<_> = reports.iter().map(|it| state.reported_budget(it)).collect();
             (budgets, state.calendar_ms())
         };
         let ((budgets, now_ms), _) = replica.read_state(find).await?;
@@ -61,25 +61,35 @@ fn read_reports(reports: &[api::SliceReport]) -> Result<Vec<SliceReport>, Status
         return Err(parse::invalid("reports", why));
     }
     let mut seen = BTreeSet::new();
-    if let Some(second) = reports.iter().find(|it| !seen.insert(it.budget)) {
+    if let Some(second) = reports
+        .iter()
+        .find(|it| !seen.insert((it.budget, &it.person)))
+    {
         let why = format!("budget {} has more than one report", second.budget);
         return Err(parse::invalid("reports", why));
     }
-    let reports = reports.iter().map(|report| SliceReport {
-        budget: Revision(report.budget),
-        slice: report.slice,
-        sequence: report.sequence,
-        spent: report.spent,
-        wanted: report.wanted,
-        needed: report.needed,
-        is_new: report.is_new,
-        overdraft: match report.overdraft() {
-            api::OverdraftClaim::Unspecified => OverdraftClaim::None,
-            api::OverdraftClaim::Wanted => OverdraftClaim::Wanted,
-            api::OverdraftClaim::InUse => OverdraftClaim::InUse,
-        },
+    let reports = reports.iter().map(|report| {
+        Ok(SliceReport {
+            budget: Revision(report.budget),
+            person: report
+                .person
+                .as_ref()
+                .map(|id| parse::field("reports.person", id))
+                .transpose()?,
+            slice: report.slice,
+            sequence: report.sequence,
+            spent: report.spent,
+            wanted: report.wanted,
+            needed: report.needed,
+            is_new: report.is_new,
+            overdraft: match report.overdraft() {
+                api::OverdraftClaim::Unspecified => OverdraftClaim::None,
+                api::OverdraftClaim::Wanted => OverdraftClaim::Wanted,
+                api::OverdraftClaim::InUse => OverdraftClaim::InUse,
+            },
+        })
     });
-    Ok(reports.collect())
+    reports.collect()
 }
 
 /// Builds the response for one leased slice. `now_ms` is the time of a log entry written after the
@@ -121,6 +131,7 @@ mod tests {
             needed: u64::MAX,
             is_new: true,
             overdraft: Some(2),
+            person: None,
         };
         let mut request = api::LeaseBudgetsRequest {
             reports: (0..MAX_SLICE_REPORTS as u64).map(report).collect(),

@@ -1,9 +1,10 @@
-//! `ListBudgets`: all budgets for an operator, and for an agent those that limit it.
+//! `ListBudgets`: all budgets for an operator, and for an agent or a person those that limit them.
 
 use std::sync::Arc;
 
 use chancery_authority::{
-    BudgetKey, BudgetPeriod, BudgetRecord, BudgetScope, BudgetSubject, BudgetUnit, State,
+    BudgetKey, BudgetPeriod, BudgetRecord, BudgetScope, BudgetSubject, BudgetUnit,
+    ConnectionRecord, State,
 };
 use chancery_credential::SpiffeId;
 use chancery_server_listener::caller::{Caller, QuotaKey};
@@ -33,15 +34,38 @@ impl Budgets {
         let replica = &self.replica;
         replica.wait_for_min_revision(&request.min_revision).await?;
         let name = |record: &Arc<BudgetRecord>| page_token(&record.key);
+        let agent = replica.agent_of(caller);
+        let own = caller
+            .identity
+            .person()
+            .or(agent.as_ref().and_then(|it| Some(&it.person()?.id)));
         let find = |state: &State| {
-            let is_matching =
-                |it: &Arc<BudgetRecord>| has_unit(it.key.unit) && filter.matches(&it.key, state);
-            let found = match caller.identity.agent() {
-                // Examine only the agent's own budgets, because the page token reveals the last
+            let is_matching = |it: &Arc<BudgetRecord>| {
+                has_unit(it.key.unit)
+                    && filter.matches(&it.key, state)
+                    && (request.with_defaults() || it.key.subject != BudgetSubject::EachPerson)
+            };
+            let named = match &filter.subject {
+                Some(BudgetSubject::Agent(id))
+                    if request.with_defaults() && state.is_person(id) =>
+                {
+                    Some(id)
+                }
+                _ => None,
+            };
+            let only = match (caller.identity.agent(), own.or(named)) {
+                (Some(agent), _) => Some(limiting(state, agent, own)),
+                (None, Some(person)) => Some(of_person(state, person, state.connections())),
+                (None, None) => None,
+            };
+            let found = match only {
+                // Examine only the caller's own budgets, because the page token reveals the last
                 // budget examined.
-                Some(agent) => {
-                    let own = limiting(state, agent).into_iter();
-                    let own = own.filter(|budget| Some(&budget.key) > after.as_ref());
+                Some(mut own) => {
+                    own.sort_by(|one, other| one.key.cmp(&other.key));
+                    let own = own
+                        .into_iter()
+                        .filter(|budget| Some(&budget.key) > after.as_ref());
                     page::find(own, size, is_matching, name)
                 }
                 None => {
@@ -49,12 +73,17 @@ impl Budgets {
                     page::find(all, size, is_matching, name)
                 }
             };
-            (found, state.calendar_ms())
+            let is_default = |it: &BudgetRecord| state.budget(&it.key).is_none();
+            (found.map(|it| (is_default(&it), it)), state.calendar_ms())
         };
         let ((found, now_ms), revision) = replica.read_state(find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
-        let entry = |record: &Arc<BudgetRecord>| api::BudgetStatus {
-            budget: Some(budget_message(record, Some(record.ledger.usage(now_ms)))),
+        let name = |(_, record): &(bool, Arc<BudgetRecord>)| name(record);
+        let entry = |(is_default, record): &(bool, Arc<BudgetRecord>)| api::BudgetStatus {
+            budget: Some(api::Budget {
+                is_default: is_default.then_some(true),
+                ..budget_message(record, Some(record.ledger.usage(now_ms)))
+            }),
             refused: record.blocked_amount(now_ms).unwrap_or(0),
             ..Default::default()
         };
@@ -101,36 +130,65 @@ impl Filter {
     }
 }
 
-/// The budgets of an agent, its templates and its owners at the connections that its grants name,
-/// in the order of their keys.
-fn limiting(state: &State, id: &SpiffeId) -> Vec<Arc<BudgetRecord>> {
+/// The budgets of an agent, its templates, its owners and its person at the connections that its grants
+/// name.
+fn limiting(state: &State, id: &SpiffeId, person: Option<&SpiffeId>) -> Vec<Arc<BudgetRecord>> {
     let Some(agent) = state.agent(id) else {
         return Vec::new();
     };
     let agents = std::iter::once(id).chain(&agent.templates).cloned();
     let owners = agent.terms.owners.iter().cloned().map(BudgetSubject::Owner);
-    let subjects: Vec<_> = agents.map(BudgetSubject::Agent).chain(owners).collect();
+    let named = named_by_grants(state, id);
+    let subjects = agents.map(BudgetSubject::Agent).chain(owners);
+    let mut found: Vec<_> = subjects
+        .flat_map(|it| of_subject(state, &it, named.iter()))
+        .collect();
+    found.extend(
+        person
+            .into_iter()
+            .flat_map(|it| of_person(state, it, named.iter())),
+    );
+    found
+}
+
+/// A person's own budgets, and their usage of the budgets for each person that those do not replace.
+fn of_person<'a>(
+    state: &State,
+    id: &SpiffeId,
+    connections: impl Iterator<Item = &'a Arc<ConnectionRecord>>,
+) -> Vec<Arc<BudgetRecord>> {
+    let connections: Vec<_> = connections.collect();
+    let of = |subject| of_subject(state, &subject, connections.iter().copied());
+    let defaults = of(BudgetSubject::EachPerson).into_iter();
+    let defaults = defaults.map(|it| Arc::new(state.person_budget(&it, id)));
+    let defaults = defaults.filter(|it| state.budget(&it.key).is_none());
+    defaults
+        .chain(of(BudgetSubject::Agent(id.clone())))
+        .collect()
+}
+
+/// A subject's budgets at these connections, and across all.
+fn of_subject<'a>(
+    state: &State,
+    subject: &BudgetSubject,
+    connections: impl Iterator<Item = &'a Arc<ConnectionRecord>>,
+) -> Vec<Arc<BudgetRecord>> {
     let mut found = Vec::new();
-    let named = named_by_grants(state, id).into_iter();
-    let scopes = named.map(|it| BudgetScope::Connection(it.name.clone()));
-    for scope in scopes.chain([BudgetScope::All]) {
-        for subject in &subjects {
-            // The lowest key that the subject can have at the connection.
-            let first = BudgetKey {
-                connection: scope.clone(),
-                subject: subject.clone(),
-                unit: BudgetUnit::Calls,
-                period: BudgetPeriod::Hour,
-            };
-            let from_first =
-                (state.budget(&first).into_iter()).chain(state.budgets_after(Some(&first)));
-            let own = from_first.take_while(|it| {
-                it.key.connection == first.connection && it.key.subject == *subject
-            });
-            found.extend(own.cloned());
-        }
+    let scopes = connections.map(|it| BudgetScope::Connection(it.name.clone()));
+    for connection in scopes.chain([BudgetScope::All]) {
+        // The lowest key that the subject can have at the connection.
+        let first = BudgetKey {
+            connection,
+            subject: subject.clone(),
+            unit: BudgetUnit::Calls,
+            period: BudgetPeriod::Hour,
+        };
+        let from_first =
+            (state.budget(&first).into_iter()).chain(state.budgets_after(Some(&first)));
+        let own = from_first
+            .take_while(|it| it.key.connection == first.connection && it.key.subject == *subject);
+        found.extend(own.cloned());
     }
-    found.sort_by(|one, other| one.key.cmp(&other.key));
     found
 }
 

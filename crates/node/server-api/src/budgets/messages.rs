@@ -51,6 +51,10 @@ pub(crate) fn read_key(key: api::BudgetKey) -> Result<BudgetKey, Status> {
         subject: match parse::required("key.subject", key.subject)? {
             Subject::Agent(id) => BudgetSubject::Agent(parse::field("key.agent", &id)?),
             Subject::Owner(name) => BudgetSubject::Owner(parse::field("key.owner", &name)?),
+            Subject::EachPerson(true) => BudgetSubject::EachPerson,
+            Subject::EachPerson(false) => {
+                return Err(parse::invalid("key.each_person", "expected true"));
+            }
         },
         unit,
         period,
@@ -73,6 +77,7 @@ pub(super) fn key_message(key: &BudgetKey) -> api::BudgetKey {
         subject: Some(match &key.subject {
             BudgetSubject::Agent(id) => Subject::Agent(id.to_string()),
             BudgetSubject::Owner(name) => Subject::Owner(name.to_string()),
+            BudgetSubject::EachPerson => Subject::EachPerson(true),
         }),
         unit: unit.number(),
         period: period.into(),
@@ -90,6 +95,7 @@ pub(crate) fn budget_message(record: &BudgetRecord, usage: Option<BudgetUsage>) 
         key: Some(key_message(&record.key)),
         limit: record.ledger.limit,
         id: record.id.0,
+        is_default: None,
         usage: usage.map(|usage| api::BudgetUsage {
             spent: usage.spent,
             leased: usage.leased,

@@ -25,6 +25,7 @@ use tonic::{Code, Request, Response, Status};
 
 pub use self::local::LocalCalls;
 use self::{peers::Peers, policy::Policy};
+use crate::federation::people::own_person;
 use crate::split;
 
 /// How often the call log is synced, gaps are stored, and failing peers are probed.
@@ -182,6 +183,12 @@ impl CallService for Calls {
                 .await
                 .map(Response::new);
         }
+        if let Some(person) = caller.identity.person() {
+            return self
+                .list_for(&caller, person, query, filter)
+                .await
+                .map(Response::new);
+        }
         self.list(&caller, query, filter).await.map(Response::new)
     }
 
@@ -199,7 +206,10 @@ impl CallService for Calls {
         &self,
         request: Request<api::ListSpendingRequest>,
     ) -> Result<Response<api::ListSpendingResponse>, Status> {
-        let (_, request) = split(request)?;
+        let (caller, mut request) = split(request)?;
+        if let Some(person) = own_person(&caller, request.person())? {
+            request.person = Some(person.to_string());
+        }
         self.spending(request).await.map(Response::new)
     }
 

@@ -1,4 +1,5 @@
-//! Lets an instance search its own calls to connections, for the summary of a run.
+//! Lets an instance search its own calls to connections, for the summary of a run, and a person those
+//! that were made for them.
 
 use chancery_credential::SpiffeId;
 use chancery_server_listener::caller::{Caller, refuse};
@@ -8,6 +9,32 @@ use tonic::{Code, Status};
 use super::Calls;
 
 impl Calls {
+    pub(super) async fn list_for(
+        &self,
+        caller: &Caller,
+        person: &SpiffeId,
+        query: api::ListCallsRequest,
+        filter: api::CallFilter,
+    ) -> Result<api::SearchCallsResponse, Status> {
+        // The search is always for the person, so that no page token reveals what others did.
+        let party = query.principal.clone();
+        let query = api::ListCallsRequest {
+            principal: person.to_string(),
+            ..query
+        };
+        let _turn = self.agents_search.lock().await;
+        let mut page = self.list(caller, query, filter).await?;
+        let is_own = |it: &api::CallToken| {
+            it.subject == person.as_str()
+                && (party.is_empty() || party == it.subject || it.actors.contains(&party))
+        };
+        page.records
+            .retain(|it| it.token.as_ref().is_some_and(is_own));
+        // Gaps name other reporters.
+        page.gaps.iter_mut().for_each(|gap| gap.reporter.clear());
+        Ok(page)
+    }
+
     pub(super) async fn list_own(
         &self,
         caller: &Caller,

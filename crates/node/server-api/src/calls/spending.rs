@@ -11,7 +11,7 @@ use std::{
 use chancery_authority::State;
 use chancery_calls::{Ledger, LedgerRank};
 use chancery_consensus::{PeerContext, PeerHandler};
-use chancery_credential::NodeNumber;
+use chancery_credential::{NodeNumber, SpiffeId};
 use chancery_machine::SystemClock;
 use chancery_server_listener::caller::refuse;
 use chancery_server_replica::parse::invalid;
@@ -26,7 +26,7 @@ use super::{Calls, LocalCalls, MAINTAIN_EVERY, list::FIND_TIMEOUT};
 const SAVE_EVERY: Duration = Duration::from_secs(60);
 const CHUNK_BYTES: u64 = 1 << 20;
 const MAX_FILE_BYTES: usize = 64 << 20;
-const GROUPS: [&str; 5] = ["day", "owner", "agent", "connection", "model"];
+const GROUPS: [&str; 6] = ["day", "owner", "agent", "person", "connection", "model"];
 
 impl Calls {
     pub(super) async fn keep_ledger(&self) {
@@ -83,10 +83,15 @@ impl Calls {
             .await
             .unwrap_or_default();
         let now_ms = self.replica.consensus.read_state(State::calendar_ms);
+        let people = self.replica.consensus.read_state(State::people_patterns);
+        let is_person = move |id: &str| {
+            id.parse()
+                .is_ok_and(|id: SpiffeId| people.iter().any(|it| id.matches_pattern(it)))
+        };
         self.local
             .on_disk(move |_| {
                 let has_more = response.has_more;
-                ledger.advance(response);
+                ledger.advance(response, is_person);
                 if is_due {
                     ledger.save(now_ms)?;
                 }
@@ -157,7 +162,7 @@ impl Calls {
         {
             return Err(invalid(
                 "group_by",
-                "expected day, owner, agent, connection or model, each at most once",
+                "expected day, owner, agent, person, connection or model, each at most once",
             ));
         }
         self.require_details()?;

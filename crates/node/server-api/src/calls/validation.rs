@@ -79,6 +79,9 @@ fn check_details(details: &api::CallDetails) -> Result<(), Status> {
     if let Some(usage) = &details.usage {
         check_text("details.usage.model", &usage.model, 128)?;
     }
+    if let Some(approval) = &details.approval {
+        check_text("details.approval.answered_by", &approval.answered_by, 2_060)?;
+    }
     for owner in &details.owners {
         check_text("details.owners", owner, 256)?;
     }

@@ -111,10 +111,10 @@ impl ThisNode {
 }
 
 /// A principal's name, and the revisions at which its endpoints may have been configured. `None`
-/// for operators, whose commands do not stay connected.
+/// for operators and people, whose commands do not stay connected.
 fn describe(state: &State, identity: &Identity) -> Option<(String, Vec<Revision>)> {
     match identity {
-        Identity::Anyone | Identity::Operator { .. } => None,
+        Identity::Anyone | Identity::Operator { .. } | Identity::Person { .. } => None,
         Identity::Service { name } => Some(match state.gateway(name) {
             Some(gateway) => (format!("gateway:{name}"), vec![gateway.added_at]),
             None => (identity.to_string(), vec![state.service(name)?.added_at]),

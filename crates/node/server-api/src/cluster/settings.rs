@@ -103,6 +103,8 @@ macro_rules! convert {
                 slow_on_alert: settings.slow_on_alert,
                 second_person: settings.second_person,
                 hold_idle_days: settings.hold_idle_days,
+                person_grace_s: Some(settings.person_grace_s),
+                unisolated_self_approval: Some(settings.unisolated_self_approval),
                 sensitive: settings.sensitive.iter().map(ToString::to_string).collect(),
             }
         }
@@ -118,6 +120,8 @@ macro_rules! convert {
                 slow_on_alert: message.slow_on_alert,
                 second_person: message.second_person,
                 hold_idle_days: message.hold_idle_days,
+                person_grace_s: message.person_grace_s,
+                unisolated_self_approval: message.unisolated_self_approval,
                 sensitive: message.sensitive.map(sensitive).transpose()?,
             })
         }

@@ -14,7 +14,7 @@ use chancery_server_federation::identity_providers::{
     ProviderKeys, ProviderToken, Purpose, TokenError, TokenReviewer, check, issuer_of,
 };
 use chancery_server_listener::caller::{Caller, refuse};
-use chancery_server_replica::{Replica, command::rejected};
+use chancery_server_replica::{Replica, command::rejected, instance_renewal::Confirmations};
 use chancery_wire::api;
 use tonic::{Code, Status};
 
@@ -23,6 +23,7 @@ pub(crate) struct ProviderTokens {
     pub replica: Replica,
     pub provider_keys: Arc<ProviderKeys>,
     pub reviewer: TokenReviewer,
+    pub confirmations: Confirmations,
 }
 
 impl ProviderTokens {

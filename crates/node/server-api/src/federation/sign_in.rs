@@ -4,8 +4,8 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Actor, Command, Evidence, Holder, LONGEST_SIGN_IN_MS, PlatformRecord, Reason, Rejection,
-    SignIn, State,
+    Actor, Command, Evidence, Holder, LONGEST_SIGN_IN_MS, PlatformRecord, RUNS_FOR_PEOPLE_SINCE,
+    Reason, Rejection, SignIn, State,
 };
 use chancery_server_federation::identity_providers::{Purpose, roots_of};
 use chancery_server_listener::caller::{Caller, refuse};
@@ -19,20 +19,27 @@ use crate::registry::{instances::milliseconds, principals::operator_message};
 const LONGEST: Duration = Duration::from_millis(LONGEST_SIGN_IN_MS);
 
 impl ProviderTokens {
-    /// Lists the identity providers at which operators can sign in.
+    /// Lists the identity providers at which operators and people can sign in.
     pub(crate) async fn sign_in_providers(&self) -> Result<api::ListSignInsResponse, Status> {
         let places = |state: &State| {
-            let platforms = state.platforms().filter(|it| it.spec.has_operators());
             let place = |platform: &Arc<PlatformRecord>| api::SignInPlace {
                 platform: platform.spec.name.to_string(),
                 issuer: platform.spec.issuer.clone(),
                 client_id: platform.spec.audience.clone(),
                 roots: roots_of(&platform.spec.keys),
             };
-            platforms.map(place).collect()
+            let with = |purpose: Purpose| {
+                state
+                    .platforms()
+                    .filter(move |it| purpose.rules(&it.spec).next().is_some())
+            };
+            let people = with(Purpose::Login).filter(|_| state.version() >= RUNS_FOR_PEOPLE_SINCE);
+            api::ListSignInsResponse {
+                places: with(Purpose::SignIn).map(place).collect(),
+                people: people.map(place).collect(),
+            }
         };
-        let (places, _) = self.replica.read_state(places).await?;
-        Ok(api::ListSignInsResponse { places })
+        Ok(self.replica.read_state(places).await?.0)
     }
 
     /// Signs an operator in: validates the ID token, and registers the caller's key for them.
@@ -96,7 +103,7 @@ impl ProviderTokens {
     }
 }
 
-fn no_key() -> Status {
+pub(super) fn no_key() -> Status {
     refuse(
         Code::Unauthenticated,
         "NO_CERTIFICATE",

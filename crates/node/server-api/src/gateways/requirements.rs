@@ -1,6 +1,6 @@
 //! What connections demand of gateways, and what a gateway therefore receives.
 
-use chancery_authority::{MONEY_BUDGETS, Requirements, State};
+use chancery_authority::{MONEY_BUDGETS, PERSON_BUDGETS, Requirements, State};
 use chancery_budget::Unit;
 use chancery_server_listener::caller::Caller;
 use chancery_wire::api;
@@ -70,6 +70,14 @@ pub(super) fn withhold(message: &mut api::WatchConfigurationResponse, capabiliti
             .as_ref()
             .is_some_and(|spec| !withheld.contains(&&spec.name))
     });
+    if !capabilities.iter().any(|it| it == PERSON_BUDGETS) {
+        let each_person = Some(api::budget_key::Subject::EachPerson(true));
+        registry.budgets.retain(|it| {
+            it.key
+                .as_ref()
+                .is_some_and(|key| key.subject != each_person)
+        });
+    }
     if !capabilities.iter().any(|it| it == MONEY_BUDGETS) {
         registry
             .budgets

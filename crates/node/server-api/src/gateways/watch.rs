@@ -105,7 +105,11 @@ impl Snapshot {
             let budgets: Vec<_> = state.budgets_after(None).cloned().collect();
             let prices = connections.iter().filter_map(|it| state.prices(&it.name));
             let prices: Vec<_> = prices.cloned().collect();
-            let cluster = (trust_domain(state), state.version());
+            let cluster = (
+                trust_domain(state),
+                state.version(),
+                state.people_patterns(),
+            );
             (
                 connections,
                 accounts::with_ciphertexts(state),
@@ -116,7 +120,14 @@ impl Snapshot {
             )
         };
         let (
-            (connections, accounts, budgets, prices, requirements, (trust_domain, cluster_version)),
+            (
+                connections,
+                accounts,
+                budgets,
+                prices,
+                requirements,
+                (trust_domain, cluster_version, people),
+            ),
             revision,
         ) = replica.read_state(read).await?;
         let registry = api::WatchConnectionsResponse {
@@ -129,6 +140,7 @@ impl Snapshot {
         };
         let message = api::WatchConfigurationResponse {
             registry: Some(registry),
+            people,
             accounts,
             prices: prices.iter().map(|it| price_list_message(it)).collect(),
             requirements: requirements.iter().map(requirements_message).collect(),

@@ -79,7 +79,7 @@ impl OauthRequest {
     /// Whether the client may call itself `id`.
     fn is_named(&self, identity: &Identity, id: &str) -> bool {
         match identity {
-            Identity::Anyone => false,
+            Identity::Anyone | Identity::Person { .. } => false,
             Identity::Operator { name, .. } | Identity::Service { name } => name.as_str() == id,
             Identity::Agent { id: agent, .. } => self.context.replica.is_agent_named(agent, id),
         }

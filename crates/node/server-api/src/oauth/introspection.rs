@@ -71,7 +71,7 @@ async fn client(request: &mut OauthRequest) -> Result<Caller, Status> {
 fn signed(context: &OauthContext, client: &Identity, said: &Value) -> Result<String, Status> {
     let client = match client {
         Identity::Operator { name, .. } | Identity::Service { name } => name.as_str(),
-        Identity::Agent { id, .. } => id.as_str(),
+        Identity::Agent { id, .. } | Identity::Person { id } => id.as_str(),
         Identity::Anyone => "",
     };
     let settings = context.replica.consensus.directory().settings();

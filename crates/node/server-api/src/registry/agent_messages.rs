@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use chancery_authority::{AgentRecord, AgentSpec, AgentTerms, Limits};
+use chancery_authority::{AgentRecord, AgentSpec, AgentTerms, Limits, State};
 use chancery_credential::{Conditions, Grant, KeyThumbprint, Subject};
-use chancery_server_replica::{feed::watch::wire_subject, parse};
+use chancery_server_replica::{Replica, feed::watch::wire_subject, parse};
 use chancery_wire::api;
 use tonic::Status;
 
@@ -13,6 +13,23 @@ use crate::tokens::restrictions::{tool_calls, tool_calls_message};
 /// Reads the agent in the field `name`.
 pub(crate) fn spec(name: &str, message: Option<api::AgentSpec>) -> Result<AgentSpec, Status> {
     spec_with(name, &parse::required(name, message)?, None)
+}
+
+/// Reads the agent of an update. Released clients do not know `people_only`, so absent keeps it.
+pub(super) fn updated_spec(
+    replica: &Replica,
+    message: api::AgentSpec,
+) -> Result<AgentSpec, Status> {
+    let mut spec = spec_with("agent", &message, None)?;
+    if message.limits.is_none_or(|it| it.people_only.is_none()) {
+        let is_set = |state: &State| {
+            state
+                .agent(&spec.id)
+                .is_some_and(|it| it.terms.limits.people_only)
+        };
+        spec.terms_mut().limits.people_only = replica.consensus.read_state(is_set);
+    }
+    Ok(spec)
 }
 
 /// Parses the agents in the field `name`. Agents in a batch usually have the same owners, grants
@@ -53,8 +70,11 @@ fn spec_with(
 
 /// An agent message's owners, grants, grant sets and limits: the fields that [`terms`] parses.
 fn terms_of(message: &api::AgentSpec) -> (&[String], &[api::Grant], &[String], Limits) {
-    let rate = message.limits.map_or(0, |limits| limits.rate);
-    let limits = Limits { rate };
+    let limits = message.limits.unwrap_or_default();
+    let limits = Limits {
+        rate: limits.rate,
+        people_only: limits.people_only(),
+    };
     (
         &message.owners,
         &message.grants,
@@ -146,7 +166,7 @@ fn spec_message(spec: &AgentSpec) -> api::AgentSpec {
         owners,
         grants,
         grant_sets,
-        limits: Limits { rate },
+        limits: Limits { rate, people_only },
     } = &**terms;
     api::AgentSpec {
         id: id.to_string(),
@@ -155,7 +175,10 @@ fn spec_message(spec: &AgentSpec) -> api::AgentSpec {
         public_keys: Vec::new(),
         grants: grants.iter().map(grant_message).collect(),
         grant_sets: texts(grant_sets),
-        limits: Some(api::Limits { rate: *rate }),
+        limits: Some(api::Limits {
+            rate: *rate,
+            people_only: people_only.then_some(true),
+        }),
         expires_at: *expires_at,
         description: description.to_string(),
         key_thumbprints: texts(keys),

@@ -251,7 +251,10 @@ impl AgentService for Agents {
     ) -> Result<Response<api::UpdateResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
-        let spec = agent_messages::spec("agent", message.agent.take())?;
+        let spec = agent_messages::updated_spec(
+            &self.replica,
+            parse::required("agent", message.agent.take())?,
+        )?;
         let id = spec.id.clone();
         let changed_at = Some(Revision(message.changed_at)).filter(|at| at.0 > 0);
         let consensus = &self.replica.consensus;

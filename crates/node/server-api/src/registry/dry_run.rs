@@ -39,7 +39,7 @@ impl RegistryService for Registry {
         let mut commands = Vec::new();
         for (index, change) in (0..).zip(message.changes) {
             turns.acquire(1).await;
-            match command(change) {
+            match command(&self.replica, change) {
                 Ok(command) => commands.push(command),
                 Err(status) => return refused(index, &status),
             }
@@ -68,7 +68,7 @@ impl RegistryService for Registry {
     }
 }
 
-fn command(change: api::RegistryChange) -> Result<Command, Status> {
+fn command(replica: &Replica, change: api::RegistryChange) -> Result<Command, Status> {
     Ok(match parse::required("kind", change.kind)? {
         Kind::AddOwner(it) => Command::AddOwner {
             name: parse::field("name", &it.name)?,
@@ -89,7 +89,7 @@ fn command(change: api::RegistryChange) -> Result<Command, Status> {
         Kind::RemoveService(name) => Command::RemoveService(parse::field("name", &name)?),
         Kind::RegisterAgent(it) => Command::RegisterAgent(agent_messages::spec("agent", Some(it))?),
         Kind::UpdateAgent(it) => Command::UpdateAgent {
-            spec: agent_messages::spec("agent", Some(it))?,
+            spec: agent_messages::updated_spec(replica, it)?,
             keep_tokens: false,
             changed_at: None,
         },

@@ -105,6 +105,7 @@ fn kind_and_value(gain: &Gain) -> (&'static str, String) {
         Gain::LeavesOwner(name) => ("leaves-owner", name.to_string()),
         Gain::LeavesGrantSet(name) => ("leaves-grant-set", name.to_string()),
         Gain::Role(role) => ("role", Roles::of(&[*role]).as_typed()),
+        Gain::WithoutPerson => ("without-person", String::new()),
         Gain::AllOwners => ("all-owners", String::new()),
         Gain::Audience(audience) => ("audience", audience.to_string()),
         Gain::Rule(_) => ("rule", String::new()),

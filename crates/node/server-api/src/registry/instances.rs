@@ -3,12 +3,12 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Actor, Answer, Command, EnrolmentSpec, Evidence, Holder, InstanceRecord, Reason, Rejection,
-    State,
+    Actor, Answer, Command, EnrolmentSpec, Evidence, Holder, InstanceRecord, RUNS_FOR_PEOPLE_SINCE,
+    Reason, Rejection, RunStart, State,
 };
 use chancery_credential::{InstanceNumber, KeyThumbprint, SecretHash, SpiffeId};
 use chancery_server_listener::{
-    caller::{QuotaKey, copied_key_reason, refuse},
+    caller::{Caller, QuotaKey, copied_key_reason, refuse},
     scheduler::FairScheduler,
 };
 use chancery_server_replica::{Replica, command, parse};
@@ -17,7 +17,10 @@ use tonic::{Code, Request, Response, Status};
 use tracing::warn;
 
 use crate::{
-    federation::provider_tokens::ProviderTokens,
+    federation::{
+        people::{own_person, person_of},
+        provider_tokens::ProviderTokens,
+    },
     page::{self, PAGE_BYTES},
     split,
 };
@@ -51,6 +54,7 @@ impl InstanceService for Instances {
             agent: parse::field("agent", &message.agent)?,
             valid_ms: milliseconds("valid_for", message.valid_for, DEFAULT_VALID)?,
             lifetime_ms: milliseconds("instance_lasts", message.instance_lasts, DEFAULT_LASTS)?,
+            run: self.run_start(&caller, &message).await?,
         };
         let command = Command::AddEnrolment(spec);
         let done = self.replica.command(&caller, meta, command).await?;
@@ -158,7 +162,11 @@ impl InstanceService for Instances {
         request: Request<api::ListInstancesRequest>,
     ) -> Result<Response<api::ListInstancesResponse>, Status> {
         let (caller, message) = split(request)?;
-        let agent: SpiffeId = parse::field("agent", &message.agent)?;
+        let starter = own_person(&caller, message.person())?.map(Actor::Person);
+        let agent: Option<SpiffeId> = match message.agent.is_empty() && starter.is_some() {
+            true => None,
+            false => Some(parse::field("agent", &message.agent)?),
+        };
         let size = parse::page_size(message.page_size)?;
         let after = match message.page_token.as_str() {
             "" => InstanceNumber(0),
@@ -169,8 +177,18 @@ impl InstanceService for Instances {
             .await?;
         let name = |record: &Arc<InstanceRecord>| record.number.to_string();
         let find = |state: &State| {
-            let records = state.instances_of(&agent, after).cloned();
-            page::find(records, size, |_| true, name).map(|record| message_of(state, &record))
+            let of_person = starter
+                .iter()
+                .flat_map(|it| state.runs_of(it))
+                .filter(|it| it.number > after);
+            let of_agent = agent
+                .iter()
+                .filter(|_| starter.is_none())
+                .flat_map(|it| state.instances_of(it, after));
+            let is_matching =
+                |it: &Arc<InstanceRecord>| agent.as_ref().is_none_or(|id| it.agent == *id);
+            page::find(of_person.chain(of_agent).cloned(), size, is_matching, name)
+                .map(|record| message_of(state, &record))
         };
         let (found, revision) = self.replica.read_state(find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
@@ -242,6 +260,17 @@ impl InstanceService for Instances {
         ))
     }
 
+    async fn confirm_person(
+        &self,
+        request: Request<api::ConfirmPersonRequest>,
+    ) -> Result<Response<api::ConfirmPersonResponse>, Status> {
+        let (caller, message) = split(request)?;
+        self.provider_tokens
+            .confirm(&caller, &message.id_token)
+            .await
+            .map(Response::new)
+    }
+
     async fn end(
         &self,
         request: Request<api::EndInstanceRequest>,
@@ -257,6 +286,40 @@ impl InstanceService for Instances {
 }
 
 impl Instances {
+    /// How the caller starts an interactive run, if it does. A person's instance always is one.
+    async fn run_start(
+        &self,
+        caller: &Caller,
+        message: &api::AddEnrolmentRequest,
+    ) -> Result<Option<Box<RunStart>>, Status> {
+        let person = match (caller.identity.person(), &message.id_token) {
+            (Some(_), Some(token)) => Some(self.provider_tokens.person(token).await?.0),
+            (Some(_), None) => {
+                return Err(parse::invalid(
+                    "id_token",
+                    "a person must present an ID token, which `chancery run` and `chancery agent run` do",
+                ));
+            }
+            (None, Some(_)) => {
+                return Err(parse::invalid(
+                    "id_token",
+                    "only a person's login key can start a run for that person",
+                ));
+            }
+            (None, None) => None,
+        };
+        let is_supported =
+            self.replica.consensus.read_state(State::version) >= RUNS_FOR_PEOPLE_SINCE;
+        let is_interactive = person.is_some() || message.run.is_some() && is_supported;
+        let is_isolated = message.run.is_some_and(|it| it.is_isolated);
+        Ok(is_interactive.then(|| {
+            Box::new(RunStart {
+                is_isolated,
+                person,
+            })
+        }))
+    }
+
     /// The audit log's reason for a new run. It names both addresses if the key was copied.
     fn reason_of(&self, number: InstanceNumber, former: u64, run: u64, from: IpAddr) -> String {
         let last = |state: &State| state.instance(number)?.run.clone();
@@ -303,6 +366,10 @@ fn message_of(state: &State, record: &InstanceRecord) -> api::Instance {
         ends_in: Duration::from_millis(left).try_into().ok(),
         suspended: state.is_suspended(&record.number.subject()),
         grant_set: name.to_string(),
+        agent: Some(record.agent.to_string()),
+        started_by: record.origin.as_ref().map(|it| it.actor.to_string()),
+        is_isolated: record.origin.as_ref().map(|it| it.run.is_isolated),
+        person: person_of(state, record),
     }
 }
 

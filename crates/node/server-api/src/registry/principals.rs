@@ -11,6 +11,7 @@ use chancery_server_listener::{
     caller::{Caller, Identity, QuotaKey},
     scheduler::FairScheduler,
 };
+use chancery_server_minting::tokens::common_grants;
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::api::{
     self, principal_service_server::PrincipalService, remove_principal_request::Principal,
@@ -229,6 +230,7 @@ impl PrincipalService for Principals {
             revoked_before: self.revoked_before(&caller),
             run: self.last_run(&caller),
             operator: self.operator_of(&caller),
+            person: self.provider_tokens.person_of_caller(&caller),
         }))
     }
 
@@ -249,6 +251,17 @@ impl PrincipalService for Principals {
         let (caller, message) = split(request)?;
         self.provider_tokens
             .sign_in(&caller, message)
+            .await
+            .map(Response::new)
+    }
+
+    async fn log_in(
+        &self,
+        request: Request<api::LogInRequest>,
+    ) -> Result<Response<api::LogInResponse>, Status> {
+        let (caller, message) = split(request)?;
+        self.provider_tokens
+            .log_in(&caller, message)
             .await
             .map(Response::new)
     }
@@ -279,6 +292,13 @@ impl Principals {
             let agent = state.agent(id);
             let terms = agent.map(|agent| agent.terms.clone()).unwrap_or_default();
             let templates = agent.into_iter().flat_map(|agent| &agent.templates);
+            let person = instance.and_then(|it| state.instance(it)?.person());
+            let of_person = person.into_iter().flat_map(|it| {
+                [
+                    Subject::Agent(it.id.clone()),
+                    Subject::GrantSet(it.grant_set.clone()),
+                ]
+            });
             let revoked_issuers = state.issuers().filter_map(|issuer| match issuer.standing {
                 SigningKeyStatus::Revoked(at) => Some(at),
                 SigningKeyStatus::Open | SigningKeyStatus::Retired(_) => None,
@@ -288,6 +308,7 @@ impl Principals {
                 .chain(terms.owners.iter().cloned().map(Subject::Owner))
                 .chain(terms.grant_sets.iter().cloned().map(Subject::GrantSet))
                 .chain(instance.map(InstanceNumber::subject))
+                .chain(of_person)
                 .chain(
                     templates
                         .map(GrantSetName::of_template)
@@ -321,8 +342,8 @@ impl Principals {
         }
     }
 
-    /// The calling agent's own grants and those of its unsuspended grant sets; empty for other
-    /// callers.
+    /// The calling agent's own grants and those of its unsuspended grant sets, as far as its person
+    /// has them too; empty for other callers.
     fn grants_of(&self, caller: &Caller) -> Vec<api::Grant> {
         let directory = self.replica.consensus.directory();
         let principal = caller
@@ -337,7 +358,15 @@ impl Principals {
         let of_sets = sets
             .filter(|set| !set.suspended)
             .flat_map(|set| set.record.grants.to_vec());
-        let grants = agent.terms.grants.iter().cloned().chain(of_sets);
+        let mut grants: Vec<_> = agent.terms.grants.iter().cloned().chain(of_sets).collect();
+        if let Some(person) = agent.person() {
+            let set = directory
+                .grant_set(&person.grant_set)
+                .filter(|set| !set.suspended);
+            grants = set.map_or_else(Vec::new, |set| {
+                common_grants(&grants, &set.record.grants, directory)
+            });
+        }
         // Clients never write these grants back, so they can use the plain audience that older
         // releases understand.
         let message = |grant: chancery_credential::Grant| api::Grant {
@@ -345,7 +374,7 @@ impl Principals {
             limited_audience: String::new(),
             ..agent_messages::grant_message(&grant)
         };
-        grants.map(message).collect()
+        grants.into_iter().map(message).collect()
     }
 }
 

@@ -58,7 +58,7 @@ pub(super) fn further_claims(
         further.extend(claim(claims, name));
         let list = value(claims, name).and_then(Value::as_array);
         let values = list
-            .filter(|_| purpose == Purpose::Delegation)
+            .filter(|_| matches!(purpose, Purpose::Delegation | Purpose::Login))
             .into_iter()
             .flatten();
         further.extend(values.filter_map(Value::as_str).map(|value| PlatformClaim {

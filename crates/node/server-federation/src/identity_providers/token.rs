@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use chancery_authority::{LONGEST_ENROLMENT_MS, PlatformClaim, PlatformRule, PlatformSpec};
+use chancery_authority::{LONGEST_ENROLMENT_MS, NONCE, PlatformClaim, PlatformRule, PlatformSpec};
 use chancery_credential::{Audience, SecretHash};
 use jsonwebtoken::{TokenData, Validation, decode, decode_header, errors::ErrorKind};
 use serde_json::Value;
@@ -22,7 +22,7 @@ const MAX_TOKEN: usize = 16 * 1024;
 /// How far the identity provider's clock and this node's may be apart.
 const LEEWAY: Duration = Duration::from_secs(60);
 
-/// What a token is presented for. Each rule of an identity provider serves one purpose.
+/// What a token is presented for. A rule for people serves two purposes, and any other rule one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// A workload enrols as an instance of an agent.
@@ -31,18 +31,21 @@ pub enum Purpose {
     Delegation,
     /// An operator signs in.
     SignIn,
+    /// A person logs in, or starts or confirms a run.
+    Login,
 }
 
 impl Purpose {
     /// The provider's rules for this purpose, in order.
     pub fn rules(self, platform: &PlatformSpec) -> impl Iterator<Item = &PlatformRule> {
-        platform.rules.iter().filter(move |rule| {
-            self == match (&rule.people, &rule.operators) {
-                (_, Some(_)) => Self::SignIn,
-                (Some(_), None) => Self::Delegation,
-                (None, None) => Self::Enrolment,
-            }
-        })
+        platform
+            .rules
+            .iter()
+            .filter(move |rule| match (&rule.people, &rule.operators) {
+                (_, Some(_)) => self == Self::SignIn,
+                (Some(_), None) => matches!(self, Self::Delegation | Self::Login),
+                (None, None) => self == Self::Enrolment,
+            })
     }
 
     /// The provider's first rule for this purpose that the claims match.
@@ -100,6 +103,10 @@ pub struct ProviderToken {
     pub valid_ms: u64,
     /// `exp`, in seconds since the Unix epoch.
     pub expires_at: u64,
+    /// `iat` in seconds since the Unix epoch, but not later than the time of the check.
+    pub issued_at: Option<u64>,
+    /// The `nonce` claim.
+    pub nonce: Option<String>,
 }
 
 /// The issuer that a token names. Only to find its identity provider: the token is not checked.
@@ -145,6 +152,13 @@ pub fn check(
         claims,
         valid_ms,
         expires_at: expires_at.unwrap_or_default() as u64,
+        issued_at: (signed.claims.get("iat").and_then(Value::as_f64))
+            .map(|it| now_s.min(it as u64)),
+        nonce: signed
+            .claims
+            .get(NONCE)
+            .and_then(Value::as_str)
+            .map(str::to_owned),
     })
 }
 
@@ -254,7 +268,7 @@ fn check_addressed(
         ),
         _ if has_others => differs("azp", own, ", because the token has several audiences"),
         // The client that requested the token also chose its nonce.
-        Purpose::SignIn if client.is_some() => differs(
+        Purpose::SignIn | Purpose::Login if client.is_some() => differs(
             "azp",
             own,
             ", because a token issued to another client cannot sign in",

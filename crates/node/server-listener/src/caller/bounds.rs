@@ -105,6 +105,7 @@ pub enum QuotaKey {
     Instance(chancery_credential::InstanceNumber),
     Operator(chancery_credential::PrincipalName),
     Service(chancery_credential::PrincipalName),
+    Person(chancery_credential::SpiffeId),
 }
 
 impl QuotaKey {
@@ -114,6 +115,7 @@ impl QuotaKey {
             Identity::Agent { id, .. } => Self::Agent(id.clone()),
             Identity::Operator { name, .. } => Self::Operator(name.clone()),
             Identity::Service { name } => Self::Service(name.clone()),
+            Identity::Person { id } => Self::Person(id.clone()),
         }
     }
 
@@ -143,6 +145,7 @@ impl fmt::Display for QuotaKey {
             Self::Instance(number) => write!(f, "instance {number}"),
             Self::Operator(name) => write!(f, "operator:{name}"),
             Self::Service(name) => write!(f, "service:{name}"),
+            Self::Person(id) => write!(f, "person:{id}"),
         }
     }
 }

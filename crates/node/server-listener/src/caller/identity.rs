@@ -37,6 +37,11 @@ pub enum Identity {
         /// The instance that is calling; none if it called with a key of the agent itself.
         instance: Option<InstanceNumber>,
     },
+    /// A person who has logged in. They have no role.
+    Person {
+        /// Their SPIFFE ID.
+        id: SpiffeId,
+    },
 }
 
 impl Identity {
@@ -54,6 +59,7 @@ impl Identity {
                     instance: others,
                 },
             ) => id == other && instance == others,
+            (Self::Person { id }, Self::Person { id: other }) => id == other,
             _ => false,
         }
     }
@@ -75,6 +81,7 @@ impl Identity {
                 Self::Anyone => false,
                 Self::Agent { .. } => who.has(Who::AGENT),
                 Self::Service { .. } => who.has(Who::SERVICE),
+                Self::Person { .. } => who.has(Who::PERSON),
                 Self::Operator { roles, .. } => who.has(Who::of_roles(*roles)),
             }
     }
@@ -100,6 +107,15 @@ impl Identity {
         }
     }
 
+    /// The person's id, if it is one.
+    #[must_use]
+    pub fn person(&self) -> Option<&SpiffeId> {
+        match self {
+            Self::Person { id } => Some(id),
+            _ => None,
+        }
+    }
+
     /// The agent's id, if it is one.
     #[must_use]
     pub fn agent(&self) -> Option<&SpiffeId> {
@@ -110,7 +126,7 @@ impl Identity {
     }
 }
 
-/// `agent:spiffe://…`, `operator:<name>`, `service:<name>` or `anyone`.
+/// `agent:spiffe://…`, `operator:<name>`, `service:<name>`, `person:spiffe://…` or `anyone`.
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -118,6 +134,7 @@ impl fmt::Display for Identity {
             Self::Operator { name, .. } => write!(f, "operator:{name}"),
             Self::Service { name } => write!(f, "service:{name}"),
             Self::Agent { id, .. } => write!(f, "agent:{id}"),
+            Self::Person { id } => write!(f, "person:{id}"),
         }
     }
 }
@@ -204,6 +221,7 @@ impl Caller {
             Identity::Operator { name, .. } => Ok(Actor::Operator(name.clone())),
             Identity::Service { name } => Ok(Actor::Service(name.clone())),
             Identity::Agent { id, .. } => Ok(Actor::Agent(id.clone())),
+            Identity::Person { id } => Ok(Actor::Person(id.clone())),
             Identity::Anyone => Err(refuse(
                 Code::Unauthenticated,
                 "NO_CERTIFICATE",

@@ -107,6 +107,7 @@ const fn share_of(share: Quota, holder: &QuotaKey) -> u32 {
         QuotaKey::Agent(_)
         | QuotaKey::Instance(_)
         | QuotaKey::Operator(_)
+        | QuotaKey::Person(_)
         | QuotaKey::Service(_) => share.principal,
     }
 }

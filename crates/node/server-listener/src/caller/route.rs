@@ -155,12 +155,13 @@ pub const READY_PATH: &str = "/readyz";
 pub const METRICS_PATH: &str = "/metrics";
 
 use Operation::{
-    Approve, BackUp, BeginRun, Certify, CertifyIssuingCas, ChangeSettings, CheckTokens,
-    EndInstance, Enrol, FindSignIns, Introduce, LeaseBudgets, ListConnections, ManageBudgets,
-    ManageGateways, ManageNodes, ManageTrustDomains, Mint, Probe, RaiseVersion, ReadHistory,
-    ReadMetrics, ReadOwnCalls, ReadPrincipals, ReadRegistry, RegisterAgents, RegisterOperators,
-    RegisterServices, Resume, RevokeKeys, RevokeToken, RevokeTokenId, RotateKeys, SignIn, SignOut,
-    SlowAgents, Suspend, UpdateAccounts, UseOauth, WatchConnections,
+    AnswerCalls, Approve, BackUp, BeginRun, Certify, CertifyIssuingCas, ChangeSettings,
+    CheckTokens, ConfirmPerson, EndInstance, Enrol, FindSignIns, HoldCalls, Introduce,
+    LeaseBudgets, ListConnections, ManageBudgets, ManageGateways, ManageNodes, ManageTrustDomains,
+    Mint, Probe, RaiseVersion, ReadHistory, ReadMetrics, ReadOwnCalls, ReadOwnRuns, ReadPrincipals,
+    ReadRegistry, RegisterAgents, RegisterOperators, RegisterServices, Resume, RevokeKeys,
+    RevokeToken, RevokeTokenId, RotateKeys, SignIn, SignOut, SlowAgents, StartRun, Suspend,
+    UpdateAccounts, UseOauth, WatchConnections,
 };
 use Shape::{Batches, Connections, Form, Http, HttpPages, Pages, Policy, Streaming, Unary, Urgent};
 
@@ -223,7 +224,7 @@ pub const ROUTES: &[Route] = &[
     ),
     route(
         "/chancery.v1.BudgetService/ListBudgetStatuses",
-        &[ListConnections],
+        &[ListConnections, ReadOwnRuns],
         Pages,
     ),
     route(
@@ -244,7 +245,7 @@ pub const ROUTES: &[Route] = &[
     route("/chancery.v1.CallService/ListCalls", &[ReadRegistry], Pages),
     route(
         "/chancery.v1.CallService/ListSpending",
-        &[ReadRegistry],
+        &[ReadRegistry, ReadOwnRuns],
         Pages,
     ),
     route(
@@ -264,7 +265,7 @@ pub const ROUTES: &[Route] = &[
     ),
     route(
         "/chancery.v1.CallService/SearchCalls",
-        &[ReadRegistry, ReadOwnCalls],
+        &[ReadRegistry, ReadOwnCalls, ReadOwnRuns],
         Pages,
     ),
     route(
@@ -457,13 +458,27 @@ pub const ROUTES: &[Route] = &[
         &[RegisterAgents],
         Unary,
     ),
+    route("/chancery.v1.HeldCallService/Answer", &[AnswerCalls], Unary),
+    route("/chancery.v1.HeldCallService/Claim", &[HoldCalls], Unary),
+    route("/chancery.v1.HeldCallService/Hold", &[HoldCalls], Unary),
+    route(
+        "/chancery.v1.HeldCallService/List",
+        &[ReadRegistry, ReadOwnRuns],
+        Pages,
+    ),
+    route("/chancery.v1.HeldCallService/Poll", &[HoldCalls], Unary),
     route("/chancery.v1.HistoryService/List", &[ReadHistory], Pages),
     route(
         "/chancery.v1.InstanceService/AddEnrolment",
-        &[RegisterAgents],
+        &[RegisterAgents, StartRun],
         Unary,
     ),
     route("/chancery.v1.InstanceService/BeginRun", &[BeginRun], Unary),
+    route(
+        "/chancery.v1.InstanceService/ConfirmPerson",
+        &[ConfirmPerson],
+        Unary,
+    ),
     route("/chancery.v1.InstanceService/End", &[EndInstance], Urgent),
     route("/chancery.v1.InstanceService/Enrol", &[Enrol], Unary),
     route(
@@ -471,7 +486,11 @@ pub const ROUTES: &[Route] = &[
         &[Enrol],
         Unary,
     ),
-    route("/chancery.v1.InstanceService/List", &[ReadRegistry], Pages),
+    route(
+        "/chancery.v1.InstanceService/List",
+        &[ReadRegistry, ReadOwnRuns],
+        Pages,
+    ),
     route("/chancery.v1.KeyService/List", &[Introduce], Unary),
     route("/chancery.v1.KeyService/Revoke", &[RevokeKeys], Urgent),
     route(
@@ -543,6 +562,7 @@ pub const ROUTES: &[Route] = &[
         &[FindSignIns],
         Unary,
     ),
+    route("/chancery.v1.PrincipalService/LogIn", &[SignIn], Unary),
     route(
         "/chancery.v1.PrincipalService/Remove",
         &[RegisterOperators, RegisterServices],

@@ -96,6 +96,16 @@ pub enum MintRefusal {
     RequestedTooLate,
     #[error("a lifetime of {asked} s was requested, but at most {cap} s is allowed")]
     TtlOverCap { asked: u32, cap: u64 },
+    #[error("the agent acts only for people, and this request has no person")]
+    OnlyForPeople,
+    #[error("this run acts for `{0}`, and the subject token is for somebody else")]
+    OtherPerson(String),
+    #[error(
+        "this run acts for a person, and a certificate or JWT-SVID cannot name both the person and the agent"
+    )]
+    CannotNamePerson,
+    #[error("only a gateway can hold a call for approval, and `{0}` is not a connection")]
+    ApprovalElsewhere(String),
 }
 
 impl MintRefusal {
@@ -114,6 +124,10 @@ impl MintRefusal {
             Self::IdReserved => "AGENT_ID_RESERVED",
             Self::RequestedTooLate => "PLATFORM_TOKEN_INVALID",
             Self::TtlOverCap { .. } => "TTL_OVER_CAP",
+            Self::OnlyForPeople => "AGENT_ONLY_FOR_PEOPLE",
+            Self::OtherPerson(_) => "OTHER_PERSON",
+            Self::CannotNamePerson => "CANNOT_NAME_PERSON",
+            Self::ApprovalElsewhere(_) => "APPROVAL_INVALID",
         }
     }
 
@@ -146,6 +160,12 @@ impl MintRefusal {
             Self::IdReserved => "ask a registrar to register the agent under another id",
             Self::RequestedTooLate => "send a new token from the identity provider",
             Self::TtlOverCap { .. } => "request a shorter lifetime, or 0 for the default",
+            Self::OnlyForPeople => {
+                "log in as a person with `chancery login`, and run the agent with that profile"
+            }
+            Self::OtherPerson(_) => "exchange only tokens whose subject is this run's person",
+            Self::CannotNamePerson => "use an access token instead",
+            Self::ApprovalElsewhere(_) => "ask an admin to add the connection",
         }
     }
 }
@@ -258,6 +278,9 @@ pub(super) fn authorize_delegated(
         if narrowed.tool_calls.is_empty() {
             narrowed.tool_calls.clone_from(&conditions.tool_calls);
         }
+    }
+    if connection.is_none() && narrowed.tool_calls.iter().any(ToolCalls::needs_approval) {
+        return Err(MintRefusal::ApprovalElsewhere(wanted.audience.to_string()));
     }
     Ok(Allowed {
         ttl_seconds,

@@ -38,6 +38,12 @@ pub(super) fn authorise_certificate(
     now: u64,
 ) -> Result<AllowedCertificate, MintRefusal> {
     check_authorization(agent, directory, now)?;
+    if agent.person().is_some() {
+        return Err(MintRefusal::CannotNamePerson);
+    }
+    if agent.terms.limits.people_only {
+        return Err(MintRefusal::OnlyForPeople);
+    }
     let mut allowed = AllowedCertificate {
         ttl_seconds: cap(&Granted::to_anybody(), agent, settings, now),
         sets: Vec::new(),

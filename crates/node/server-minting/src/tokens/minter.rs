@@ -321,6 +321,8 @@ impl<C: Clock + Clone> Minter<C> {
         };
         let allowed =
             authorize_delegated(wanted, delegated, agent, &self.directory, settings, *now)?;
+        let person = self.bound_person(&issuing, delegator, wanted.narrowed.svid)?;
+        let delegator = delegator.or(person.as_ref().map(Delegator::Person));
         let is_bound_to_certificate = !allowed.bearer && allowed.narrowed.key.is_none();
         if is_bound_to_certificate && requester.certificate.is_none() {
             return Err(MintRefusal::BearerNotGranted.into());
@@ -374,6 +376,9 @@ impl<C: Clock + Clone> Minter<C> {
                 connection,
                 &issuing,
             )?;
+        }
+        if let Some(person) = &person {
+            claims.exp = claims.exp.min(person.expires_at);
         }
         if let Some(certified) = requester.certified {
             self.derive(&mut claims, certified, &issuing)?;

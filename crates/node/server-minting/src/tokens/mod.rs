@@ -19,6 +19,7 @@ mod delegate;
 #[cfg(test)]
 mod delegation_tests;
 mod minter;
+mod person;
 mod redemption;
 mod single_use;
 mod stream;
@@ -34,6 +35,7 @@ pub use authorize::{Bearer, TokenRequest, authorize};
 pub use chain::{act_by, check_length};
 pub use delegate::{Delegator, SignedIn};
 pub use minter::{MintError, Minter, Requester};
+pub use person::common_grants;
 pub use redemption::{RedeemError, Redemption};
 pub use single_use::{Redeemed, SingleUse};
 pub use stream::{StreamGrant, StreamRefusal, authorize_stream};

@@ -31,6 +31,8 @@ pub enum StreamRefusal {
     NoConnection,
     #[error("instance {0} has ended or is suspended")]
     Instance(InstanceNumber),
+    #[error("the identity provider has not recently confirmed the person of instance {0}")]
+    Unconfirmed(InstanceNumber),
     #[error("`{0}`: {1}")]
     Denied(SpiffeId, Box<MintRefusal>),
     #[error("`{0}` is not registered, or has no grant for the stream")]
@@ -50,9 +52,17 @@ pub fn authorize_stream(
         .filter(|it| it.current.is_some() && has_rules)
         .ok_or(StreamRefusal::NoConnection)?;
     let reserved = token.set.iter().filter(|it| state.grant_set(it).is_none());
+    let mut people_until_ms = u64::MAX;
     for number in reserved.filter_map(InstanceNumber::from_set_name) {
-        if state.current_instance(number).is_none() || state.is_suspended(&number.subject()) {
-            return Err(StreamRefusal::Instance(number));
+        let instance = state
+            .current_instance(number)
+            .filter(|_| !state.is_suspended(&number.subject()));
+        let instance = instance.ok_or(StreamRefusal::Instance(number))?;
+        if let Some(until) = state.person_valid_until(instance) {
+            people_until_ms = people_until_ms.min(until.saturating_mul(1_000));
+        }
+        if people_until_ms <= now_ms {
+            return Err(StreamRefusal::Unconfirmed(number));
         }
     }
     let search = GrantSearch {
@@ -64,7 +74,8 @@ pub fn authorize_stream(
     let mut granted = StreamGrant {
         until_ms: state
             .settings()
-            .map_or(0, |it| search.after(it.ttl_default_s)),
+            .map_or(0, |it| search.after(it.ttl_default_s))
+            .min(people_until_ms),
         owners: Vec::new(),
         sets: Vec::new(),
     };

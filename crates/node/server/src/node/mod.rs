@@ -138,6 +138,7 @@ async fn run(
         escrow: Arc::new(Escrow::new(SystemClock)),
         forwarded: Arc::default(),
         handover_requests: Arc::default(),
+        previews: Arc::default(),
     };
     let starting = start::consensus(config, &installed, process, &threads.raft, &followers);
     let consensus = starting.await?;

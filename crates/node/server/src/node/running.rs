@@ -99,6 +99,7 @@ impl Running {
             forwarded,
             calls: local_calls,
             handover_requests,
+            previews,
         }: Followers,
         Threads { raft, api, reports }: &Threads,
     ) -> Result<Self, ServeError> {
@@ -212,6 +213,7 @@ impl Running {
             activity,
             calls: running.calls.clone(),
             handover: handover.clone(),
+            previews,
             records_heads: running.records_heads.clone(),
             checkpoint_key: CheckpointKey::load(&config.data_dir)?,
             forwarded,

@@ -11,7 +11,7 @@ use chancery_consensus::{
 };
 use chancery_machine::SystemClock;
 use chancery_server_activity::AgentsActivity;
-use chancery_server_api::{ForwardedRequests, HandoverRequests, LocalCalls};
+use chancery_server_api::{ForwardedRequests, HandoverRequests, LocalCalls, Previews};
 use chancery_server_minting::{
     persistent_keys::Escrow, signing_keys::SeedSource, status_lists::StatusLists, tokens::SingleUse,
 };
@@ -73,6 +73,7 @@ pub(crate) struct Followers {
     pub(crate) forwarded: Arc<ForwardedRequests>,
     pub(crate) calls: Arc<LocalCalls>,
     pub(crate) handover_requests: Arc<HandoverRequests>,
+    pub(crate) previews: Arc<Previews>,
 }
 
 /// Starts consensus on Raft's runtime. On the first node's first start, also creates the cluster.
@@ -150,6 +151,7 @@ async fn options(
             .with(followers.status_lists.clone())
             .with(followers.escrow.clone())
             .with(followers.forwarded.clone())
+            .with(followers.previews.clone())
             .with::<StoreCallsRequest>(followers.calls.clone())
             .with::<ReadCallsRequest>(followers.calls.clone())
             .with::<ReadSpendingRequest>(followers.calls.clone())

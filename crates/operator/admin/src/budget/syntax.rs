@@ -178,6 +178,7 @@ pub fn subject_of(key: &api::BudgetKey) -> String {
     match &key.subject {
         Some(Subject::Agent(id)) => format!("agent:{id}"),
         Some(Subject::Owner(name)) => format!("owner:{name}"),
+        Some(Subject::EachPerson(_)) => "each-person".to_owned(),
         None => "unknown".to_owned(),
     }
 }

@@ -29,7 +29,7 @@ pub(crate) async fn budget_of(
     match key.subject.clone() {
         Some(Subject::Agent(id)) => request.agent = id,
         Some(Subject::Owner(name)) => request.owner = name,
-        None => {}
+        Some(Subject::EachPerson(_)) | None => {}
     }
     let listed = client.current_budget_page(request).await?.statuses;
     let mut budgets = listed.into_iter().filter_map(|it| it.budget);

@@ -145,6 +145,7 @@ fn row(status: &api::BudgetStatus, now: u64, may_raise: bool) -> Option<Vec<Cell
     let (key, usage) = (budget.key.as_ref()?, budget.usage.as_ref()?);
     let subject = match &key.subject {
         Some(Subject::Agent(id)) => Cell::principal(id),
+        Some(Subject::EachPerson(_)) => Cell::text("each person"),
         Some(Subject::Owner(name)) => Cell::text("owner").and(Cell::owner(name)),
         None => Cell::faint("unknown"),
     };
@@ -262,6 +263,7 @@ mod tests {
                     left: 1_500 * DOLLAR - 4_200,
                     ..api::BudgetUsage::default()
                 }),
+                is_default: None,
             }),
             ..Default::default()
         };

@@ -90,14 +90,16 @@ fn opened_by(command: &Command) -> Option<Way> {
         EnrolByPlatform(_) => Some(ProviderToken),
         PutPlatform(_) => Some(Template),
         OfferIssuingCa { .. } | CertifyIssuingCas(_) => Some(Certificate),
-        PutGrantSet { .. } => Some(ForPerson),
+        PutGrantSet { .. } | LogIn(_) | ConfirmPeople(_) => Some(ForPerson),
         // These give no agent a credential.
         AddOperator(_)
         | AddOwner { .. }
         | AddService(_)
         | AdmitNode(_)
+        | AnswerCall { .. }
         | Approve(_)
         | Bootstrap(_)
+        | ClaimCall { .. }
         | CloseFinding { .. }
         | CompareState { .. }
         | Decline(_)
@@ -106,6 +108,7 @@ fn opened_by(command: &Command) -> Option<Way> {
         | ExpireIssuer(_)
         | ExpireRegistrations
         | ForgetFormer(_)
+        | HoldCall(_)
         | LeaseBudgets(_)
         | UpdateAccount(_)
         | NoteRecords(_)

@@ -122,6 +122,7 @@ impl World {
                 needed,
                 is_new,
                 overdraft,
+                person: None,
             },
             2,
             now_ms,
@@ -190,6 +191,7 @@ fn gateway(rule: api::ReservationRule) -> Arc<Budgets> {
         id: 1,
         usage: None,
         reservation: Some(rule.into()),
+        is_default: None,
     };
     let configuration = api::WatchConfigurationResponse {
         registry: Some(api::WatchConnectionsResponse {

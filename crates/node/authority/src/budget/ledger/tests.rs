@@ -14,6 +14,7 @@ fn ledger(limit: u64) -> BudgetLedger {
 
 fn report(slice: u64, sequence: u64, spent: u64, wanted: u64) -> SliceReport {
     SliceReport {
+        person: None,
         budget: Revision(1),
         slice,
         sequence,
@@ -148,7 +149,7 @@ fn gateways_never_hold_more_than_the_limit_whatever_happens_to_their_reports() {
                             overdraft: Default::default(),
                             ..report(holder.slice, holder.sequence, holder.spent, wanted)
                         };
-                        sent.push(next);
+                        sent.push(next.clone());
                         if kind > 3 {
                             ledger.report(&next, 2, now_ms);
                         }

@@ -94,6 +94,11 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::PutBudget { .. }
         | Command::RemoveBudget(_)
         | Command::PutPrices(_)
+        | Command::LogIn(_)
+        | Command::ConfirmPeople(_)
+        | Command::HoldCall(_)
+        | Command::AnswerCall { .. }
+        | Command::ClaimCall { .. }
         | Command::SignOut => true,
         Command::Bootstrap(_)
         | Command::Tick
@@ -416,6 +421,7 @@ impl<'a> Generator<'a> {
                 grant_sets: sets.map_or(new_sets, |it| it.terms.grant_sets.clone()),
                 limits: Limits {
                     rate: rate.map_or(self.pick(&[0, 5, 50]), |it| it.terms.limits.rate),
+                    people_only: false,
                 },
             }),
             expires_at: expiry.map_or(self.expiry(), |it| it.expires_at),
@@ -505,6 +511,7 @@ impl<'a> Generator<'a> {
                     agent: self.pick_among(state.agents_after(None))?.id.clone(),
                     valid_ms: 3 * HOUR_MS,
                     lifetime_ms: HOUR_MS,
+                    run: None,
                 };
                 self.by(&REGISTRARS, Command::AddEnrolment(spec))
             }

@@ -24,9 +24,10 @@ pub fn limited(cluster: &Cluster) -> BTreeSet<Subject> {
     let budgets = cluster
         .state
         .budgets_after(None)
-        .map(|it| match &it.key.subject {
-            BudgetSubject::Agent(id) => Subject::Agent(id.clone()),
-            BudgetSubject::Owner(name) => Subject::Owner(name.clone()),
+        .filter_map(|it| match &it.key.subject {
+            BudgetSubject::Agent(id) => Some(Subject::Agent(id.clone())),
+            BudgetSubject::Owner(name) => Some(Subject::Owner(name.clone())),
+            BudgetSubject::EachPerson => None,
         });
     let throttles = (cluster.state.findings())
         .filter(|it| it.slowed.is_some_and(|it| it.until_ms > cluster.now_ms));

@@ -236,6 +236,7 @@ impl Narrator {
             Event::NodeChanged(number) => format!("node {number}"),
             Event::ConnectionsChanged => "connections".to_owned(),
             Event::SettingsChanged => "settings".to_owned(),
+            Event::PlatformsChanged => "platforms".to_owned(),
             Event::FindingsChanged => "findings".to_owned(),
             Event::EpochOpened { epoch, emergency } => match emergency {
                 true => format!("epoch {epoch}, at once"),

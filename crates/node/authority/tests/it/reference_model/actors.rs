@@ -59,7 +59,7 @@ impl ReferenceModel {
                 let ticks = matches!(stamped.command, Command::Tick);
                 (barred && !ticks).then_some(Reason::NodeBarred)
             }),
-            Actor::Bootstrap | Actor::Platform(_) => Some(Reason::ActorUnknown),
+            Actor::Bootstrap | Actor::Platform(_) | Actor::Person(_) => Some(Reason::ActorUnknown),
         };
         refusal.map_or(Ok(()), |reason| Err(Refusals::from([reason])))
     }

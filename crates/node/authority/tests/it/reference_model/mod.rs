@@ -132,6 +132,7 @@ fn compare(world: &World, twin: &ReferenceModel) {
             Holder::Service(name) => Actor::Service(name).to_string(),
             Holder::Node(number) => Actor::Node(number).to_string(),
             Holder::Instance(number) => format!("instance:{number}"),
+            Holder::Login(_) => "login".to_owned(),
         });
         assert_eq!(holder, twin.holder(&key));
     }

@@ -136,6 +136,7 @@ impl World {
             agent: agent_id(agent),
             valid_ms: SECRET_LASTS_MS,
             lifetime_ms: INSTANCE_LASTS_MS,
+            run: None,
         };
         self.must("rita", Command::AddEnrolment(spec));
     }

@@ -1,8 +1,8 @@
 //! Strategies for arbitrary commands.
 
 use chancery_authority::{
-    CLUSTER_VERSION, CallLogHead, Command, KeyChange, OperatorChange, Recording, RecordsHead,
-    RecordsTree, Seat, ServiceChange, SumsHead,
+    CLUSTER_VERSION, CallAnswer, CallLogHead, Command, KeyChange, LogIn, OperatorChange, Recording,
+    RecordsHead, RecordsTree, Seat, ServiceChange, SumsHead,
 };
 use chancery_credential::{InstanceNumber, Lineage, Revision};
 use proptest::{collection::vec, option, prelude::*};
@@ -13,7 +13,9 @@ use crate::codec::{
     budget::samples::{budget_key, slice_report},
     finding::samples::{finding_spec, slowing},
     gateway::samples::{connection, connection_name, gateway_spec},
+    held_call::samples::call_spec,
     instance::samples::{address, enrolment_spec, secret},
+    person::samples::person,
     platform::samples::{platform_enrolment, platform_spec, sign_in},
     price::samples::price_list,
     trust_domain::samples::{renewal, trust_domain_spec},
@@ -271,6 +273,38 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
                 requires_grants,
             })
             .boxed(),
+        (person(), thumbprint(), any::<u64>())
+            .prop_map(|(person, key, lasts_ms)| {
+                Command::LogIn(Box::new(LogIn {
+                    person,
+                    key,
+                    lasts_ms,
+                }))
+            })
+            .boxed(),
+        vec((any::<u64>().prop_map(InstanceNumber), person()), 0..3)
+            .prop_map(Command::ConfirmPeople)
+            .boxed(),
+        call_spec()
+            .prop_map(|it| Command::HoldCall(Box::new(it)))
+            .boxed(),
+        (
+            revision(),
+            prop_oneof![
+                Just(CallAnswer::Once),
+                Just(CallAnswer::No),
+                any::<u64>().prop_map(CallAnswer::For)
+            ],
+        )
+            .prop_map(|(number, answer)| Command::AnswerCall { number, answer })
+            .boxed(),
+        (revision(), any::<u64>(), any::<bool>())
+            .prop_map(|(number, holder, release)| Command::ClaimCall {
+                number,
+                holder,
+                release,
+            })
+            .boxed(),
     ]
 }
 
@@ -362,5 +396,10 @@ pub(in crate::codec) fn command_kind(command: &Command) -> usize {
         Command::PutRecording { .. } => 73,
         Command::NoteCalls(_) => 74,
         Command::PutProviderPolicy { .. } => 75,
+        Command::LogIn(_) => 76,
+        Command::ConfirmPeople(_) => 77,
+        Command::HoldCall(_) => 78,
+        Command::AnswerCall { .. } => 79,
+        Command::ClaimCall { .. } => 80,
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use chancery_authority::{
     AudienceRecord, CLUSTER_VERSION, CalendarRecord, ClockRecord, EpochRecord, GatewayTerms,
-    GrantSetRecord, IssuerRecord, MetaRecord, NodeRecord, OperatorRecord, OwnerRecord,
+    GrantSetRecord, IssuerRecord, LoginRecord, MetaRecord, NodeRecord, OperatorRecord, OwnerRecord,
     PendingRecord, PreviousClockOffset, PublicKeyRecord, RequestKey, RequestRecord, Row,
     ServiceRecord, SignedIn, SigningKeyStatus, VersionRecord,
 };
@@ -16,7 +16,9 @@ use crate::codec::{
     budget::samples::budget_record,
     finding::samples::finding,
     gateway::samples::{connection_record, gateway_spec},
+    held_call::samples::held_call,
     instance::samples::{enrolment_record, instance_record},
+    person::samples::person,
     platform::samples::{claims, platform_record, platform_token_record},
     price::samples::price_list,
     suspension::samples::{link_row, suspension_row},
@@ -324,6 +326,22 @@ pub(crate) fn rows() -> Vec<BoxedStrategy<Row>> {
             .prop_map(|record| Row::Budget(Arc::new(record)))
             .boxed(),
         price_list().prop_map(Row::Prices).boxed(),
+        (super::thumbprint(), person(), any::<(u64, bool)>())
+            .prop_map(|(key, person, (expires_at, is_exposed))| {
+                Row::Login(Arc::new(LoginRecord {
+                    key,
+                    person,
+                    expires_at,
+                    is_exposed,
+                }))
+            })
+            .boxed(),
+        budget_record()
+            .prop_map(|record| Row::PersonBudget(Arc::new(record)))
+            .boxed(),
+        held_call()
+            .prop_map(|record| Row::HeldCall(Arc::new(record)))
+            .boxed(),
     ]);
     rows
 }

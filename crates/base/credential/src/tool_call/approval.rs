@@ -1,0 +1,116 @@
+//! The option `approval=required`, which is stored in a rule as a limit that no call satisfies.
+//!
+//! Covering and intersecting therefore keep it like any other limit, and code that does not know it
+//! allows nothing. Older clients copy it unchanged, and older nodes refuse its name and its empty range.
+
+use super::{ArgumentLimit, ArgumentValues, ToolCalls};
+
+/// The control character sorts it before every valid name.
+const NAME: &str = "\u{1d}approval";
+const NOTHING: ArgumentValues = ArgumentValues::Between(1, 0);
+
+impl ArgumentLimit {
+    /// The limit that stands for `approval=required`.
+    #[must_use]
+    pub fn approval() -> Self {
+        Self {
+            name: NAME.to_owned(),
+            values: NOTHING,
+        }
+    }
+
+    /// Whether the limit stands for `approval=required`.
+    #[must_use]
+    pub fn is_approval(&self) -> bool {
+        self.values == NOTHING && self.name == NAME
+    }
+}
+
+impl ToolCalls {
+    /// Whether a person must approve each call. Such a rule allows nothing by itself.
+    #[must_use]
+    pub fn needs_approval(&self) -> bool {
+        self.arguments
+            .first()
+            .is_some_and(ArgumentLimit::is_approval)
+    }
+
+    /// The limits on real arguments.
+    #[must_use]
+    pub fn limits(&self) -> &[ArgumentLimit] {
+        let first = usize::from(self.needs_approval());
+        self.arguments.get(first..).unwrap_or_default()
+    }
+
+    /// The same rule with or without the need for approval.
+    #[must_use]
+    pub fn with_approval(mut self, is_needed: bool) -> Self {
+        self.arguments.retain(|it| !it.is_approval());
+        if is_needed {
+            self.arguments.insert(0, ArgumentLimit::approval());
+        }
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::{RuleKind, ToolCall, check_tool_call};
+
+    fn rule(tool: &str, needs_approval: bool) -> ToolCalls {
+        let rule = ToolCalls {
+            tool: tool.parse().unwrap(),
+            actions: Vec::new(),
+            locations: Vec::new(),
+            arguments: Vec::new(),
+        };
+        rule.with_approval(needs_approval)
+    }
+
+    #[test]
+    fn no_argument_that_an_agent_supplies_counts_as_approval() {
+        for value in [json!(0), json!(1), json!(0.5), json!("required")] {
+            let arguments = json!({ NAME: value, "approval": value });
+            let call = ToolCall {
+                tool: "refund",
+                action: None,
+                location: None,
+                arguments: arguments.as_object().unwrap(),
+            };
+            assert!(check_tool_call(&[rule("refund", true)], &call).is_err());
+            assert!(check_tool_call(&[rule("refund", false)], &call).is_ok());
+        }
+    }
+
+    #[test]
+    fn an_intersection_needs_approval_if_either_rule_does() {
+        for (kind, wide, narrow) in [
+            (RuleKind::Tools, "pulls.*", "pulls.merge"),
+            (RuleKind::Http, "/repos/*", "/repos/acme/*"),
+            (RuleKind::Http, "/*", "pulls.merge"),
+        ] {
+            for (one, other) in [(true, false), (false, true), (true, true)] {
+                let common = kind.intersect(&[rule(wide, one)], &[rule(narrow, other)]);
+                assert_eq!(common, Some(vec![rule(narrow, true)]), "{wide}");
+            }
+            assert!(rule(wide, true).is_sound());
+            assert!(kind.covers(&[rule(wide, true)], &[rule(narrow, true)]));
+            assert!(!kind.covers(&[rule(wide, true)], &[rule(narrow, false)]));
+        }
+    }
+
+    #[test]
+    fn two_rules_that_need_approval_overlap_in_their_other_limits() {
+        let limited = |least, most| {
+            let mut rule = rule("refund", true);
+            let (name, values) = ("amount".to_owned(), ArgumentValues::Between(least, most));
+            rule.arguments.push(ArgumentLimit { name, values });
+            vec![rule]
+        };
+        let common = RuleKind::Tools.intersect(&limited(1, 5), &limited(3, 9));
+        assert_eq!(common, Some(limited(3, 5)));
+    }
+}

@@ -1,0 +1,83 @@
+//! Budgets that each person has separately. A person's usage is a row of its own, which is created by
+//! their first call and dropped after its period.
+
+use std::sync::Arc;
+
+use chancery_credential::{Revision, SpiffeId};
+
+use super::{BudgetKey, BudgetLedger, BudgetRecord, BudgetSubject, SliceReport};
+use crate::state::State;
+use crate::state::row::RowKey;
+
+/// Maximum number of rows with people's usage.
+const MAX_PERSON_BUDGETS: usize = 500_000;
+/// How long such a row is kept after its period, in case the cluster wall clock steps back.
+const KEPT_MS: u64 = 3_600_000;
+
+impl BudgetRecord {
+    /// The key of this record as a person's usage of a budget.
+    pub(crate) fn person_key(&self) -> (Revision, BudgetSubject) {
+        (self.id, self.key.subject.clone())
+    }
+}
+
+impl State {
+    /// A person's usage of the budget `default`, with that budget's current limit and rule.
+    #[must_use]
+    pub fn person_budget(&self, default: &BudgetRecord, person: &SpiffeId) -> BudgetRecord {
+        let subject = BudgetSubject::Agent(person.clone());
+        let stored = (self.tables.person_budgets).get(&(default.id, subject.clone()));
+        let mut record = match stored {
+            Some(stored) => BudgetRecord::clone(stored),
+            None => BudgetRecord {
+                key: BudgetKey {
+                    subject,
+                    ..default.key.clone()
+                },
+                ledger: BudgetLedger::new(default.key.period, 0),
+                ..default.clone()
+            },
+        };
+        if default.ledger.limit > record.ledger.limit {
+            record.refused = None;
+        }
+        record.ledger.limit = default.ledger.limit;
+        record.ledger.reservation = default.ledger.reservation;
+        record
+    }
+
+    /// The budget for each person that this key's budget replaces, if its subject is a person.
+    #[must_use]
+    pub fn default_for(&self, key: &BudgetKey) -> Option<&Arc<BudgetRecord>> {
+        let default = self.budget(&BudgetKey {
+            subject: BudgetSubject::EachPerson,
+            ..key.clone()
+        });
+        default.filter(|_| matches!(&key.subject, BudgetSubject::Agent(id) if self.is_person(id)))
+    }
+
+    /// The ledger that a gateway's report is about. `None` if there is none, or no room for it.
+    #[must_use]
+    pub fn reported_budget(&self, report: &SliceReport) -> Option<Arc<BudgetRecord>> {
+        let budget = self.budget_by_id(report.budget)?;
+        match (&budget.key.subject, &report.person) {
+            (BudgetSubject::EachPerson, Some(person)) => {
+                let (record, rows) = (
+                    self.person_budget(budget, person),
+                    &self.tables.person_budgets,
+                );
+                let fits =
+                    rows.len() < MAX_PERSON_BUDGETS || rows.contains_key(&record.person_key());
+                fits.then(|| Arc::new(record))
+            }
+            (BudgetSubject::EachPerson, None) | (_, Some(_)) => None,
+            (_, None) => Some(Arc::clone(budget)),
+        }
+    }
+
+    /// A row with a person's usage whose period is over.
+    pub(crate) fn ended_person_budget(&self) -> Option<RowKey> {
+        let (resets_ms, key) = self.tables.person_budget_ends.first()?;
+        (resets_ms.saturating_add(KEPT_MS) < self.calendar_ms()).then(|| key.clone())
+    }
+}

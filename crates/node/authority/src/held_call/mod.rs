@@ -1,0 +1,254 @@
+//! Calls that gateways hold until a person approves them. Available from cluster version 20.
+//!
+//! ```text
+//! Pending ─► Approved ─► Claimed        at most one gateway may send the call
+//!    ├─────► ApprovedForATime           the run may repeat the operation without a claim
+//!    ├─────► Declined                   also from either approval
+//!    └─────► Superseded                 also from Approved
+//! ```
+//!
+//! Every state expires by log time. Revoking the tokens of anything that a call's token names voids
+//! its request and its approval.
+
+mod approvers;
+mod transitions;
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use chancery_credential::{
+    ConnectionName, GrantSetName, InstanceNumber, OwnerName, Revision, SpiffeId, Subject,
+};
+
+use crate::command::details::Details;
+use crate::command::stamped::Actor;
+use crate::state::State;
+use crate::state::encoding::Canonical;
+
+/// Maximum number of held calls in any state.
+pub const MAX_HELD_CALLS: usize = 16_384;
+/// Maximum number of open requests of one run.
+pub const MAX_HELD_CALLS_OF_RUN: usize = 16;
+/// Maximum number of open requests for one person or delegating agent.
+const MAX_HELD_CALLS_OF_SUBJECT: usize = 64;
+/// Maximum number of open requests of one agent.
+const MAX_HELD_CALLS_OF_AGENT: usize = 1_024;
+/// Longest summary, and longest effect, of a call, in bytes.
+const MAX_TEXT_BYTES: usize = 1_024;
+
+/// A call that needs approval, as its gateway describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CallSpec {
+    /// The token's subject: the agent, a person, or the first agent of a delegation.
+    pub subject: SpiffeId,
+    /// The agents that act for the subject, starting with the caller.
+    pub actors: Vec<SpiffeId>,
+    /// The token's owners.
+    pub owners: Vec<OwnerName>,
+    /// The token's grant sets, which include its instances.
+    pub sets: Vec<GrantSetName>,
+    /// The connection that is called.
+    pub connection: ConnectionName,
+    /// The same for retries of the call, and different for any other effect.
+    pub digest: [u8; 32],
+    /// The hash of the operation and its resources.
+    pub scope: [u8; 32],
+    /// The operation and its resources.
+    pub summary: String,
+    /// What else the call is bound to, such as a commit.
+    pub effect: String,
+    /// Whether it supersedes the run's unclaimed requests with the same scope.
+    pub supersedes: bool,
+}
+
+/// The state of a held call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallState {
+    /// Nobody has answered.
+    Pending = 1,
+    /// It may be sent once.
+    Approved = 2,
+    /// A gateway has the right to send it, and may have done so.
+    Claimed = 3,
+    /// The run may make any call with the same scope.
+    ApprovedForATime = 4,
+    /// It was declined.
+    Declined = 5,
+    /// The run has requested the same operation with another effect.
+    Superseded = 6,
+}
+
+/// An approver's answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallAnswer {
+    /// The call may be sent once.
+    Once,
+    /// The run may make calls with the same scope for this many milliseconds.
+    For(u64),
+    /// The call may not be sent.
+    No,
+}
+
+/// A held call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeldCallRecord {
+    /// The primary key: the revision at which the call was first held.
+    pub number: Revision,
+    /// The call.
+    pub spec: CallSpec,
+    /// Its state.
+    pub state: CallState,
+    /// The holder of the claim. 0 if there is none, or if the claim was voided.
+    pub holder: u64,
+    /// When it was first held, by the cluster wall clock, in milliseconds since the Unix epoch.
+    pub asked_ms: u64,
+    /// The log time at which its state expires, in milliseconds.
+    pub ends_ms: u64,
+    /// Who answered last.
+    pub answered_by: Option<Actor>,
+    /// The reason for that answer.
+    pub reason: String,
+}
+
+impl CallSpec {
+    /// The calling agent.
+    #[must_use]
+    pub fn agent(&self) -> &SpiffeId {
+        self.actors.first().unwrap_or(&self.subject)
+    }
+
+    /// The instances in the token, starting with the caller's.
+    pub fn instances(&self) -> impl Iterator<Item = InstanceNumber> {
+        self.sets.iter().filter_map(InstanceNumber::from_set_name)
+    }
+
+    /// The actors and the subject.
+    pub fn parties(&self) -> impl Iterator<Item = &SpiffeId> {
+        self.actors.iter().chain([&self.subject])
+    }
+
+    /// Everything whose revocation voids the call, except [`Subject::Everything`].
+    pub(crate) fn subjects(&self) -> impl Iterator<Item = Subject> {
+        let owners = self.owners.iter().cloned().map(Subject::Owner);
+        let sets = self.sets.iter().cloned().map(Subject::GrantSet);
+        (self.parties().cloned().map(Subject::Agent))
+            .chain(owners)
+            .chain(sets)
+    }
+
+    /// The subject that covers the run: its instance, or an agent that calls with its own key.
+    fn run(&self) -> Subject {
+        let instance = self.instances().next().map(InstanceNumber::subject);
+        instance.unwrap_or_else(|| Subject::Agent(self.agent().clone()))
+    }
+
+    /// Whether both calls are from the same run and delegation chain, to the same connection.
+    fn has_same_caller(&self, other: &Self) -> bool {
+        self.connection == other.connection
+            && self.parties().eq(other.parties())
+            && self.instances().eq(other.instances())
+    }
+
+    pub(crate) fn describe(&self, details: &mut Details) {
+        details.field("call", format_args!("{:?}", self.summary));
+        if !self.effect.is_empty() {
+            details.field("effect", format_args!("{:?}", self.effect));
+        }
+    }
+}
+
+impl HeldCallRecord {
+    /// Whether the request counts against the limits, which nobody but an approver can free.
+    const fn is_open(&self) -> bool {
+        matches!(
+            self.state,
+            CallState::Pending | CallState::Approved | CallState::Superseded
+        )
+    }
+
+    pub(crate) fn encode(&self, out: &mut Canonical) {
+        let Self {
+            number,
+            spec:
+                CallSpec {
+                    subject,
+                    actors,
+                    owners,
+                    sets,
+                    connection,
+                    digest,
+                    scope,
+                    summary,
+                    effect,
+                    supersedes,
+                },
+            state,
+            holder,
+            asked_ms,
+            ends_ms,
+            answered_by,
+            reason,
+        } = self;
+        for number in [number.0, *state as u64, *holder, *asked_ms, *ends_ms] {
+            out.u64(number);
+        }
+        for text in [
+            subject.as_str(),
+            connection.as_str(),
+            summary,
+            effect,
+            reason,
+        ] {
+            out.text(text);
+        }
+        out.list(actors, |out, it| out.text(it.as_str()));
+        out.list(owners, |out, it| out.text(it.as_str()));
+        out.list(sets, |out, it| out.text(it.as_str()));
+        out.list(answered_by.as_slice(), |out, it| out.display(it));
+        out.fixed(digest);
+        out.fixed(scope);
+        out.flag(*supersedes);
+    }
+}
+
+impl State {
+    /// A held call that has not expired.
+    #[must_use]
+    pub fn held_call(&self, number: Revision) -> Option<&Arc<HeldCallRecord>> {
+        let call = self.tables.held_calls.get(&number);
+        call.filter(|call| self.log_time_ms() < call.ends_ms)
+    }
+
+    /// The held calls after `number` that have not expired, oldest first.
+    pub fn held_calls_after(&self, number: Revision) -> impl Iterator<Item = &Arc<HeldCallRecord>> {
+        let range = (Bound::Excluded(number), Bound::Unbounded);
+        let numbers = self.tables.held_calls.range(range).map(|(it, _)| *it);
+        numbers.filter_map(|number| self.held_call(number))
+    }
+
+    /// The held calls that have not expired and whose token names `subject`, oldest first.
+    pub fn held_calls_of(
+        &self,
+        subject: &Subject,
+    ) -> impl Iterator<Item = &Arc<HeldCallRecord>> + use<'_> {
+        let numbers = self.tables.call_subjects.get(subject).into_iter().flatten();
+        numbers.filter_map(|number| self.held_call(*number))
+    }
+
+    /// What decides a call: its run's request with the same digest, or else an approval for a time with
+    /// the same scope.
+    #[must_use]
+    pub fn held_call_for(&self, spec: &CallSpec) -> Option<&Arc<HeldCallRecord>> {
+        let own = || (self.held_calls_of(&spec.run())).filter(|it| it.spec.has_same_caller(spec));
+        let is_same = |it: &&Arc<HeldCallRecord>| {
+            it.spec.digest == spec.digest
+                && !matches!(
+                    it.state,
+                    CallState::Superseded | CallState::ApprovedForATime
+                )
+        };
+        own().find(is_same).or_else(|| {
+            own().find(|it| it.state == CallState::ApprovedForATime && it.spec.scope == spec.scope)
+        })
+    }
+}

@@ -1,0 +1,222 @@
+//! Holding, answering, claiming and voiding calls.
+
+use std::sync::Arc;
+
+use chancery_credential::{MAX_ACTORS, MAX_GRANT_SETS, MAX_OWNERS, Revision, Subject};
+
+use super::{
+    CallAnswer, CallSpec, CallState, HeldCallRecord, MAX_HELD_CALLS, MAX_HELD_CALLS_OF_AGENT,
+    MAX_HELD_CALLS_OF_RUN, MAX_HELD_CALLS_OF_SUBJECT, MAX_TEXT_BYTES,
+};
+use crate::command::event::Answer;
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
+use crate::state::State;
+use crate::state::row::{Row, RowKey};
+use crate::transition::{Transition, refuse};
+
+const MINUTE_MS: u64 = 60_000;
+/// How long a request waits for an answer.
+const PENDING_MS: u64 = 60 * MINUTE_MS;
+/// How long an approval for one call waits for the agent to retry.
+const APPROVED_MS: u64 = 30 * MINUTE_MS;
+/// How long a retry is refused after a call was claimed or declined.
+const REMEMBERED_MS: u64 = 10 * MINUTE_MS;
+/// The longest approval for a time.
+const LONGEST_APPROVAL_MS: u64 = 240 * MINUTE_MS;
+
+impl State {
+    /// Checks that a new request is valid and within the limits. A node does this before it proposes
+    /// one, so that an agent that floods its queue adds nothing to the Raft log.
+    ///
+    /// # Errors
+    /// [`Reason::HeldCallInvalid`], [`Reason::HeldCallsFull`].
+    pub fn check_new_call(&self, spec: &CallSpec) -> Result<(), Rejection> {
+        let is_text = |it: &str| it.len() <= MAX_TEXT_BYTES && !it.contains(char::is_control);
+        if spec.summary.is_empty() || !is_text(&spec.summary) || !is_text(&spec.effect) {
+            let why =
+                "its summary and effect must have at most 1,024 bytes and no control characters";
+            return refuse(Reason::HeldCallInvalid, why);
+        }
+        if spec.actors.len() > MAX_ACTORS
+            || spec.owners.len() > MAX_OWNERS
+            || spec.sets.len() > MAX_GRANT_SETS
+        {
+            return refuse(Reason::HeldCallInvalid, "its token names too many parties");
+        }
+        let open = |subject: &Subject| self.held_calls_of(subject).filter(|it| it.is_open());
+        let run = spec.run();
+        let [agent, subject] = [spec.agent(), &spec.subject].map(|it| Subject::Agent(it.clone()));
+        let of_run = open(&run).filter(|it| it.spec.run() == run).count();
+        let of_subject = open(&subject).filter(|it| !it.spec.actors.is_empty());
+        let of_subject = of_subject.count() * usize::from(!spec.actors.is_empty());
+        let limits = [
+            (of_run, MAX_HELD_CALLS_OF_RUN, "this run"),
+            (of_subject, MAX_HELD_CALLS_OF_SUBJECT, spec.subject.as_str()),
+            (open(&agent).count(), MAX_HELD_CALLS_OF_AGENT, "this agent"),
+            (self.tables.held_calls.len(), MAX_HELD_CALLS, "the cluster"),
+        ];
+        match limits.iter().find(|(count, most, _)| count >= most) {
+            Some((_, most, who)) => refuse(Reason::HeldCallsFull, format_args!("{who} has {most}")),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Transition<'_> {
+    /// Makes a request for approval, unless one already decides the call.
+    pub(crate) fn hold_call(&mut self, spec: &CallSpec) -> Result<Answer, Rejection> {
+        self.check_gateway()?;
+        if self.state.held_call_for(spec).is_some() {
+            return Ok(Answer::Nothing);
+        }
+        // The suspension may have been committed after the gateway verified the token.
+        let mut subjects = spec.subjects().chain([Subject::Everything]);
+        if let Some(subject) = subjects.find(|it| self.state.is_suspended(it)) {
+            return refuse(Reason::ActorSuspended, subject);
+        }
+        self.state.check_new_call(spec)?;
+        for earlier in self.with_same_scope(spec) {
+            if spec.supersedes && matches!(earlier.state, CallState::Pending | CallState::Approved)
+            {
+                self.put_call(earlier, CallState::Superseded, REMEMBERED_MS);
+            }
+        }
+        let call = HeldCallRecord {
+            number: self.revision,
+            spec: spec.clone(),
+            state: CallState::Pending,
+            holder: 0,
+            asked_ms: self.now.calendar_ms(),
+            ends_ms: 0,
+            answered_by: None,
+            reason: String::new(),
+        };
+        self.put_call(call, CallState::Pending, PENDING_MS);
+        Ok(Answer::Nothing)
+    }
+
+    pub(crate) fn answer_call(
+        &mut self,
+        number: Revision,
+        answer: CallAnswer,
+    ) -> Result<Answer, Rejection> {
+        let mut call = self.known_call(number)?;
+        (self.state).check_approver(self.actor, self.evidence.key(), &call, answer)?;
+        let (state, lasts_ms) = match (answer, call.state) {
+            (CallAnswer::For(ms), _) if !(MINUTE_MS..=LONGEST_APPROVAL_MS).contains(&ms) => {
+                let why = "an approval for a time must last 1 minute to 4 hours";
+                return refuse(Reason::HeldCallInvalid, why);
+            }
+            (CallAnswer::Once, CallState::Pending) => (CallState::Approved, APPROVED_MS),
+            (CallAnswer::For(ms), CallState::Pending) => (CallState::ApprovedForATime, ms),
+            (
+                CallAnswer::No,
+                CallState::Pending | CallState::Approved | CallState::ApprovedForATime,
+            ) => (CallState::Declined, REMEMBERED_MS),
+            _ => return Err(changed(&call)),
+        };
+        if state == CallState::ApprovedForATime {
+            // Their gateways hold them again, and find this approval.
+            for other in self.with_same_scope(&call.spec) {
+                if other.state == CallState::Pending {
+                    self.erase(RowKey::HeldCall(other.number));
+                }
+            }
+        }
+        call.answered_by = Some(self.actor.clone());
+        self.reason.clone_into(&mut call.reason);
+        self.put_call(call, state, lasts_ms);
+        Ok(Answer::Nothing)
+    }
+
+    /// Gives one holder the right to send a call, or takes it back from a holder that has sent nothing.
+    /// A holder makes only one attempt, so a repeated or delayed command lets nobody else send.
+    pub(crate) fn claim_call(
+        &mut self,
+        number: Revision,
+        holder: u64,
+        release: bool,
+    ) -> Result<Answer, Rejection> {
+        self.check_gateway()?;
+        if holder == 0 {
+            return refuse(Reason::HeldCallInvalid, "the holder must not be 0");
+        }
+        let mut call = self.known_call(number)?;
+        match (call.state, call.holder == holder, release) {
+            (CallState::Approved, _, false) => {
+                call.holder = holder;
+                self.put_call(call, CallState::Claimed, REMEMBERED_MS);
+            }
+            (CallState::Claimed, true, false) => {}
+            // The approval does not last longer than the claim would have.
+            (CallState::Claimed, true, true) => {
+                (call.holder, call.state) = (0, CallState::Approved);
+                self.put(Row::HeldCall(Arc::new(call)));
+            }
+            _ => return Err(changed(&call)),
+        }
+        Ok(Answer::Nothing)
+    }
+
+    /// Drops the requests and approvals of calls whose token names `subject`. A claimed or declined
+    /// call stays, so that its retries are still refused, but its claim can no longer be returned.
+    pub(crate) fn void_calls(&mut self, subject: &Subject) {
+        let calls: Vec<_> = match subject {
+            _ if self.state.tables.held_calls.is_empty() => return,
+            Subject::Everything => self.state.held_calls_after(Revision(0)).cloned().collect(),
+            _ => self.state.held_calls_of(subject).cloned().collect(),
+        };
+        for call in calls {
+            match call.state {
+                CallState::Claimed if call.holder != 0 => {
+                    let mut call = HeldCallRecord::clone(&call);
+                    call.holder = 0;
+                    self.put(Row::HeldCall(Arc::new(call)));
+                }
+                CallState::Claimed | CallState::Declined => {}
+                _ => self.erase(RowKey::HeldCall(call.number)),
+            }
+        }
+    }
+
+    fn check_gateway(&self) -> Result<(), Rejection> {
+        match self.actor {
+            Actor::Service(name) if self.state.gateway(name).is_some() => Ok(()),
+            other => refuse(Reason::RoleMissing, other),
+        }
+    }
+
+    fn known_call(&self, number: Revision) -> Result<HeldCallRecord, Rejection> {
+        let call = self.state.held_call(number);
+        let call = call.filter(|call| self.now.log_ms < call.ends_ms);
+        call.map(|call| HeldCallRecord::clone(call))
+            .ok_or_else(|| Rejection::new(Reason::HeldCallUnknown, number))
+    }
+
+    fn with_same_scope(&self, spec: &CallSpec) -> Vec<HeldCallRecord> {
+        let calls = self.state.held_calls_of(&spec.run());
+        let same = calls.filter(|it| it.spec.scope == spec.scope && it.spec.has_same_caller(spec));
+        same.map(|it| HeldCallRecord::clone(it)).collect()
+    }
+
+    fn put_call(&mut self, call: HeldCallRecord, state: CallState, lasts_ms: u64) {
+        self.put(Row::HeldCall(Arc::new(HeldCallRecord {
+            state,
+            ends_ms: self.now.log_ms.saturating_add(lasts_ms),
+            ..call
+        })));
+    }
+}
+
+fn changed(call: &HeldCallRecord) -> Rejection {
+    let state = match call.state {
+        CallState::Pending => "has not been approved",
+        CallState::Approved | CallState::ApprovedForATime => "has already been approved",
+        CallState::Claimed => "has already been sent",
+        CallState::Declined => "has been declined",
+        CallState::Superseded => "has been superseded by a call with another effect",
+    };
+    let about = format_args!("{} {state}", call.number);
+    Rejection::new(Reason::HeldCallChanged, about)
+}

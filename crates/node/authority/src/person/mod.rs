@@ -1,0 +1,350 @@
+//! People who log in and run agents. Available from cluster version 20.
+//!
+//! People are not registered: an identity provider's rule for people is their permission. The node
+//! that receives an ID token turns it into a [`Person`], which is stored with a login key or with an
+//! instance. It is checked against the provider's current rules whenever it is used, so a change of
+//! the rules rewrites no rows.
+
+mod transitions;
+
+use std::sync::Arc;
+
+use chancery_credential::{
+    GrantSetName, InstanceNumber, KeyThumbprint, PrincipalName, Revision, SecretHash, SpiffeId,
+    Subject,
+};
+
+use crate::command::Command;
+use crate::command::details::Details;
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
+use crate::identity_provider::rule::{People, PlatformClaim, PlatformRule};
+use crate::identity_provider::{PlatformRecord, PlatformSpec};
+use crate::instance::InstanceRecord;
+use crate::sso::ACCOUNT;
+use crate::state::State;
+use crate::state::encoding::Canonical;
+use crate::state::row::RowKey;
+
+/// The first cluster version with runs for people, their budgets, and the approval of calls.
+pub const RUNS_FOR_PEOPLE_SINCE: u32 = 20;
+/// Maximum number of login keys of a person.
+pub const MAX_LOGINS: usize = 8;
+/// Maximum number of instances and unused enrolment secrets of a person.
+pub const MAX_PERSON_RUNS: usize = 256;
+/// The same for an operator's interactive runs, which one command removes.
+pub const MAX_OPERATOR_RUNS: usize = 16_384;
+/// Maximum number of instances whose people one command confirms.
+pub const MAX_CONFIRMED_AT_ONCE: usize = 256;
+
+/// What an ID token proved about a person.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Person {
+    /// The name that the provider's rule gave the person.
+    pub id: SpiffeId,
+    /// The identity provider.
+    pub platform: PrincipalName,
+    /// The provider's [`changed_at`](PlatformRecord::changed_at) when the token was validated.
+    pub platform_changed_at: Revision,
+    /// The hash of the token's issuer and subject. Unlike a name, an account is never reassigned.
+    pub account: SecretHash,
+    /// The hash of the rule that the token matched, without its list of agents.
+    pub rule: SecretHash,
+    /// The rule's grant set.
+    pub grant_set: GrantSetName,
+    /// When the token was issued, in seconds since the Unix epoch.
+    pub confirmed_at: u64,
+}
+
+/// A person logs in. The actor is the identity provider.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogIn {
+    /// The person.
+    pub person: Person,
+    /// The new key, which the caller proved and the ID token's nonce names.
+    pub key: KeyThumbprint,
+    /// How long the key lasts, in milliseconds.
+    pub lasts_ms: u64,
+}
+
+/// A person's key. It has no role.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoginRecord {
+    /// The primary key.
+    pub key: KeyThumbprint,
+    /// The person.
+    pub person: Person,
+    /// When the key expires, in seconds since the Unix epoch.
+    pub expires_at: u64,
+    /// Whether the key has started a run without isolation, whose program could have read it.
+    pub is_exposed: bool,
+}
+
+/// How an interactive run is started.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunStart {
+    /// Whether the program cannot read the profile of whoever starts it.
+    pub is_isolated: bool,
+    /// The person for whom it acts. Set exactly if a person starts it.
+    pub person: Option<Person>,
+}
+
+/// Who started an interactive run, and how.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// An operator or a person.
+    pub actor: Actor,
+    /// How it was started.
+    pub run: RunStart,
+}
+
+/// The hash that identifies the account in these claims at an issuer.
+pub(crate) fn account_of(issuer: &str, claims: &[PlatformClaim]) -> Option<SecretHash> {
+    let subject = claims.iter().find(|claim| claim.name == ACCOUNT)?;
+    Some(SecretHash::of_secret(&format!(
+        "{issuer} {}",
+        subject.value
+    )))
+}
+
+impl PlatformSpec {
+    /// The rules for people, each with the hash that [`Person::rule`] refers to.
+    pub(crate) fn people_rules(&self) -> impl Iterator<Item = (SecretHash, &People)> {
+        self.rules.iter().filter_map(|rule| {
+            let people = rule.people.as_deref()?;
+            Some((self.hash_of(rule, people), people))
+        })
+    }
+
+    fn hash_of(&self, rule: &PlatformRule, people: &People) -> SecretHash {
+        let claims = rule.claims.iter().flat_map(|it| [&*it.name, &*it.value]);
+        let names = [&*self.issuer, &*rule.agent, people.grant_set.as_str()];
+        let parts = names.into_iter().chain(claims);
+        let parts: Vec<_> = parts.map(|it| format!("{}:{it}", it.len())).collect();
+        SecretHash::of_secret(&parts.concat())
+    }
+}
+
+impl Person {
+    /// The agents that the provider's current rules let the person run.
+    #[must_use]
+    pub fn agents<'a>(&self, platform: &'a PlatformRecord) -> &'a [SpiffeId] {
+        let rule = (platform.spec.people_rules()).find(|(hash, _)| *hash == self.rule);
+        rule.map_or(&[], |(_, people)| &people.agents)
+    }
+
+    /// When an instance of `agent` stops acting for the person without a newer ID token, in seconds
+    /// since the Unix epoch. 0 if the provider's rules no longer allow it.
+    #[must_use]
+    pub fn valid_until(
+        &self,
+        agent: &SpiffeId,
+        platform: Option<&PlatformRecord>,
+        grace_s: u64,
+    ) -> u64 {
+        let is_allowed = platform.is_some_and(|platform| {
+            platform.changed_at == self.platform_changed_at || self.agents(platform).contains(agent)
+        });
+        match is_allowed {
+            true => self.confirmed_at.saturating_add(grace_s),
+            false => 0,
+        }
+    }
+
+    pub(crate) fn describe(&self, details: &mut Details) {
+        details.field("person", &self.id);
+        details.field("grant-set", &self.grant_set);
+    }
+
+    fn encode(&self, out: &mut Canonical) {
+        let Self {
+            id,
+            platform,
+            platform_changed_at,
+            account,
+            rule,
+            grant_set,
+            confirmed_at,
+        } = self;
+        out.text(id.as_str());
+        out.text(platform.as_str());
+        out.u64(platform_changed_at.0);
+        out.fixed(account.as_bytes());
+        out.fixed(rule.as_bytes());
+        out.text(grant_set.as_str());
+        out.u64(*confirmed_at);
+    }
+}
+
+impl LoginRecord {
+    pub(crate) fn encode(&self, out: &mut Canonical) {
+        let Self {
+            key,
+            person,
+            expires_at,
+            is_exposed,
+        } = self;
+        out.fixed(key.as_bytes());
+        person.encode(out);
+        out.u64(*expires_at);
+        out.flag(*is_exposed);
+    }
+}
+
+impl Origin {
+    pub(crate) fn encode(&self, out: &mut Canonical) {
+        let Self {
+            actor,
+            run: RunStart {
+                is_isolated,
+                person,
+            },
+        } = self;
+        out.text("origin");
+        out.display(actor);
+        out.flag(*is_isolated);
+        out.list(person.as_slice(), |out, person| person.encode(out));
+    }
+}
+
+impl InstanceRecord {
+    /// The person for whom the instance acts.
+    #[must_use]
+    pub fn person(&self) -> Option<&Person> {
+        self.origin.as_ref()?.run.person.as_ref()
+    }
+}
+
+impl State {
+    /// The person that a validated ID token names. `issued_at` is its `iat` claim.
+    ///
+    /// # Errors
+    /// The token matches no rule for people, or the person is suspended.
+    pub fn person_in(
+        &self,
+        platform: &PlatformRecord,
+        claims: &[PlatformClaim],
+        issued_at: u64,
+    ) -> Result<Person, Rejection> {
+        let spec = &platform.spec;
+        let no_rule = || Rejection::new(Reason::PlatformNoRule, &spec.name);
+        let (rule, people) = spec.people_rule_for(claims).ok_or_else(no_rule)?;
+        let no_account = || Rejection::new(Reason::PlatformAgent, "the token has no claim `sub`");
+        let id = rule.agent_of(claims)?;
+        if let Some(subject) =
+            self.suspension_under_previous_rules(platform, claims, None, |_| true)
+        {
+            return Err(Rejection::new(Reason::ActorSuspended, subject));
+        }
+        let person = Person {
+            id,
+            platform: spec.name.clone(),
+            platform_changed_at: platform.changed_at,
+            account: account_of(&spec.issuer, claims).ok_or_else(no_account)?,
+            rule: spec.hash_of(rule, people),
+            grant_set: people.grant_set.clone(),
+            confirmed_at: issued_at,
+        };
+        self.check_person(&person, None).map(|()| person)
+    }
+
+    /// Checks that what a node found in an ID token still holds, and that the person may run `agent`.
+    ///
+    /// # Errors
+    /// Why it does not.
+    pub fn check_person(&self, person: &Person, agent: Option<&SpiffeId>) -> Result<(), Rejection> {
+        let platform = (self.platform(&person.platform))
+            .filter(|platform| platform.changed_at == person.platform_changed_at)
+            .ok_or_else(|| Rejection::new(Reason::PlatformChanged, &person.platform))?;
+        let actor = Actor::Person(person.id.clone());
+        if self.is_suspended(&Subject::Agent(person.id.clone())) {
+            return Err(Rejection::new(Reason::ActorSuspended, actor));
+        }
+        // Every row of a name is of one account, so the first one tells.
+        let known = self.tables.rows_of(&actor).find_map(|key| match key {
+            RowKey::Login(key) => self.login(key).map(|login| &login.person),
+            RowKey::Instance(number) => self.instance(*number)?.person(),
+            RowKey::Enrolment(secret) => {
+                self.enrolment(secret)?.origin.as_ref()?.run.person.as_ref()
+            }
+            _ => None,
+        });
+        if self.agent(&person.id).is_some() || known.is_some_and(|it| it.account != person.account)
+        {
+            return Err(Rejection::new(Reason::PersonNameTaken, &person.id));
+        }
+        match agent.filter(|agent| !person.agents(platform).contains(agent)) {
+            Some(agent) => Err(Rejection::new(Reason::AgentNotForPerson, agent)),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that `person` may replace the person of an instance.
+    ///
+    /// # Errors
+    /// It is somebody else, or may not run the instance's agent.
+    pub fn check_confirmation(
+        &self,
+        instance: &InstanceRecord,
+        person: &Person,
+    ) -> Result<(), Rejection> {
+        let is_same = |it: &Person| (&it.id, it.account) == (&person.id, person.account);
+        if !instance.person().is_some_and(is_same) {
+            return Err(Rejection::new(Reason::OtherPerson, &person.id));
+        }
+        self.check_person(person, Some(&instance.agent))
+    }
+
+    /// When an instance stops acting for its person, in seconds since the Unix epoch. `None` if it has
+    /// no person.
+    #[must_use]
+    pub fn person_valid_until(&self, instance: &InstanceRecord) -> Option<u64> {
+        let person = instance.person()?;
+        let platform = self.platform(&person.platform).map(|it| &**it);
+        let grace_s = self.settings().map_or(0, |it| it.person_grace_s);
+        Some(person.valid_until(&instance.agent, platform, grace_s))
+    }
+
+    /// A person's login key.
+    #[must_use]
+    pub fn login(&self, key: &KeyThumbprint) -> Option<&Arc<LoginRecord>> {
+        self.tables.logins.get(key)
+    }
+
+    /// The interactive runs that an operator or a person has started, in order of their numbers.
+    pub fn runs_of<'a>(
+        &'a self,
+        actor: &'a Actor,
+    ) -> impl Iterator<Item = &'a Arc<InstanceRecord>> {
+        self.tables.rows_of(actor).filter_map(|key| match key {
+            RowKey::Instance(number) => self.current_instance(*number),
+            _ => None,
+        })
+    }
+
+    /// The patterns of people's ids, for [`SpiffeId::matches_pattern`].
+    #[must_use]
+    pub fn people_patterns(&self) -> Vec<String> {
+        let rules = self.platforms().flat_map(|platform| &platform.spec.rules);
+        let of_people = rules.filter(|rule| rule.people.is_some());
+        let mut patterns: Vec<_> = of_people.map(PlatformRule::shape).collect();
+        patterns.sort();
+        patterns.dedup();
+        patterns
+    }
+
+    /// Checks that a person's command is about their own run.
+    pub(crate) fn check_own_run(&self, actor: &Actor, command: &Command) -> Result<(), Rejection> {
+        let is_own = |number: &InstanceNumber| {
+            let origin = self.instance(*number).and_then(|it| it.origin.as_ref());
+            origin.is_some_and(|origin| origin.actor == *actor)
+        };
+        match command {
+            // The same answer as for a number that does not exist, which reveals nothing.
+            Command::EndInstance(number) if !is_own(number) => {
+                Err(Rejection::new(Reason::InstanceUnknown, number))
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! People, their login keys, and the origins of interactive runs.
+
+use chancery_authority::{LogIn, LoginRecord, Origin, Person, RunStart};
+use chancery_credential::{InstanceNumber, Revision};
+use chancery_wire::log::{self as pb, confirm_people::Confirmation};
+
+use super::{
+    Undecodable,
+    instance::read_secret_hash,
+    meta::{actor, read_actor},
+    raft::required,
+    scalar::{bytes, parse, read_thumbprint, text},
+};
+
+fn person(person: &Person) -> pb::Person {
+    let Person {
+        id,
+        platform,
+        platform_changed_at,
+        account,
+        rule,
+        grant_set,
+        confirmed_at,
+    } = person;
+    pb::Person {
+        id: text(id),
+        platform: text(platform),
+        platform_changed_at: platform_changed_at.0,
+        account: bytes(account.as_bytes()),
+        rule: bytes(rule.as_bytes()),
+        grant_set: text(grant_set),
+        confirmed_at: *confirmed_at,
+    }
+}
+
+fn read_person(person: Option<&pb::Person>) -> Result<Person, Undecodable> {
+    let person = required(person, "person")?;
+    Ok(Person {
+        id: parse("a person's id", &person.id)?,
+        platform: parse("a platform's name", &person.platform)?,
+        platform_changed_at: Revision(person.platform_changed_at),
+        account: read_secret_hash(&person.account)?,
+        rule: read_secret_hash(&person.rule)?,
+        grant_set: parse("a grant set's name", &person.grant_set)?,
+        confirmed_at: person.confirmed_at,
+    })
+}
+
+pub(super) fn run_start(run: &RunStart) -> pb::RunStart {
+    pb::RunStart {
+        is_isolated: run.is_isolated,
+        person: run.person.as_ref().map(person),
+    }
+}
+
+pub(super) fn read_run_start(run: &pb::RunStart) -> Result<RunStart, Undecodable> {
+    Ok(RunStart {
+        is_isolated: run.is_isolated,
+        person: run
+            .person
+            .as_ref()
+            .map(|it| read_person(Some(it)))
+            .transpose()?,
+    })
+}
+
+pub(super) fn origin(origin: &Origin) -> pb::Origin {
+    pb::Origin {
+        actor: Some(actor(&origin.actor)),
+        run: Some(run_start(&origin.run)),
+    }
+}
+
+pub(super) fn read_origin(origin: &pb::Origin) -> Result<Box<Origin>, Undecodable> {
+    Ok(Box::new(Origin {
+        actor: read_actor(origin.actor.as_ref())?,
+        run: read_run_start(required(origin.run.as_ref(), "origin.run")?)?,
+    }))
+}
+
+pub(super) fn log_in(log_in: &LogIn) -> pb::LogIn {
+    pb::LogIn {
+        person: Some(person(&log_in.person)),
+        key: bytes(log_in.key.as_bytes()),
+        lasts_ms: log_in.lasts_ms,
+    }
+}
+
+pub(super) fn read_log_in(log_in: &pb::LogIn) -> Result<LogIn, Undecodable> {
+    Ok(LogIn {
+        person: read_person(log_in.person.as_ref())?,
+        key: read_thumbprint(&log_in.key)?,
+        lasts_ms: log_in.lasts_ms,
+    })
+}
+
+pub(super) fn login(login: &LoginRecord) -> pb::Login {
+    pb::Login {
+        key: bytes(login.key.as_bytes()),
+        person: Some(person(&login.person)),
+        expires_at: login.expires_at,
+        is_exposed: login.is_exposed,
+    }
+}
+
+pub(super) fn read_login(row: &pb::Login) -> Result<LoginRecord, Undecodable> {
+    Ok(LoginRecord {
+        key: read_thumbprint(&row.key)?,
+        person: read_person(row.person.as_ref())?,
+        expires_at: row.expires_at,
+        is_exposed: row.is_exposed,
+    })
+}
+
+pub(super) fn confirmations(all: &[(InstanceNumber, Person)]) -> pb::ConfirmPeople {
+    let one = |(instance, it): &(InstanceNumber, Person)| Confirmation {
+        instance: instance.0,
+        person: Some(person(it)),
+    };
+    pb::ConfirmPeople {
+        confirmations: all.iter().map(one).collect(),
+    }
+}
+
+pub(super) fn read_confirmations(
+    command: &pb::ConfirmPeople,
+) -> Result<Vec<(InstanceNumber, Person)>, Undecodable> {
+    let one = |it: &Confirmation| {
+        Ok((
+            InstanceNumber(it.instance),
+            read_person(it.person.as_ref())?,
+        ))
+    };
+    command.confirmations.iter().map(one).collect()
+}
+
+#[cfg(test)]
+pub(crate) mod samples {
+    //! Strategies for arbitrary people and origins.
+
+    use proptest::{option, prelude::*};
+
+    use super::*;
+    use crate::codec::{
+        instance::samples::secret,
+        samples::{actor, agent_id, grant_set_name, principal_name, revision},
+    };
+
+    pub(crate) fn person() -> impl Strategy<Value = Person> {
+        let names = (agent_id(), principal_name(), grant_set_name());
+        (names, revision(), secret(), secret(), any::<u64>()).prop_map(
+            |((id, platform, grant_set), platform_changed_at, account, rule, confirmed_at)| {
+                Person {
+                    id,
+                    platform,
+                    platform_changed_at,
+                    account,
+                    rule,
+                    grant_set,
+                    confirmed_at,
+                }
+            },
+        )
+    }
+
+    pub(crate) fn run_start() -> BoxedStrategy<RunStart> {
+        (any::<bool>(), option::of(person()))
+            .prop_map(|(is_isolated, person)| RunStart {
+                is_isolated,
+                person,
+            })
+            .boxed()
+    }
+
+    pub(crate) fn origin() -> BoxedStrategy<Option<Box<Origin>>> {
+        option::of((actor(), run_start()).prop_map(|(actor, run)| Box::new(Origin { actor, run })))
+            .boxed()
+    }
+}

@@ -1,0 +1,186 @@
+//! People's logins, and the ID tokens with which they start and confirm runs. An invalid token is refused
+//! before anything is proposed.
+
+use std::time::Duration;
+
+use chancery_authority::{
+    Actor, Command, Evidence, InstanceRecord, LONGEST_SIGN_IN_MS, LogIn, Person, Principal,
+    RUNS_FOR_PEOPLE_SINCE, Reason, Rejection, State,
+};
+use chancery_credential::SpiffeId;
+use chancery_server_federation::identity_providers::{ProviderToken, Purpose};
+use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_replica::{command::rejected, parse};
+use chancery_wire::{api, reasons};
+use tonic::{Code, Status};
+
+use super::{provider_tokens::ProviderTokens, sign_in::no_key};
+use crate::registry::instances::milliseconds;
+
+impl ProviderTokens {
+    /// Validates an ID token, and returns its person.
+    pub(crate) async fn person(&self, token: &str) -> Result<(Person, ProviderToken), Status> {
+        if self.replica.read_state(State::version).await?.0 < RUNS_FOR_PEOPLE_SINCE {
+            return Err(rejected(&Rejection::new(
+                Reason::VersionTooLow,
+                RUNS_FOR_PEOPLE_SINCE,
+            )));
+        }
+        let (platform, shown) = self.shown(token.trim(), Purpose::Login).await?;
+        let issued_at = shown.issued_at.ok_or_else(|| {
+            refuse(
+                Code::PermissionDenied,
+                "PLATFORM_TOKEN_INVALID",
+                "the token has no `iat` claim",
+                "present an OpenID Connect ID token",
+            )
+        })?;
+        let person = |state: &State| state.person_in(&platform, &shown.claims, issued_at);
+        let person = self.replica.consensus.read_state(person);
+        Ok((person.map_err(|rejection| rejected(&rejection))?, shown))
+    }
+
+    /// Registers the caller's key for the person whose ID token names it.
+    pub(crate) async fn log_in(
+        &self,
+        caller: &Caller,
+        message: api::LogInRequest,
+    ) -> Result<api::LogInResponse, Status> {
+        let key = *caller.evidence.key().ok_or_else(no_key)?;
+        let lasts_ms = milliseconds(
+            "lasts",
+            message.lasts,
+            Duration::from_millis(LONGEST_SIGN_IN_MS),
+        )?;
+        let (person, shown) = self.person(&message.token).await?;
+        // The nonce binds the ID token to the caller's key, so a stolen token is useless.
+        if shown.nonce != Some(key.to_string()) {
+            return Err(rejected(&Rejection::new(Reason::SignInKey, key)));
+        }
+        let (actor, evidence) = (
+            Actor::Platform(person.platform.clone()),
+            Evidence::PlatformToken(shown.hash),
+        );
+        let command = Command::LogIn(Box::new(LogIn {
+            person,
+            key,
+            lasts_ms,
+        }));
+        let done = self
+            .replica
+            .command_of(caller, actor, evidence, message.meta, command)
+            .await?;
+        let find = |state: &State| {
+            state
+                .login(&key)
+                .map(|it| person_message(state, &it.person, it.expires_at))
+        };
+        Ok(api::LogInResponse {
+            committed: Some(self.replica.committed(&done)),
+            person: self.replica.find_in_state(find).await?.0,
+        })
+    }
+
+    /// Stores what a new ID token proves about the person of the calling instance.
+    pub(crate) async fn confirm(
+        &self,
+        caller: &Caller,
+        token: &str,
+    ) -> Result<api::ConfirmPersonResponse, Status> {
+        let instance = self.replica.agent_of(caller).and_then(|it| it.instance);
+        let instance = instance
+            .map(|it| it.record)
+            .filter(|it| it.person().is_some());
+        let instance = instance.ok_or_else(|| {
+            parse::invalid(
+                "id_token",
+                "the caller is not an instance that acts for a person",
+            )
+        })?;
+        let (person, _) = self.person(token).await?;
+        let consensus = &self.replica.consensus;
+        (consensus.read_state(|state| state.check_confirmation(&instance, &person)))
+            .map_err(|rejection| rejected(&rejection))?;
+        // A replayed or older token changes nothing, and is not proposed.
+        let settled = |state: &State| {
+            let instance = state.instance(instance.number)?;
+            let stored = instance.person()?;
+            (*stored == person || stored.confirmed_at > person.confirmed_at)
+                .then(|| person_of(state, instance))?
+        };
+        if consensus.read_state(settled).is_none() {
+            self.confirmations
+                .confirm(consensus, instance.number, person.clone())
+                .await;
+        }
+        let (stored, revision) = self.replica.find_in_state(settled).await?;
+        let stored = stored.ok_or_else(|| {
+            refuse(
+                Code::Unavailable,
+                reasons::OUTCOME_UNKNOWN,
+                "the confirmation has not been stored",
+                "send it again, to any node",
+            )
+        })?;
+        Ok(api::ConfirmPersonResponse {
+            consistency_token: self.replica.token_for(revision),
+            person: Some(stored),
+        })
+    }
+
+    /// The caller if it is a person, or else the person of the calling instance.
+    pub(crate) fn person_of_caller(&self, caller: &Caller) -> Option<api::Person> {
+        let consensus = &self.replica.consensus;
+        match consensus.directory().principal(caller.evidence.key()?)? {
+            Principal::Person(login) => Some(
+                consensus
+                    .read_state(|state| person_message(state, &login.person, login.expires_at)),
+            ),
+            Principal::Agent(agent) => {
+                let instance = agent.instance.filter(|it| it.record.person().is_some())?;
+                consensus.read_state(|state| person_of(state, &instance.record))
+            }
+            Principal::Operator(_) | Principal::Service(_) => None,
+        }
+    }
+}
+
+/// The person for whom an instance acts.
+pub(crate) fn person_of(state: &State, instance: &InstanceRecord) -> Option<api::Person> {
+    Some(person_message(
+        state,
+        instance.person()?,
+        state.person_valid_until(instance)?,
+    ))
+}
+
+fn person_message(state: &State, person: &Person, valid_until: u64) -> api::Person {
+    let agents = state
+        .platform(&person.platform)
+        .into_iter()
+        .flat_map(|it| person.agents(it));
+    api::Person {
+        id: person.id.to_string(),
+        platform: person.platform.to_string(),
+        grant_set: person.grant_set.to_string(),
+        agents: agents.map(ToString::to_string).collect(),
+        valid_until,
+        grace_s: state.settings().map_or(0, |it| it.person_grace_s),
+    }
+}
+
+/// The person that a listing is limited to: the one that it names, or a caller who is a person. People
+/// may name only themselves.
+pub(crate) fn own_person(caller: &Caller, named: &str) -> Result<Option<SpiffeId>, Status> {
+    match caller.identity.person() {
+        Some(own) if named.is_empty() || named == own.as_str() => Ok(Some(own.clone())),
+        Some(_) => Err(refuse(
+            Code::PermissionDenied,
+            "OTHER_PERSON",
+            "a person can read only their own runs and spending",
+            "leave the person out, or use an operator's profile",
+        )),
+        None if named.is_empty() => Ok(None),
+        None => parse::field("person", named).map(Some),
+    }
+}

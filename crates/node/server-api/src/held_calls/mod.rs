@@ -1,0 +1,299 @@
+//! `HeldCallService`: calls that gateways hold until a person approves them.
+
+mod previews;
+
+use std::{sync::Arc, time::Duration};
+
+use chancery_authority::{
+    Actor, CallAnswer, CallSpec, CallState, Command, HeldCallRecord, Reason, Rejection, State,
+};
+use chancery_credential::{Revision, Subject, UnverifiedToken};
+use chancery_server_listener::caller::Caller;
+use chancery_server_replica::{Replica, command::rejected, parse};
+use chancery_wire::api::{self, held_call_service_server::HeldCallService};
+use tonic::{Request, Response, Status};
+
+use self::previews::MAX_PREVIEW_BYTES;
+pub use self::previews::Previews;
+use crate::{
+    gateways::gateway_key,
+    page::{self, PAGE_BYTES},
+    registry::instances::milliseconds,
+    split,
+};
+
+const MAX_POLLED: usize = 512;
+
+/// The `HeldCallService` of a node.
+pub(crate) struct HeldCalls {
+    pub replica: Replica,
+    pub previews: Arc<Previews>,
+}
+
+#[tonic::async_trait]
+impl HeldCallService for HeldCalls {
+    async fn list(
+        &self,
+        request: Request<api::ListHeldCallsRequest>,
+    ) -> Result<Response<api::ListHeldCallsResponse>, Status> {
+        let (caller, message) = split(request)?;
+        if message.number != 0 {
+            return self.get(&caller, &message).await.map(Response::new);
+        }
+        let (actor, size) = (caller.actor()?, parse::page_size(message.page_size)?);
+        let after = match message.page_token.as_str() {
+            "" => Revision(0),
+            token => parse::field("page_token", token)?,
+        };
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        let find = |state: &State| {
+            let person = caller.identity.person().cloned().map(Subject::Agent);
+            let own = person
+                .iter()
+                .flat_map(|it| state.held_calls_of(it))
+                .filter(|it| it.number > after);
+            let all = person.is_none().then(|| state.held_calls_after(after));
+            let is_matching =
+                |it: &&Arc<HeldCallRecord>| message.with_answered || it.state == CallState::Pending;
+            let calls = own.chain(all.into_iter().flatten());
+            page::find(calls, size, is_matching, |it| it.number.to_string())
+                .map(|it| listed(state, &caller, &actor, it))
+        };
+        let (found, revision) = self.replica.read_state(find).await?;
+        let (calls, next_page_token) =
+            found.page(PAGE_BYTES, |it| it.number.to_string(), Clone::clone);
+        Ok(Response::new(api::ListHeldCallsResponse {
+            consistency_token: self.replica.token_for(revision),
+            calls,
+            next_page_token,
+            preview: None,
+        }))
+    }
+
+    async fn answer(
+        &self,
+        request: Request<api::AnswerHeldCallRequest>,
+    ) -> Result<Response<api::AnswerHeldCallResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let answer = match (message.approve, message.lasts) {
+            (true, None) => CallAnswer::Once,
+            (true, lasts) => CallAnswer::For(milliseconds("lasts", lasts, Duration::ZERO)?),
+            (false, None) => CallAnswer::No,
+            (false, Some(_)) => {
+                return Err(parse::invalid("lasts", "only an approval has a duration"));
+            }
+        };
+        let command = Command::AnswerCall {
+            number: Revision(message.number),
+            answer,
+        };
+        let done = self.replica.command(&caller, message.meta, command).await?;
+        Ok(Response::new(api::AnswerHeldCallResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+
+    async fn hold(
+        &self,
+        request: Request<api::HoldCallRequest>,
+    ) -> Result<Response<api::HoldCallResponse>, Status> {
+        let (caller, message) = split(request)?;
+        gateway_key(&self.replica, &caller)?;
+        let spec = read_spec(&message)?;
+        let find = |state: &State| state.held_call_for(&spec).map(|it| call_message(state, it));
+        let check = |state: &State| {
+            find(state).map_or_else(
+                || state.check_new_call(&spec).map(|()| None),
+                |it| Ok(Some(it)),
+            )
+        };
+        let (found, mut revision) = self.replica.read_state(check).await?;
+        let mut call = found.map_err(|rejection| rejected(&rejection))?;
+        if call.is_none() {
+            let command = Command::HoldCall(Box::new(spec.clone()));
+            self.replica.command(&caller, None, command).await?;
+            (call, revision) = self.replica.find_in_state(find).await?;
+        }
+        if let Some(call) = call
+            .as_ref()
+            .filter(|it| it.state() == api::HeldCallState::Pending)
+        {
+            self.previews.keep(
+                &self.replica.consensus,
+                Revision(call.number),
+                message.preview,
+            );
+        }
+        Ok(Response::new(api::HoldCallResponse {
+            consistency_token: self.replica.token_for(revision),
+            call: Some(call.unwrap_or_default()),
+        }))
+    }
+
+    async fn poll(
+        &self,
+        request: Request<api::PollHeldCallsRequest>,
+    ) -> Result<Response<api::PollHeldCallsResponse>, Status> {
+        let (caller, message) = split(request)?;
+        gateway_key(&self.replica, &caller)?;
+        if message.numbers.len() > MAX_POLLED {
+            return Err(parse::invalid(
+                "numbers",
+                format_args!("the list has more than {MAX_POLLED} entries"),
+            ));
+        }
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        let read = |state: &State| {
+            let of = |&number: &u64| match state.held_call(Revision(number)) {
+                Some(call) => status_message(call),
+                None => api::HeldCall {
+                    number,
+                    ..api::HeldCall::default()
+                },
+            };
+            message.numbers.iter().map(of).collect()
+        };
+        let (calls, _) = self.replica.read_state(read).await?;
+        Ok(Response::new(api::PollHeldCallsResponse { calls }))
+    }
+
+    async fn claim(
+        &self,
+        request: Request<api::ClaimHeldCallRequest>,
+    ) -> Result<Response<api::ClaimHeldCallResponse>, Status> {
+        let (caller, message) = split(request)?;
+        gateway_key(&self.replica, &caller)?;
+        let command = Command::ClaimCall {
+            number: Revision(message.number),
+            holder: message.holder,
+            release: message.release,
+        };
+        self.replica.command(&caller, None, command).await?;
+        Ok(Response::new(api::ClaimHeldCallResponse {}))
+    }
+}
+
+impl HeldCalls {
+    /// One call, with its preview if the caller may answer it.
+    async fn get(
+        &self,
+        caller: &Caller,
+        message: &api::ListHeldCallsRequest,
+    ) -> Result<api::ListHeldCallsResponse, Status> {
+        let (actor, number) = (caller.actor()?, Revision(message.number));
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        let find = |state: &State| {
+            let call = state.held_call(number)?;
+            let may_answer = state
+                .check_approver(&actor, caller.evidence.key(), call, CallAnswer::No)
+                .is_ok();
+            let has_preview = may_answer && call.state == CallState::Pending;
+            (may_answer || caller.identity.person().is_none())
+                .then(|| (listed(state, caller, &actor, call), has_preview))
+        };
+        let (found, revision) = self.replica.find_in_state(find).await?;
+        let (call, has_preview) =
+            found.ok_or_else(|| rejected(&Rejection::new(Reason::HeldCallUnknown, number)))?;
+        Ok(api::ListHeldCallsResponse {
+            consistency_token: self.replica.token_for(revision),
+            calls: vec![call],
+            next_page_token: String::new(),
+            preview: match has_preview {
+                true => self.previews.find(&self.replica.consensus, number).await,
+                false => None,
+            },
+        })
+    }
+}
+
+/// The call in a request. The gateway has verified its token.
+fn read_spec(message: &api::HoldCallRequest) -> Result<CallSpec, Status> {
+    let token =
+        UnverifiedToken::parse(&message.token).map_err(|why| parse::invalid("token", why))?;
+    let token = token.claims();
+    let hash = |name, bytes: &[u8]| {
+        bytes
+            .try_into()
+            .map_err(|_| parse::invalid(name, "expected 32 bytes"))
+    };
+    let preview = &message.preview;
+    if preview.len() > MAX_PREVIEW_BYTES
+        || preview.contains(|it: char| it.is_control() && it != '\n')
+    {
+        return Err(parse::invalid(
+            "preview",
+            "expected at most 16 KiB, and no control characters but line feeds",
+        ));
+    }
+    Ok(CallSpec {
+        subject: token.sub.clone(),
+        actors: token.act.clone(),
+        owners: token.own.clone(),
+        sets: token.set.clone(),
+        connection: parse::field("token", token.aud.connection_name().unwrap_or_default())?,
+        digest: hash("digest", &message.digest)?,
+        scope: hash("scope", &message.scope)?,
+        summary: message.summary.clone(),
+        effect: message.effect.clone(),
+        supersedes: message.supersedes,
+    })
+}
+
+fn status_message(call: &HeldCallRecord) -> api::HeldCall {
+    let state = match call.state {
+        CallState::Pending => api::HeldCallState::Pending,
+        CallState::Approved => api::HeldCallState::Approved,
+        CallState::Claimed => api::HeldCallState::Claimed,
+        CallState::ApprovedForATime => api::HeldCallState::ApprovedForATime,
+        CallState::Declined => api::HeldCallState::Declined,
+        CallState::Superseded => api::HeldCallState::Superseded,
+    };
+    api::HeldCall {
+        number: call.number.0,
+        state: state.into(),
+        answered_by: call
+            .answered_by
+            .as_ref()
+            .map(Actor::to_string)
+            .unwrap_or_default(),
+        reason: call.reason.clone(),
+        ..api::HeldCall::default()
+    }
+}
+
+fn call_message(state: &State, call: &HeldCallRecord) -> api::HeldCall {
+    let spec = &call.spec;
+    let person =
+        Some(&spec.subject).filter(|it| !spec.actors.is_empty() && state.agent(it).is_none());
+    let delegators = spec.parties().skip(1).filter(|it| Some(*it) != person);
+    let instance = spec.instances().next();
+    let origin = instance.and_then(|it| state.instance(it)?.origin.as_ref());
+    let ends_in = Duration::from_millis(call.ends_ms.saturating_sub(state.log_time_ms()));
+    api::HeldCall {
+        agent: spec.agent().to_string(),
+        person: person.map(ToString::to_string).unwrap_or_default(),
+        delegators: delegators.map(ToString::to_string).collect(),
+        instance: instance.map_or(0, |it| it.0),
+        started_by: origin.map(|it| it.actor.to_string()).unwrap_or_default(),
+        connection: spec.connection.to_string(),
+        summary: spec.summary.clone(),
+        effect: spec.effect.clone(),
+        asked_ms: call.asked_ms,
+        ends_in: ends_in.try_into().ok(),
+        ..status_message(call)
+    }
+}
+
+fn listed(state: &State, caller: &Caller, actor: &Actor, call: &HeldCallRecord) -> api::HeldCall {
+    let checked = state.check_approver(actor, caller.evidence.key(), call, CallAnswer::Once);
+    api::HeldCall {
+        cannot_approve: checked.err().map(|it| it.to_string()).unwrap_or_default(),
+        ..call_message(state, call)
+    }
+}
