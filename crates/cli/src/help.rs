@@ -94,7 +94,7 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Operators",
         &[
-            "login", "logout", "whoami", "operator", "approve", "profile",
+            "login", "logout", "whoami", "operator", "approve", "held", "profile",
         ],
     ),
     (

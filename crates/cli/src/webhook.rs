@@ -1,7 +1,7 @@
 //! Posts events to a webhook, signed according to <https://www.standardwebhooks.com>.
 //!
-//! Each finding has its own queue, so an event that the receiver does not accept delays only later
-//! events of the same finding.
+//! Each finding or held call has its own queue, so an event that the receiver does not accept delays
+//! only later events with the same number.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -31,8 +31,8 @@ const LONGEST_WAIT: Duration = Duration::from_secs(60);
 /// Where events are posted.
 #[derive(Debug, Args)]
 pub struct WebhookArgs {
-    /// Also POST each finding to this HTTPS URL in OCSF format. Temporary failures are
-    /// retried. An event that the receiver rejects is printed to standard error
+    /// Also POST each event to this HTTPS URL. Temporary failures are retried. An event that the
+    /// receiver rejects is printed to standard error
     #[arg(long, value_name = "URL", requires = "webhook_key")]
     webhook: Option<String>,
     /// File with the secret that signs webhook requests, in the Standard Webhooks format: `whsec_`
@@ -47,19 +47,21 @@ pub struct WebhookArgs {
 
 /// A webhook receiver, and the events queued for it.
 pub struct Webhook {
+    /// What the events are about, such as `finding`.
+    noun: &'static str,
     url: String,
     key: hmac::Key,
     fetcher: Fetcher,
     /// Whether the command keeps running (`--follow`).
     follows: bool,
     output: Output,
-    /// The undelivered events, by finding number. No queue is empty.
+    /// The undelivered events, by number. No queue is empty.
     queues: BTreeMap<u64, Queue>,
     last_failure: Option<Instant>,
     rejected: usize,
 }
 
-/// The undelivered events of one finding, oldest first.
+/// The undelivered events with one number, oldest first.
 #[derive(Default)]
 struct Queue {
     events: VecDeque<String>,
@@ -69,13 +71,18 @@ struct Queue {
 
 impl WebhookArgs {
     /// Creates the webhook client, or returns `None` without `--webhook`.
-    pub fn open(&self, follows: bool, output: Output) -> Result<Option<Webhook>, Failure> {
+    pub fn open(
+        &self,
+        noun: &'static str,
+        follows: bool,
+        output: Output,
+    ) -> Result<Option<Webhook>, Failure> {
         let (Some(url), Some(key)) = (&self.webhook, &self.webhook_key) else {
             return Ok(None);
         };
         if !url.starts_with("https://") {
             return Err(Failure::usage(format_args!(
-                "the webhook URL `{url}` must start with https://, because findings reveal your \
+                "the webhook URL `{url}` must start with https://, because {noun}s reveal your \
                  agents' activity"
             )));
         }
@@ -84,6 +91,7 @@ impl WebhookArgs {
             None => String::new(),
         };
         Ok(Some(Webhook {
+            noun,
             url: url.clone(),
             key: read_key(key)?,
             fetcher: Fetcher::new(&roots).map_err(Failure::local)?,
@@ -126,9 +134,9 @@ fn is_permanent(status: StatusCode, follows: bool) -> bool {
 }
 
 impl Webhook {
-    /// Queues an event about a finding.
-    pub fn push(&mut self, finding: u64, event: &Value) {
-        let queue = self.queues.entry(finding).or_default();
+    /// Queues an event about the finding or call with this number.
+    pub fn push(&mut self, number: u64, event: &Value) {
+        let queue = self.queues.entry(number).or_default();
         queue.events.push_back(event.to_string());
     }
 
@@ -136,15 +144,15 @@ impl Webhook {
     /// the time until the next attempt is due, or `None` if no event is left.
     pub async fn deliver(&mut self) -> Option<Duration> {
         loop {
-            let (&finding, queue) = self.queues.iter().min_by_key(|(_, it)| it.failures)?;
+            let (&number, queue) = self.queues.iter().min_by_key(|(_, it)| it.failures)?;
             let backoff = Duration::from_secs(2_u64.saturating_pow(queue.failures));
             let since = self.last_failure.map_or(Duration::MAX, |at| at.elapsed());
             let wait = backoff.min(LONGEST_WAIT).saturating_sub(since);
             if !wait.is_zero() {
                 return Some(wait);
             }
-            let mut queue = self.queues.remove(&finding)?;
-            if self.attempt(finding, queue.events.front()?).await {
+            let mut queue = self.queues.remove(&number)?;
+            if self.attempt(number, queue.events.front()?).await {
                 queue.events.pop_front();
                 queue.failures = 0;
             } else {
@@ -152,7 +160,7 @@ impl Webhook {
                 self.last_failure = Some(Instant::now());
             }
             if !queue.events.is_empty() {
-                self.queues.insert(finding, queue);
+                self.queues.insert(number, queue);
             }
         }
     }
@@ -166,14 +174,14 @@ impl Webhook {
             return Ok(());
         }
         Err(Failure::refused(format_args!(
-            "the webhook rejected {} of the findings",
-            self.rejected
+            "the webhook rejected {} of the {}s",
+            self.rejected, self.noun
         ))
         .next("check the URL, the secret and the receiver's log, then run this command again"))
     }
 
     /// Posts an event once. Returns `false` if it has to be retried.
-    async fn attempt(&mut self, finding: u64, event: &str) -> bool {
+    async fn attempt(&mut self, number: u64, event: &str) -> bool {
         // The same event has the same ID, so that the receiver can drop a duplicate.
         let digest = digest::digest(&digest::SHA256, event.as_bytes());
         let id = hex::encode(digest.as_ref().get(..16).unwrap_or_default());
@@ -183,21 +191,23 @@ impl Webhook {
             Ok(status) if status.is_success() => return true,
             Ok(status) if is_permanent(status, self.follows) => {
                 self.rejected += 1;
-                self.report_undelivered(finding, &format!("the receiver answered {status}"), event);
+                self.report_undelivered(number, &format!("the receiver answered {status}"), event);
                 return true;
             }
             Ok(status) => format!("the receiver answered {status}"),
             Err(why) => why,
         };
         self.output.note_always(&format!(
-            "could not post finding {finding} to the webhook, and will retry: {why}"
+            "could not post {} {number} to the webhook, and will retry: {why}",
+            self.noun
         ));
         false
     }
 
-    fn report_undelivered(&self, finding: u64, why: &str, event: &str) {
+    fn report_undelivered(&self, number: u64, why: &str, event: &str) {
         self.output.note_always(&format!(
-            "finding {finding} was not delivered to the webhook, because {why}. The event was: {event}"
+            "{} {number} was not delivered to the webhook, because {why}. The event was: {event}",
+            self.noun
         ));
     }
 
@@ -215,9 +225,9 @@ impl Webhook {
 impl Drop for Webhook {
     /// Prints the events that are still queued when the command fails.
     fn drop(&mut self) {
-        for (finding, queue) in &self.queues {
+        for (number, queue) in &self.queues {
             for event in &queue.events {
-                self.report_undelivered(*finding, "this command is exiting", event);
+                self.report_undelivered(*number, "this command is exiting", event);
             }
         }
     }

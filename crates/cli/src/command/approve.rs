@@ -19,7 +19,8 @@ use crate::{
 const HELP: &str = "\
 With two-person approval (`chancery settings set --second-person true`), some changes wait until a \
 second operator approves them. These are changes to operators, nodes, identity providers, gateways, \
-connections and settings, and any change that gives more access to a sensitive audience.
+connections and settings, and any change that gives more access to a sensitive audience. To approve \
+an agent's call, use `chancery held`.
 
 Each pending change shows its number, when it was sent and by whom, the command, the objects that \
 it affects (`about`), its other parameters (`details`) and the sender's reason.
@@ -56,6 +57,7 @@ Terms in `gains`:
                           or a gateway's address, or a connection's host, provider or secret
   budget LIMIT            A budget rises to this limit, or is removed (`unlimited`)
   price MODEL             A model's price is lowered, added or removed (USD per million)
+  without-person          The agent may run without a person
   (drops AUDIENCE)        This audience is no longer sensitive";
 
 /// Arguments of `approve`.
@@ -182,7 +184,7 @@ async fn list(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
         print("")?;
     }
     if views.is_empty() {
-        output.note("no changes are waiting for approval");
+        output.note("no changes are waiting for approval; `chancery held` lists agents' calls");
     }
     Ok(())
 }

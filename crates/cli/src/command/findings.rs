@@ -42,7 +42,9 @@ the activity doubles.
 
 With `chancery settings set --slow-on-alert true`, an agent whose mint rate raises an alert is
 automatically throttled to its usual rate for an hour. At most five agents an hour are throttled
-this way. Their tokens stay valid. Findings about calls never throttle an agent."
+this way. Their tokens stay valid. Findings about calls never throttle an agent.
+
+A webhook receives each finding in the format of --ocsf."
 )]
 pub struct FindingsArgs {
     #[command(subcommand)]
@@ -192,7 +194,7 @@ pub async fn run(args: &FindingsArgs, output: Output) -> Result<(), Failure> {
         return close_finding(close, output).await;
     }
     let client = args.cluster.client()?;
-    let mut webhook = args.webhook.open(args.follow, output)?;
+    let mut webhook = args.webhook.open("finding", args.follow, output)?;
     let findings = list(args, &client).await?;
     if !args.follow && !args.ocsf && webhook.is_none() {
         let views: Vec<_> = findings.iter().map(FindingView::of).collect();

@@ -24,6 +24,7 @@ mod export;
 mod findings;
 mod gateway;
 mod grant_set;
+mod held;
 mod history;
 mod init;
 mod join;
@@ -219,6 +220,8 @@ pub enum Command {
     Findings(findings::FindingsArgs),
     /// List, approve or decline pending changes (two-person approval)
     Approve(approve::ApproveArgs),
+    /// List, approve or decline the calls that agents need approval for
+    Held(held::HeldArgs),
     /// Throttle an agent's mints and calls for a time; its tokens stay valid
     ///
     /// For a permanent limit in tokens a second, use `chancery agent update AGENT --rate N`.
@@ -337,6 +340,7 @@ impl Command {
             Self::History(args) => history::run(args, output).await,
             Self::Findings(args) => findings::run(args, output).await,
             Self::Approve(args) => approve::run(args, output).await,
+            Self::Held(args) => held::run(args, output).await,
             Self::Slow(args) => findings::slow(args, output).await,
             Self::Spending(args) => spending::run(args, output).await,
             Self::Calls(args) => calls::run(args, output).await,

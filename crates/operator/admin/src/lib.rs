@@ -15,6 +15,7 @@ pub mod directories;
 pub mod evidence;
 mod failure;
 pub mod grant;
+pub mod held_call;
 pub mod http_rule;
 pub mod key_file;
 pub mod new_file;

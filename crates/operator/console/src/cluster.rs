@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_admin::connection::Registry;
+use chancery_admin::{connection::Registry, held_call};
 use chancery_client::{Client, RetryPolicy, api, reasons};
 use chancery_connection::digest;
 
@@ -199,6 +199,20 @@ impl Cluster {
     pub(crate) async fn pending(&self) -> Result<Vec<api::PendingCommand>, Problem> {
         let request = api::ListPendingRequest::default();
         Ok(self.reads.send(request).await?.commands)
+    }
+
+    pub(crate) async fn held_calls(
+        &self,
+        with_answered: bool,
+    ) -> Result<Vec<api::HeldCall>, Problem> {
+        Ok(held_call::list(&self.reads, with_answered).await?)
+    }
+
+    pub(crate) async fn held_call(
+        &self,
+        number: u64,
+    ) -> Result<(api::HeldCall, Option<String>), Problem> {
+        Ok(held_call::get(&self.reads, number).await?)
     }
 
     pub(crate) async fn identity_providers(&self) -> Result<Vec<api::PlatformStatus>, Problem> {

@@ -61,13 +61,7 @@ impl Budgets {
                 .await
                 .and_then(|response| accept(&budgets, &response.leases))
             {
-                Ok(())
-                    if is_recalled
-                        && budgets.len() < MAX_REPORTS
-                        && budgets.iter().all(|it| it.person.is_none()) =>
-                {
-                    return;
-                }
+                Ok(()) if is_recalled && has_room(&budgets) => return,
                 Ok(()) => last_problem.clear(),
                 Err(problem) if problem == last_problem => {}
                 Err(problem) => {
@@ -95,7 +89,7 @@ impl Budgets {
         ranked.truncate(required.clamp(MAX_WITH_OPTIONAL_REPORTS, MAX_REPORTS));
         let mut person_bytes = 0;
         let fits = |budget: &Arc<Budget>| {
-            person_bytes += budget.person.as_ref().map_or(0, |it| it.as_str().len());
+            person_bytes += person_length(budget);
             person_bytes <= MAX_PERSON_BYTES
         };
         let budgets: Vec<_> = ranked
@@ -125,6 +119,16 @@ impl Budgets {
         };
         (budgets, request)
     }
+}
+
+fn person_length(budget: &Arc<Budget>) -> usize {
+    budget.person.as_ref().map_or(0, |it| it.as_str().len())
+}
+
+/// Whether a request for these budgets cannot have left one out.
+fn has_room(budgets: &[Arc<Budget>]) -> bool {
+    let person_bytes: usize = budgets.iter().map(person_length).sum();
+    budgets.len() < MAX_REPORTS && person_bytes < MAX_PERSON_BYTES / 2
 }
 
 fn accept(budgets: &[Arc<Budget>], leases: &[api::SliceLease]) -> Result<(), String> {

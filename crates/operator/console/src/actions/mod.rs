@@ -18,7 +18,7 @@ use tracing::info;
 
 pub(crate) use self::{
     access::budget_of,
-    order::{OperatorAction, THROTTLE_DURATIONS_S},
+    order::{APPROVAL_DURATIONS_S, OperatorAction, THROTTLE_DURATIONS_S},
 };
 use crate::problem::Problem;
 

@@ -24,6 +24,8 @@ const HOUR_S: u64 = 3_600;
 /// The throttle durations on offer, in seconds. The first is the default.
 pub(crate) const THROTTLE_DURATIONS_S: [u64; 4] =
     [HOUR_S, 8 * HOUR_S, 48 * HOUR_S, 7 * 24 * HOUR_S];
+/// The durations on offer for the approval of a call, in seconds.
+pub(crate) const APPROVAL_DURATIONS_S: [u64; 4] = [300, 900, HOUR_S, 4 * HOUR_S];
 /// How long to wait for all nodes to enforce a suspension.
 const ENFORCED_WITHIN: Duration = Duration::from_secs(20);
 /// How long one request waits for the gateways. It is below the client's timeout for an attempt.
@@ -63,6 +65,14 @@ pub(crate) enum OperatorAction {
     Decline {
         pending: u64,
     },
+    /// Approves a held call for this many seconds, or once if that is 0.
+    ApproveCall {
+        call: u64,
+        seconds: u64,
+    },
+    DeclineCall {
+        call: u64,
+    },
 }
 
 impl OperatorAction {
@@ -70,6 +80,7 @@ impl OperatorAction {
     pub(crate) fn of(fields: &Fields) -> Option<Self> {
         let agent = fields.get("agent").to_owned();
         let pending = fields.get("pending").parse().ok();
+        let call = fields.get("call").parse().ok().filter(|it| *it != 0);
         let order = match fields.get("action") {
             "slow" => {
                 let seconds = fields.get("seconds").parse().unwrap_or(HOUR_S);
@@ -92,12 +103,17 @@ impl OperatorAction {
             }
             "approve" => return pending.map(|pending| Self::Approve { pending }),
             "decline" => return pending.map(|pending| Self::Decline { pending }),
+            "approve-call" => {
+                let seconds = fields.get("lasts").parse().unwrap_or(0);
+                return call.map(|call| Self::ApproveCall { call, seconds });
+            }
+            "decline-call" => return call.map(|call| Self::DeclineCall { call }),
             _ => return None,
         };
         (!order.agent().is_empty()).then_some(order)
     }
 
-    /// The ID of the agent that the action targets; empty for a budget, a finding or a pending change.
+    /// The ID of the agent that the action targets; empty for any other target.
     pub(crate) fn agent(&self) -> &str {
         match self {
             Self::Slow { agent, .. }
@@ -107,7 +123,9 @@ impl OperatorAction {
             Self::Raise { .. }
             | Self::Safe { .. }
             | Self::Approve { .. }
-            | Self::Decline { .. } => "",
+            | Self::Decline { .. }
+            | Self::ApproveCall { .. }
+            | Self::DeclineCall { .. } => "",
         }
     }
 
@@ -115,6 +133,14 @@ impl OperatorAction {
     pub(crate) const fn pending(&self) -> Option<u64> {
         match self {
             Self::Approve { pending } | Self::Decline { pending } => Some(*pending),
+            _ => None,
+        }
+    }
+
+    /// The number of the held call that the action answers.
+    pub(crate) const fn call(&self) -> Option<u64> {
+        match self {
+            Self::ApproveCall { call, .. } | Self::DeclineCall { call } => Some(*call),
             _ => None,
         }
     }
@@ -130,6 +156,8 @@ impl OperatorAction {
             Self::Safe { .. } => "safe",
             Self::Approve { .. } => "approve",
             Self::Decline { .. } => "decline",
+            Self::ApproveCall { .. } => "approve-call",
+            Self::DeclineCall { .. } => "decline-call",
         }
     }
 
@@ -143,6 +171,8 @@ impl OperatorAction {
             Self::Safe { finding } => format!("Close finding {finding} as safe"),
             Self::Approve { pending } => format!("Approve change {pending}"),
             Self::Decline { pending } => format!("Decline change {pending}"),
+            Self::ApproveCall { call, .. } => format!("Approve call {call}"),
+            Self::DeclineCall { call } => format!("Decline call {call}"),
         }
     }
 
@@ -177,6 +207,11 @@ impl OperatorAction {
             }
             Self::Approve { .. } => "The change takes effect at once, exactly as it was sent.",
             Self::Decline { .. } => "The change is discarded. Its sender can send it again.",
+            Self::ApproveCall { .. } => {
+                "If you approve it once, the agent may send exactly this call, at most once. For a \
+                 duration, its run may repeat the operation on the same resources with any content."
+            }
+            Self::DeclineCall { .. } => "The call is not sent, and the agent sees your reason.",
         }
     }
 
@@ -318,6 +353,26 @@ impl OperatorAction {
                 });
                 declined.until_answered(waits).await?;
                 Ok(format!("Change {pending} is declined."))
+            }
+            Self::ApproveCall { call, .. } | Self::DeclineCall { call } => {
+                let (approve, seconds) = match self {
+                    Self::ApproveCall { seconds, .. } => (true, *seconds),
+                    _ => (false, 0),
+                };
+                let lasts =
+                    (seconds != 0).then(|| Duration::from_secs(seconds.min(u32::MAX.into())));
+                let answered = client.send(api::AnswerHeldCallRequest {
+                    meta,
+                    number: *call,
+                    approve,
+                    lasts: lasts.and_then(|it| it.try_into().ok()),
+                });
+                answered.until_answered(waits).await?;
+                Ok(match (approve, seconds) {
+                    (false, _) => format!("Call {call} is declined."),
+                    (true, 0) => format!("Call {call} is approved once."),
+                    (true, _) => format!("Call {call} is approved for {}.", span(seconds)),
+                })
             }
         };
         done.map(Progress::Done)

@@ -1,4 +1,5 @@
-//! The changes that wait for two-person approval, with the access that each would add.
+//! The calls that wait for approval, and the changes that wait for two-person approval, with the
+//! access that each would add.
 
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use super::{
     Context,
     changes::{sender, spoken},
     frame::Frame,
+    held_calls::HeldCall,
     page,
 };
 use crate::{
@@ -21,11 +23,17 @@ use crate::{
     text::{When, counted},
 };
 
+/// The number of held calls that the page shows.
+const CALLS: usize = 100;
+
 #[derive(Template)]
 #[template(path = "approvals.html")]
 struct Approvals {
     frame: Frame,
     pending: Result<Vec<Pending>, Problem>,
+    /// The oldest held calls that can be answered. Pending ones come first.
+    calls: Result<Vec<HeldCall>, Problem>,
+    more_calls: usize,
 }
 
 /// A pending change. Nothing is shortened, because the approver must see all of it.
@@ -48,13 +56,34 @@ pub(super) struct Pending {
 impl HtmlSafe for Pending {}
 
 pub(super) async fn show(State(context): State<Arc<Context>>) -> Response {
-    let (frame, pending) = tokio::join!(context.frame("Approvals"), context.cluster.pending());
+    let (frame, pending, calls) = tokio::join!(
+        context.frame("Approvals"),
+        context.cluster.pending(),
+        context.cluster.held_calls(true)
+    );
     let pending = pending.map(|all| {
         all.iter()
             .map(|change| Pending::of(change, &frame))
             .collect()
     });
-    page(StatusCode::OK, &Approvals { frame, pending })
+    let mut more_calls = 0;
+    let calls = calls.map(|all| {
+        let all = all.into_iter().map(|it| HeldCall::of(it, frame.now));
+        let mut open: Vec<_> = all.filter(HeldCall::is_open).collect();
+        open.sort_by_key(|it| (!it.is_pending(), !it.call.cannot_approve.is_empty()));
+        more_calls = open.len().saturating_sub(CALLS);
+        open.truncate(CALLS);
+        open
+    });
+    page(
+        StatusCode::OK,
+        &Approvals {
+            frame,
+            pending,
+            calls,
+            more_calls,
+        },
+    )
 }
 
 impl Pending {

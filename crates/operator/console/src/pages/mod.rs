@@ -12,6 +12,7 @@ mod changes;
 mod connection;
 mod connections;
 mod frame;
+mod held_calls;
 mod nodes;
 mod on_call;
 mod ordering;

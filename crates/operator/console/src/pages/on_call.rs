@@ -35,6 +35,8 @@ struct OnCall {
     more: usize,
     /// The number of changes that wait for approval.
     pending: usize,
+    /// The number of calls that wait for approval.
+    held: usize,
     /// The number of OAuth accounts that need a sign-in.
     signed_out: usize,
     runs: Table,
@@ -101,6 +103,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         findings,
         history,
         pending,
+        held,
         accounts,
         calls,
         connections,
@@ -113,6 +116,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         context.cluster.findings(false),
         history,
         context.cluster.pending(),
+        context.cluster.held_calls(false),
         context.cluster.accounts(),
         context.calls(api::ListCallsRequest::default()),
         context.cluster.registry(),
@@ -157,6 +161,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         findings,
         more: count.unwrap_or(0).saturating_sub(shown),
         pending: pending.map_or(0, |pending| pending.len()),
+        held: held.map_or(0, |held| held.len()),
         signed_out: accounts
             .iter()
             .flatten()

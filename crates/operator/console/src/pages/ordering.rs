@@ -19,11 +19,12 @@ use super::{
     approvals::Pending,
     budgets,
     frame::{Frame, Nothing},
+    held_calls::HeldCall,
     on_call::Finding,
     page,
 };
 use crate::{
-    actions::{OperatorAction, Progress, THROTTLE_DURATIONS_S, budget_of},
+    actions::{APPROVAL_DURATIONS_S, OperatorAction, Progress, THROTTLE_DURATIONS_S, budget_of},
     fields::Fields,
     problem::Problem,
     pulse::role_name,
@@ -46,6 +47,8 @@ struct Asked {
     finding: String,
     /// The change to approve or decline.
     pending: Option<Pending>,
+    /// The call to approve or decline.
+    held: Option<HeldCall>,
     /// Why the operator may not submit this action; `None` if they may.
     denied: Option<String>,
     /// The URL of the Cancel link.
@@ -75,7 +78,7 @@ pub(super) async fn send(State(context): State<Arc<Context>>, body: Bytes) -> Re
         return unknown(&context).await;
     };
     let reason = fields.get("reason");
-    if reason.is_empty() {
+    if reason.is_empty() && !matches!(order, OperatorAction::ApproveCall { .. }) {
         let problem = Problem::new(
             "Nothing was done: the reason is missing.",
             "Enter a reason for the audit log.",
@@ -121,7 +124,18 @@ fn link(order: &OperatorAction) -> Option<AgentLink> {
 async fn form(context: &Context, order: OperatorAction, problem: Option<Problem>) -> Response {
     let frame = context.frame(order.title()).await.still();
     let (mut pace, mut last, mut finding, mut pending) = (None, None, String::new(), None);
-    let (denied, back) = if let Some(number) = order.pending() {
+    let mut held = None;
+    let (denied, back) = if let Some(number) = order.call() {
+        let approves = matches!(order, OperatorAction::ApproveCall { .. });
+        let denied = match context.cluster.held_call(number).await {
+            Ok((call, preview)) => {
+                let call = HeldCall::of(call, frame.now).with_preview(preview);
+                held.insert(call).denial(approves)
+            }
+            Err(problem) => Some(problem.what),
+        };
+        (denied, "/approvals".to_owned())
+    } else if let Some(number) = order.pending() {
         let found = pending_change(context, &frame, number).await;
         let denied = match &found {
             _ if !frame.may_approve() => Some(frame.lacks("do this", "registrar or admin")),
@@ -187,6 +201,7 @@ async fn form(context: &Context, order: OperatorAction, problem: Option<Problem>
         last,
         finding,
         pending,
+        held,
         denied,
         back,
         problem,

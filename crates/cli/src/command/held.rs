@@ -1,0 +1,316 @@
+//! `chancery held`: lists, approves and declines the calls that gateways hold for approval.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use chancery_admin::{
+    Failure, Kind,
+    held_call::{self, HeldCallView},
+    plain::plain_lines,
+    time::{DurationArg, Moment},
+};
+use chancery_client::{Client, api};
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::{
+    cluster_args::ClusterArgs,
+    output::{Column, Output, print},
+    webhook::WebhookArgs,
+    write_args::WriteArgs,
+};
+
+/// The poll interval of `--follow`. It is short, because a gateway holds a call for only 25 seconds.
+const FOLLOW_EVERY: Duration = Duration::from_secs(1);
+
+/// Arguments of `held`.
+#[derive(Debug, Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "\
+A gateway holds a call whose grant has `approval=required` for about 25 seconds. If nobody has
+answered by then, it refuses the call, and the agent can retry it after the approval. A request
+expires after an hour.
+
+You may answer a call that is made for you, or by agents whose registrar or responder you are. You
+cannot approve a call of a run that you started without isolation, because that agent could use
+your key.
+
+A webhook receives `call.held` for each request, and with --follow also `call.answered`. These
+events never contain a preview."
+)]
+pub struct HeldArgs {
+    #[command(subcommand)]
+    command: Option<HeldCommand>,
+    /// Include the calls that have been answered and have not yet expired
+    #[arg(long)]
+    all: bool,
+    /// Keep running, and print each call when it is held and when it is answered
+    #[arg(long)]
+    follow: bool,
+    #[command(flatten)]
+    webhook: WebhookArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// What can be done with a held call.
+#[derive(Debug, Subcommand)]
+enum HeldCommand {
+    /// Show a held call in full, with a preview of its request
+    Show(CallArgs),
+    /// Let the agent send a call once, or repeat its operation for a time
+    Approve {
+        /// Allow this operation on these resources, with any content, for this run, for 1m to 4h
+        /// [default: allow exactly this call once, within 30 minutes]
+        #[arg(long = "for", value_name = "DURATION")]
+        lasts: Option<DurationArg>,
+        #[command(flatten)]
+        call: CallArgs,
+        #[command(flatten)]
+        write: WriteArgs,
+    },
+    /// Decline a call, or withdraw an unused approval. The agent sees the reason
+    Decline {
+        #[command(flatten)]
+        call: CallArgs,
+        #[command(flatten)]
+        write: WriteArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+struct CallArgs {
+    /// Number of the call, as listed by `chancery held`
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    number: u64,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// A call with the details that depend on the reader and on the time.
+#[derive(Serialize)]
+struct Listed {
+    #[serde(flatten)]
+    call: HeldCallView,
+    expires: String,
+    /// Why the reader may not approve the call.
+    cannot_approve: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    preview: Option<String>,
+}
+
+const COLUMNS: [Column; 8] = [
+    ("number", "/number"),
+    ("held", "/held"),
+    ("state", "/state"),
+    ("agent", "/agent"),
+    ("person", "/person"),
+    ("connection", "/connection"),
+    ("operation", "/operation"),
+    ("effect", "/effect"),
+];
+
+const MORE_COLUMNS: [Column; 7] = [
+    ("delegated by", "/delegators"),
+    ("instance", "/instance"),
+    ("run started by", "/started_by"),
+    ("expires", "/expires"),
+    ("answered by", "/answered_by"),
+    ("reason", "/reason"),
+    ("you cannot approve it", "/cannot_approve"),
+];
+
+impl Listed {
+    fn of(call: &api::HeldCall) -> Self {
+        let now_ms = Moment::Ago(Duration::ZERO).milliseconds(std::time::SystemTime::now());
+        let left_ms = held_call::seconds_left(call).saturating_mul(1_000);
+        Self {
+            call: HeldCallView::of(call),
+            expires: Moment::format(now_ms.saturating_add(left_ms)),
+            cannot_approve: Some(call.cannot_approve.clone()).filter(|it| !it.is_empty()),
+            preview: None,
+        }
+    }
+}
+
+pub async fn run(args: &HeldArgs, output: Output) -> Result<(), Failure> {
+    let (call, write, approve, lasts) = match &args.command {
+        None => return list(args, output).await,
+        Some(HeldCommand::Show(call)) => return show(call, output).await,
+        Some(HeldCommand::Approve { lasts, call, write }) => (call, write, true, *lasts),
+        Some(HeldCommand::Decline { call, write }) => (call, write, false, None),
+    };
+    let (client, write) = (call.cluster.client()?, write.request()?);
+    let lasts = lasts.map(|it| it.0.try_into()).transpose();
+    let request = api::AnswerHeldCallRequest {
+        meta: write.meta(),
+        number: call.number,
+        approve,
+        lasts: lasts.map_err(|_| Failure::usage("--for must be between 1m and 4h"))?,
+    };
+    let answered = write.send(client.send(request)).await?;
+    let done = if approve { "approved" } else { "declined" };
+    let committed = write.committed(answered.committed).await?;
+    output.committed(&format!("{done} call {}", call.number), committed)
+}
+
+async fn show(args: &CallArgs, output: Output) -> Result<(), Failure> {
+    let (call, preview) = held_call::get(&args.cluster.client()?, args.number).await?;
+    let listed = Listed {
+        preview,
+        ..Listed::of(&call)
+    };
+    output.record(&listed, &[&COLUMNS[..], &MORE_COLUMNS].concat())?;
+    if output.is_json() || call.state() != api::HeldCallState::Pending {
+        return Ok(());
+    }
+    match &listed.preview {
+        // The margin keeps the agent's text from passing for this command's own output.
+        Some(preview) => print(&format!(
+            "\nThe request, as the agent wrote it:\n| {}",
+            plain_lines(preview.trim_end()).replace('\n', "\n| ")
+        ))?,
+        None => output.note(&format!("\n{}", held_call::NO_PREVIEW)),
+    }
+    if listed.cannot_approve.is_none() {
+        output.note(&format!(
+            "\nnext: run `chancery held approve {0}`, or `chancery held decline {0} --reason TEXT`",
+            call.number
+        ));
+    }
+    Ok(())
+}
+
+async fn list(args: &HeldArgs, output: Output) -> Result<(), Failure> {
+    let client = args.cluster.client()?;
+    let mut webhook = args.webhook.open("call", args.follow, output)?;
+    let mut calls = held_call::list(&client, args.all || args.follow).await?;
+    if !args.follow {
+        output.list(&calls.iter().map(Listed::of).collect::<Vec<_>>(), &COLUMNS)?;
+        output.note(match calls.is_empty() {
+            true => "no calls are waiting for approval",
+            false => "\nnext: to read a call before you answer it, run `chancery held show NUMBER`",
+        });
+    }
+    let mut seen = Seen::default();
+    if !args.all {
+        seen.update(calls.iter().filter(|it| !is_pending(it)));
+    }
+    loop {
+        for call in seen.update(calls.iter()) {
+            if args.follow {
+                output.event(&Listed::of(call), &COLUMNS)?;
+            }
+            if let Some(webhook) = &mut webhook {
+                webhook.push(call.number, &event(call));
+            }
+        }
+        match (args.follow, webhook.take()) {
+            (false, Some(webhook)) => return webhook.finish().await,
+            (false, None) => return Ok(()),
+            (true, taken) => webhook = taken,
+        }
+        if let Some(webhook) = &mut webhook {
+            webhook.deliver().await;
+        }
+        calls = poll(&client, output).await?.unwrap_or(calls);
+    }
+}
+
+/// Waits, and lists all calls. `None` while no node answers.
+async fn poll(client: &Client, output: Output) -> Result<Option<Vec<api::HeldCall>>, Failure> {
+    tokio::time::sleep(FOLLOW_EVERY).await;
+    match held_call::list(client, true).await.map_err(Failure::from) {
+        Err(failure) if failure.kind == Kind::Outage => {
+            output.note_always("no node answers; trying again");
+            Ok(None)
+        }
+        listed => listed.map(Some),
+    }
+}
+
+fn is_pending(call: &api::HeldCall) -> bool {
+    call.state() == api::HeldCallState::Pending
+}
+
+/// How far a call has come. It only increases, whichever node is asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Held,
+    Approved,
+    Declined,
+}
+
+/// The stage of each call that has been reported.
+#[derive(Default)]
+struct Seen(BTreeMap<u64, Stage>);
+
+impl Seen {
+    /// The number of calls that are remembered, which is more than a cluster holds.
+    const KEPT: usize = 65_536;
+
+    /// Returns the calls that are new or newly answered.
+    fn update<'a>(
+        &mut self,
+        calls: impl Iterator<Item = &'a api::HeldCall>,
+    ) -> Vec<&'a api::HeldCall> {
+        let changed = calls.filter(|call| {
+            let stage = match call.state() {
+                api::HeldCallState::Unspecified | api::HeldCallState::Superseded => return false,
+                api::HeldCallState::Pending => Stage::Held,
+                api::HeldCallState::Declined => Stage::Declined,
+                _ => Stage::Approved,
+            };
+            let is_new = self.0.get(&call.number).is_none_or(|seen| *seen < stage);
+            if is_new {
+                self.0.insert(call.number, stage);
+            }
+            is_new
+        });
+        let changed = changed.collect();
+        while self.0.len() > Self::KEPT {
+            self.0.pop_first();
+        }
+        changed
+    }
+}
+
+/// The webhook's event. It does not depend on when it is made, so a receiver can drop a repetition.
+fn event(call: &api::HeldCall) -> Value {
+    let view = HeldCallView::of(call);
+    let kind = if is_pending(call) { "held" } else { "answered" };
+    json!({ "type": format!("call.{kind}"), "timestamp": view.held, "data": view })
+}
+
+#[cfg(test)]
+mod tests {
+    use api::HeldCallState::{Approved, Claimed, Declined, Pending, Superseded};
+
+    use super::*;
+
+    #[test]
+    fn following_reports_each_request_and_answer_once() {
+        let mut seen = Seen::default();
+        for (number, state, is_reported) in [
+            (1, Pending, true),
+            (1, Pending, false),
+            (1, Approved, true),
+            // From a node that lags.
+            (1, Pending, false),
+            (1, Claimed, false),
+            (1, Approved, false),
+            (1, Declined, true),
+            (2, Claimed, true),
+            (3, Superseded, false),
+        ] {
+            let call = api::HeldCall {
+                number,
+                state: state.into(),
+                ..Default::default()
+            };
+            let reported = seen.update([&call].into_iter());
+            assert_eq!(!reported.is_empty(), is_reported, "{number} {state:?}");
+        }
+    }
+}

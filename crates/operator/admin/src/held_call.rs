@@ -1,0 +1,107 @@
+//! Reads the calls that gateways hold for approval.
+
+use chancery_client::{Client, Error, api};
+use serde::Serialize;
+
+use crate::time::Moment;
+
+/// What an approver is told about a pending call without a preview.
+pub const NO_PREVIEW: &str = "There is no preview of the request. Only those who may answer the call \
+    get one, and a node keeps it only in memory. It returns when the agent retries.";
+
+/// A held call, as the command line and webhooks show it.
+#[derive(Debug, Serialize)]
+pub struct HeldCallView {
+    /// The number by which it is answered.
+    pub number: u64,
+    /// When it was first held.
+    pub held: String,
+    /// Its state, such as `pending`.
+    pub state: &'static str,
+    agent: String,
+    person: Option<String>,
+    delegators: Vec<String>,
+    instance: Option<u64>,
+    started_by: Option<String>,
+    connection: String,
+    operation: String,
+    effect: Option<String>,
+    answered_by: Option<String>,
+    reason: Option<String>,
+}
+
+impl HeldCallView {
+    /// Converts the API's message.
+    #[must_use]
+    pub fn of(call: &api::HeldCall) -> Self {
+        let some = |text: &String| (!text.is_empty()).then(|| text.clone());
+        Self {
+            number: call.number,
+            held: Moment::format(call.asked_ms),
+            state: match call.state() {
+                api::HeldCallState::Pending => "pending",
+                api::HeldCallState::Approved => "approved",
+                api::HeldCallState::Claimed => "claimed",
+                api::HeldCallState::ApprovedForATime => "approved-for-a-time",
+                api::HeldCallState::Declined => "declined",
+                api::HeldCallState::Superseded => "superseded",
+                api::HeldCallState::Unspecified => "unknown",
+            },
+            agent: call.agent.clone(),
+            person: some(&call.person),
+            delegators: call.delegators.clone(),
+            instance: (call.instance != 0).then_some(call.instance),
+            started_by: some(&call.started_by),
+            connection: call.connection.clone(),
+            operation: call.summary.clone(),
+            effect: some(&call.effect),
+            answered_by: some(&call.answered_by),
+            reason: some(&call.reason),
+        }
+    }
+}
+
+/// The time until the call's state expires, in seconds.
+#[must_use]
+pub fn seconds_left(call: &api::HeldCall) -> u64 {
+    let seconds = call.ends_in.map_or(0, |it| it.seconds);
+    seconds.try_into().unwrap_or(0)
+}
+
+/// The held calls that the caller may see, oldest first. A node of an earlier release has none.
+///
+/// # Errors
+/// The API call failed.
+pub async fn list(client: &Client, with_answered: bool) -> Result<Vec<api::HeldCall>, Error> {
+    let mut request = api::ListHeldCallsRequest {
+        with_answered,
+        page_size: 1_000,
+        ..Default::default()
+    };
+    let mut calls = Vec::new();
+    loop {
+        let page = match client.send(request.clone()).await {
+            Err(error) if error.is_unknown_method() => return Ok(calls),
+            page => page?,
+        };
+        calls.extend(page.calls);
+        if page.next_page_token.is_empty() {
+            return Ok(calls);
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+/// One held call, and the preview of its request.
+///
+/// # Errors
+/// The API call failed, or there is no such call.
+pub async fn get(client: &Client, number: u64) -> Result<(api::HeldCall, Option<String>), Error> {
+    let request = api::ListHeldCallsRequest {
+        number,
+        ..Default::default()
+    };
+    let found = client.send(request).await?;
+    let call = found.calls.into_iter().next().unwrap_or_default();
+    Ok((call, found.preview))
+}
