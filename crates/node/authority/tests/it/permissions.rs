@@ -7,7 +7,7 @@ use crate::support::{
     World, agent, agent_id, agent_spec, budget, certification,
     finding::finding,
     gateway::{self, gateway_spec},
-    key, node_spec, operator_spec,
+    key, node_spec, operator_spec, people,
     platform::{enrolment, platform},
     principal, service_spec, set,
     sign_in::sign_in,
@@ -15,8 +15,8 @@ use crate::support::{
     trust_domain::{bundle, renewal, trust_domain},
 };
 use chancery_authority::{
-    Actor, Command, EnrolmentSpec, Evidence, KeyChange, OperatorChange, Reason, RecordsHead, Role,
-    Roles, Seat, ServiceChange, SettingsChange, Slowing,
+    Actor, CallAnswer, Command, EnrolmentSpec, Evidence, KeyChange, OperatorChange, Reason,
+    RecordsHead, Role, Roles, Seat, ServiceChange, SettingsChange, Slowing,
 };
 use chancery_credential::{
     Algorithm, EpochNumber, InstanceNumber, IssuerNumber, NodeNumber, Revision, SecretHash,
@@ -275,6 +275,19 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (Command::Decline(Revision(1)), &["root", "rita"]),
         (sign_in("ann", "a new one", &[], Revision(0)), &[]),
         (Command::SignOut, &["root", "rita", "rob", "ada"]),
+        (people::log_in(people::stranger(), "a new one"), &[]),
+        (Command::ConfirmPeople(Vec::new()), nodes),
+        (
+            Command::HoldCall(people::call(&world.state, &agent_id("a"), None, 1).into()),
+            &["service:s"],
+        ),
+        (
+            people::reply(Revision(1), CallAnswer::Once),
+            &["rita", "rob"],
+        ),
+        (people::reply(Revision(1), CallAnswer::No), &["rita", "rob"]),
+        (people::claim(Revision(1), 1, false), &["service:s"]),
+        (people::claim(Revision(1), 1, true), &["service:s"]),
         (
             Command::ShareGrantSet {
                 name: set("base"),

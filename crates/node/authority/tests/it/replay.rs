@@ -6,14 +6,14 @@ use crate::support::histories::{history, setup_steps};
 use crate::support::{
     LINEAGE, World, agent, agent_id, agent_spec, budget, certification,
     finding::finding,
-    gateway, operator_spec, owner, peer_key,
+    gateway, operator_spec, owner, peer_key, people,
     platform::platform,
     service_spec,
     trust_domain::{bundle, renewal, trust_domain},
 };
 use chancery_authority::{
-    CLUSTER_VERSION, Command, Reason, Role, Row, SettingsChange, Stamped, State, StateLoader,
-    Table, ViewCursor,
+    CLUSTER_VERSION, CallAnswer, Command, Reason, Role, Row, SettingsChange, Stamped, State,
+    StateLoader, Table, ViewCursor,
 };
 use chancery_credential::{Algorithm, IssuerNumber, NodeNumber, Revision, Subject, TokenId};
 use chancery_revocation::{Change, View};
@@ -122,6 +122,7 @@ fn world_with_all_tables() -> World {
     world.must("root", gateway::create("github"));
     world.must("rita", budget::put("a", "github", 100));
     world.must("rita", budget::prices("github", 0, &[("m", 1)]));
+    add_people(&mut world);
     world.must("node:1", Command::RaiseFinding(finding("b", 100)));
     world.must("root", Command::OpenEpoch { emergency: true });
     world.open_issuer(1, 100);
@@ -144,6 +145,23 @@ fn world_with_all_tables() -> World {
     world.must("root", Command::AddOperator(waits));
     world.must("node:1", Command::Tick);
     world
+}
+
+/// Adds a person's login key, their share of a budget, and a held call.
+fn add_people(world: &mut World) {
+    world.must("rita", Command::PutPlatform(people::staff(&["b"])));
+    world.log_in(world.person("ann"), "ann").unwrap();
+    let ann = Some(world.person("ann"));
+    world.must("person:ann", people::start("b", "ann's secret", ann, true));
+    world.must("rita", budget::put("each person", "github", 10));
+    let report = budget::first_report(world.state.revision(), "ann");
+    world.must("service:g", Command::LeaseBudgets(vec![report]));
+    let call = people::call(&world.state, &agent_id("b"), None, 1);
+    world.must("service:g", Command::HoldCall(call.into()));
+    world.must(
+        "rob",
+        people::reply(world.state.revision(), CallAnswer::Once),
+    );
 }
 
 #[test]

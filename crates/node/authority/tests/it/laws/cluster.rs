@@ -13,7 +13,7 @@ use super::{
     commands::{SENSITIVE, first_registry},
 };
 use crate::support::{
-    World, answer, key, node_spec, operator_spec, owner, principal, service_spec,
+    World, answer, key, node_spec, operator_spec, owner, people::staff, principal, service_spec,
 };
 
 #[derive(Clone)]
@@ -101,6 +101,18 @@ impl Cluster {
             state: world.state,
             now_ms: world.now_ms,
         }
+    }
+
+    /// Like [`Self::new`], with people who may run the agents `a` and `b`.
+    pub fn with_people(two_person_approval: bool) -> Self {
+        let mut cluster = Self::new(chancery_authority::CLUSTER_VERSION, two_person_approval);
+        let put = Request::by("anna", Command::PutPlatform(staff(&["a", "b"])));
+        if let Answer::Pending(number) = cluster.send(&put).unwrap() {
+            cluster
+                .send(&Request::by("ben", Command::Approve(number)))
+                .unwrap();
+        }
+        cluster
     }
 
     fn stamped(&self, request: &Request) -> Stamped {

@@ -54,7 +54,7 @@ pub enum Step {
     Restore(&'static str),
 }
 
-/// Whether [`Generator`] draws a command with varying fields. The others are sent as samples.
+/// Whether [`Generator::steps`] draws a command with varying fields. The others are sent as samples.
 pub const fn has_generator(command: &Command) -> bool {
     match command {
         Command::RegisterAgent(_)
@@ -94,11 +94,6 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::PutBudget { .. }
         | Command::RemoveBudget(_)
         | Command::PutPrices(_)
-        | Command::LogIn(_)
-        | Command::ConfirmPeople(_)
-        | Command::HoldCall(_)
-        | Command::AnswerCall { .. }
-        | Command::ClaimCall { .. }
         | Command::SignOut => true,
         Command::Bootstrap(_)
         | Command::Tick
@@ -137,7 +132,9 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::UpdateAccount(_)
         | Command::RaiseFinding(_)
         | Command::CloseFinding { .. }
-        | Command::SlowAgent { .. } => false,
+        | Command::SlowAgent { .. }
+// `run_steps` draws these.
+| Command::LogIn(_) | Command::ConfirmPeople(_) | Command::HoldCall(_) | Command::AnswerCall { .. } | Command::ClaimCall { .. } => false,
     }
 }
 
@@ -237,8 +234,8 @@ pub fn first_registry() -> Vec<Command> {
 }
 
 pub struct Generator<'a> {
-    random: u64,
-    cluster: &'a Cluster,
+    pub random: u64,
+    pub cluster: &'a Cluster,
 }
 
 impl<'a> Generator<'a> {
@@ -247,22 +244,22 @@ impl<'a> Generator<'a> {
     }
 
     /// A pseudo-random number below `bound`, from the `SplitMix64` generator.
-    fn below(&mut self, bound: usize) -> usize {
+    pub fn below(&mut self, bound: usize) -> usize {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.random ^ self.random >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         ((mixed ^ mixed >> 31) % bound as u64) as usize
     }
 
-    fn one_in(&mut self, count: usize) -> bool {
+    pub fn one_in(&mut self, count: usize) -> bool {
         self.below(count) == 0
     }
 
-    fn pick<T: Clone>(&mut self, list: &[T]) -> T {
+    pub fn pick<T: Clone>(&mut self, list: &[T]) -> T {
         list[self.below(list.len())].clone()
     }
 
-    fn pick_among<T: Clone>(&mut self, list: impl Iterator<Item = T>) -> Option<T> {
+    pub fn pick_among<T: Clone>(&mut self, list: impl Iterator<Item = T>) -> Option<T> {
         let list: Vec<_> = list.collect();
         (!list.is_empty()).then(|| self.pick(&list))
     }
@@ -275,7 +272,7 @@ impl<'a> Generator<'a> {
     }
 
     /// A step that sends `command` from one of the `usual` operators or, one time in ten, from any.
-    fn by(&mut self, usual: &[&str], command: Command) -> Step {
+    pub fn by(&mut self, usual: &[&str], command: Command) -> Step {
         let senders = if self.one_in(10) { &OPERATORS } else { usual };
         let mut request = Request::by(self.pick(senders), command);
         request.ahead_ms = if self.one_in(20) { 20_000 } else { 0 };

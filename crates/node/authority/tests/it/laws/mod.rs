@@ -1,15 +1,18 @@
 //! The laws of suspension, approval and limits (`docs/concepts/laws.md`), checked after every step of
-//! random histories. `commands` draws the steps, `access` finds out who can obtain what, and `model`,
-//! `approvals` and `limits` state the laws in terms of that alone.
+//! random histories. `commands` and `runs` draw the steps, `access` finds out who can obtain what, and
+//! `model`, `approvals`, `limits`, `people` and `calls` state the laws in terms of that alone.
 //!
 //! `CHANCERY_HISTORIES=20000` searches longer.
 
 mod access;
 mod approvals;
+mod calls;
 mod cluster;
 mod commands;
 mod limits;
 mod model;
+mod people;
+mod runs;
 
 use std::{cell::RefCell, collections::BTreeSet};
 
@@ -120,6 +123,17 @@ fn no_team_gets_around_a_budget_a_throttle_or_a_pending_change() {
         let start = Cluster::new(chancery_authority::CLUSTER_VERSION, two_person_approval);
         let accepted = explore(&start, 40, |it| it.team_steps());
         assert!(accepted.contains("SLOW_AGENT") && accepted.contains("PUT_BUDGET"));
+    }
+}
+
+#[test]
+fn no_sequence_of_commands_detaches_a_run_from_its_person_or_reuses_an_approval() {
+    for two_person_approval in [false, true] {
+        let start = Cluster::with_people(two_person_approval);
+        let accepted = explore(&start, 40, |it| it.run_steps());
+        let names = "LOG_IN CONFIRM_PEOPLE APPROVE_CALL DECLINE_CALL CLAIM_CALL RELEASE_CALL";
+        let missing: Vec<_> = (names.split(' ').filter(|it| !accepted.contains(it))).collect();
+        assert!(missing.is_empty(), "never carried out: {missing:?}");
     }
 }
 

@@ -11,9 +11,11 @@ use chancery_credential::{GrantSetName, InstanceNumber, Revision, SecretHash, Sp
 use super::{
     access::{AUDIENCES, Holder, Path, paths, reaches, standing},
     approvals::{check_one_operator, check_removals},
+    calls::Calls,
     cluster::{Cluster, Request},
     commands::{ACCOUNTS, GROUPS},
     limits::{Limits, check_pending, limited},
+    people::Runs,
 };
 use crate::support::{key, platform::claims, principal};
 
@@ -36,6 +38,8 @@ pub struct Model {
     instances: BTreeMap<Subject, SpiffeId>,
     tokens: Vec<Token>,
     limits: Limits,
+    runs: Runs,
+    calls: Calls,
     restorer: Option<Actor>,
 }
 
@@ -80,6 +84,9 @@ impl Model {
             }
             command => (&request.actor, command),
         };
+        self.runs.check(before, (sender, command), request, after)?;
+        self.calls
+            .check(&self.runs, before, (sender, command), after)?;
         self.note_templates(before, request, after);
         self.follow_suspensions(before, sender, command, after)?;
         self.check_taken(after)?;
@@ -97,6 +104,7 @@ impl Model {
         self.restorer = (is_permanent && may_resume).then_some(actor);
         self.taken.entry(Subject::Everything).or_default();
         self.tokens.clear();
+        self.calls.restored();
     }
 
     fn note_templates(&mut self, before: &Cluster, request: &Request, after: &Cluster) {

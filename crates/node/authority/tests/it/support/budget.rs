@@ -2,15 +2,17 @@
 
 use chancery_authority::{
     BudgetKey, BudgetPeriod, BudgetSubject, BudgetUnit, Command, ModelPrice, PriceList, PriceRate,
+    SliceReport,
 };
 use chancery_credential::Revision;
 
-/// The key of a daily call budget. `subject` is an agent's name or `owner:NAME`.
+/// The key of a daily call budget. `subject` is an agent's name, `owner:NAME` or `each person`.
 pub fn calls(subject: &str, connection: &str) -> BudgetKey {
     BudgetKey {
         connection: connection.parse().unwrap(),
         subject: match subject.strip_prefix("owner:") {
             Some(name) => BudgetSubject::Owner(super::owner(name)),
+            None if subject == "each person" => BudgetSubject::EachPerson,
             None => BudgetSubject::Agent(super::agent_id(subject)),
         },
         unit: BudgetUnit::Calls,
@@ -29,6 +31,21 @@ pub fn put(subject: &str, connection: &str, limit: u64) -> Command {
 
 pub fn remove(subject: &str, connection: &str) -> Command {
     Command::RemoveBudget(calls(subject, connection))
+}
+
+/// A gateway's first request for a slice of a person's share of a budget.
+pub fn first_report(budget: Revision, person: &str) -> SliceReport {
+    SliceReport {
+        budget,
+        slice: 1,
+        sequence: 1,
+        spent: 0,
+        wanted: 1_000,
+        needed: 1_000,
+        is_new: true,
+        overdraft: Default::default(),
+        person: Some(super::people::person_id(person)),
+    }
 }
 
 /// Gives each model one price for all items.

@@ -8,6 +8,7 @@ pub mod finding;
 pub mod gateway;
 pub mod histories;
 pub mod keys;
+pub mod people;
 pub mod platform;
 pub mod sign_in;
 pub mod standing;

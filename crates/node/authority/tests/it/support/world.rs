@@ -14,7 +14,7 @@ use chancery_credential::{
 
 use super::{
     Consumers, LINEAGE, START_MS, agent_id, answer, bootstrap, key, later_peer_key, operator_spec,
-    peer_key, principal, signing_key,
+    peer_key, people::person_id, principal, signing_key,
 };
 
 /// How long an enrolment secret of the tests can be used.
@@ -78,13 +78,14 @@ impl World {
         self.apply(stamped)
     }
 
-    /// Parses an actor written as an operator's name, `agent:name`, `service:name` or
-    /// `node:number`. Also returns its key.
+    /// Parses an actor written as an operator's name, `agent:name`, `service:name`,
+    /// `person:name` or `node:number`. Also returns its key.
     pub fn actor(name: &str) -> (Actor, Option<KeyThumbprint>) {
         match name.split_once(':') {
             None => (Actor::Operator(principal(name)), Some(key(name))),
             Some(("agent", id)) => (Actor::Agent(agent_id(id)), Some(key(id))),
             Some(("service", name)) => (Actor::Service(principal(name)), Some(key(name))),
+            Some(("person", name)) => (Actor::Person(person_id(name)), Some(key(name))),
             Some(("node", number)) => (Actor::Node(NodeNumber(number.parse().unwrap())), None),
             Some(_) => panic!("no actor {name}"),
         }
