@@ -118,6 +118,8 @@ mutations! {
     LeasedTwice = "leased-twice",
     /// a gateway can claim a refresh token that another has claimed
     ClaimedTwice = "claimed-twice",
+/// a gateway can claim an approved call that another has claimed
+CallClaimedTwice = "call-claimed-twice",
 }
 
 impl fmt::Display for Mutation {

@@ -1,23 +1,20 @@
 //! Gateways that race to refresh one OAuth account, and the operator who signs in again when it is
 //! lost. Gateways read from any node, however stale, and crash at every step.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use chancery_authority::{
-    ACCOUNT_PROVIDER, ACCOUNT_TOKENS_PREFIX, AccountPhase, AccountStep, AccountUpdate, Actor,
-    Command, Connection, ConnectionRecord, Evidence, Reason, SealedSecret,
+    ACCOUNT_PROVIDER, ACCOUNT_TOKENS_PREFIX, AccountPhase, AccountStep, AccountUpdate, Command,
+    Connection, ConnectionRecord, Reason, SealedSecret,
 };
-use chancery_consensus::Proposal;
 
 use crate::{
-    budgets::{GATEWAYS, connection_spec, gateway_key, gateway_name},
+    budgets::{GATEWAYS, connection_spec},
     client::Client,
+    unreliable::{self, delay_sometimes, is_faulty},
 };
 
 const CONNECTION: &str = "notes";
-const ATTEMPT: Duration = Duration::from_secs(2);
-/// Each fault has a chance of one in this number.
-const FAULT_ODDS: u8 = 12;
 
 /// The gateways must be registered.
 pub fn start(client: &mut Client) {
@@ -101,39 +98,13 @@ async fn refresh(client: &mut Client, gateway: usize) -> Option<()> {
 }
 
 async fn read(client: &mut Client) -> Option<Arc<ConnectionRecord>> {
-    let node = client.some_node()?;
-    let asked = client.board.ask(node, |consensus| async move {
-        consensus.read_state(|state| state.connection(CONNECTION).cloned())
-    });
-    tokio::time::timeout(ATTEMPT, asked).await.ok()??
+    unreliable::read(client, |state| state.connection(CONNECTION).cloned()).await?
 }
 
-/// Whether the step was applied, if the gateway learns that. A copy may arrive much later.
+/// Whether the step was applied, if the gateway learns that.
 async fn send(client: &mut Client, gateway: usize, update: &AccountUpdate) -> Option<bool> {
-    if is_faulty(client) {
-        let (mut client, update) = (client.another(), update.clone());
-        tokio::spawn(async move {
-            client.rest(100..5_000).await;
-            deliver(client, gateway, update).await
-        });
-    }
-    let delivery = tokio::spawn(deliver(client.another(), gateway, update.clone()));
-    let answer = tokio::time::timeout(ATTEMPT, delivery).await.ok()?.ok()?;
-    answer.filter(|_| !is_faulty(client))
-}
-
-async fn deliver(mut client: Client, gateway: usize, update: AccountUpdate) -> Option<bool> {
-    delay_sometimes(&mut client).await;
-    let proposal = Proposal {
-        actor: Actor::Service(gateway_name(gateway)),
-        evidence: Evidence::RegisteredKey(gateway_key(gateway)),
-        awaited: false,
-        ..client.proposal(Command::UpdateAccount(Box::new(update)))
-    };
-    match client.send(proposal, 2).await?.verdict {
-        Ok(_) => Some(true),
-        Err(rejection) => (rejection.reason() == Reason::AccountChanged).then_some(false),
-    }
+    let command = Command::UpdateAccount(Box::new(update.clone()));
+    unreliable::send(client, gateway, command, Reason::AccountChanged).await
 }
 
 fn new_tokens(client: &mut Client) -> SealedSecret {
@@ -153,15 +124,5 @@ fn next_tokens(client: &mut Client, previous: &SealedSecret) -> SealedSecret {
     SealedSecret {
         key_id: previous.key_id.clone(),
         ciphertext: bytes.into(),
-    }
-}
-
-fn is_faulty(client: &mut Client) -> bool {
-    client.random.u8(0..FAULT_ODDS) == 0
-}
-
-async fn delay_sometimes(client: &mut Client) {
-    if is_faulty(client) {
-        client.rest(100..3_000).await;
     }
 }

@@ -11,10 +11,10 @@ use chancery_consensus::Proposal;
 use chancery_credential::{KeyThumbprint, PrincipalName, Revision};
 use chancery_wire::api;
 
-use crate::{accounts, client::Client, gateway};
+use crate::{accounts, client::Client, gateway, held_calls};
 
 pub const GATEWAYS: usize = 3;
-const CONNECTION: &str = "api";
+pub const CONNECTION: &str = "api";
 /// How long a node tries to get a report into the log.
 const LEASING: Duration = Duration::from_secs(3);
 
@@ -43,6 +43,7 @@ pub async fn start(client: &mut Client) {
     }
     tokio::spawn(raise_when_exhausted(client.another()));
     accounts::start(client);
+    held_calls::start(client);
 }
 
 async fn raise_when_exhausted(mut client: Client) {
@@ -92,6 +93,7 @@ pub async fn lease(
         needed: report.needed,
         is_new: report.is_new,
         overdraft: Default::default(),
+        person: None,
     };
     let proposal = Proposal {
         actor: Actor::Service(gateway_name(gateway)),

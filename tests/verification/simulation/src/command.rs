@@ -155,7 +155,7 @@ fn print(seed: u64, pace: u64, report: &Report, took: Duration) {
     println!(
         "seed {seed} pace {pace} simulated_us {simulated_us} faults {} writes {} unknown {} mints {} checks {} \
          accepted {} stale {} proofs {} enforced {} in_verifiers {} stops {} verifications {} verified {} redeemed {} \
-         budget_calls {} exhaustions {} refreshes {} replaced {} leaderless_ms {} violations {} took_ms {} sum {sum:016x}",
+         budget_calls {} exhaustions {} refreshes {} approved_calls {} replaced {} leaderless_ms {} violations {} took_ms {} sum {sum:016x}",
         counts.faults,
         counts.writes,
         counts.unknown,
@@ -173,6 +173,7 @@ fn print(seed: u64, pace: u64, report: &Report, took: Duration) {
         counts.budget_calls,
         counts.exhaustions,
         counts.refreshes,
+        counts.approved_calls,
         counts.replaced,
         counts.leaderless_ms,
         violations.len(),
@@ -193,6 +194,7 @@ struct Totals {
     budget_calls: u64,
     exhaustions: u64,
     refreshes: u64,
+    approved_calls: u64,
     replaced: u64,
     violations: u64,
 }
@@ -211,6 +213,7 @@ impl Totals {
         self.budget_calls += result.budget_calls;
         self.exhaustions += result.exhaustions;
         self.refreshes += result.refreshes;
+        self.approved_calls += result.approved_calls;
         self.replaced += result.replaced;
         if result.failed {
             self.violations += 1;
@@ -221,7 +224,7 @@ impl Totals {
     fn print(&self, took: Duration) {
         println!(
             "seeds {} simulated hours {:.3} (by the default times {:.3}) faults {} writes {} checks {} verifications {} \
-             budget calls {} exhaustions {} refreshes {} replaced nodes {} violations {} took {:.0} s",
+             budget calls {} exhaustions {} refreshes {} approved calls {} replaced nodes {} violations {} took {:.0} s",
             self.seeds,
             self.simulated_us as f64 / 3.6e9,
             self.at_defaults_us as f64 / 3.6e9,
@@ -232,6 +235,7 @@ impl Totals {
             self.budget_calls,
             self.exhaustions,
             self.refreshes,
+            self.approved_calls,
             self.replaced,
             self.violations,
             took.as_secs_f64(),

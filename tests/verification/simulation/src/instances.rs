@@ -23,6 +23,7 @@ pub async fn work(mut client: Client) {
         client.random.fill(&mut bytes);
         let secret = SecretHash::from_bytes(bytes);
         let spec = EnrolmentSpec {
+            run: None,
             secret,
             agent: agent_spec(AGENT).id,
             valid_ms: LASTS_MS,

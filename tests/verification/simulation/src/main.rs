@@ -38,6 +38,8 @@ mod faults;
 #[cfg(simulation)]
 mod gateway;
 #[cfg(simulation)]
+mod held_calls;
+#[cfg(simulation)]
 mod instances;
 #[cfg(simulation)]
 mod machine;
@@ -65,6 +67,8 @@ mod service;
 mod trace;
 #[cfg(simulation)]
 mod truth;
+#[cfg(simulation)]
+mod unreliable;
 #[cfg(simulation)]
 mod verifier;
 #[cfg(simulation)]

@@ -5,6 +5,7 @@
 mod accounts;
 mod budgets;
 mod enforcement;
+mod held_calls;
 mod stops;
 mod uses;
 
@@ -156,6 +157,7 @@ pub struct Oracle {
     pub spending: Spending,
     /// The refresh tokens that the OAuth provider has received.
     spent_tokens: BTreeSet<Vec<u8>>,
+    held_calls: held_calls::HeldCalls,
 }
 
 /// The highest revisions that were reported as enforced, on nodes and in verifiers.
@@ -190,6 +192,8 @@ pub struct Counts {
     pub exhaustions: u64,
     /// Refreshes of the OAuth account, each checked for a spent token.
     pub refreshes: u64,
+    /// Calls that were sent after their approval.
+    pub approved_calls: u64,
     /// The longest time for which a healthy majority had no working leader.
     pub leaderless_ms: u64,
     /// Nodes that were replaced, in a run that replaces all.
