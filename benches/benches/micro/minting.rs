@@ -12,6 +12,7 @@ pub fn bench(criterion: &mut Criterion) {
     criterion.bench_function("mint, in process", |bencher| {
         bencher.iter(|| minter.token());
     });
+    for_people(criterion);
     let (key, claims) = (key(), claims());
     let mut buffer = Vec::with_capacity(2048);
     criterion.bench_function("mint, claims to text", |bencher| {
@@ -25,6 +26,19 @@ pub fn bench(criterion: &mut Criterion) {
         bencher.iter(|| UnverifiedToken::parse(black_box(&token)).is_ok());
     });
     matching(criterion);
+}
+
+/// Measures mints for each of 10,000 people in turn, and the agent's own in the same cluster.
+fn for_people(criterion: &mut Criterion) {
+    let mut minter = MinterFixture::default();
+    let runs = minter.run_for_people(10_000);
+    let mut runs = runs.iter().cycle();
+    criterion.bench_function("mint among 10,000 people, plain", |bencher| {
+        bencher.iter(|| minter.token());
+    });
+    criterion.bench_function("mint among 10,000 people, for a person", |bencher| {
+        bencher.iter(|| minter.token_with(*runs.next().unwrap()));
+    });
 }
 
 /// Measures matching a request against 64 grants, the most that an agent can have. Only the last

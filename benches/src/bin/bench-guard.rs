@@ -194,6 +194,7 @@ fn counted(work: &mut dyn FnMut(u64)) {
 fn prepared(work: &str) -> Box<dyn FnMut(u64)> {
     match work {
         "mint" => minted(),
+        "person_mint" => minted_for_people(),
         "verify" => verified(),
         "judge" => judged(),
         "apply" => applied(),
@@ -204,6 +205,12 @@ fn prepared(work: &str) -> Box<dyn FnMut(u64)> {
 fn minted() -> Box<dyn FnMut(u64)> {
     let minter = MinterFixture::default();
     Box::new(move |_| assert!(!minter.token().is_empty()))
+}
+
+fn minted_for_people() -> Box<dyn FnMut(u64)> {
+    let mut minter = MinterFixture::default();
+    let mut runs = minter.run_for_people(100).into_iter().cycle();
+    Box::new(move |_| assert!(!minter.token_with(runs.next().unwrap()).is_empty()))
 }
 
 fn verified() -> Box<dyn FnMut(u64)> {

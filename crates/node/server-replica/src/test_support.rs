@@ -6,13 +6,14 @@
 use std::sync::Arc;
 
 use chancery_authority::{
-    Actor, AgentSpec, Answer, Bootstrap, Command, Directory, EnrolmentSpec, Event, Evidence, Meta,
-    NodeSpec, OpenIssuer, OperatorSpec, RequestId, Role, Roles, Settings, Stamp, Stamped, State,
+    Actor, AgentSpec, Answer, Bootstrap, Command, Directory, EnrolmentSpec, Event, Evidence, LogIn,
+    Meta, NodeSpec, OpenIssuer, OperatorSpec, People, PlatformClaim, PlatformKeys, PlatformRule,
+    PlatformSpec, RequestId, Role, Roles, RunStart, Settings, Stamp, Stamped, State,
     open_issuer_message,
 };
 use chancery_credential::{
-    Grant, IssuerNumber, KeyThumbprint, Lineage, NodeNumber, PeerSigningKey, Revision, SecretHash,
-    SigningKey, SpiffeId, Subject,
+    Grant, GrantSetName, IssuerNumber, KeyThumbprint, Lineage, NodeNumber, PeerSigningKey,
+    Revision, SecretHash, SigningKey, SpiffeId, Subject,
 };
 use chancery_revocation::{Change, View};
 
@@ -96,12 +97,78 @@ impl StateFixture {
             lifetime_ms: 24 * HOUR_MS,
             run: None,
         }));
+        self.use_secret(agent, name);
+    }
+
+    fn use_secret(&mut self, agent: &SpiffeId, name: &str) {
+        let secret = SecretHash::of_secret(name);
         let command = Command::Enrol {
             key: key(name),
             description: name.into(),
         };
         let actor = Actor::Agent(agent.clone());
         self.apply_by(actor, Evidence::EnrolmentSecret(secret), command);
+    }
+
+    /// Adds the identity provider `staff`, whose people may run `agent` within `grants`.
+    pub fn trust_people(&mut self, agent: &SpiffeId, grants: Vec<Grant>) {
+        let grant_set: GrantSetName = "people".parse().unwrap();
+        self.order(Command::PutGrantSet {
+            name: grant_set.clone(),
+            grants,
+            keep_tokens: false,
+        });
+        let agents = vec![agent.clone()];
+        self.order(Command::PutPlatform(PlatformSpec {
+            name: "staff".parse().unwrap(),
+            issuer: "https://staff.example".to_owned(),
+            audience: "staff".to_owned(),
+            keys: PlatformKeys::Given("{}".to_owned()),
+            review_url: String::new(),
+            rules: vec![PlatformRule {
+                claims: vec![claim("groups", "developers")],
+                agent: "spiffe://example.org/people/{sub}".to_owned(),
+                like: None,
+                lifetime_ms: HOUR_MS,
+                people: Some(Box::new(People { grant_set, agents })),
+                operators: None,
+            }],
+        }));
+    }
+
+    /// Logs a person in and starts their run, whose key is made from their name. Their ID token
+    /// is `age_s` seconds old.
+    pub fn run_for(&mut self, name: &str, agent: &SpiffeId, age_s: u64) {
+        let platform = self.state.platform(&"staff".parse().unwrap()).unwrap();
+        let claims = [claim("groups", "developers"), claim("sub", name)];
+        let issued_at = self.now_ms / 1_000 - age_s;
+        let person = self.state.person_in(platform, &claims, issued_at).unwrap();
+        let (login, secret) = (key(&format!("{name}'s login")), SecretHash::of_secret(name));
+        let log_in = LogIn {
+            person: person.clone(),
+            key: login,
+            lasts_ms: HOUR_MS,
+        };
+        let provider = Actor::Platform(person.platform.clone());
+        self.apply_by(
+            provider,
+            Evidence::PlatformToken(secret),
+            Command::LogIn(Box::new(log_in)),
+        );
+        let actor = Actor::Person(person.id.clone());
+        let run = RunStart {
+            is_isolated: true,
+            person: Some(person),
+        };
+        let spec = EnrolmentSpec {
+            secret,
+            agent: agent.clone(),
+            valid_ms: HOUR_MS,
+            lifetime_ms: 24 * HOUR_MS,
+            run: Some(Box::new(run)),
+        };
+        self.apply(actor, Some(login), Command::AddEnrolment(spec));
+        self.use_secret(agent, name);
     }
 
     fn apply_by(&mut self, actor: Actor, evidence: Evidence, command: Command) -> Vec<Event> {
@@ -203,6 +270,13 @@ impl StateFixture {
             }) => ((*number, signing), events),
             other => panic!("no issuer: {other:?}"),
         }
+    }
+}
+
+fn claim(name: &str, value: &str) -> PlatformClaim {
+    PlatformClaim {
+        name: name.to_owned(),
+        value: value.to_owned(),
     }
 }
 

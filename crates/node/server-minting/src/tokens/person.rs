@@ -85,3 +85,111 @@ pub fn common_grants(own: &[Grant], of_person: &[Grant], directory: &Directory) 
     }
     common
 }
+
+#[cfg(test)]
+mod tests {
+    use chancery_authority::Command;
+    use chancery_credential::{Subject, UnverifiedToken};
+    use chancery_revocation::{Possession, Verdict, judge};
+    use chancery_server_replica::test_support::{grant, key};
+
+    use super::*;
+    use crate::tokens::{
+        MintError, Requester, TokenRequest,
+        test_support::{MinterFixture, NOW, certificate, wanted_for},
+    };
+
+    const LEDGER: &str = "https://ledger.example/v1";
+
+    /// Ann has a run of `billing`. She may use one ledger, and a service that the agent may not.
+    fn fixture(age_s: u64) -> MinterFixture {
+        let mut node = MinterFixture::default();
+        let audiences = [LEDGER, "https://payroll.example"];
+        let grants = audiences.map(|it| grant(it, &["*"], 0, false));
+        node.fixture.trust_people(&node.agent, grants.into());
+        node.fixture.run_for("ann", &node.agent, age_s);
+        node
+    }
+
+    fn mint(
+        node: &MinterFixture,
+        wanted: &TokenRequest,
+        parent: Option<&str>,
+    ) -> Result<String, &'static str> {
+        let requester = Requester {
+            key: key("ann"),
+            ..node.requester()
+        };
+        let parent = parent.map(|it| UnverifiedToken::parse(it).unwrap());
+        let delegator = parent.as_ref().map(|it| Delegator::Agent {
+            key_id: it.key_id(),
+            claims: it.claims(),
+            is_proved: true,
+        });
+        match node.minter.mint_for(requester, wanted, delegator) {
+            Ok(minted) => Ok(minted.token),
+            Err(MintError::Refused(refusal)) => Err(refusal.code()),
+            Err(_) => Err("not delegated"),
+        }
+    }
+
+    #[test]
+    fn a_run_names_its_person_and_gets_only_what_both_may_do() {
+        let node = fixture(0);
+        let token = mint(&node, &wanted_for(LEDGER), None).unwrap();
+        let exchanged = mint(&node, &wanted_for(LEDGER), Some(&token)).unwrap();
+        for token in [token, exchanged] {
+            let claims = node.accepted(&token, Possession::default());
+            assert_eq!(claims.sub.as_str(), "spiffe://example.org/people/ann");
+            assert_eq!(claims.acting_agent(), &node.agent);
+        }
+        for audience in ["https://ledger.example/v2", "https://payroll.example"] {
+            assert!(
+                mint(&node, &wanted_for(audience), None).is_err(),
+                "{audience}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_run_cannot_get_a_token_without_its_person() {
+        let node = fixture(0);
+        let mut wanted = wanted_for(LEDGER);
+        assert_eq!(
+            mint(&node, &wanted, Some(&node.token())),
+            Err("OTHER_PERSON")
+        );
+        wanted = wanted_for("https://mail.example/v1");
+        wanted.scopes = "mail:send".parse().unwrap();
+        (wanted.narrowed.svid, wanted.bearer) = (true, crate::tokens::Bearer::Yes);
+        assert_eq!(mint(&node, &wanted, None), Err("CANNOT_NAME_PERSON"));
+    }
+
+    #[test]
+    fn a_token_ends_with_the_grace_period_and_with_a_suspension_of_its_person() {
+        let mut node = fixture(590);
+        let token = mint(&node, &wanted_for(LEDGER), None).unwrap();
+        let claims = node.accepted(&token, Possession::default());
+        assert_eq!(claims.exp, NOW.wall + 10);
+        node.minter.clock.wall += 10;
+        assert_eq!(
+            mint(&node, &wanted_for(LEDGER), None),
+            Err("LOGIN_REQUIRED")
+        );
+
+        node.fixture
+            .order(Command::Suspend(Subject::Agent(claims.sub.clone())));
+        let possession = Possession {
+            certificate: Some(certificate()),
+            ..Possession::default()
+        };
+        let verdict = judge(
+            &token,
+            &node.expected(),
+            possession,
+            &node.fixture.view,
+            &NOW,
+        );
+        assert!(matches!(verdict, Verdict::Refused(_)));
+    }
+}

@@ -9,8 +9,8 @@ use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{CLUSTER_VERSION, Command};
 use chancery_credential::{
-    Algorithm, CertificateThumbprint, Claims, P256SigningKey, Restrictions, SpiffeId, Transaction,
-    UnverifiedToken, Verified,
+    Algorithm, CertificateThumbprint, Claims, KeyThumbprint, P256SigningKey, Restrictions,
+    SpiffeId, Transaction, UnverifiedToken, Verified,
 };
 use chancery_records::Recorder;
 use chancery_revocation::{BootTime, Expectations, Limits, Now, Possession, Verdict, judge};
@@ -107,7 +107,7 @@ pub fn certificate() -> CertificateThumbprint {
     CertificateThumbprint::of_certificate(b"billing's")
 }
 
-fn wanted_for(audience: &str) -> TokenRequest {
+pub(crate) fn wanted_for(audience: &str) -> TokenRequest {
     TokenRequest {
         audience: audience.parse().unwrap(),
         scopes: "ledger:read".parse().unwrap(),
@@ -142,7 +142,7 @@ impl MinterFixture {
         }
     }
 
-    fn requester(&self) -> Requester<'_> {
+    pub(crate) fn requester(&self) -> Requester<'_> {
         Requester {
             agent: &self.agent,
             key: key("billing"),
@@ -226,7 +226,7 @@ impl MinterFixture {
         assert_eq!(used, Redeemed::Accepted);
     }
 
-    fn accepted(&self, token: &str, possession: Possession<'_>) -> Verified<Claims> {
+    pub(crate) fn accepted(&self, token: &str, possession: Possession<'_>) -> Verified<Claims> {
         let possession = Possession {
             certificate: Some(certificate()),
             ..possession
@@ -267,6 +267,39 @@ impl MinterFixture {
                     .advance_time_to(NOW_MS + u64::from(number) * 100);
             }
         }
+    }
+
+    /// Starts a run of the agent for each of `count` people, and returns the runs' keys.
+    pub fn run_for_people(&mut self, count: u32) -> Vec<KeyThumbprint> {
+        let grants = vec![grant(
+            "https://ledger.example/*",
+            &["ledger:read"],
+            0,
+            false,
+        )];
+        self.fixture.trust_people(&self.agent, grants);
+        let run = |number: u32| {
+            let name = format!("employee-{number:05}");
+            self.fixture.run_for(&name, &self.agent, 0);
+            key(&name)
+        };
+        (0..count).map(run).collect()
+    }
+
+    /// Like [`Self::token`], with the key of one of the agent's instances.
+    ///
+    /// # Panics
+    /// When it is refused.
+    #[must_use]
+    pub fn token_with(&self, key: KeyThumbprint) -> String {
+        let requester = Requester {
+            key,
+            ..self.requester()
+        };
+        let wanted = wanted_for("https://ledger.example/v1");
+        let minted = self.minter.mint_for(requester, &wanted, None);
+        self.minter.records.forget();
+        minted.unwrap().token
     }
 
     /// Registers another agent: the command is applied, and published to readers.
