@@ -104,7 +104,7 @@ release-check: rocksdb ## Run every suite that CI does not, including the drills
 		upstream differential github operations accounts providers story agents agents-isolated daily llama \
 		package-quick package-test deploy-check attacks nemesis powercut \
 		drill-expiry drill-replace drill-go drill-records drill-refresh-kills drill-keycloak \
-		drill-isolation-kills kubernetes
+		drill-people drill-isolation-kills kubernetes
 
 # Set TEST on the command line. An environment variable named TEST must not deselect tests.
 TEST =
@@ -359,6 +359,9 @@ drill-refresh-kills: binary interop-tools ## Kill a gateway at each step of refr
 
 drill-keycloak: binary interop-tools ## Share an account at Keycloak among 100 callers, with leader kills and gateway restarts: DRILL_SECONDS=600
 	@$(IN_NAMESPACES) accounts keycloak
+
+drill-people: binary interop-tools ## Offboard three of five people at Keycloak while their agents run; DRILL_SECONDS=600 is the grace period
+	@$(IN_NAMESPACES) accounts people
 
 github: binary install-github ## Test rules on GitHub operations with gh, git and Gitea, including a 1 GiB push: ARGS='-k lfs'
 	@PUSH_MIB=1024 $(IN_NAMESPACES) github $(ARGS)

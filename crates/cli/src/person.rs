@@ -3,9 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use chancery_admin::Failure;
-use chancery_client::api;
+use chancery_admin::{ClusterAccess, Failure, caller::who_am_i, people::require_support};
+use chancery_client::{Client, api};
 use chancery_credential::SpiffeId;
+
+use crate::command::is_person;
 
 /// The IDs that a rule gives to people: `spiffe://example.org/staff/{tid}/{sub}`.
 struct Pattern<'a> {
@@ -92,6 +94,40 @@ impl<'a> Pattern<'a> {
 pub fn spellings(platforms: &api::ListPlatformsResponse, id: &str) -> BTreeSet<String> {
     let spelt = patterns(platforms).filter_map(|pattern| pattern.respell(id));
     spelt.collect()
+}
+
+/// Like [`person_id`], with the cluster's rules. A person cannot read those, and can name only themselves.
+pub async fn find_person(client: &Client, name: &str) -> Result<String, Failure> {
+    let who = who_am_i(client).await?;
+    let Some(own) = who.principal.strip_prefix("person:") else {
+        return person_id(
+            &client.send(api::ListPlatformsRequest::default()).await?,
+            name,
+        );
+    };
+    let names = [name, &SpiffeId::segment_of(name)];
+    match own == name || names.iter().any(|it| own.ends_with(&format!("/{it}"))) {
+        true => Ok(own.to_owned()),
+        false => Err(Failure::refused(format_args!(
+            "you are {own}, and can see only what is yours"
+        ))
+        .next("leave out --person")),
+    }
+}
+
+/// Like [`find_person`], for a filter that a node of an earlier release would ignore.
+pub async fn person_filter(
+    client: &Client,
+    cluster: &ClusterAccess,
+    name: Option<&str>,
+) -> Result<Option<String>, Failure> {
+    let Some(name) = name else {
+        return Ok(None);
+    };
+    if !is_person(cluster) {
+        require_support(client, "--person").await?;
+    }
+    find_person(client, name).await.map(Some)
 }
 
 /// Resolves a person's SPIFFE ID from a full ID, its path, or their name at the identity provider.

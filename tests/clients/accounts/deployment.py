@@ -80,7 +80,7 @@ def reset() -> None:
     control(lifetime=3600, rotates=True, ends_access=False, issued=[], presented=[], hold="", held="")
 
 
-def browse(page: str) -> str:
+def browse(page: str, user: str = "sean") -> str:
     """Submits any forms, and returns the loopback address to which the browser is redirected."""
     form = ""
     Path("cookies").unlink(missing_ok=True)
@@ -90,7 +90,7 @@ def browse(page: str) -> str:
         )
         if re.match(r"https?://(127\.0\.0\.1|localhost):", target):
             return target
-        form = "" if target else "-d username=sean -d password=x"
+        form = "" if target else f"-d username={user} -d password=x"
         page = target or html.unescape(re.findall(r'action="([^"]+)"', Path("page").read_text())[0])
     raise AssertionError(Path("page").read_text())
 

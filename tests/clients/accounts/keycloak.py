@@ -8,6 +8,7 @@ import signal
 import time
 import unittest
 from collections import Counter
+from collections.abc import Iterable
 from datetime import datetime
 from pathlib import Path
 
@@ -17,10 +18,11 @@ from harness.cluster import chancery
 from harness.processes import run, serve, servers, until
 
 
-def start_keycloak(lifetime: int = 60) -> None:
+def start_keycloak(lifetime: int = 60, users: Iterable[str] = ()) -> None:
     shutil.copytree(TOOLS / "keycloak", "kc")
     realm = json.loads((HERE.parent / "interop/keycloak-realm.json").read_text())
     realm |= {"revokeRefreshToken": True, "refreshTokenMaxReuse": 0, "accessTokenLifespan": lifetime}
+    realm["users"] += [realm["users"][0] | {"username": it, "email": f"{it}@acme.example"} for it in users]
     Path("kc/data/import/acme-realm.json").write_text(json.dumps(realm))
     Path("client.secret").write_text(realm["clients"][0]["secret"])
     run_keycloak()

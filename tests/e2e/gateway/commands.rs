@@ -400,6 +400,11 @@ pub(super) async fn restore(d: &mut Deployment) {
     d.cluster.nodes[0].kill();
 
     let position = d.cluster.request();
+    restore_into(d, position).await;
+}
+
+/// Restores `all.age` into a node that has made its request, and starts the stopped gateway.
+pub(super) async fn restore_into(d: &mut Deployment, position: usize) {
     let node = &d.cluster.nodes[position];
     let (name, api, peer, san) = (&node.name, node.api(), node.peer(), node.address);
     let restore = format!(

@@ -15,6 +15,7 @@ mod forwarding;
 mod grants;
 mod interop;
 mod limits;
+mod people;
 mod provider_policy;
 mod providers;
 mod proxy;

@@ -28,6 +28,7 @@ pub mod jwks;
 pub mod kube_apiserver;
 pub mod ledger;
 pub mod load;
+pub mod login_provider;
 pub mod method;
 pub mod nemesis;
 pub mod network;

@@ -30,17 +30,30 @@ pub struct IdentityProvider {
 impl IdentityProvider {
     /// Starts the server.
     pub async fn start() -> Self {
+        Self::start_with(|_, _| Router::new()).await
+    }
+
+    /// Starts the server with further routes, which get its URL and its signing key.
+    pub(crate) async fn start_with(routes: impl FnOnce(&str, &EncodingKey) -> Router) -> Self {
         let https = HttpsServer::bind().await;
         let (url, root) = (https.url.clone(), https.root.clone());
         let (key, jwks) = signing_key();
-        let metadata = json!({ "issuer": url, "jwks_uri": format!("{url}/jwks") }).to_string();
+        let metadata = json!({
+            "issuer": url,
+            "jwks_uri": format!("{url}/jwks"),
+            "authorization_endpoint": format!("{url}/authorize"),
+            "token_endpoint": format!("{url}/token"),
+            "revocation_endpoint": format!("{url}/revoke"),
+            "scopes_supported": ["openid", "offline_access"],
+        })
+        .to_string();
         let keys = jwks.clone();
         // Reject requests without a `User-Agent`, as AWS WAF's `NoUserAgent_HEADER` rule does.
         let keys = async move |headers: HeaderMap| match headers.contains_key(header::USER_AGENT) {
             true => Ok(keys),
             false => Err(StatusCode::FORBIDDEN),
         };
-        let router = Router::new()
+        let router = routes(&url, &key)
             .route("/.well-known/openid-configuration", get(metadata))
             .route("/jwks", get(keys));
         Self {

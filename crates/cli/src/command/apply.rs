@@ -19,6 +19,9 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
   description = "the payments team"
   budgets = ["openai 5M tokens/month", "500 usd/month reserve=worst-case"]
 
+  [each-person]                    # every person has these budgets separately
+  budgets = ["10 usd/day"]
+
   [grant-set.reader]
   grants = ["https://ledger.example/* ledger:read"]
 
@@ -31,7 +34,7 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
   grants = ["https://ledger.example/v1 ledger:write ttl=2m"]   # as for `agent register`
   grant-sets = ["reader"]
   budgets = ["openai 10k calls/day"]   # all of its budgets; omit to keep the current ones
-  rate = 100                       # other keys: expires, description, public-keys
+  rate = 100                       # other keys: expires, description, public-keys, people-only
 
   [gateway.east]
   public-keys = ["east.pub"]

@@ -64,6 +64,8 @@ mod whoami;
 mod workload;
 mod workload_root;
 
+pub use self::login::person::is_person;
+
 use chancery_admin::Failure;
 use clap::Subcommand;
 
@@ -141,7 +143,7 @@ pub enum Command {
     Apply(apply::ApplyArgs),
     /// Show what `apply` would change
     Diff(apply::DiffArgs),
-    /// Sign in as an operator with single sign-on (SSO)
+    /// Sign in with single sign-on (SSO), as an operator or as a person who runs agents
     Login(login::LoginArgs),
     /// End your SSO session
     Logout(login::LogoutArgs),

@@ -12,13 +12,15 @@ use serde_json::{Value, json};
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output, print},
+    person::person_filter,
 };
 
 const DAY_MS: u64 = 86_400_000;
-const GROUPS: [Column; 5] = [
+const GROUPS: [Column; 6] = [
     ("day", "/day"),
     ("owner", "/owner"),
     ("agent", "/agent"),
+    ("person", "/person"),
     ("connection", "/connection"),
     ("model", "/model"),
 ];
@@ -36,13 +38,17 @@ const AMOUNTS: [Column; 6] = [
 #[command(after_help = "\
 Nodes keep daily totals for 400 days, so a period is widened to whole days in UTC. A call counts for
 the agent that made it, and for every owner in its delegation chain. The total counts it once. With
-AGENT, a further line has what its delegates spent. Any operator may run this command.")]
+AGENT, a further line has what its delegates spent. Any operator may run this command. A person
+sees their own spending.")]
 pub struct SpendingArgs {
     /// Agent name (`billing`) or full SPIFFE ID [default: all agents]
     agent: Option<String>,
     /// Count only the calls of this owner's agents
     #[arg(long, value_name = "NAME")]
     owner: Option<String>,
+    /// Count only the calls for this person: a name at the identity provider, or a SPIFFE ID
+    #[arg(long, value_name = "NAME")]
+    person: Option<String>,
     /// Count only the calls to this connection
     #[arg(long, value_name = "NAME")]
     connection: Option<String>,
@@ -86,6 +92,7 @@ pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
         .trim_start_matches("connection:")
         .to_owned();
     request.group_by = columns.iter().map(|it| it.0.to_owned()).collect();
+    request.person = person_filter(&client, &args.cluster, args.person.as_deref()).await?;
     if let Some(agent) = &args.agent {
         request.agent = agent_id(&client, agent).await?;
     }
@@ -137,7 +144,10 @@ pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
         .caveats()
         .iter()
         .for_each(|note| output.note_always(note));
-    let is_filtered = args.agent.is_some() || args.owner.is_some() || args.connection.is_some();
+    let is_filtered = args.agent.is_some()
+        || args.owner.is_some()
+        || args.person.is_some()
+        || args.connection.is_some();
     for (applies, note) in [
         (is_filtered && total.calls == 0 && sums.delegated.is_none(), "no model calls match: names match exactly, and an owner needs --owner; `chancery spending --by owner,agent,connection` lists them".to_owned()),
         (
@@ -174,6 +184,7 @@ fn view(sum: &api::Spending, output: Output) -> Value {
         "day": (sum.day_ms != 0).then(|| date(sum.day_ms)),
         "owner": sum.owner,
         "agent": sum.agent,
+        "person": sum.person(),
         "connection": sum.connection,
         "model": sum.model,
         "calls": sum.calls,

@@ -1,8 +1,8 @@
-//! `chancery stop`: suspends an agent by its short name.
+//! `chancery stop`: suspends an agent by its short name, or ends a person's own runs.
 
 use std::time::Duration;
 
-use chancery_admin::{Failure, agent::get_agent};
+use chancery_admin::{Failure, agent::get_agent, caller::agent_id, pages};
 use chancery_client::{
     Client,
     api::{self, subject::Subject},
@@ -27,7 +27,8 @@ const LOOK_UP: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 pub struct StopArgs {
     /// Agent name, such as `billing`, or its full SPIFFE ID [default: the agents that `chancery run`
-    /// has registered for this project]
+    /// has registered for this project]. If you are logged in as a person, this ends only your own runs
+    /// [default: all of them]
     agent: Option<String>,
     #[command(flatten)]
     write: WriteArgs,
@@ -74,6 +75,9 @@ async fn look_up(client: &Client, id: &str) -> Result<(), Failure> {
 }
 
 pub async fn run(args: &StopArgs, output: Output) -> Result<(), Failure> {
+    if super::is_person(&args.cluster) {
+        return end_own_runs(args, output).await;
+    }
     let agents = match &args.agent {
         Some(agent) => vec![agent.clone()],
         None => super::run::agents_here(&args.cluster)?,
@@ -84,6 +88,37 @@ pub async fn run(args: &StopArgs, output: Output) -> Result<(), Failure> {
         outcome = outcome.and(stop(&agent, args, output).await);
     }
     outcome
+}
+
+async fn end_own_runs(args: &StopArgs, output: Output) -> Result<(), Failure> {
+    let until_done = !(args.write.is_bounded() || args.cluster.is_bounded());
+    let client = args.cluster.client()?;
+    let mut request = api::ListInstancesRequest::default();
+    if let Some(name) = &args.agent {
+        request.agent = agent_id(&client, name).await?;
+    }
+    let (mut ended, mut last) = (Vec::new(), None);
+    for run in pages::all(&client, request).await? {
+        let write = args.write.stop(until_done, output)?;
+        let request = api::EndInstanceRequest {
+            meta: write.meta(),
+            number: run.number,
+            ..Default::default()
+        };
+        match write.send(client.send(request)).await {
+            Err(failure) if failure.reason == "INSTANCE_UNKNOWN" => continue,
+            answer => last = Some((answer?.committed, write)),
+        }
+        ended.push(run.number.to_string());
+    }
+    let Some((committed, write)) = last else {
+        return Err(
+            Failure::needs_attention("you have no such run, so nothing was stopped")
+                .next("`chancery agent instances` lists your runs"),
+        );
+    };
+    let committed = write.committed(committed).await?;
+    output.committed(&format!("instance {}", ended.join(", ")), committed)
 }
 
 async fn stop(agent: &str, args: &StopArgs, output: Output) -> Result<(), Failure> {

@@ -36,8 +36,14 @@ struct WhoAmIView {
     /// For an SSO operator, the roles that apply only to certain owners, each with those owners.
     #[serde(skip_serializing_if = "Option::is_none")]
     role_limits: Option<Vec<RoleLimitView>>,
-    /// When an operator's registration or sign-in ends.
+    /// When an operator's registration or sign-in, or a person's login, ends.
     expires_at: Option<String>,
+    /// The person for whom the calling instance acts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    person: Option<String>,
+    /// The agents that a person may run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    agents: Option<Vec<String>>,
 }
 
 #[derive(Serialize)]
@@ -46,8 +52,10 @@ struct RoleLimitView {
     owners: Vec<String>,
 }
 
-const COLUMNS: [Column; 9] = [
+const COLUMNS: [Column; 11] = [
     ("principal", "/principal"),
+    ("acts for", "/person"),
+    ("may run", "/agents"),
     ("gateway", "/gateway"),
     ("roles", "/role_names"),
     ("owners", "/owners"),
@@ -81,6 +89,10 @@ pub async fn run(args: &WhoAmIArgs, output: Output) -> Result<(), Failure> {
         .await
         .is_ok();
     let operator = who.operator.unwrap_or_default();
+    let (login, acts_for) = match who.principal.starts_with("person:") {
+        true => (who.person, None),
+        false => (None, who.person),
+    };
     let limits = operator.role_limits.into_iter().map(|limit| RoleLimitView {
         role: role_name(limit.role),
         owners: limit.owners,
@@ -95,7 +107,13 @@ pub async fn run(args: &WhoAmIArgs, output: Output) -> Result<(), Failure> {
             instance: Some(who.instance).filter(|number| *number != 0),
             owners: operator.owners,
             role_limits: Some(limits.collect::<Vec<_>>()).filter(|all| !all.is_empty()),
-            expires_at: instant(operator.expires_at),
+            expires_at: instant(
+                login
+                    .as_ref()
+                    .map_or(operator.expires_at, |it| it.valid_until),
+            ),
+            person: acts_for.map(|it| it.id),
+            agents: login.map(|it| it.agents),
             grants: who.grants.into_iter().map(GrantView::from).collect(),
         },
         &COLUMNS,

@@ -198,6 +198,8 @@ impl WorkloadArgs {
                 self.command.first().or(Some(&"chancery workload".into())),
             ),
             is_isolated: false,
+            is_saved: self.dir.is_some(),
+            starter: None,
             shares_key: false,
             reason: self.write.reason().to_owned(),
             cluster: ClusterAccess::clone(&self.cluster),

@@ -23,6 +23,7 @@ pub mod new_file;
 mod node_failures;
 mod notes;
 pub mod pages;
+pub mod people;
 pub mod plain;
 pub mod price;
 pub mod profile;

@@ -85,6 +85,15 @@ impl Cluster {
         Ok(found.agent.unwrap_or_default())
     }
 
+    pub(crate) async fn runs_for(&self, person: &str) -> Result<Vec<api::Instance>, Problem> {
+        let request = api::ListInstancesRequest {
+            person: Some(person.to_owned()),
+            page_size: 256,
+            ..api::ListInstancesRequest::default()
+        };
+        Ok(self.reads.send(request).await?.instances)
+    }
+
     pub(crate) async fn instances(
         &self,
         agent: &str,

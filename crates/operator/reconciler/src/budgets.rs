@@ -1,5 +1,5 @@
 //! Parses the `budgets` lists in the TOML files and plans their changes. A budget that is missing
-//! from its agent's or owner's list is removed.
+//! from its subject's list is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,7 +72,9 @@ fn lists(desired: &DesiredState) -> impl Iterator<Item = (Subject, &Vec<DesiredB
     let owners = desired.owner_budgets.iter();
     let owners = owners.map(|(name, list)| (Subject::Owner(name.clone()), list));
     let agents = desired.agents.iter();
-    owners.chain(
+    let people = desired.person_budgets.iter();
+    let people = people.map(|list| (Subject::EachPerson(true), list));
+    owners.chain(people).chain(
         agents.filter_map(|(id, it)| Some((Subject::Agent(id.clone()), it.budgets.as_ref()?))),
     )
 }

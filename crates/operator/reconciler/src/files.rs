@@ -34,6 +34,8 @@ pub struct DesiredState {
     pub owners: BTreeMap<String, String>,
     /// The budgets of each owner whose entry lists them.
     pub owner_budgets: BTreeMap<String, Vec<DesiredBudget>>,
+    /// The budgets that each person has, if a file lists them.
+    pub person_budgets: Option<Vec<DesiredBudget>>,
     pub grant_sets: BTreeMap<String, Vec<api::Grant>>,
     /// For each grant set, one entry for each of its grants.
     pub set_durations: BTreeMap<String, Vec<Durations>>,
@@ -113,6 +115,7 @@ impl Complete {
 struct File {
     #[serde(default)]
     owner: BTreeMap<String, Owner>,
+    each_person: Option<EachPerson>,
     #[serde(default)]
     grant_set: BTreeMap<String, GrantSet>,
     #[serde(default)]
@@ -152,6 +155,12 @@ struct Owner {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
+struct EachPerson {
+    budgets: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct GrantSet {
     grants: Vec<String>,
 }
@@ -174,6 +183,8 @@ struct Agent {
     public_keys: Option<Vec<String>>,
     #[serde(default)]
     rate: u32,
+    #[serde(default)]
+    people_only: bool,
     budgets: Option<Vec<String>>,
     expires: Option<String>,
     #[serde(default)]
@@ -274,6 +285,7 @@ fn collect(
 fn add(desired: &mut DesiredState, file: File, path: &Path) -> Result<(), String> {
     let File {
         owner,
+        each_person,
         grant_set,
         service,
         agent,
@@ -292,6 +304,11 @@ fn add(desired: &mut DesiredState, file: File, path: &Path) -> Result<(), String
             desired.owner_budgets.insert(name.clone(), budgets);
         }
         desired.owners.insert(name, owner.description);
+    }
+    if let Some(each) = each_person {
+        once(desired, "section", "each-person", path)?;
+        let budgets = budgets::parse(&each.budgets).map_err(|why| format!("each-person: {why}"))?;
+        desired.person_budgets = Some(budgets);
     }
     for (name, set) in grant_set {
         let grants = grants(&set.grants).map_err(|why| format!("grant set {name}: {why}"))?;
@@ -425,7 +442,7 @@ fn spec(name: &str, agent: Agent, path: &Path) -> Result<DesiredAgent, String> {
             grant_sets: agent.grant_sets,
             limits: Some(api::Limits {
                 rate: agent.rate,
-                people_only: None,
+                people_only: Some(agent.people_only),
             }),
             expires_at,
             description: agent.description,

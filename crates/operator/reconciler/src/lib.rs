@@ -87,6 +87,11 @@ impl Plan {
         removed_keys::mark(client, &mut planned).await?;
         operations.extend(&desired, &mut planned, notes).await?;
         connections::extend(client, &desired, &mut planned).await?;
+        let mut limits = desired.agents.values().flat_map(|it| it.spec.limits);
+        if desired.person_budgets.is_some() || limits.any(|it| it.people_only()) {
+            chancery_admin::people::require_support(client, "`[each-person]` or `people-only`")
+                .await?;
+        }
         budgets::extend(client, &desired, &mut planned).await?;
         prices::extend(client, &desired, &mut planned, notes).await?;
         if planned.iter().any(Planned::removes) {

@@ -409,6 +409,9 @@ fn describe(spec: &api::AgentSpec) -> String {
     if rate > 0 {
         words.push(format!("{rate} tokens a second"));
     }
+    if spec.limits.is_some_and(|it| it.people_only()) {
+        words.push("only for people".to_owned());
+    }
     if spec.expires_at > 0 {
         let until = chancery_admin::time::instant(spec.expires_at).unwrap_or_default();
         words.push(format!("until {until}"));

@@ -136,11 +136,11 @@ impl Written {
     }
 }
 
-/// Whether the error means that the cluster issues no certificates: it has no workload root, or the
-/// node's release predates them.
+/// Whether the error means that the cluster issues no certificates: it has no workload root, the
+/// node's release predates them, or the run acts for a person.
 fn issues_no_certificates(error: &Error) -> bool {
     is_unsupported(error)
-        || matches!(error, Error::Refused(refusal) if refusal.reason == "NO_WORKLOAD_ROOT")
+        || matches!(error, Error::Refused(it) if matches!(&*it.reason, "NO_WORKLOAD_ROOT" | "CANNOT_NAME_PERSON"))
 }
 
 fn lacks_issuing_ca(error: &Error) -> bool {

@@ -6,7 +6,6 @@ use chancery_admin::{
     ClusterAccess, Failure,
     caller::agent_id,
     profile::{self, IDENTITY_FILE, read_identity, write_identity},
-    time::DurationArg,
     write::{SECOND_PERSON_NEEDED, WriteRequest},
 };
 use chancery_client::{
@@ -16,27 +15,24 @@ use chancery_files::managed::write_new_public;
 use chancery_files::read_secret;
 
 /// Creates an enrolment secret for an agent. If it needs two-person approval, that refusal is
-/// returned too, and the secret becomes valid once approved.
+/// returned too, and the secret becomes valid once approved. `terms` has the request's optional fields.
 pub async fn add(
     client: &Client,
     cluster: &ClusterAccess,
     agent: &str,
     reason: &str,
-    valid: Option<DurationArg>,
-    lasts: Option<DurationArg>,
+    terms: api::AddEnrolmentRequest,
 ) -> Result<(Enrolment, Option<Failure>), Failure> {
     let (endpoints, root) = cluster.endpoints_and_root()?;
     let agent = agent_id(client, agent).await?;
     let enrolment = Enrolment::draw(agent, endpoints, root)?;
     let write = WriteRequest::step(reason)?;
-    let span = |span: Option<DurationArg>| span.and_then(|span| span.0.try_into().ok());
+
     let request = api::AddEnrolmentRequest {
         meta: write.meta(),
         agent: enrolment.agent.clone(),
         secret_sha256: enrolment.secret_hash(),
-        valid_for: span(valid),
-        instance_lasts: span(lasts),
-        ..Default::default()
+        ..terms
     };
     let added = write.send(client.send(request)).await;
     match added {

@@ -3,6 +3,7 @@
 use std::{
     io::ErrorKind,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use chancery_admin::{
@@ -17,6 +18,7 @@ use crate::{
     enrolment::{self, machine_name},
     instance_dir::{EXCLUSIVE_PROFILE_FILE, Instance, lock_enrolment},
     last_run::{self, LastRun},
+    person::{Login, first_token, logged_in},
 };
 
 /// The reason code for an unregistered key. Here it means that the instance expired or was removed.
@@ -37,11 +39,36 @@ pub struct EnrolmentOptions {
     pub shares_key: bool,
     /// Whether the program is kept from the operator's files.
     pub is_isolated: bool,
+    /// Whether the instance's key is saved. A later run may then use it without isolation.
+    pub is_saved: bool,
+    /// Set if the profile's user starts and watches the run, unlike a service. It applies only without
+    /// `secret` and `platform`.
+    pub starter: Option<Starter>,
     pub reason: String,
     pub cluster: ClusterAccess,
 }
 
+/// Who starts an interactive run. The run ends when they lose their access.
+#[derive(Clone)]
+pub enum Starter {
+    Operator,
+    /// The run acts for this person.
+    Person(Arc<dyn Login>),
+}
+
 impl EnrolmentOptions {
+    pub(crate) fn starter(&self) -> Option<&Starter> {
+        let has_credential = self.secret.is_some() || self.platform.is_some();
+        self.starter.as_ref().filter(|_| !has_credential)
+    }
+
+    pub(crate) fn login(&self) -> Option<&Arc<dyn Login>> {
+        match self.starter()? {
+            Starter::Operator => None,
+            Starter::Person(login) => Some(login),
+        }
+    }
+
     /// The agent's name as the user gave it, or "the agent", for messages.
     fn agent(&self) -> &str {
         self.agent.as_deref().unwrap_or("the agent")
@@ -84,6 +111,17 @@ pub(crate) async fn identity(
             _ => {}
         }
         match who_am_i(&client).await {
+            Ok(api::WhoAmIResponse { person, .. })
+                if (options.login()).is_some_and(|login| {
+                    person.as_ref().is_some_and(|it| it.id != login.person())
+                }) =>
+            {
+                return Err(Failure::usage(format_args!(
+                    "`{}` contains an instance that acts for another person",
+                    home.display()
+                ))
+                .next("use a different directory"));
+            }
             Ok(who) if options.is_for(who.principal.trim_start_matches("agent:")) => {
                 return Ok(who);
             }
@@ -207,16 +245,16 @@ async fn enrol_by_secret(
         }
         None => {
             let client = options.cluster.client()?;
-            match enrolment::add(
-                &client,
-                &options.cluster,
-                agent,
-                &options.reason,
-                None,
-                None,
-            )
-            .await?
-            {
+            let mut terms = api::AddEnrolmentRequest::default();
+            if options.starter().is_some() {
+                terms.run.get_or_insert_default().is_isolated =
+                    options.is_isolated && !options.is_saved;
+            }
+            if let Some(login) = options.login() {
+                let grace_s = logged_in(&client).await?.grace_s;
+                terms.id_token = Some(first_token(&**login, grace_s).await?.text.to_string());
+            }
+            match enrolment::add(&client, &options.cluster, agent, &options.reason, terms).await? {
                 (_, Some(waits)) => {
                     return Err(waits.next(format_args!(
                         "this command cannot wait for two-person approval, so ask another \
@@ -243,7 +281,15 @@ async fn enrol_by_secret(
         set_key_aside(home)?;
     }
     enrolment::enrol_in(home, &enrolment, &options.description).await?;
-    if !options.is_isolated && options.secret.is_none() && options.cluster.has_default_profile() {
+    if !options.is_isolated && options.login().is_some() {
+        notes.note(&format!(
+            "`{agent}` runs under your user account, so it can read your login. If you do not fully \
+             trust the program, use `agent run --isolate`"
+        ));
+    } else if !options.is_isolated
+        && options.secret.is_none()
+        && options.cluster.has_default_profile()
+    {
         notes.note(&format!(
             "`{agent}` runs under your user account, so it can read your operator key in \
              your home directory. If you do not fully trust the program, use `agent run --isolate`, \

@@ -19,6 +19,7 @@ mod instance_dir;
 mod isolation;
 mod last_run;
 mod network_changes;
+mod person;
 pub mod program;
 mod proxy;
 mod published_port;
@@ -42,9 +43,10 @@ pub use chancery_sandbox::outside;
 
 pub use self::{
     control::{IsolatedRun, NetworkStatus, RunChange, isolated_runs},
-    identity::{EnrolmentOptions, describe},
+    identity::{EnrolmentOptions, Starter, describe},
     instance_dir::{Instance, InstanceDir},
     isolation::{IsolationOptions, check_isolation},
+    person::{IdToken, Login, logged_in, login_required},
     published_port::PublishedPort,
     recovery::{finish_journal, recover_killed_runs},
     run::{RunError, RunOptions, as_instance, run},

@@ -10,7 +10,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, Kind, Notes};
-use chancery_client::Client;
+use chancery_client::{Client, reasons};
 use chancery_workload::{Access, Agent, Identities, VerifierSlot, serve};
 use futures::future::join;
 use tokio::{
@@ -168,9 +168,13 @@ impl CredentialRenewer {
         // Register the run immediately, so that a copied key is detected early.
         let mut done = self.session.register_run().await;
         loop {
-            if let Err(failure) = done {
+            if let Some(cause) = self.session.lost_person() {
+                if let Some(terminate) = terminate.take() {
+                    let _ = terminate.send(cause);
+                }
+            } else if let Err(failure) = done {
                 self.report(&failure);
-                let is_final = self.session.needs_new_secret
+                let is_final = self.session.is_over
                     || (self.probe.is_some() && is_final(&failure, self.session.is_removed));
                 if let Some(terminate) = terminate.take_if(|_| is_final) {
                     let _ = terminate.send(failure);
@@ -230,6 +234,10 @@ impl CredentialRenewer {
     }
 
     fn report(&mut self, failure: &Failure) {
+        // A person's confirmations report this themselves.
+        if failure.reason == reasons::LOGIN_REQUIRED && !self.session.is_removed {
+            return;
+        }
         let text = match self.tokens.directory().parent() {
             Some(home) if failure.kind == Kind::Local && !home.exists() => format!(
                 "`{}` was removed, as happens at logout. The socket and connections still work. \

@@ -112,6 +112,9 @@ pub async fn run(options: &RunOptions, notes: Notes) -> Result<ExitStatus, RunEr
         record => record.ok(),
     };
     let ended = run_recorded(options, record.as_ref().map(|it| &it.directory), notes).await;
+    if let Some(login) = options.enrolment.login() {
+        login.settle().await;
+    }
     // The sandbox may have been killed alone.
     let has_journal = record.is_some_and(|it| it.directory.journal().exists());
     if has_journal {

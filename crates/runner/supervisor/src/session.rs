@@ -1,9 +1,11 @@
-//! Keeps an instance enrolled while its process runs, and enrols again if it is removed.
+//! Keeps an instance enrolled while its process runs, and enrols again if it is lost.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use chancery_admin::{Failure, Notes, caller::who_am_i};
-use chancery_client::{Client, Error, api};
+use chancery_client::{
+    BootTime, Client, ClusterId, Error, OTHER_CLUSTER, SystemClock, api, reasons,
+};
 use chancery_workload::Agent;
 use tokio::sync::watch;
 
@@ -11,7 +13,12 @@ use crate::{
     identity::{EnrolmentOptions, UNKNOWN_KEY, identity},
     instance_dir::Instance,
     last_run::LastRun,
+    person::Confirmer,
 };
+
+/// An interactive run's instance cannot have expired sooner after its last call. It lasts 45 minutes
+/// from its last renewal, which is due after an eighth of that.
+const SHORTEST_EXPIRY: Duration = Duration::from_secs(38 * 60);
 
 /// An enrolled instance, which enrols again if it expires or is removed.
 pub struct InstanceSession {
@@ -25,8 +32,13 @@ pub struct InstanceSession {
     pub client: Client,
     /// Whether the last [`Self::refresh`] found the instance removed, and could not enrol again.
     pub(crate) is_removed: bool,
-    /// Whether the instance was removed, and enrolling again requires a new secret.
-    pub(crate) needs_new_secret: bool,
+    /// Whether the last [`Self::refresh`] found that the run cannot continue.
+    pub(crate) is_over: bool,
+    /// When a node last recognized the instance.
+    recognized_at: BootTime,
+    /// The cluster in which an interactive run has enrolled.
+    cluster: Option<ClusterId>,
+    confirmer: Option<Confirmer>,
 }
 
 impl InstanceSession {
@@ -38,16 +50,27 @@ impl InstanceSession {
         notes: Notes,
     ) -> Result<(Self, api::WhoAmIResponse), Failure> {
         let mut run = LastRun::of(options, instance);
+        let is_saved = instance.has_saved_profile();
         let who = identity(options, instance, &mut run, notes).await?;
+        let client = instance.client()?;
+        let confirmer = match options.login().cloned().zip(who.person.clone()) {
+            Some((login, person)) => {
+                Some(Confirmer::start(login, (client.clone(), person), is_saved, notes).await?)
+            }
+            None => None,
+        };
         let session = Self {
+            recognized_at: SystemClock::boot(),
+            cluster: cluster_of(options, &client).await,
+            confirmer,
             options: options.clone(),
             instance: instance.clone(),
             run,
             notes,
             agent: agent.clone(),
-            client: instance.client()?,
+            client,
             is_removed: false,
-            needs_new_secret: false,
+            is_over: false,
         };
         Agent::publish(agent, &session.client, Ok(&who.to_released()));
         Ok((session, who))
@@ -62,9 +85,43 @@ impl InstanceSession {
         }
     }
 
+    /// Why the run may no longer act for its person, once that is so.
+    pub(crate) fn lost_person(&self) -> Option<Failure> {
+        self.confirmer.as_ref()?.ended()
+    }
+
     /// Polls the agent's grants and revocations, which also keeps the instance from expiring.
-    /// Enrols again if the instance is gone.
+    /// Enrols again if the instance is gone, unless somebody has ended an interactive run.
     pub async fn refresh(&mut self) -> Result<api::WhoAmIResponse, Failure> {
+        let who = self.poll().await;
+        self.is_over |= (who.as_ref()).is_err_and(|it| it.reason == reasons::PERSON_SUSPENDED);
+        let who = who?;
+        self.recognized_at = SystemClock::boot();
+        if let Some(confirmer) = &self.confirmer {
+            confirmer.follow(&self.client, &who);
+        }
+        Ok(who)
+    }
+
+    /// Whether an unknown instance of an interactive run has neither expired nor been lost in a restore.
+    async fn was_ended(&self) -> Result<bool, Failure> {
+        let idle = SystemClock::boot().since(self.recognized_at);
+        if self.options.starter().is_none() || idle.is_some_and(|it| it >= SHORTEST_EXPIRY) {
+            return Ok(false);
+        }
+        let Some(cluster) = self.cluster else {
+            return Ok(true);
+        };
+        // Any call that an unknown key may make shows whether this is still the same cluster.
+        let client = self.instance.client()?.pinned_to(cluster);
+        match client.send(api::ListSignInsRequest::default()).await {
+            Err(error) if error.reason() == Some(OTHER_CLUSTER) => Ok(false),
+            Ok(_) | Err(Error::Refused(_)) => Ok(true),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn poll(&mut self) -> Result<api::WhoAmIResponse, Failure> {
         let outcome = who_am_i(&self.client).await;
         let released = outcome.as_ref().map(api::WhoAmIResponse::to_released);
         Agent::publish(
@@ -72,14 +129,25 @@ impl InstanceSession {
             &self.client,
             released.as_ref().map_err(|failure| *failure),
         );
-        (self.is_removed, self.needs_new_secret) = (false, false);
+        let was_lost = self.is_removed;
+        (self.is_removed, self.is_over) = (false, false);
         match outcome {
             Err(Error::Refused(refusal)) if refusal.reason == UNKNOWN_KEY => {
+                if !was_lost && self.was_ended().await? {
+                    self.is_over = true;
+                    return Err(Failure {
+                        reason: refusal.reason,
+                        ..Failure::refused(
+                            "the run was stopped, or its agent or the operator who started it was removed",
+                        )
+                        .next("an operator can see who did that with `chancery history`")
+                    });
+                }
                 let (options, instance) = (&self.options, &self.instance);
                 self.run = LastRun::of(options, instance);
                 let enrolled = identity(options, instance, &mut self.run, self.notes).await;
                 self.is_removed = enrolled.is_err();
-                self.needs_new_secret = enrolled
+                self.is_over = enrolled
                     .as_ref()
                     .is_err_and(|it| options.needs_new_secret(it));
                 let who = enrolled.map_err(|failure| Failure {
@@ -91,6 +159,7 @@ impl InstanceSession {
                     ..failure
                 })?;
                 self.client = self.instance.client()?;
+                self.cluster = cluster_of(options, &self.client).await;
                 Agent::publish(&self.agent, &self.client, Ok(&who.to_released()));
                 Ok(who)
             }
@@ -106,4 +175,11 @@ impl InstanceSession {
             None => self.run.follow(&self.client, who).await,
         }
     }
+}
+
+/// The ID of the cluster, if the run is interactive.
+async fn cluster_of(options: &EnrolmentOptions, client: &Client) -> Option<ClusterId> {
+    options.starter()?;
+    let keys = client.send(api::ListKeysRequest::default()).await.ok()?;
+    ClusterId::of_consistency_token(&keys.consistency_token)
 }

@@ -5,10 +5,11 @@ use chancery_client::{Client, api, reasons, v1};
 
 /// The reason codes that mean that the program has lost all access. A suspended grant set removes
 /// only some.
-const FINAL_REASONS: [&str; 5] = [
+const FINAL_REASONS: [&str; 6] = [
     reasons::AGENT_SUSPENDED,
     reasons::INSTANCE_SUSPENDED,
     reasons::OWNER_SUSPENDED,
+    reasons::PERSON_SUSPENDED,
     reasons::EVERYTHING_SUSPENDED,
     "REGISTRATION_EXPIRED",
 ];
@@ -19,8 +20,9 @@ const PROBE_AUDIENCE: &str = "urn:chancery:suspension-check";
 /// Whether a failure to renew the program's credentials means that the program has lost its
 /// identity. `is_removed`: the cluster no longer knows the instance, and enrolling again failed.
 pub(crate) fn is_final(failure: &Failure, is_removed: bool) -> bool {
-    let is_outage = matches!(failure.kind, Kind::Outage | Kind::Unknown);
-    !is_outage && (is_removed || FINAL_REASONS.contains(&&*failure.reason))
+    let can_pass = matches!(failure.kind, Kind::Outage | Kind::Unknown)
+        || failure.reason == reasons::LOGIN_REQUIRED;
+    !can_pass && (is_removed || FINAL_REASONS.contains(&&*failure.reason))
 }
 
 /// Why the agent has lost all access since the cluster's answer `earlier`, if it has.
@@ -85,6 +87,7 @@ mod tests {
             (Kind::Usage, "", true, true),
             (Kind::Refused, "GRANT_SET_SUSPENDED", false, false),
             (Kind::Refused, "RATE_LIMITED", false, false),
+            (Kind::Refused, "LOGIN_REQUIRED", true, false),
             (Kind::Local, "", false, false),
             (Kind::Outage, "", false, false),
             (Kind::Outage, "", true, false),

@@ -129,6 +129,14 @@ impl Program {
         command
     }
 
+    /// Waits until the command exits by itself, and returns its exit code.
+    pub async fn exit_code(&mut self) -> Option<i32> {
+        let exited = || std::future::ready(self.process.0.try_wait().unwrap());
+        crate::until::until("the run had ended", exited)
+            .await
+            .code()
+    }
+
     /// Ends the program's input, and asserts that the command then succeeds.
     pub fn finish(mut self) {
         drop(self.process.0.stdin.take());

@@ -2,7 +2,13 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use chancery_admin::{Failure, caller::agent_id, new_file::check_is_new, pages, time::DurationArg};
+use chancery_admin::{
+    Failure,
+    caller::agent_id,
+    new_file::check_is_new,
+    pages,
+    time::{DurationArg, instant},
+};
 use chancery_client::{Client, Error, api};
 use chancery_files::managed::write_new_private;
 use chancery_supervisor::enrolment::{add, enrol_in, machine_name, read};
@@ -12,7 +18,9 @@ use tonic::Code;
 
 use crate::{
     cluster_args::ClusterArgs,
+    command::is_person,
     output::{Column, Output, print},
+    person::person_filter,
     write_args::{ReasonArgs, StopWriteArgs},
 };
 
@@ -64,8 +72,12 @@ pub struct EndArgs {
 /// Arguments of `agent instances`.
 #[derive(Debug, Args)]
 pub struct InstancesArgs {
-    /// Agent name, such as `billing`, or its full SPIFFE ID
-    agent: String,
+    /// Agent name, such as `billing`, or its full SPIFFE ID. Optional with --person, or if you are
+    /// logged in as a person, who sees only their own runs
+    agent: Option<String>,
+    /// List only the runs for this person: a name at the identity provider, or a SPIFFE ID
+    #[arg(long, value_name = "NAME")]
+    person: Option<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -77,7 +89,7 @@ struct SecretView<'a> {
     secret: Option<&'a str>,
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct InstanceView {
     number: u64,
     agent: String,
@@ -87,6 +99,17 @@ struct InstanceView {
     suspended: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     key_thumbprint: String,
+    /// The person for whom it acts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    person: Option<String>,
+    /// Who has started an interactive run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    started_by: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    isolated: Option<bool>,
+    /// When it loses its access, unless its person is confirmed again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    confirmed_until: Option<String>,
 }
 
 const COLUMNS: [Column; 3] = [
@@ -107,14 +130,18 @@ pub async fn secret(args: &SecretArgs, output: Output) -> Result<(), Failure> {
         check_is_new(out)?;
     }
     let client = args.cluster.client()?;
-    let (valid, lasts) = (args.valid, args.lasts);
+    let span = |span: Option<DurationArg>| span.and_then(|span| span.0.try_into().ok());
+    let terms = api::AddEnrolmentRequest {
+        valid_for: span(args.valid),
+        instance_lasts: span(args.lasts),
+        ..Default::default()
+    };
     let (enrolment, waits) = add(
         &client,
         &args.cluster,
         &args.agent,
         args.write.reason(),
-        valid,
-        lasts,
+        terms,
     )
     .await?;
     if let Some(waits) = waits {
@@ -152,8 +179,7 @@ pub async fn enrol(args: &EnrolArgs, output: Output) -> Result<(), Failure> {
         agent: instance.agent,
         description,
         ends_in: Some(whole_seconds(instance.lasts)),
-        suspended: false,
-        key_thumbprint: String::new(),
+        ..InstanceView::default()
     };
     output.record(&view, &COLUMNS)?;
     output.note(&format!(
@@ -182,17 +208,30 @@ pub async fn end(args: &EndArgs, output: Output) -> Result<(), Failure> {
 
 pub async fn list(args: &InstancesArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let agent = agent_id(&client, &args.agent).await?;
+    let person = person_filter(&client, &args.cluster, args.person.as_deref()).await?;
+    let agent = match &args.agent {
+        Some(name) => agent_id(&client, name).await?,
+        None if person.is_some() || is_person(&args.cluster) => String::new(),
+        None => return Err(Failure::usage("name an agent, or give --person NAME")),
+    };
     let mut views = Vec::new();
     let request = api::ListInstancesRequest {
         agent: agent.clone(),
+        person,
         page_size: 1000,
         ..api::ListInstancesRequest::default()
     };
     for instance in pages::all(&client, request).await? {
         views.push(InstanceView {
             number: instance.number,
-            agent: agent.clone(),
+            agent: instance.agent.unwrap_or_else(|| agent.clone()),
+            confirmed_until: instance
+                .person
+                .as_ref()
+                .and_then(|it| instant(it.valid_until)),
+            person: instance.person.map(|it| it.id),
+            started_by: instance.started_by,
+            isolated: instance.is_isolated,
             description: instance.description,
             ends_in: instance
                 .ends_in
@@ -202,8 +241,13 @@ pub async fn list(args: &InstancesArgs, output: Output) -> Result<(), Failure> {
             key_thumbprint: instance.key_thumbprint,
         });
     }
-    output.list(&views, &LIST_COLUMNS)?;
-    if views.is_empty() && !is_registered(&client, &agent).await {
+    let mut columns = LIST_COLUMNS.to_vec();
+    columns.extend(agent.is_empty().then_some(("agent", "/agent")));
+    if views.iter().any(|it| it.started_by.is_some()) {
+        columns.extend([("started by", "/started_by"), ("isolated", "/isolated")]);
+    }
+    output.list(&views, &columns)?;
+    if views.is_empty() && !agent.is_empty() && !is_registered(&client, &agent).await {
         output.note(&format!(
             "\nno agent is registered as {agent}: `chancery agent list` shows the registered \
              agents"

@@ -74,7 +74,7 @@ pub enum AgentCommand {
     Secret(instance::SecretArgs),
     /// Create a key and enrol it as an instance of an agent (run this on the agent's machine)
     Enrol(instance::EnrolArgs),
-    /// List the instances of an agent
+    /// List the instances of an agent, or the runs for a person
     Instances(instance::InstancesArgs),
     /// Remove an instance: invalidate its key and revoke its tokens
     EndInstance(instance::EndArgs),

@@ -6,6 +6,7 @@ use chancery_admin::{
     Failure,
     connection::grants,
     grant::{Grant, GrantView},
+    people::require_support,
     time::{Ending, instant},
 };
 use chancery_client::{Client, api};
@@ -62,6 +63,9 @@ pub struct RegistrationArgs {
     /// [default for a new agent: 0]
     #[arg(long, value_name = "N")]
     rate: Option<u32>,
+    /// Give the agent tokens only when it acts for a person; `--people-only=false` undoes that
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    people_only: Option<bool>,
     /// When the registration expires: a timestamp such as `2030-01-31T00:00:00Z`, a duration from
     /// now such as `90d`, or `never` [default for a new agent: never]
     #[arg(long, value_name = "WHEN")]
@@ -89,10 +93,19 @@ impl RegistrationArgs {
     pub async fn resolved(&self, client: &Client, output: Output) -> Result<Self, Failure> {
         let mut written: Vec<_> = self.grants.iter().map(|grant| grant.0.clone()).collect();
         grants::resolve(client, &mut written, output.notes()).await?;
+        self.check_support(client).await?;
         Ok(Self {
             grants: written.into_iter().map(Grant).collect(),
             ..self.clone()
         })
+    }
+
+    /// Refuses an option that the cluster would ignore.
+    pub async fn check_support(&self, client: &Client) -> Result<(), Failure> {
+        match self.people_only {
+            Some(true) => require_support(client, "--people-only").await,
+            _ => Ok(()),
+        }
     }
 
     /// A new registration with these options.
@@ -165,6 +178,9 @@ impl RegistrationArgs {
         if let Some(rate) = self.rate {
             limits.get_or_insert_default().rate = rate;
         }
+        if self.people_only.is_some() {
+            limits.get_or_insert_default().people_only = self.people_only;
+        }
         if let Some(expires) = self.expires {
             *expires_at = expires.seconds(now);
         }
@@ -194,6 +210,8 @@ pub struct AgentView {
     rate: u32,
     /// The mint rate limit as text for tables, such as `unlimited`.
     rate_limit: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    people_only: Option<bool>,
     expires_at: Option<String>,
     description: String,
     registered_at: u64,
@@ -202,7 +220,7 @@ pub struct AgentView {
 }
 
 /// The columns for a single agent.
-pub const COLUMNS: [Column; 13] = [
+pub const COLUMNS: [Column; 14] = [
     ("id", "/id"),
     ("template", "/templates"),
     ("owners", "/owners"),
@@ -211,6 +229,7 @@ pub const COLUMNS: [Column; 13] = [
     ("grants", "/grants"),
     ("grant sets", "/grant_sets"),
     ("mints per second", "/rate_limit"),
+    ("only for people", "/people_only"),
     ("expires", "/expires_at"),
     ("description", "/description"),
     ("registered at", "/registered_at"),
@@ -270,6 +289,7 @@ impl From<api::Agent> for AgentView {
             grants: grants.into_iter().map(GrantView::from).collect(),
             grant_sets,
             rate,
+            people_only: limits.and_then(|it| it.people_only),
             rate_limit: match rate {
                 0 => "unlimited".to_owned(),
                 rate => format!("{rate} on each node"),

@@ -14,7 +14,10 @@ use clap::{Arg, Args, ValueEnum};
 
 use super::isolation::{HEADING, IsolationArgs, saved_file};
 use crate::{
-    cluster_args::ClusterArgs, command::run::named_recipe, output::Output, write_args::ReasonArgs,
+    cluster_args::ClusterArgs,
+    command::{login::person::starter, run::named_recipe},
+    output::Output,
+    write_args::ReasonArgs,
 };
 
 /// Arguments of `agent run`.
@@ -26,7 +29,7 @@ pub struct RunArgs {
     #[arg(required_unless_present = "platform")]
     agent: Option<String>,
     /// Enrolment secret file, created by `chancery agent secret` [default: create a secret
-    /// automatically, which requires the registrar role]
+    /// automatically, which requires the registrar role or a person's login]
     #[arg(long, value_name = "FILE", env = "CHANCERY_ENROLMENT")]
     secret: Option<PathBuf>,
     /// Access file created by `chancery platform access`, to enrol with an identity provider's
@@ -84,8 +87,9 @@ pub struct RunArgs {
     terminate_on_suspension: bool,
     /// Time between SIGTERM and SIGKILL when the program is terminated
     ///
-    /// That happens with --terminate-on-suspension, and whenever the instance has ended and cannot
-    /// enrol again without a new secret.
+    /// That happens with --terminate-on-suspension, when somebody ends a run that you started with your
+    /// profile, when its person loses access, and when the instance cannot enrol again without a new
+    /// secret.
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     grace_period: DurationArg,
     /// When to end with a summary of changes, refusals and cost on standard error. It can delay the
@@ -149,8 +153,11 @@ enum When {
 }
 
 impl RunArgs {
-    fn enrolment_options(&self) -> EnrolmentOptions {
-        EnrolmentOptions {
+    fn enrolment_options(&self) -> Result<EnrolmentOptions, Failure> {
+        let is_interactive = self.secret.is_none() && self.platform.is_none();
+        Ok(EnrolmentOptions {
+            starter: is_interactive.then(|| starter(&self.cluster)).transpose()?,
+            is_saved: self.dir.is_some(),
             agent: self.agent.clone(),
             secret: self.secret.clone(),
             platform: self.platform.clone(),
@@ -159,7 +166,7 @@ impl RunArgs {
             is_isolated: self.isolate,
             reason: self.write.reason().to_owned(),
             cluster: ClusterAccess::clone(&self.cluster),
-        }
+        })
     }
 
     fn isolation_options(&self, notes: Notes) -> Result<Option<IsolationOptions>, Failure> {
@@ -184,7 +191,7 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
     let isolation = args.isolation_options(output.notes())?;
     let recipe = isolation.as_ref().and_then(|it| it.recipe.as_ref());
     let options = RunOptions {
-        enrolment: args.enrolment_options(),
+        enrolment: args.enrolment_options()?,
         command: recipe.map_or_else(|| args.command.clone(), |it| it.complete(&args.command)),
         dir: args.dir.clone(),
         dns_names: args.dns_names.clone(),

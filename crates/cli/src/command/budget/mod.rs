@@ -1,4 +1,4 @@
-//! `chancery budget`: limits the calls, model tokens or spending of an agent or an owner.
+//! `chancery budget`: limits the calls, model tokens or spending of an agent, an owner or a person.
 
 pub(super) mod read;
 
@@ -14,6 +14,7 @@ use chancery_admin::{
         Registry,
         delivery::{self, Delivery},
     },
+    people::require_support,
     price,
     write::CommittedView,
 };
@@ -30,6 +31,7 @@ use serde_json::Value;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
+    person::find_person,
     verb::Verb,
     write_args::WriteArgs,
 };
@@ -49,7 +51,7 @@ pub enum BudgetCommand {
     /// The command gives each reachable gateway 5 seconds to confirm that it has the budget.
     /// Raising a budget may need two-person approval.
     #[command(
-        override_usage = "chancery budget set [OPTIONS] <AGENT|--owner NAME> [CONNECTION] <AMOUNT> <UNIT/PERIOD>"
+        override_usage = "chancery budget set [OPTIONS] <AGENT|--owner NAME|--person NAME|--each-person> [CONNECTION] <AMOUNT> <UNIT/PERIOD>"
     )]
     #[command(visible_aliases = ["add", "update"])]
     Set(SetArgs),
@@ -59,7 +61,7 @@ pub enum BudgetCommand {
     List(read::ListArgs),
     /// Remove a budget, and with it the limit
     #[command(
-        override_usage = "chancery budget remove [OPTIONS] <AGENT|--owner NAME> [CONNECTION] <UNIT/PERIOD>"
+        override_usage = "chancery budget remove [OPTIONS] <AGENT|--owner NAME|--person NAME|--each-person> [CONNECTION] <UNIT/PERIOD>"
     )]
     Remove(ChangeArgs),
 }
@@ -81,12 +83,18 @@ pub struct SetArgs {
 /// Arguments of `budget set` and `budget remove`.
 #[derive(Debug, Args)]
 pub struct ChangeArgs {
-    /// The agent unless you give --owner, the connection, the amount for `set`, and UNIT/PERIOD
+    /// The agent unless an option names the subject, the connection, the amount for `set`, and UNIT/PERIOD
     #[arg(required = true, value_name = "BUDGET")]
     words: Vec<String>,
     /// The budget is shared by all agents of this owner
     #[arg(long, value_name = "NAME")]
     owner: Option<String>,
+    /// The budget is for all that agents do for this person, in place of the one for each person
+    #[arg(long, value_name = "NAME", conflicts_with = "owner")]
+    person: Option<String>,
+    /// Every person has this budget separately, for all that agents do for them
+    #[arg(long, conflicts_with_all = ["owner", "person"])]
+    each_person: bool,
     #[command(flatten)]
     write: WriteArgs,
     #[command(flatten)]
@@ -148,8 +156,11 @@ impl ChangeArgs {
     /// Splits the arguments into the budget's key and the `N` words before UNIT/PERIOD. `form` is the
     /// usage text for errors.
     fn split<const N: usize>(&self, form: &str) -> Result<(api::BudgetKey, &[String; N]), Failure> {
-        let split = match (&self.owner, self.words.as_slice()) {
-            (Some(owner), rest) => Some((Subject::Owner(owner.clone()), rest)),
+        let named = (self.owner.clone().map(Subject::Owner))
+            .or(self.person.clone().map(Subject::Agent))
+            .or(self.each_person.then_some(Subject::EachPerson(true)));
+        let split = match (named, self.words.as_slice()) {
+            (Some(subject), rest) => Some((subject, rest)),
             // Accept the `owner:` and `agent:` prefixes that `budget list` prints.
             (None, [subject, rest @ ..]) => Some(match subject.split_once(':') {
                 Some(("owner", name)) => (Subject::Owner(name.to_owned()), rest),
@@ -199,15 +210,18 @@ async fn change(
     };
     match &mut key.subject {
         Some(Subject::Agent(id)) => {
-            *id = agent_id(&client, id).await?;
+            *id = match args.person {
+                Some(_) => find_person(&client, id).await?,
+                None => agent_id(&client, id).await?,
+            };
             same.agent.clone_from(id);
         }
         Some(Subject::Owner(name)) => same.owner.clone_from(name),
-        Some(Subject::EachPerson(_)) => same.with_defaults = Some(true),
+        Some(Subject::EachPerson(_)) => require_support(&client, "--each-person").await?,
         None => {}
     }
     // Warn before sending, so that the warning also appears if the change has to wait for approval.
-    if limit.is_some() && !has_known_subject(&client, &key).await? {
+    if limit.is_some() && args.person.is_none() && !has_known_subject(&client, &key).await? {
         output.note_always(&format!(
             "warning: {} is not registered, so check the name",
             subject_of(&key)
@@ -217,7 +231,7 @@ async fn change(
     let previous = same
         .iter()
         .flat_map(|it| &it.budget)
-        .find(|it| it.key.as_ref() == Some(&key));
+        .find(|it| it.key.as_ref() == Some(&key) && !it.is_default());
     let (budget, previous_limit) = (describe(&key), previous.map(|it| it.limit));
     if let Some(verb) = Verb::typed("budget") {
         verb.check("budget", &budget, previous.is_some(), &args.write)?;

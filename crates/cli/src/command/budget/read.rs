@@ -19,6 +19,7 @@ use serde_json::Value;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
+    person::find_person,
     read::ReadArgs,
 };
 
@@ -34,6 +35,12 @@ pub struct ListArgs {
     /// List only this owner's budgets
     #[arg(long, value_name = "NAME")]
     owner: Option<String>,
+    /// List only the budgets that limit this person, with their usage of those for each person
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["name", "agent", "owner"])]
+    person: Option<String>,
+    /// List only the budgets that every person has
+    #[arg(long, conflicts_with_all = ["name", "agent", "owner", "person"])]
+    each_person: bool,
     /// List only the budgets that cover this connection
     #[arg(long, value_name = "NAME")]
     connection: Option<String>,
@@ -65,6 +72,14 @@ pub struct BudgetView {
     /// The rule for reservations. A budget of calls has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     reserve: Option<&'static str>,
+    /// Set if this is one person's usage of the budget for each person.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    default: Option<bool>,
+}
+
+fn is_for_each_person(budget: &api::Budget) -> bool {
+    (budget.key.as_ref())
+        .is_some_and(|it| it.subject == Some(api::budget_key::Subject::EachPerson(true)))
 }
 
 pub const COLUMNS: [Column; 8] = [
@@ -90,9 +105,11 @@ impl BudgetView {
     pub fn new(status: &api::BudgetStatus, output: Output) -> Self {
         let budget = status.budget.clone().unwrap_or_default();
         let reserve = rule_of(&budget);
+        let has_usage = !is_for_each_person(&budget);
         let key = budget.key.unwrap_or_default();
         let (measure, usage) = (Measure::of(&key), budget.usage.unwrap_or_default());
         let number = |amount| match measure.unit() {
+            _ if !has_usage => Value::Null,
             Unit::Nanodollars if !output.is_json() => {
                 digest::dollars(amount).replace("under ", "<").into()
             }
@@ -100,6 +117,7 @@ impl BudgetView {
         };
         Self {
             reserve,
+            default: budget.is_default,
             subject: subject_of(&key),
             connection: key.connection,
             limit: exact(measure.unit(), budget.limit, output),
@@ -117,9 +135,10 @@ impl BudgetView {
 pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let request = api::ListBudgetsRequest {
-        agent: match args.agent.as_ref().or(args.name.as_ref()) {
-            Some(name) => agent_id(&client, name).await?,
-            None => String::new(),
+        agent: match (args.agent.as_ref().or(args.name.as_ref()), &args.person) {
+            (Some(name), _) => agent_id(&client, name).await?,
+            (None, Some(name)) => find_person(&client, name).await?,
+            (None, None) => String::new(),
         },
         owner: args.owner.clone().unwrap_or_default(),
         connection: args.connection.clone().unwrap_or_default(),
@@ -135,6 +154,7 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
             .map_or(0, |it| it.left)
     };
     budgets.retain(|status| !args.exhausted || left(status) == 0 || status.refused > 0);
+    budgets.retain(|it| !args.each_person || it.budget.as_ref().is_some_and(is_for_each_person));
     let views: Vec<_> = budgets
         .iter()
         .map(|it| BudgetView::new(it, output))
@@ -145,9 +165,19 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
         .iter()
         .any(|view| view.reserve.is_some_and(|it| it != "incremental"));
     let rule = has_other_rule.then_some(("reserve", "/reserve"));
+    let default = views
+        .iter()
+        .any(|it| it.default.is_some())
+        .then_some(("default", "/default"));
     output.list(
         &views,
-        &Vec::from_iter(COLUMNS.into_iter().chain(rule).chain(refused)),
+        &Vec::from_iter(
+            COLUMNS
+                .into_iter()
+                .chain(default)
+                .chain(rule)
+                .chain(refused),
+        ),
     )
 }
 

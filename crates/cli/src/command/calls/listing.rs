@@ -71,10 +71,11 @@ impl Listing {
     fn flush(&mut self) -> Result<(), Failure> {
         let records = std::mem::take(&mut self.waiting);
         if !self.output.is_json() {
-            return self.output.list(
-                &records,
-                &self.columns(records.iter().any(|it| it.details.is_some())),
-            );
+            let mut columns = self.columns(records.iter().any(|it| it.details.is_some()));
+            if self.is_by_details && records.iter().any(|it| !it.on_behalf_of.is_empty()) {
+                columns.insert(2, ("for", "/on_behalf_of"));
+            }
+            return self.output.list(&records, &columns);
         }
         for record in &records {
             print(if self.has_printed { "," } else { "[" })?;

@@ -24,7 +24,7 @@ use self::{
 use crate::{
     cluster_args::ClusterArgs,
     output::{Output, print},
-    person::person_id,
+    person::find_person,
 };
 
 const PAGE: usize = 2_000;
@@ -36,6 +36,7 @@ const EACH_LIMIT: usize = 100;
 #[command(after_help = "\
 Services report the calls that they accept and refuse about once a second. This command searches
 the call logs of all nodes, and by default summarizes the last hour. Any operator may run it.
+A person sees the calls that were made for them.
 
 AGENT and --person match a token's subject and every agent in its delegation chain. A record
 stands for one call, or for several calls with the same token, method, tool and outcome.
@@ -158,6 +159,9 @@ pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
     } else {
         let view = summary.view(&notes);
         let mut columns = SUMMARY_COLUMNS.to_vec();
+        if view.groups.iter().any(|it| it.on_behalf_of.is_some()) {
+            columns.insert(1, ("for", "/on_behalf_of"));
+        }
         if view.groups.iter().any(|it| !it.operations.is_empty()) {
             columns.push(("operations", "/operations"));
         }
@@ -184,8 +188,7 @@ async fn connect(
     if let Some(agent) = &args.agent {
         request.principal = agent_id(&client, agent).await?;
     } else if let Some(person) = &args.person {
-        let platforms = client.send(api::ListPlatformsRequest::default());
-        request.principal = person_id(&platforms.await?, person)?;
+        request.principal = find_person(&client, person).await?;
     }
     if args.agent.is_some() && is_unknown(&client, &request.principal).await {
         output.note_always(&format!(

@@ -60,7 +60,7 @@ pub struct RecordView {
     /// The SPIFFE ID of the calling agent. Empty if the call had no valid token.
     agent: String,
     /// The token's subject if the token was delegated, and otherwise empty.
-    on_behalf_of: String,
+    pub on_behalf_of: String,
     subject: String,
     actors: Vec<String>,
     instance: u64,
@@ -120,10 +120,19 @@ struct Group {
     reason: String,
 }
 
-/// For each group of calls: the count, the first and last call times in Unix milliseconds, and the
-/// operations that its tool does not name.
 #[derive(Default)]
-pub struct Summary(BTreeMap<Group, (u64, u64, u64, BTreeSet<String>)>);
+pub struct Summary(BTreeMap<Group, GroupTotals>);
+
+#[derive(Default)]
+struct GroupTotals {
+    count: u64,
+    first_ms: Option<u64>,
+    last_ms: u64,
+    /// The operations that the group's tool does not name.
+    operations: BTreeSet<String>,
+    /// The subjects of its delegated calls.
+    subjects: BTreeSet<String>,
+}
 
 #[derive(Serialize)]
 pub struct GroupView {
@@ -134,6 +143,9 @@ pub struct GroupView {
     last: String,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub operations: BTreeSet<String>,
+    /// The subject of the delegated calls, or how many subjects there were.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_behalf_of: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -158,23 +170,27 @@ impl Summary {
             outcome: record.outcome,
             reason: record.reason,
         };
-        let (count, first_ms, last_ms, operations) =
-            self.0
-                .entry(group)
-                .or_insert((0, u64::MAX, 0, BTreeSet::new()));
-        operations.extend(names);
-        *count += u64::from(record.count);
-        *first_ms = record.time_ms.min(*first_ms);
-        *last_ms = (record.time_ms.saturating_add(record.span_ms.into())).max(*last_ms);
+        let totals = self.0.entry(group).or_default();
+        totals.operations.extend(names);
+        totals
+            .subjects
+            .extend(Some(record.on_behalf_of).filter(|it| !it.is_empty()));
+        totals.count += u64::from(record.count);
+        totals.first_ms = Some(record.time_ms.min(totals.first_ms.unwrap_or(u64::MAX)));
+        totals.last_ms = (record.time_ms.saturating_add(record.span_ms.into())).max(totals.last_ms);
     }
 
     pub fn view(self, notes: &Notes) -> SummaryView<'_> {
-        let view = |(group, (count, first_ms, last_ms, operations))| GroupView {
+        let view = |(group, mut totals): (Group, GroupTotals)| GroupView {
             group,
-            count,
-            first: Moment::format(first_ms),
-            last: Moment::format(last_ms),
-            operations,
+            count: totals.count,
+            first: Moment::format(totals.first_ms.unwrap_or(0)),
+            last: Moment::format(totals.last_ms),
+            operations: totals.operations,
+            on_behalf_of: match totals.subjects.len() {
+                0 | 1 => totals.subjects.pop_first(),
+                count => Some(format!("{count} subjects")),
+            },
         };
         let mut groups: Vec<_> = self.0.into_iter().map(view).collect();
         groups.sort_by_key(|group| Reverse(group.count));

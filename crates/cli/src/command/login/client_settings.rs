@@ -23,6 +23,9 @@ pub struct ClientSettings {
     /// The redirect listener's port; 0 means any free port.
     pub port: u16,
     pub secret: Option<ClientSecret>,
+    /// The provider's name, if the last login was a person's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub person_at: Option<String>,
 }
 
 impl ClientSettings {
@@ -42,7 +45,13 @@ impl ClientSettings {
             client_id: place.client_id.clone(),
             port: port.unwrap_or(saved_port),
             secret: secret_file.map(secret_in).transpose()?.or(saved_secret),
+            person_at: None,
         })
+    }
+
+    /// The provider at which a person last logged in with this profile.
+    pub fn last_person_at(directory: &Path) -> Result<Option<String>, Failure> {
+        Ok(Self::saved(&directory.join(FILE))?.and_then(|it| it.person_at))
     }
 
     fn saved(file: &Path) -> Result<Option<Self>, Failure> {

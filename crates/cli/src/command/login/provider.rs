@@ -9,8 +9,9 @@ use chancery_server::Fetcher;
 use oauth2::{
     AuthType, AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken,
     DeviceAuthorizationUrl, ErrorResponse, ExtraTokenFields, HttpRequest, HttpResponse,
-    PkceCodeChallenge, RedirectUrl, RequestTokenError, Scope, StandardDeviceAuthorizationResponse,
-    StandardRevocableToken, StandardTokenResponse, TokenUrl,
+    PkceCodeChallenge, RedirectUrl, RefreshToken, RequestTokenError, Scope,
+    StandardDeviceAuthorizationResponse, StandardRevocableToken, StandardTokenResponse,
+    TokenResponse, TokenUrl,
     basic::{
         BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse,
         BasicTokenType,
@@ -19,7 +20,7 @@ use oauth2::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::redirect::Redirect;
+use super::{redirect::Redirect, refresh::TokenEndpoint};
 use crate::{command::token::inspect::decode, output::Output};
 
 /// The scopes that are requested if the provider supports them, with the claims that rules commonly use.
@@ -59,6 +60,7 @@ struct Metadata {
     authorization_endpoint: String,
     token_endpoint: String,
     device_authorization_endpoint: Option<String>,
+    revocation_endpoint: Option<String>,
     #[serde(default)]
     scopes_supported: Vec<String>,
     #[serde(default)]
@@ -90,6 +92,14 @@ pub struct Provider {
     scopes: Vec<Scope>,
     /// The session key's thumbprint, sent as the OIDC nonce to bind the ID token to that key.
     nonce: String,
+    /// Further parameters of the authorization request.
+    extra: Vec<(&'static str, String)>,
+}
+
+/// What a sign-in returns.
+pub struct SignedIn {
+    pub id_token: String,
+    pub refresh_token: Option<RefreshToken>,
 }
 
 impl Provider {
@@ -143,7 +153,42 @@ impl Provider {
             client_id: place.client_id.clone(),
             secret,
             nonce,
+            extra: Vec::new(),
         })
+    }
+
+    /// Asks for a refresh token that outlasts the browser's session (OpenID Connect Core 1.0 §11).
+    pub fn request_offline_access(&mut self) {
+        let Metadata {
+            issuer,
+            scopes_supported,
+            ..
+        } = &self.metadata;
+        if issuer == "https://accounts.google.com" {
+            self.extra.push(("access_type", "offline".to_owned()));
+        } else if scopes_supported.iter().any(|it| it == "offline_access") {
+            self.scopes.push(Scope::new("offline_access".to_owned()));
+        } else {
+            return;
+        }
+        // Entra ID does not need it, and would fail in a tenant whose users may not consent.
+        if !["https://login.microsoftonline.", "https://sts.windows.net/"]
+            .iter()
+            .any(|it| issuer.starts_with(it))
+        {
+            self.extra.push(("prompt", "consent".to_owned()));
+        }
+    }
+
+    pub fn token_endpoint(&self, roots: &str) -> TokenEndpoint {
+        TokenEndpoint {
+            url: self.metadata.token_endpoint.clone(),
+            revocation_url: self.metadata.revocation_endpoint.clone(),
+            roots: roots.to_owned(),
+            client_id: self.client_id.clone(),
+            secret: self.secret.clone(),
+            has_secret_in_body: matches!(self.metadata.auth_type(), AuthType::RequestBody),
+        }
     }
 
     fn client(&self) -> OidcClient {
@@ -161,6 +206,7 @@ impl Provider {
     /// which is all that a node sees.
     fn parameters(&self) -> Vec<(&'static str, String)> {
         let mut parameters = vec![("nonce", self.nonce.clone())];
+        parameters.extend_from_slice(&self.extra);
         let requested =
             (SCOPES.iter()).filter(|(scope, _)| self.scopes.iter().any(|it| **it == *scope));
         let claims = requested.flat_map(|(_, claims)| *claims);
@@ -183,7 +229,7 @@ impl Provider {
         &self,
         redirect: Redirect,
         output: Output,
-    ) -> Result<String, Failure> {
+    ) -> Result<SignedIn, Failure> {
         let authorize = AuthUrl::new(self.metadata.authorization_endpoint.clone());
         let token = TokenUrl::new(self.metadata.token_endpoint.clone());
         let back = RedirectUrl::new(redirect.url.clone()).map_err(Failure::local)?;
@@ -213,7 +259,7 @@ impl Provider {
     }
 
     /// Gets an ID token by the device flow.
-    pub async fn sign_in_by_device(&self, output: Output) -> Result<String, Failure> {
+    pub async fn sign_in_by_device(&self, output: Output) -> Result<SignedIn, Failure> {
         let endpoint = self.metadata.device_authorization_endpoint.clone();
         let endpoint = endpoint.ok_or_else(|| {
             Failure::refused("the identity provider does not support the device flow (RFC 8628)")
@@ -248,7 +294,7 @@ impl Provider {
 
     /// Returns the ID token if its nonce matches this session's key. The cluster checks that too,
     /// but gives a less helpful error.
-    fn id_token(&self, tokens: Tokens) -> Result<String, Failure> {
+    fn id_token(&self, tokens: Tokens) -> Result<SignedIn, Failure> {
         let token = tokens.extra_fields().id_token.clone();
         let token = token.ok_or_else(|| {
             Failure::refused("the identity provider returned no ID token").next(
@@ -265,7 +311,10 @@ impl Provider {
                  --paste` instead of --device",
             ));
         }
-        Ok(token)
+        Ok(SignedIn {
+            id_token: token,
+            refresh_token: tokens.refresh_token().cloned(),
+        })
     }
 }
 
@@ -315,6 +364,10 @@ fn refused<RE: std::error::Error, T: ErrorResponse>(
         .iter()
         .any(|it| why.contains(it));
     let next = match (is_about_client, secret) {
+        _ if why.to_ascii_lowercase().contains("offline") => {
+            "run `chancery login --no-offline-access`, or ask the identity provider's administrator to \
+             allow offline access"
+        }
         (true, None) => {
             "if the OAuth client has a secret, give it with --client-secret-file FILE; otherwise ask \
              the identity provider's administrator to check the client"

@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 
 use crate::output::Output;
 
-const KEY_FILE: &str = "login.key";
+pub const KEY_FILE: &str = "login.key";
 const ROOT_FILE: &str = "root.pem";
 
 /// The profile directory for the session. It must not contain a key other than an SSO session's.
@@ -113,7 +113,7 @@ fn write_profile(
     )?)
 }
 
-fn remove(file: &Path) -> Result<(), Failure> {
+pub fn remove(file: &Path) -> Result<(), Failure> {
     match fs::remove_file(file) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Failure::local(format_args!(
             "cannot remove `{}`: {error}",

@@ -199,6 +199,11 @@ fn entry(view: &ProposalView) -> String {
         ("description", !description.is_empty(), json!(description)),
         ("grant-sets", !grant_sets.is_empty(), json!(grant_sets)),
         ("rate", rate > 0, json!(rate)),
+        (
+            "people-only",
+            limits.is_some_and(|it| it.people_only()),
+            json!(true),
+        ),
         ("expires", *expires_at > 0, json!(instant(*expires_at))),
     ] {
         lines.extend(is_set.then(|| format!("{key} = {}", text(value))));
@@ -238,13 +243,13 @@ mod tests {
                 id: "a".to_owned(),
                 limits: Some(api::Limits {
                     rate: 5,
-                    people_only: None,
+                    people_only: Some(true),
                 }),
                 expires_at: 86_400,
                 ..api::AgentSpec::default()
             },
         };
-        let expected = json!({ "owners": [], "rate": 5, "expires": "1970-01-02T00:00:00Z", "grants": ["connection:a tool=b tool=c(d=e) "] });
+        let expected = json!({ "owners": [], "rate": 5, "people-only": true, "expires": "1970-01-02T00:00:00Z", "grants": ["connection:a tool=b tool=c(d=e) "] });
         assert_eq!(
             toml::from_str::<Value>(&entry(&view)).unwrap(),
             json!({ "agent": { "a": expected } })

@@ -6,6 +6,7 @@
 //! options ─┘                      └─ proposal ─► question ─► set-up ─────┘
 //! ```
 
+mod person;
 mod plan;
 mod project;
 mod proposal;
@@ -35,7 +36,7 @@ use self::{
     proposal::Proposal,
     state::ClusterState,
 };
-use super::agent::isolation::IsolationArgs;
+use super::{agent::isolation::IsolationArgs, login::person::starter};
 use crate::output::Output;
 
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -52,6 +53,10 @@ pub struct RunArgs {
     /// Make a new plan, without the options of the previous one
     #[arg(long)]
     review: bool,
+    /// Agent to run, if you are logged in as a person and may run several [default: as last time in this
+    /// project, or the agent that is named like the program]
+    #[arg(long, value_name = "NAME")]
+    agent: Option<String>,
     /// Connection or preset for model calls, such as `openai`; repeat for more [default: those of the
     /// recipe for which there is a connection or a key]
     #[arg(long = "model-api", value_name = "NAME", value_delimiter = ',')]
@@ -216,6 +221,7 @@ impl<'a> Request<'a> {
                     &self.recipe.name,
                     &self.cluster.profile,
                 )
+                && it.person.as_ref() == self.cluster.person.as_ref().map(|it| &it.id)
         })
     }
 
@@ -247,27 +253,34 @@ impl<'a> Request<'a> {
     }
 }
 
+/// The confirmed plan of an operator. A new one is proposed and carried out first.
+async fn own_plan(request: &mut Request<'_>, output: Output) -> Result<Plan, Failure> {
+    if request.args.agent.is_some() {
+        return Err(Failure::usage("--agent is for people who have logged in with `chancery login`").next(
+            "to run a registered agent, use `chancery agent run AGENT --isolate --recipe NAME -- PROGRAM`",
+        ));
+    }
+    if let Some(plan) = request.unchanged().await? {
+        request.report_drift(&plan, output);
+        return Ok(plan);
+    }
+    check_isolation()?;
+    let _lock = Plan::lock(output)?;
+    // Another terminal may have confirmed the plan meanwhile.
+    *request = Request::read(request.args).await?;
+    if let Some(plan) = request.unchanged().await? {
+        return Ok(plan);
+    }
+    let proposal = Proposal::make(request).await?;
+    question::confirm(request, &proposal, output)?;
+    setup::apply(request, proposal, output).await
+}
+
 pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
     let mut request = Request::read(args).await?;
-    let plan = match request.unchanged().await? {
-        Some(plan) => {
-            request.report_drift(&plan, output);
-            plan
-        }
-        None => {
-            check_isolation()?;
-            let _lock = Plan::lock(output)?;
-            // Another terminal may have confirmed the plan meanwhile.
-            request = Request::read(args).await?;
-            match request.unchanged().await? {
-                Some(plan) => plan,
-                None => {
-                    let proposal = Proposal::make(&request).await?;
-                    question::confirm(&request, &proposal, output)?;
-                    setup::apply(&request, proposal, output).await?
-                }
-            }
-        }
+    let plan = match &request.cluster.person {
+        Some(person) => person::plan(&request, person, output)?,
+        None => own_plan(&mut request, output).await?,
     };
     let mut isolation = args.isolation.options(Some(&plan.agent), output.notes())?;
     (isolation.hosts).extend(plan.all_hosts().flat_map(|it| it.parse::<HostPattern>()));
@@ -285,6 +298,8 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
             description: describe(None, command.first()),
             shares_key: true,
             is_isolated: true,
+            is_saved: false,
+            starter: Some(starter(&request.cluster.access())?),
             reason: String::new(),
             cluster: request.cluster.access(),
         },
@@ -297,18 +312,22 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         isolation: Some(isolation),
         summary: io::stderr().is_terminal(),
         records_command: plan.choices.records_command,
-        is_subscription: plan.models.is_empty(),
+        is_subscription: plan.is_subscription(),
         terminate_on_suspension: true,
         grace_period: GRACE_PERIOD,
         json_errors: output.is_json(),
     };
     let ended = chancery_supervisor::run(&options, output.notes()).await;
-    exit_like(ended.map_err(|it| with_resume_advice(it.into(), &plan.agent))?)
+    exit_like(ended.map_err(|it| with_resume_advice(it.into(), &plan))?)
 }
 
 /// The cluster's own advice is to ask somebody else, but this user has usually stopped the agent.
-fn with_resume_advice(failure: Failure, agent: &str) -> Failure {
-    match failure.reason.ends_with("_SUSPENDED") && failure.message.contains(agent) {
+fn with_resume_advice(failure: Failure, plan: &Plan) -> Failure {
+    let agent = &plan.agent;
+    match plan.person.is_none()
+        && failure.reason.ends_with("_SUSPENDED")
+        && failure.message.contains(agent)
+    {
         true => failure.next(format_args!(
             "to let it run again, run `chancery resume {agent} --reason TEXT`"
         )),

@@ -24,6 +24,9 @@ pub(super) struct Plan {
     /// The recipe's name.
     pub(super) program: String,
     pub(super) profile: PathBuf,
+    /// The person for whom the agent runs. The plan then grants nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) person: Option<String>,
     /// The agent's name.
     pub(super) agent: String,
     /// The repository's directory, which all of its worktrees can write to.
@@ -99,6 +102,13 @@ impl Plan {
         self.models.iter().chain(&self.repository)
     }
 
+    pub(super) fn is_subscription(&self) -> bool {
+        match self.person {
+            Some(_) => self.choices.model == ModelChoice::Subscription,
+            None => self.models.is_empty(),
+        }
+    }
+
     pub(super) fn registries(&self) -> impl Iterator<Item = &str> {
         let all = REGISTRIES.iter().map(|it| it.0);
         all.filter(|_| !self.choices.has_no_registries)
@@ -131,7 +141,11 @@ impl Plan {
     pub(super) fn save(&self) -> Result<(), Failure> {
         let key = serde_json::to_string(&(&self.directory, &self.program, &self.profile));
         let key = digest(&key.map_err(Failure::local)?);
-        let file = directory()?.join(format!("{}-{key:.12}.json", self.agent));
+        let name = (self.person.as_ref()).map_or_else(
+            || self.agent.clone(),
+            |it| format!("person-{:.12}", digest(it)),
+        );
+        let file = directory()?.join(format!("{name}-{key:.12}.json"));
         let text = serde_json::to_string_pretty(self).map_err(Failure::local)?;
         Ok(replace_public(&file, text.as_bytes())?)
     }

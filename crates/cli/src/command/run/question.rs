@@ -131,6 +131,10 @@ fn widening(request: &Request<'_>, proposal: &Proposal) -> Option<String> {
     for (applies, what) in [
         (is_raised, "a higher budget"),
         (
+            previous.agent != plan.agent && request.args.agent.is_none(),
+            "another agent",
+        ),
+        (
             request.args.review,
             "any of its grants that were removed since",
         ),
@@ -176,7 +180,7 @@ fn describe(request: &Request<'_>, proposal: &Proposal) -> String {
     if let Some(subscription) = recipe
         .subscription
         .as_ref()
-        .filter(|_| plan.models.is_empty())
+        .filter(|_| plan.is_subscription())
     {
         rows.push((
             "Model",
@@ -198,6 +202,10 @@ fn describe(request: &Request<'_>, proposal: &Proposal) -> String {
         ));
     }
     match (&proposal.repository, &plan.repository) {
+        _ if plan.person.is_some() => rows.push((
+            "Access",
+            "What both you and the agent may do. Calls and costs are recorded as yours".to_owned(),
+        )),
         (Ok(name), Some(grant)) => rows.extend([
             ("Repository", format!("{name}, with {}", key_of(grant))),
             (

@@ -16,10 +16,13 @@ use chancery_client::{
     reasons,
 };
 use chancery_connection::{ApiKind, api_kind};
-use chancery_supervisor::outside;
+use chancery_supervisor::{logged_in, outside};
 
 use super::project::GITHUB;
-use crate::command::dev::{self, personal};
+use crate::command::{
+    dev::{self, personal},
+    is_person,
+};
 
 pub(super) const BUDGET_MEASURE: &str = "usd/day";
 
@@ -29,6 +32,8 @@ pub(super) struct ClusterState {
     /// `None` until the personal cluster is created.
     pub(super) client: Option<Client>,
     pub(super) registry: Registry,
+    /// The person who is logged in. They cannot read the registry.
+    pub(super) person: Option<api::Person>,
 }
 
 impl ClusterState {
@@ -38,6 +43,7 @@ impl ClusterState {
             profile: PathBuf::new(),
             client: None,
             registry: Registry::default(),
+            person: None,
         };
         let access = ClusterAccess::new(given, Vec::new(), None, None, None);
         let Some(profile) = access.profile() else {
@@ -58,6 +64,11 @@ impl ClusterState {
             });
         }
         let client = access.client()?;
+        if is_person(&access) {
+            state.person = Some(logged_in(&client).await?);
+            state.client = Some(client);
+            return Ok(state);
+        }
         state.registry = Registry::read(&client, String::new()).await?;
         let mut addresses = state.registry.gateways.iter().flat_map(|it| &it.addresses);
         let has_no_gateway = || !addresses.any(|it| TcpStream::connect(it).is_ok());

@@ -8,12 +8,13 @@ use crate::{Failure, is_unsupported, pages, price::Stored, write::WriteRequest};
 
 const PAGE: u32 = 1_000;
 
-/// Lists all matching budgets. The list is empty if the node's release predates budgets.
+/// Lists all matching budgets, including those for each person. The list is empty if the node's release predates budgets.
 pub async fn list_budgets(
     client: &Client,
     mut request: api::ListBudgetsRequest,
 ) -> Result<Vec<api::BudgetStatus>, Failure> {
     request.page_size = PAGE;
+    request.with_defaults = Some(true);
     let mut budgets = Vec::new();
     match pages::for_each(client, request, |budget| budgets.push(budget)).await {
         Err(error) if !(is_unsupported(&error) && budgets.is_empty()) => Err(error.into()),

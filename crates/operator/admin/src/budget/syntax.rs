@@ -5,6 +5,8 @@ use std::{fmt, str::FromStr};
 use chancery_budget::{ALL_CONNECTIONS, DOLLAR, Unit};
 use chancery_client::api::{self, BudgetPeriod, ReservationRule, budget_key::Subject};
 
+/// The subject of a budget that each person has separately.
+pub const EACH_PERSON: &str = "each-person";
 const MAX_LIMIT: u64 = 1_000_000_000_000_000;
 
 /// Reads `10000`, `10,000`, `10k`, `1.5M` or `2B`. Without a suffix a point is refused, because
@@ -173,12 +175,12 @@ impl Measure {
     }
 }
 
-/// Formats a budget's subject as `agent:ID` or `owner:NAME`.
+/// Formats a budget's subject as `agent:ID`, `owner:NAME` or `each-person`.
 pub fn subject_of(key: &api::BudgetKey) -> String {
     match &key.subject {
         Some(Subject::Agent(id)) => format!("agent:{id}"),
         Some(Subject::Owner(name)) => format!("owner:{name}"),
-        Some(Subject::EachPerson(_)) => "each-person".to_owned(),
+        Some(Subject::EachPerson(_)) => EACH_PERSON.to_owned(),
         None => "unknown".to_owned(),
     }
 }

@@ -12,9 +12,10 @@ use crate::problem::Problem;
 pub(super) fn key_of(name: &str) -> Option<api::BudgetKey> {
     let [subject, connection, measure]: [&str; 3] =
         Vec::from_iter(name.split(' ')).try_into().ok()?;
-    let subject = match subject.split_once(':')? {
-        ("agent", id) => Subject::Agent(id.to_owned()),
-        ("owner", name) => Subject::Owner(name.to_owned()),
+    let subject = match subject.split_once(':') {
+        Some(("agent", id)) => Subject::Agent(id.to_owned()),
+        Some(("owner", name)) => Subject::Owner(name.to_owned()),
+        None if subject == chancery_admin::budget::syntax::EACH_PERSON => Subject::EachPerson(true),
         _ => return None,
     };
     Some(measure.parse::<Measure>().ok()?.key(subject, connection))
@@ -26,6 +27,7 @@ pub(crate) async fn budget_of(
 ) -> Result<api::Budget, Problem> {
     let mut request = api::ListBudgetsRequest::default();
     request.connection.clone_from(&key.connection);
+    request.with_defaults = Some(true);
     match key.subject.clone() {
         Some(Subject::Agent(id)) => request.agent = id,
         Some(Subject::Owner(name)) => request.owner = name,

@@ -82,6 +82,8 @@ struct Instance {
     description: String,
     is_suspended: bool,
     ends_in: String,
+    /// For whom an interactive run acts, or who has started it.
+    origin: String,
 }
 
 pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) -> Response {
@@ -257,8 +259,14 @@ impl Instance {
         let ends_in = instance
             .ends_in
             .and_then(|span| Duration::try_from(span).ok());
+        let origin = match (&instance.person, &instance.started_by) {
+            (Some(person), _) => format!("for {}", crate::text::short(&person.id)),
+            (None, Some(actor)) => format!("started by {}", actor.trim_start_matches("operator:")),
+            (None, None) => String::new(),
+        };
         Self {
             number: instance.number,
+            origin,
             description: instance.description,
             is_suspended: instance.suspended,
             ends_in: span(ends_in.unwrap_or_default().as_secs()),

@@ -51,6 +51,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         connection: fields.get("connection").to_owned(),
         agent: frame.spiffe_id(fields.get("agent")),
         owner: fields.get("owner").to_owned(),
+        with_defaults: Some(true),
         ..api::ListBudgetsRequest::default()
     };
     let budgets = match context.cluster.budgets(request).await {
@@ -111,6 +112,7 @@ impl Context {
         let requests = filters.into_iter().map(|filter| {
             self.cluster.budgets(api::ListBudgetsRequest {
                 page_size: SUMMARY_ROWS,
+                with_defaults: Some(true),
                 ..filter
             })
         });
@@ -144,6 +146,9 @@ fn row(status: &api::BudgetStatus, now: u64, may_raise: bool) -> Option<Vec<Cell
     let budget = status.budget.as_ref()?;
     let (key, usage) = (budget.key.as_ref()?, budget.usage.as_ref()?);
     let subject = match &key.subject {
+        Some(Subject::Agent(id)) if budget.is_default() => {
+            Cell::principal(id).line("as for each person".to_owned())
+        }
         Some(Subject::Agent(id)) => Cell::principal(id),
         Some(Subject::EachPerson(_)) => Cell::text("each person"),
         Some(Subject::Owner(name)) => Cell::text("owner").and(Cell::owner(name)),
@@ -173,7 +178,7 @@ fn row(status: &api::BudgetStatus, now: u64, may_raise: bool) -> Option<Vec<Cell
         ""
     };
     let leased = (usage.leased > 0).then(|| format!("{} leased", text(unit, usage.leased)));
-    Some(vec![
+    let mut cells = vec![
         subject,
         connection,
         number(budget.limit).and(Cell::faint(match unit {
@@ -184,7 +189,14 @@ fn row(status: &api::BudgetStatus, now: u64, may_raise: bool) -> Option<Vec<Cell
         number(usage.left).line(leased.unwrap_or_default()),
         state,
         Cell::time(usage.resets_ms / 1_000, now),
-    ])
+    ];
+    // Each person's page has their usage.
+    if key.subject == Some(Subject::EachPerson(true)) {
+        for cell in cells.iter_mut().skip(3).take(3) {
+            *cell = Cell::faint("per person");
+        }
+    }
+    Some(cells)
 }
 
 pub(super) fn text(unit: Unit, amount: u64) -> String {

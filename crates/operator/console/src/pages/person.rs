@@ -8,7 +8,11 @@ use http::StatusCode;
 use super::{
     Context, calls::RecentCalls, changes::sender, frame::Frame, page, people::rules_table,
 };
-use crate::{people, table::Table, text::When};
+use crate::{
+    people,
+    table::{Cell, Table},
+    text::When,
+};
 
 #[derive(Template)]
 #[template(path = "person.html")]
@@ -21,6 +25,8 @@ struct Person {
     suspension: Option<(String, When, String)>,
     /// A note that the suspension status may be missing or out of date.
     caveat: Option<String>,
+    /// A person's runs and budgets.
+    usage: Option<(Table, Table)>,
     calls: RecentCalls,
     changes: Table,
 }
@@ -43,7 +49,16 @@ pub(super) async fn show(context: &Context, frame: Frame, id: &str) -> Response 
         let at = When::at(entry.log_time_ms / 1_000, frame.now);
         (sender(&entry.actor).to_owned(), at, entry.reason.clone())
     });
+    let usage = match rules {
+        Some(_) => Some(tokio::join!(
+            runs(context, id),
+            context.budgets_of(id, &[], &frame)
+        ))
+        .map(|(runs, budgets)| (runs, budgets.if_empty("No budget limits this person."))),
+        None => None,
+    };
     let view = Person {
+        usage,
         frame,
         id: id.to_owned(),
         rules,
@@ -53,4 +68,21 @@ pub(super) async fn show(context: &Context, frame: Frame, id: &str) -> Response 
         changes,
     };
     page(StatusCode::OK, &view)
+}
+
+async fn runs(context: &Context, person: &str) -> Table {
+    let row = |run: chancery_client::api::Instance| {
+        vec![
+            Cell::text(run.number.to_string()),
+            Cell::principal(run.agent()),
+            Cell::text(&run.description),
+            Cell::text(if run.is_isolated() { "yes" } else { "no" }),
+        ]
+    };
+    let headings = ["Instance", "Agent", "Where", "Isolated"];
+    match context.cluster.runs_for(person).await {
+        Ok(runs) => Table::new("Runs", &headings, runs.into_iter().map(row))
+            .if_empty("No agent is running for this person."),
+        Err(problem) => problem.into(),
+    }
 }

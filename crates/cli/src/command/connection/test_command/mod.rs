@@ -146,6 +146,8 @@ async fn test_as(
         platform: None,
         description: describe(None, Some(&"connection test".into())),
         is_isolated: false,
+        is_saved: args.dir.is_some(),
+        starter: None,
         shares_key: true,
         reason: args.write.reason().to_owned(),
         cluster: ClusterAccess::clone(&args.cluster),

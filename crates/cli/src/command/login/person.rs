@@ -1,0 +1,288 @@
+//! A person's session at their identity provider, which all of their runs on this machine share.
+//!
+//! Many providers replace the refresh token at each use, and end the session if an old one comes back.
+//! So one process at a time refreshes, and the others use the ID token that it has saved.
+
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use chancery_admin::{ClusterAccess, Failure, Kind};
+use chancery_files::{
+    managed::{replace_private, write_new_private},
+    read_secret,
+};
+use chancery_supervisor::{IdToken, Login, Starter, login_required};
+use futures::future::BoxFuture;
+use oauth2::RefreshToken;
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep},
+};
+use zeroize::Zeroizing;
+
+use super::{
+    provider::claims,
+    refresh::{RefreshError, TokenEndpoint},
+    session::{KEY_FILE, remove},
+};
+
+const FILE: &str = "person.json";
+const LOCK_FILE: &str = "person.lock";
+/// How long a run waits for another one's refresh, which has a timeout of 10 s.
+const REFRESH_WAIT: Duration = Duration::from_secs(12);
+/// How long `login` and `logout` wait for a refresh. Its run may be suspended.
+const REPLACE_WAIT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// The content of `person.json`.
+#[derive(Serialize, Deserialize)]
+pub struct Session {
+    /// The person's SPIFFE ID.
+    pub person: String,
+    pub endpoint: TokenEndpoint,
+    pub id_token: String,
+    pub obtained_at: SystemTime,
+    /// `None` if the provider issues no further ID tokens.
+    pub refresh_token: Option<RefreshToken>,
+    /// The provider's error, once it has ended the session.
+    pub refusal: Option<String>,
+}
+
+impl Session {
+    fn read(directory: &Path) -> Result<Option<Self>, Failure> {
+        let file = directory.join(FILE);
+        if !file.exists() {
+            return Ok(None);
+        }
+        // The parser's message could quote a token.
+        serde_json::from_str(&read_secret(&file)?)
+            .map_err(|_| login_required(format_args!("`{}` is damaged", file.display())))
+    }
+
+    fn write(&self, directory: &Path) -> Result<(), Failure> {
+        let text = Zeroizing::new(serde_json::to_string(self).map_err(Failure::local)?);
+        let file = directory.join(FILE);
+        match file.exists() {
+            true => Ok(replace_private(&file, text.as_bytes())?),
+            false => Ok(write_new_private(&file, text.as_bytes())?),
+        }
+    }
+
+    /// Replaces or removes the profile's session, and returns the previous one.
+    pub async fn replace(directory: &Path, next: Option<&Self>) -> Result<Option<Self>, Failure> {
+        if next.is_none() && !directory.join(FILE).exists() {
+            return Ok(None);
+        }
+        let lock = lock(directory, REPLACE_WAIT).await?;
+        if lock.is_none() {
+            // The holder discards its result, and must not block the new session.
+            remove(&directory.join(LOCK_FILE))?;
+        }
+        let previous = Self::read(directory).ok().flatten();
+        match next {
+            Some(next) => next.write(directory)?,
+            None => remove(&directory.join(FILE))?,
+        }
+        Ok(previous)
+    }
+
+    /// Uses the refresh token, and records the answer. Fails if there was no definite one.
+    pub async fn refresh(&mut self) -> Result<(), Failure> {
+        let Some(token) = &self.refresh_token else {
+            return Ok(());
+        };
+        let began = SystemTime::now();
+        match self.endpoint.refresh(token).await {
+            Ok(tokens) => {
+                self.refresh_token = tokens.refresh_token.or(self.refresh_token.take());
+                match tokens.id_token {
+                    Some(token) => (self.id_token, self.obtained_at) = (token, began),
+                    None => self.refresh_token = None,
+                }
+            }
+            Err(RefreshError::Refused(why)) => {
+                (self.refresh_token, self.refusal) = (None, Some(why))
+            }
+            Err(RefreshError::Unavailable(why)) => {
+                return Err(unavailable(format_args!(
+                    "the identity provider is unavailable: {why}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// How long the ID token is presented for: most of its lifetime, which may be shorter than the
+    /// grace period.
+    fn usable_for(&self) -> Option<Duration> {
+        let claims = claims(&self.id_token).ok()?;
+        let [issued, expires] = ["iat", "exp"].map(|name| claims.get(name)?.as_u64());
+        Some(Duration::from_secs(expires?.checked_sub(issued?)?) / 5 * 4)
+    }
+
+    /// The answer to a request for an ID token, or `None` if that needs a refresh.
+    fn answer(&self, max_age: Duration) -> Option<Result<IdToken, Failure>> {
+        if let Some(why) = &self.refusal {
+            return Some(Err(login_required(format_args!(
+                "the identity provider has ended your session, or disabled your account ({why})"
+            ))));
+        }
+        let max_age = max_age.min(self.usable_for().unwrap_or(max_age));
+        if self.obtained_at.elapsed().is_ok_and(|age| age < max_age) {
+            return Some(Ok(IdToken {
+                text: self.id_token.clone().into(),
+                obtained_at: self.obtained_at,
+            }));
+        }
+        self.refresh_token.is_none().then(|| {
+            Err(Failure {
+                kind: Kind::Local,
+                ..login_required("the identity provider does not renew your ID token")
+            })
+        })
+    }
+}
+
+fn unavailable(message: impl std::fmt::Display) -> Failure {
+    Failure {
+        kind: Kind::Outage,
+        ..Failure::local(message).next("try again")
+    }
+}
+
+/// `None` if another process holds the lock for longer than `wait`.
+async fn lock(directory: &Path, wait: Duration) -> Result<Option<File>, Failure> {
+    let (path, deadline) = (directory.join(LOCK_FILE), Instant::now() + wait);
+    while Instant::now() < deadline {
+        let file = File::create(&path)
+            .map_err(|error| Failure::local(format_args!("`{}`: {error}", path.display())))?;
+        if file.try_lock().is_ok() {
+            return Ok(Some(file));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(None)
+}
+
+/// The session in one profile, for as long as it is the same person's.
+#[derive(Clone)]
+struct ProfileLogin {
+    directory: PathBuf,
+    person: String,
+    refreshing: Arc<Mutex<()>>,
+}
+
+impl ProfileLogin {
+    fn session(&self) -> Result<Session, Failure> {
+        let session = Session::read(&self.directory)?.filter(|it| it.person == self.person);
+        session.ok_or_else(|| login_required(format_args!("{} has logged out", self.person)))
+    }
+
+    async fn refreshed(self, max_age: Duration) -> Result<IdToken, Failure> {
+        let lock = lock(&self.directory, REFRESH_WAIT).await?;
+        let _lock = lock.ok_or_else(|| {
+            unavailable("another of your runs is renewing your login, and may be suspended")
+        })?;
+        let _refreshing = self.refreshing.lock().await;
+        let mut session = self.session()?;
+        if let Some(answer) = session.answer(max_age) {
+            return answer;
+        }
+        let previous = session.obtained_at;
+        let outcome = session.refresh().await;
+        // An answer about a session that a login has replaced must not overwrite the new one.
+        match self.session()? {
+            saved if saved.obtained_at != previous => session = saved,
+            _ => outcome.and_then(|()| session.write(&self.directory))?,
+        }
+        let is_new = session.obtained_at != previous;
+        let answer = session.answer(if is_new { Duration::MAX } else { max_age });
+        answer.unwrap_or_else(|| {
+            Err(unavailable(
+                "the new ID token has no time left, or the clock was changed",
+            ))
+        })
+    }
+}
+
+impl Login for ProfileLogin {
+    fn person(&self) -> &str {
+        &self.person
+    }
+
+    fn id_token(&self, max_age: Duration) -> BoxFuture<'_, Result<IdToken, Failure>> {
+        Box::pin(async move {
+            match self.session()?.answer(max_age) {
+                Some(answer) => answer,
+                // The task saves the new refresh token even if the caller gives up.
+                None => {
+                    (tokio::spawn(self.clone().refreshed(max_age)).await).map_err(Failure::local)?
+                }
+            }
+        })
+    }
+
+    fn settle(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async { drop(self.refreshing.lock().await) })
+    }
+}
+
+/// Who starts a run with this profile: the person who is logged in, or else an operator.
+pub fn starter(cluster: &ClusterAccess) -> Result<Starter, Failure> {
+    let key = cluster
+        .try_profile()
+        .ok()
+        .flatten()
+        .and_then(|it| it.identity);
+    let directory = (cluster.profile()).filter(|it| key == Some(it.join(KEY_FILE)));
+    let Some(directory) = directory else {
+        return Ok(Starter::Operator);
+    };
+    Ok(
+        Session::read(&directory)?.map_or(Starter::Operator, |session| {
+            Starter::Person(Arc::new(ProfileLogin {
+                directory,
+                person: session.person,
+                refreshing: Arc::default(),
+            }))
+        }),
+    )
+}
+
+/// Whether a person is logged in with this profile.
+pub fn is_person(cluster: &ClusterAccess) -> bool {
+    matches!(starter(cluster), Ok(Starter::Person(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+
+    use super::*;
+
+    #[test]
+    fn a_saved_id_token_is_not_used_near_its_expiry_however_long_the_grace_period() {
+        let claims = BASE64_URL_SAFE_NO_PAD.encode(r#"{"iat": 1000, "exp": 1300}"#);
+        for (age, is_used) in [(200, true), (290, false)] {
+            let endpoint =
+                r#"{"url": "", "roots": "", "client_id": "", "has_secret_in_body": false}"#;
+            let session = Session {
+                person: String::new(),
+                endpoint: serde_json::from_str(endpoint).unwrap(),
+                id_token: format!("header.{claims}.signature"),
+                obtained_at: SystemTime::now() - Duration::from_secs(age),
+                refresh_token: Some(RefreshToken::new(String::new())),
+                refusal: None,
+            };
+            assert_eq!(
+                session.answer(Duration::from_secs(3_600)).is_some(),
+                is_used
+            );
+        }
+    }
+}

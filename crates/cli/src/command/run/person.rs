@@ -1,0 +1,93 @@
+//! The plan of a person, who runs an agent that an operator has registered. It grants nothing, and
+//! confirms only the project's directory and the hosts.
+
+use chancery_admin::Failure;
+use chancery_client::api;
+use chancery_supervisor::check_isolation;
+
+use super::{
+    Request,
+    plan::{ModelChoice, Plan, RepositoryChoice},
+    proposal::Proposal,
+    question,
+};
+use crate::output::Output;
+
+pub(super) fn plan(
+    request: &Request<'_>,
+    person: &api::Person,
+    output: Output,
+) -> Result<Plan, Failure> {
+    let (args, recipe, previous) = (request.args, &request.recipe, request.previous());
+    if !args.model_apis.is_empty() || args.budget.is_some() || args.repo.is_some() || args.no_repo {
+        return Err(Failure::usage(
+            "--model-api, --budget, --repo and --no-repo change an agent, which a person cannot do",
+        )
+        .next("omit them. An admin sets the grants and budgets of the agents that you may run"));
+    }
+    let mut plan = Plan {
+        directory: request.project.directory.clone(),
+        program: recipe.name.clone(),
+        profile: request.cluster.profile.clone(),
+        person: Some(person.id.clone()),
+        agent: choose_agent(request, person)?,
+        git_directory: request.project.git_directory.clone(),
+        recipe_digest: recipe.digest.clone(),
+        choices: args.choices(previous),
+        hosts: recipe.hosts.clone(),
+        is_complete: true,
+        ..Plan::default()
+    };
+    plan.choices.repository = RepositoryChoice::Nothing;
+    if plan.choices.model == ModelChoice::Subscription {
+        let subscription = recipe.subscription.as_ref().ok_or_else(|| {
+            Failure::usage(format_args!(
+                "the recipe for `{}` describes no subscription",
+                recipe.name
+            ))
+            .next("omit --subscription")
+        })?;
+        plan.hosts.extend_from_slice(&subscription.hosts);
+    }
+    if previous == Some(&plan) && !args.review {
+        return Ok(plan);
+    }
+    check_isolation()?;
+    let _lock = Plan::lock(output)?;
+    let proposal = Proposal {
+        plan,
+        imports: [].into(),
+        is_registered: true,
+        budget: None,
+        previous_budget: None,
+        repository: Err(String::new()),
+    };
+    question::confirm(request, &proposal, output)?;
+    proposal.plan.save()?;
+    Ok(proposal.plan)
+}
+
+/// The agent that is named, was used here before, is the only one, or is named like the program.
+fn choose_agent(request: &Request<'_>, person: &api::Person) -> Result<String, Failure> {
+    let path = |id: &str| id.splitn(4, '/').last().unwrap_or_default().to_owned();
+    let names = Vec::from_iter(person.agents.iter().map(|it| path(it)));
+    let listed = |name: &String| names.contains(name).then(|| name.clone());
+    let choices = format!("give --agent with one of these names: {}", names.join(", "));
+    match (&request.args.agent, names.as_slice()) {
+        (_, []) => Err(Failure::refused(format_args!("{} may run no agent", person.id)).next(format_args!(
+            "ask an admin to add `agent=NAME` to your rule at the identity provider `{}`. If the rule \
+             has changed since you logged in, run `chancery login`",
+            person.platform
+        ))),
+        (Some(name), _) => {
+            let name = if name.starts_with("spiffe://") { path(name) } else { name.clone() };
+            listed(&name).ok_or_else(|| {
+                Failure::refused(format_args!("you may not run the agent `{name}`")).next(choices)
+            })
+        }
+        (None, [only]) => Ok(only.clone()),
+        (None, _) => (request.previous().and_then(|it| listed(&it.agent)))
+            .or_else(|| listed(&request.recipe.name))
+            .ok_or_else(|| Failure::usage("you may run several agents").next(choices)),
+    }
+}
